@@ -23,6 +23,7 @@ from volstore.csi import messages
 from volstore.csi.codes import NOT_SENT
 from volstore.csi.messages import Message, WireError
 from volstore.linux.children import pidfd_open
+from volstore.linux.proc_stat import life_of
 
 LONGEST_TEXT = 4096
 """The most characters kept of a driver's message."""
@@ -184,12 +185,8 @@ class Process(NamedTuple):
 
 def _start_of(pid: int) -> str:
     """When a process started, in ticks since the boot; empty if there is none."""
-    try:
-        with open(f"/proc/{pid}/stat") as file:  # noqa: PTH123  # one line of the kernel's
-            # The name may hold anything, brackets too; the fields after it are counted from the last bracket.
-            return file.read().rpartition(")")[2].split()[19]
-    except OSError:
-        return ""
+    life = life_of(pid)
+    return "" if life is None else str(life.started)
 
 
 def _check_listener(found: socket.socket, path: str) -> Process:

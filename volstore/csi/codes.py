@@ -1,4 +1,4 @@
-"""The meaning of a driver's answers: the only table of gRPC codes.
+"""The meaning of a driver's answers, by their gRPC codes, for the calls that a node agent repeats by itself.
 
 Measured on eight drivers: a call that timed out or failed may still take effect minutes later. So most errors mean
 "unknown", and only repeating the call or its negation settles it.
@@ -6,7 +6,7 @@ Measured on eight drivers: a call that timed out or failed may still take effect
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from volstore.common.retry import Backoff
 
 NOT_SENT = "NOT_SENT"
 """Our own code: there was no connection, so nothing happened."""
@@ -38,19 +38,6 @@ _CLASSES = {
 }
 _NOTHING_LEFT = frozenset({"NodeUnpublishVolume", "NodeUnstageVolume", "DeleteVolume", "DeleteSnapshot"})
 """Calls for which NOT_FOUND is as good as OK."""
-
-
-@dataclass(frozen=True, slots=True)
-class Backoff:
-    """Seconds before the next try: the first, doubled up to the longest."""
-
-    first: float
-    longest: float
-
-    def after(self, failures: int) -> float:
-        """`failures` ≥ 1 in a row."""
-        return float(min(self.longest, self.first * 2 ** min(failures - 1, 30)))
-
 
 BACKOFFS = {
     NOT_SENT: Backoff(1, 30),

@@ -8,7 +8,6 @@ import ctypes
 import fcntl
 import os
 import signal
-import socket
 import ssl
 from pathlib import Path
 from typing import Any
@@ -18,8 +17,9 @@ import structlog
 from volstore.common.descriptors import raise_descriptor_limit
 from volstore.common.fence_devices import ATTRIBUTE
 from volstore.common.libraries import UnfitLibrary, check_node_agent
+from volstore.common.tasks import first_failure
 from volstore.csi.sockets import make_room
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import mountinfo, syscalls, systemd
 from volstore.linux.children import pidfd_open
 from volstore.node.fencing import FenceWork
 from volstore.node.frontends.claiming import Allocations, Claiming
@@ -179,6 +179,7 @@ async def run(settings: NodeSettings) -> None:
     log.info("node_agent_starts", node=identity.id, servers=list(settings.servers), plugins=sorted(settings.plugins))
     async with registry:
         running = [
+            first_failure(),
             reconciler.run(),
             registration.run(),
             host_volumes.run(),
@@ -285,8 +286,4 @@ def _keep_out_of_core_dumps() -> None:
 
 def _tell_systemd() -> None:
     log.info("node_agent_serves")
-    address = os.environ.get("NOTIFY_SOCKET")
-    if address:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-            sender.connect("\0" + address[1:] if address.startswith("@") else str(Path(address)))
-            sender.send(b"READY=1")
+    systemd.notify("READY=1")

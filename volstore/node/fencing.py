@@ -5,13 +5,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from itertools import count
 from typing import Any
 
 import structlog
 
 from volstore.client import segment
-from volstore.csi.codes import Backoff
+from volstore.common.retry import Backoff, until_done
 from volstore.node.plugins.fence_programs import FAILED, ON, FencePrograms, Found
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import FenceAttempt, FenceDevice, Fencing, RegistryUnavailable, Work
@@ -103,12 +102,9 @@ class FenceWork:
 
     async def _tell(self, path: str, body: dict[str, Any]) -> None:
         """Until the registry has taken or refused it."""
-        for failures in count(1):
-            try:
-                await self._registry.done("PUT", path, body, seconds=_ANSWER_SECONDS)
-            except RegistryUnavailable:
-                await asyncio.sleep(_RETRY.after(failures))
-                continue
-            except Refused as error:
-                log.info("fence_result_dropped", reason=str(error))
-            return
+        try:
+            await until_done(
+                lambda: self._registry.done("PUT", path, body, seconds=_ANSWER_SECONDS), RegistryUnavailable, _RETRY
+            )
+        except Refused as error:
+            log.info("fence_result_dropped", reason=str(error))

@@ -13,8 +13,9 @@ from typing import Any
 
 import structlog
 
+from volstore.common.retry import Backoff, Retry
+from volstore.common.tasks import wait_for
 from volstore.common.text import shortened
-from volstore.csi.codes import Backoff
 from volstore.node.heartbeats import Heartbeats
 from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.registry import Refused, Registry
@@ -64,19 +65,18 @@ class Registration:
 
     async def _keep_registered(self) -> None:
         await self._first_look()
-        failures = 0
+        retry = Retry(_RETRY)
         while True:
             self._changed.clear()
             try:
                 self.heartbeats.registered(await self._registry.register(self._node()))
-                failures = 0
+                retry.succeeded()
                 await self._stay()
             except (Refused, RegistryUnavailable) as error:
-                failures += 1
                 if str(error) != self.problem:
                     log.warning("not_registered", reason=str(error))
                 self.problem = str(error)
-                await asyncio.sleep(_RETRY.after(failures))
+                await retry.pause()
 
     async def _first_look(self) -> None:
         end = asyncio.get_running_loop().time() + FIRST_LOOK_SECONDS
@@ -85,10 +85,7 @@ class Registration:
             if left <= 0:
                 return
             self._changed.clear()
-            try:
-                async with asyncio.timeout(left):
-                    await self._changed.wait()
-            except TimeoutError:
+            if not await wait_for(self._changed, left):
                 return
 
     async def _stay(self) -> None:

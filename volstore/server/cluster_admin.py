@@ -20,6 +20,7 @@ from cluster.storage.sealing import Keyring
 from volstore.api.operator.cluster_admin import NewPeer, Past, PeerView, Reach, ServerStatus
 from volstore.api.operator.endpoints import Compacted
 from volstore.common.quorum import majority
+from volstore.common.tasks import Supervisor
 from volstore.common.text import bare_token
 from volstore.core.store.errors import ApiError
 from volstore.core.store.levels import LEVEL
@@ -221,7 +222,7 @@ class LogAdmin:
         self._last_backup: float | None = None
         self.scheduled: ScheduledBackups | None = None
         self._joining = Obstacles()
-        self._tasks: list[asyncio.Task[None]] = []
+        self._tasks = Supervisor(lambda error: self._log.fail(error))
 
     def status(self) -> ServerStatus:
         status = self._log.status()
@@ -391,36 +392,25 @@ class LogAdmin:
             asking = ask_to_be_added(
                 self._config.join, peer, self._has_its_vote, members, self._log.introduce, self._joining
             )
-            self._begin(asking, "joining")
+            self._tasks.start(asking)
 
     def begin_autopilot(self) -> None:
         """While this server leads: remove dead members and follow moved ones, as far as the settings say so."""
         if self._config.remove_dead_after:
-            self._begin(remove_the_dead(self._members, self.remove_peer, self._config.remove_dead_after), "removals")
+            self._tasks.start(remove_the_dead(self._members, self.remove_peer, self._config.remove_dead_after))
         if self._config.follow_moves:
-            self._begin(follow_moves(self._members, self._move_peer), "moves")
+            self._tasks.start(follow_moves(self._members, self._move_peer))
 
     def _members(self) -> tuple[MemberStatus, ...]:
         return self._log.status().members
-
-    def _begin(self, work: Coroutine[Any, Any, None], name: str) -> None:
-        task = asyncio.create_task(work, name=name)
-        task.add_done_callback(self._ended)
-        self._tasks.append(task)
 
     @property
     def removes_the_dead(self) -> bool:
         return self._config.remove_dead_after > 0
 
-    def _ended(self, work: asyncio.Task[None]) -> None:
-        if not work.cancelled() and (error := work.exception()) is not None:
-            self._log.fail(error)  # Otherwise a new server would wait for ever to be added.
-
     async def stop(self) -> None:
         """End the background tasks."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await self._tasks.stop()
 
     def _has_its_vote(self) -> bool:
         mine = (self._config.name, self._config.raft_advertise, self._log.incarnation, True)

@@ -24,6 +24,7 @@ from typing import Any
 import structlog
 
 from cluster.net.rate_limit import RateLimit
+from volstore.common.tasks import wait_for
 from volstore.common.text import with_commas
 from volstore.core.store.errors import Overloaded
 
@@ -261,10 +262,7 @@ class LogTail:
     async def read(self) -> bytes:
         while not self._lines and not self._ended:
             self._changed.clear()
-            try:
-                async with asyncio.timeout(ALIVE_EVERY if self._framed else None):
-                    await self._changed.wait()
-            except TimeoutError:
+            if not await wait_for(self._changed, ALIVE_EVERY if self._framed else None):
                 return b"{}\n"
         lines = [self._lines.popleft() for _ in range(len(self._lines))]
         if self._dropped:

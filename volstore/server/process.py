@@ -8,7 +8,6 @@ import gc
 import os
 import resource
 import signal
-import socket
 import sys
 import threading
 import time
@@ -23,6 +22,7 @@ from cluster.api import LogError
 from volstore.common.descriptors import raise_descriptor_limit
 from volstore.common.libraries import UnfitLibrary, check_server
 from volstore.core.store.errors import NoLeader
+from volstore.linux import systemd
 from volstore.server import gc_policy, logs
 from volstore.server.cluster_admin import cluster_to_serve
 from volstore.server.config.config import AgentConfig, ConfigError
@@ -230,14 +230,8 @@ def _is_a_duty(error: Exception) -> bool:
 
 def _notify(state: str) -> None:
     """Notify systemd of the service's state (sd_notify(3)), if it started this process."""
-    address = os.environ.get("NOTIFY_SOCKET")
-    if not address:
-        return
-    if address.startswith("@"):
-        address = "\0" + address[1:]
     try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as notify:
-            notify.sendto(state.encode(), address)
+        systemd.notify(state)
     except OSError as error:
         _log.warning("systemd_not_notified", state=state, reason=str(error))
 

@@ -36,6 +36,7 @@ from volstore.api.volumes.watch import VolumeWatch
 from volstore.backup.pruning import Owner
 from volstore.backup.sealed import BackupKeys
 from volstore.backup.token_secrets import TokenSecrets
+from volstore.common.tasks import Supervisor
 from volstore.common.text import host_and_port
 from volstore.core import codec
 from volstore.core.acl.rows import Caller
@@ -225,7 +226,6 @@ class RunningServer:
             keys=self._keys,
             key_file=config.encryption_key_file,
         )
-        self._in_background: list[asyncio.Task[None]] = []
         keeping: Callable[[Disk], Disk] = KeepingDisk if config.log_retention else lambda disk: disk
         self.log = ReplicatedLog(
             log_options(config, cluster_id, self._keys),
@@ -236,6 +236,7 @@ class RunningServer:
             random=random.SystemRandom(),
             log=log,
         )
+        self._in_background = Supervisor(self.log.fail)
         self.admin = LogAdmin(
             config,
             self.log,
@@ -464,7 +465,8 @@ class RunningServer:
             always.append(keep_renewed(lambda: (self._reloaded, self._tls), self._use_renewed, self.admin.note_renewal))
         if self._keys.current:
             always.append(self._sharing.run(self._shares_keys))
-        self._in_background = [asyncio.create_task(work) for work in always]
+        for work in always:
+            self._in_background.start(work)
         self.admin.begin_joining(self._members)
         self.admin.begin_autopilot()
         return address
@@ -487,7 +489,7 @@ class RunningServer:
         current = self._keys.current
         self._keys.use(keys)
         if self._keys.current != current:
-            self._in_background.append(asyncio.get_running_loop().create_task(self._rewrite()))
+            self._in_background.start(self._rewrite())
         self._backup_keyring.use(for_backups)
         self._keeps_secrets = config.acl_readable_secrets
         self._reloaded = config
@@ -545,9 +547,7 @@ class RunningServer:
     async def stop(self) -> None:
         if self._daily is not None:
             self._daily.cancel()
-        for task in self._in_background:
-            task.cancel()
-        await asyncio.gather(*self._in_background, return_exceptions=True)  # a backup's process ends with it
+        await self._in_background.stop()  # a backup's process ends with it
         await self.admin.stop()
         logs.tails.end()
         await self.http.stop()

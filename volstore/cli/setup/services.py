@@ -21,6 +21,7 @@ from volstore import shipped
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.cli.setup.machine import Machine
 from volstore.common.private_files import replace_private
+from volstore.linux.proc_stat import life_of, parse_life
 
 USER = "volstore"
 WAIT_SECONDS = 180.0
@@ -195,12 +196,6 @@ def _run(*command: str) -> str:
     return done.stdout.strip()
 
 
-def _life(stat: Path) -> tuple[bool, list[str]]:
-    """Whether a process has ended, and when it began (proc(5))."""
-    fields = stat.read_text().rpartition(")")[2].split()
-    return fields[:1] == ["Z"], fields[19:20]
-
-
 class Processes:
     """A service has NAME.log and NAME.pid in the directory, and in NAME.stat a copy of its process's /proc/PID/stat."""
 
@@ -250,7 +245,7 @@ class Processes:
         """The ID of the service's process. One with that ID and another time of start is another."""
         with suppress(OSError, ValueError):  # it has no ID, or there is no such process
             pid = int((self._directory / f"{name}.pid").read_text())
-            if _life(Path(f"/proc/{pid}/stat")) == _life(self._directory / f"{name}.stat"):
+            if life_of(pid) == parse_life((self._directory / f"{name}.stat").read_bytes()):
                 return pid
         return None
 

@@ -15,6 +15,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from volstore.linux.proc_stat import life_of
+
 PREFIX = "volstore-drill-"
 _OWNER = "owner"
 _PROCESSES = "processes"
@@ -97,11 +99,9 @@ def _mounts(folder: Path) -> Iterator[Path]:
 
 def _identity(pid: int) -> str | None:
     """A process's id and start time; None if there is no such process."""
-    stat = Path(f"/proc/{pid}/stat")
-    if stat.parent.parent.joinpath("self").exists():
-        text = _read(stat)
-        # The name, in parentheses, may contain anything; the 20th field after it is the start time.
-        return f"{pid} {text.rpartition(')')[2].split()[19]}" if text else None
+    if Path("/proc/self").exists():
+        life = life_of(pid)
+        return None if life is None else f"{pid} {life.started}"
     found = subprocess.run(["ps", "-o", "lstart=", "-p", str(pid)], capture_output=True, text=True, check=False)
     return f"{pid} {found.stdout.strip()}" if found.stdout.strip() else None
 

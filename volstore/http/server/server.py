@@ -17,6 +17,7 @@ import structlog
 from aiohttp import web
 from aiohttp.web_request import BaseRequest
 
+from volstore.common.tasks import Supervisor
 from volstore.common.text import join_address
 from volstore.core.store.errors import ApiError
 from volstore.http.auth.audit import NOT_AUDITED, AuditedRequest, AuditLog
@@ -87,7 +88,7 @@ class HttpServer:
         self._runner: web.ServerRunner | None = None
         self._plain: PlainConnections | None = None
         self._listener: HttpListener | None = None
-        self._leaderless: asyncio.Task[None] | None = None
+        self._in_background = Supervisor()
         self.admission = Admission(room_for(settings.max_connections), settings.max_connections_per_client)
 
     async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> str:
@@ -114,7 +115,7 @@ class HttpServer:
         self._listener = HttpListener(
             listening, self.admission, connection, tls, self._scheduler, handshake_timeout=self._settings.head_deadline
         )
-        self._leaderless = loop.create_task(watch_for_leader(self._registry, lambda: self._settings.deadline))
+        self._in_background.start(watch_for_leader(self._registry, lambda: self._settings.deadline))
         bound = listening.getsockname()
         return join_address(bound[0], bound[1])
 
@@ -122,10 +123,7 @@ class HttpServer:
         """Answer blocking queries with the present state, finish running requests, and close the connections."""
         self._registry.watch.close()
         self._registry.events.close()
-        if self._leaderless is not None:
-            self._leaderless.cancel()
-            await asyncio.wait([self._leaderless])
-            self._leaderless = None
+        await self._in_background.stop()
         if self._listener is not None:
             await self._listener.close()
             self._listener = None

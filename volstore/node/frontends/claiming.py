@@ -13,7 +13,7 @@ from functools import lru_cache
 from typing import Any, TypeVar
 
 from volstore.client import segment
-from volstore.csi.codes import Backoff
+from volstore.common.retry import Backoff, until_done
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import HOLD_SUFFIX, READ, WRITE, Claim, RegistryUnavailable, is_hold
 
@@ -335,12 +335,7 @@ class Claiming:
 
     async def _again(self, do: Callable[[], Awaitable[T]]) -> T:
         """Repeat a request until a server answers. Raises Failed for a refusal."""
-        failures = 0
-        while True:
-            try:
-                return await do()
-            except Refused as error:
-                raise Failed(str(error)) from None
-            except RegistryUnavailable:
-                failures += 1
-                await asyncio.sleep(_RETRY.after(failures))
+        try:
+            return await until_done(do, RegistryUnavailable, _RETRY)
+        except Refused as error:
+            raise Failed(str(error)) from None

@@ -15,6 +15,7 @@ from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
 from typing import Any
 
+from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.sockets import make_room
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Failed, Step, Wanted
@@ -51,12 +52,10 @@ class Control:
         """Serve until cancelled. Raises OSError if the socket can't be made."""
         self._path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         make_room(self._path)
-        answering: set[asyncio.Task[None]] = set()
+        answering = Supervisor(log_only)
 
         def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            task = asyncio.ensure_future(self._answer(reader, writer))
-            answering.add(task)
-            task.add_done_callback(answering.discard)
+            answering.start(self._answer(reader, writer))
 
         before = os.umask(0o177)
         try:
@@ -71,9 +70,7 @@ class Control:
             await asyncio.Event().wait()
         finally:
             server.close()
-            for task in answering:  # some wait for minutes, and since Python 3.12 a server waits for all of them
-                task.cancel()
-            await asyncio.gather(*answering, return_exceptions=True)
+            await answering.stop()  # some wait for minutes, and since Python 3.12 a server waits for all of them
             with contextlib.suppress(FileNotFoundError):
                 self._path.unlink()
 

@@ -19,6 +19,7 @@ from weakref import WeakValueDictionary
 import structlog
 from msgspec.structs import replace
 
+from volstore.common.tasks import wait_for
 from volstore.linux.workload import remove_cgroup
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Claiming, Failed, Step, Wanted
@@ -498,9 +499,7 @@ class Holds:
                 self._freed = False
                 self._reconciler.reconcile()
             waits = any(hold.key.kind != CONTAINER for hold in holds)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(due, LOOK_SECONDS if waits else UNUSED_SECONDS)):
-                    await self._changed.wait()
+            await wait_for(self._changed, min(due, LOOK_SECONDS if waits else UNUSED_SECONDS))
             await asyncio.sleep(len(holds) * _SECONDS_A_HOLD)
 
     def _is_locked(self, path: str) -> bool:
@@ -560,9 +559,7 @@ class Holds:
     async def _end_unused(self) -> None:
         clock = asyncio.get_running_loop().time
         while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_SECONDS if self._closing else SEARCH_SECONDS):
-                    await self._to_search.wait()
+            await wait_for(self._to_search, LOOK_SECONDS if self._closing else SEARCH_SECONDS)
             self._to_search.clear()
             if not (holds := [hold for hold in self.every() if hold.key.kind == CONTAINER]):
                 continue

@@ -12,7 +12,8 @@ from collections.abc import AsyncGenerator
 import structlog
 
 from volstore.client import segment
-from volstore.csi.codes import Backoff
+from volstore.common.retry import Backoff, Retry
+from volstore.common.tasks import wait_for
 from volstore.node.frontends.claiming import Failed, Step, Wanted
 from volstore.node.frontends.hold_store import RUN
 from volstore.node.frontends.holds import Holds
@@ -88,7 +89,7 @@ class Standbys:
 
     async def _follow(self, wanted: Wanted, run_id: str, owner: Process) -> AsyncGenerator[Step]:
         """A row that vanishes, as in a restore, is made again. A volume that vanishes isn't."""
-        joined, failures, may_create = 0, 0, bool(wanted.volume_class)
+        joined, retry, may_create = 0, Retry(_RETRY), bool(wanted.volume_class)
         while (work := self._reconciler.work) is not None:
             row = self._listed().get((wanted.namespace, wanted.volume))
             if work.revoked:
@@ -103,11 +104,11 @@ class Standbys:
                     yield _step(row)
             elif work.index >= joined:
                 try:
-                    joined, failures = await self._join(wanted, run_id, may_create=may_create), 0
+                    joined = await self._join(wanted, run_id, may_create=may_create)
+                    retry.succeeded()
                 except RegistryUnavailable as error:
-                    failures += 1
                     yield Step("waits", f"the registry can't be asked: {error}")
-                    await asyncio.sleep(_RETRY.after(failures))
+                    await retry.pause()
                     continue
             if self._reconciler.work is work:
                 await self._reconciler.news()
@@ -145,9 +146,7 @@ class Standbys:
                 for row in loose:
                     if row.run_id in self._ended or not self._lives(row.run_id):
                         await self._leave(row)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_SECONDS if loose else None):
-                        await self._changed.wait()
+                await wait_for(self._changed, LOOK_SECONDS if loose else None)
 
     async def _follow_work(self) -> None:
         while True:

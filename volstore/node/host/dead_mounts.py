@@ -4,11 +4,11 @@ access fails."""
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Mapping
 
 import structlog
 
+from volstore.common.tasks import wait_for
 from volstore.node.host.host import Host
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.record import DONE, Record, Target
@@ -54,9 +54,7 @@ class DeadMounts:
     async def watch(self) -> None:
         """Until cancelled."""
         while True:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(LOOK_SECONDS):
-                    await self._due.wait()
+            await wait_for(self._due, LOOK_SECONDS)
             self._due.clear()
             self._faults = {key: faults for key, faults in self._faults.items() if self.about(key)}
             await self._look([(key, item) for key, record in self._records().items() for item in record.targets])

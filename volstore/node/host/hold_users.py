@@ -10,6 +10,7 @@ from typing import NamedTuple
 from volstore.linux import namespaces, processes
 from volstore.linux.mountinfo import Mount, MountTable
 from volstore.linux.namespaces import Namespace
+from volstore.linux.proc_stat import life_of
 
 _CGROUPS = "/sys/fs/cgroup/"
 
@@ -23,11 +24,8 @@ class Process(NamedTuple):
 
 def process(pid: int) -> Process | None:
     """None if it has ended."""
-    try:
-        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):
-        return None
-    return None if fields[0] in (b"Z", b"X") else Process(pid, int(fields[19]))
+    life = life_of(pid)
+    return None if life is None or life.ended else Process(pid, life.started)
 
 
 def is_own_cgroup(path: str) -> bool:

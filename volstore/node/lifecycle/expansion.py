@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 from collections.abc import Awaitable, Callable
 
 import structlog
 
+from volstore.common.retry import until_done
 from volstore.csi.calls import CallFailed
 from volstore.csi.codes import BACKOFFS, NOT_SENT, UNKNOWN, classify
 from volstore.node.reconcile import requests
@@ -115,10 +115,4 @@ class Expansions:
     async def _tell(self, result: Expansion) -> None:
         say = log.warning if result.error else log.info
         say("expansion_ended", volume=result.external_id, bytes=result.capacity_bytes, error=result.error)
-        for failures in itertools.count(1):
-            try:
-                await self._report(result)
-            except RegistryUnavailable:
-                await asyncio.sleep(RETRY.after(failures))
-            else:
-                break
+        await until_done(lambda: self._report(result), RegistryUnavailable, RETRY)

@@ -15,6 +15,8 @@ from typing import Any, Protocol
 
 from msgspec.structs import replace
 
+from volstore.common.retry import Retry
+from volstore.common.tasks import wait_for
 from volstore.csi.calls import CallFailed, secrets_in, shown
 from volstore.csi.codes import NOT_SENT
 from volstore.node.lifecycle.attempts import Attempt, TakenAttempts
@@ -129,22 +131,21 @@ class VolumeOperations:
         if operation.kind in _QUESTIONS:  # nobody waits longer for its answer
             await asyncio.sleep(lease.until - time.monotonic())
             return "the plugin hasn't answered in time"
-        failures = 0
+        retry, pause = Retry(RETRY), None
         while (left := lease.until - time.monotonic()) > 0:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(left, RETRY.after(failures)) if failures else left / 2):
-                    await lease.unlisted.wait()
+            await wait_for(lease.unlisted, left / 2 if pause is None else min(left, pause))
             lease.unlisted.clear()
             asked_at = time.monotonic()
             try:
                 async with asyncio.timeout(lease.until - asked_at):
                     seconds = await self._registry.renew(operation.id, operation.attempt)
             except (RegistryUnavailable, TimeoutError):
-                failures += 1
+                pause = retry.failed()
                 continue
             if seconds is None:
                 return "the servers have ended the attempt"
-            lease.until, failures = asked_at + seconds, 0
+            lease.until, pause = asked_at + seconds, None
+            retry.succeeded()
         return "no server has renewed its lease"
 
     async def _call(self, operation: Operation, lease: _Lease) -> Outcome:

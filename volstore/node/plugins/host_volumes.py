@@ -19,7 +19,8 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from volstore.csi.codes import Backoff
+from volstore.common.retry import Backoff, Retry
+from volstore.common.tasks import Supervisor, wait_for
 from volstore.linux import children as programs
 from volstore.linux import mountinfo
 from volstore.linux.children import in_child
@@ -265,6 +266,7 @@ class HostVolumes:
         self._changed = changed
         self._wanted: dict[str, HostVolume] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._supervisor = Supervisor()
         self._news = asyncio.Event()
         self._there: dict[str, HostVolume] = {}
         self._made: set[str] = set()
@@ -310,16 +312,9 @@ class HostVolumes:
                 self._news.clear()
                 due = self._start_tasks()
                 await self._look()
-                try:
-                    async with asyncio.timeout_at(due):
-                        await self._news.wait()
-                except TimeoutError:
-                    continue
+                await wait_for(self._news, due - asyncio.get_running_loop().time())
         finally:
-            tasks = list(self._tasks.values())
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks, return_exceptions=True)
+            await self._supervisor.stop()
 
     def _start_tasks(self) -> float:
         """Returns when to look again, by the loop's clock."""
@@ -330,9 +325,9 @@ class HostVolumes:
             if id in self._tasks:
                 continue
             if volume.todo or volume.leaving:
-                self._tasks[id] = asyncio.create_task(self._do(id))
+                self._tasks[id] = self._supervisor.start(self._do(id))
             elif self._lacks_create(volume) and (id not in self._failed or self._failed[id].due <= now):
-                self._tasks[id] = asyncio.create_task(self._make_again(volume))
+                self._tasks[id] = self._supervisor.start(self._make_again(volume))
         return min([now + LOOK_SECONDS, *(one.due for one in self._failed.values() if one.due > now)])
 
     def _lacks_create(self, volume: HostVolume) -> bool:
@@ -374,7 +369,7 @@ class HostVolumes:
 
     async def _do(self, id: str) -> None:
         """Make, change or remove one volume; repeat until it is done or no longer wanted."""
-        failures = 0
+        retry = Retry(_RETRY)
         try:
             while (volume := self._wanted.get(id)) is not None and (volume.todo or volume.leaving):
                 outcome = await self._outcome(volume)
@@ -389,10 +384,9 @@ class HostVolumes:
                     if not outcome.get("Error"):
                         self._done(volume, outcome.get("Path", ""))
                         return
-                failures += 1
                 if volume.todo and outcome.get("Error"):
                     return  # the registry removes a volume that couldn't be made
-                await asyncio.sleep(_RETRY.after(failures))
+                await retry.pause()
         finally:
             del self._tasks[id]
             self._news.set()

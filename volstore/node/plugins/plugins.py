@@ -13,6 +13,8 @@ from typing import Any, Protocol
 import msgspec
 import structlog
 
+from volstore.common.retry import Backoff, Retry
+from volstore.common.tasks import Supervisor
 from volstore.csi.calls import CallFailed, Driver, shown
 from volstore.csi.codes import NOT_SENT, UNKNOWN, classify
 from volstore.node.reconcile.record import PluginView
@@ -190,7 +192,7 @@ class Plugin:
 
     async def watch(self) -> None:
         """Keep `fingerprint` and `why_not` up to date, until cancelled."""
-        wait_seconds = DIAL_SECONDS
+        retry = Retry(Backoff(DIAL_SECONDS, LONGEST_DIAL_SECONDS))
         while True:
             try:
                 fingerprint = await take_fingerprint(
@@ -202,11 +204,10 @@ class Plugin:
             else:
                 self._is("" if ready else f"plugin {self.id} is still starting", fingerprint)
                 if ready:
-                    wait_seconds = DIAL_SECONDS
+                    retry.succeeded()
                     await self._while_well()
                     continue
-            await asyncio.sleep(wait_seconds)
-            wait_seconds = min(2 * wait_seconds, LONGEST_DIAL_SECONDS)
+            await retry.pause()
 
     async def _while_well(self) -> None:
         """Probe a healthy plugin. Returns when its fingerprint must be read again."""
@@ -252,23 +253,22 @@ class Plugins:
     def __init__(self, settings: Mapping[str, PluginSettings], on_change: Callable[[str], None]) -> None:
         self._plugins = {plugin_id: Plugin(plugin_id, one, on_change) for plugin_id, one in settings.items()}
         self._on_change = on_change
-        self._watching: list[asyncio.Task[Any]] = []
+        self._watching = Supervisor()
         self._started = False
 
     def add(self, plugin_id: str, settings: PluginSettings) -> None:
         """Add a plugin with a new ID, before or after the start."""
         plugin = self._plugins[plugin_id] = Plugin(plugin_id, settings, self._on_change)
         if self._started:
-            self._watching.append(asyncio.create_task(plugin.watch()))
+            self._watching.start(plugin.watch())
 
     def start(self) -> None:
         self._started = True
-        self._watching = [asyncio.create_task(plugin.watch()) for plugin in self._plugins.values()]
+        for plugin in self._plugins.values():
+            self._watching.start(plugin.watch())
 
     async def close(self) -> None:
-        for task in self._watching:
-            task.cancel()
-        await asyncio.gather(*self._watching, return_exceptions=True)
+        await self._watching.stop()
         for plugin in self._plugins.values():
             plugin.close()
 

@@ -10,8 +10,10 @@ from typing import Any, NamedTuple
 
 import structlog
 
+from volstore.common.retry import Backoff, Retry, until_done
+from volstore.common.tasks import Supervisor
 from volstore.csi.calls import CallFailed
-from volstore.csi.codes import NOT_SENT, Backoff, classify
+from volstore.csi.codes import NOT_SENT, classify
 from volstore.node.plugins.plugins import Plugin, Plugins
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.requests import known_mode
@@ -63,6 +65,7 @@ class Operations:
         self._call_seconds = call_seconds
         self._clock = clock
         self._running: dict[tuple[str, int], asyncio.Task[None]] = {}
+        self._supervisor = Supervisor()
         self._calling: dict[tuple[str, int], _Calling] = {}
         self._listed: Collection[tuple[str, int]] = ()
 
@@ -75,7 +78,7 @@ class Operations:
             if key not in self._running:
                 lease = _Lease(sent_at + (held_ns + operation.lease_ns) / 1e9)
                 self._calling[key] = _Calling(index, asyncio.Event())
-                self._running[key] = asyncio.create_task(self._run(operation, lease))
+                self._running[key] = self._supervisor.start(self._run(operation, lease))
         for key in [key for key, task in self._running.items() if task.done() and key not in listed]:
             del self._running[key]
 
@@ -86,12 +89,10 @@ class Operations:
         """
         for operation in operations:
             key = (operation.id, operation.attempt)
-            self._running[key] = asyncio.create_task(tell(self._reports, operation, disowned(operation)))
+            self._running[key] = self._supervisor.start(tell(self._reports, operation, disowned(operation)))
 
     async def close(self) -> None:
-        for task in self._running.values():
-            task.cancel()
-        await asyncio.gather(*self._running.values(), return_exceptions=True)
+        await self._supervisor.stop()
 
     async def over(self, index: int) -> None:
         """Wait until all calls from work before `index` have ended."""
@@ -118,7 +119,7 @@ class Operations:
         assert plugin.fingerprint is not None
         name = CALLS[operation.kind]
         request = _request(operation, plugin.fingerprint.controller_rpcs)
-        failures = 0
+        retry = Retry(RETRY)
         while True:
             async with contextlib.AsyncExitStack() as held:
                 # Take the plugin's slot first: waiting for it must not block the volume's other calls.
@@ -137,8 +138,7 @@ class Operations:
                     unanswered = not error.answered and not gone
                 else:
                     return Outcome(attempt=operation.attempt, code="OK", result=answer)
-            failures += 1
-            pause = RETRY.after(failures)
+            pause = retry.failed()
             if classify(name, code) != NOT_SENT or lease.left(self._clock()) <= pause:
                 return Outcome(attempt=operation.attempt, code=code, message=message, unanswered=unanswered)
             await asyncio.sleep(pause)
@@ -153,15 +153,7 @@ def disowned(operation: Operation) -> Outcome:
 async def tell(reports: Reports, operation: Operation, outcome: Outcome) -> None:
     """Report an outcome until the registry has it."""
     log.info("operation_ended", operation=operation.id, attempt=operation.attempt, code=outcome.code)
-    failures = 0
-    while True:
-        try:
-            await reports.outcome(operation.id, outcome)
-        except RegistryUnavailable:
-            failures += 1
-            await asyncio.sleep(RETRY.after(failures))
-        else:
-            return
+    await until_done(lambda: reports.outcome(operation.id, outcome), RegistryUnavailable, RETRY)
 
 
 def _unfit(operation: Operation, plugin: Plugin | None) -> tuple[str, str] | None:

@@ -18,7 +18,9 @@ from typing import Any, NamedTuple
 import structlog
 from msgspec.structs import replace
 
-from volstore.csi.codes import BACKOFFS, FINAL, UNKNOWN, WAITS, Backoff, classify
+from volstore.common.retry import Backoff, Retry
+from volstore.common.tasks import Supervisor, wait_for
+from volstore.csi.codes import BACKOFFS, FINAL, UNKNOWN, WAITS, classify
 from volstore.csi.codes import DONE as CERTAIN
 from volstore.linux.mountinfo import MountTable, MountWatch
 from volstore.node.host.dead_mounts import DeadMounts
@@ -254,6 +256,8 @@ class Reconciler:
         self._forgotten: set[VolumeKey] = set()
         """Volumes whose records stay on the disk until the registry has a report without them. Otherwise the next node
         agent would have to assume that calls for them may still run."""
+        self._drivers = Supervisor()
+        """The tasks that execute the steps of each volume."""
         self._to_report = asyncio.Event()
         self._awaited = asyncio.Event()
         """A user waits for the next report, and no other step is under way that it could include."""
@@ -276,33 +280,30 @@ class Reconciler:
             await self._stop()
 
     async def _stop(self) -> None:
-        tasks = [volume.task for volume in self._volumes.values() if volume.task]
         for volume in self._volumes.values():
             if volume.timer:
                 volume.timer.cancel()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await self._drivers.stop()
         await self._operations.close()
         await self.plugins.close()
 
     async def _poll(self) -> None:
-        index, failures = 0, 0
+        index, retry = 0, Retry(REGISTRY_RETRY)
         while True:
             sent_at = self._clock()
             try:
                 work = await self._source.poll(index)
             except RegistryUnavailable as error:
-                failures += 1
-                if failures == 1:
+                if not retry.failures:
                     log.warning("registry_unavailable", reason=str(error))
-                await asyncio.sleep(REGISTRY_RETRY.after(failures))
+                await retry.pause()
                 continue
             self.take(work)
             if not index:
                 self._operations.disown(work.operations)
             self._operations.take(work.operations, sent_at, work.held_ns, work.index)
-            failures, index = 0, work.index
+            retry.succeeded()
+            index = work.index
             if (apart := self._apart()) > REPORT_APART_SECONDS:
                 await asyncio.sleep(min(apart, LONGEST_POLL_APART))
 
@@ -396,7 +397,7 @@ class Reconciler:
         for key in self._desired | self.records | self._revoked:
             volume = self._volume(key)
             if volume.task is None and isinstance(self._next(key, volume, table)[0], Step):
-                volume.task = asyncio.create_task(self._drive(key, volume))
+                volume.task = self._drivers.start(self._drive(key, volume))
         for key in [key for key, volume in self._volumes.items() if self._is_idle(key, volume)]:
             del self._volumes[key]
 
@@ -561,12 +562,10 @@ class Reconciler:
             volume.pause(step.item, outcome, now)
 
     async def _report(self) -> None:
-        failures = 0
+        retry = Retry(REGISTRY_RETRY)
         while True:
             await self._to_report.wait()
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(max(REPORT_APART_SECONDS, min(self._apart(), LONGEST_REPORT_APART))):
-                    await self._awaited.wait()
+            await wait_for(self._awaited, max(REPORT_APART_SECONDS, min(self._apart(), LONGEST_REPORT_APART)))
             self._awaited.clear()
             self._to_report.clear()
             if self.work is None:
@@ -590,14 +589,13 @@ class Reconciler:
             forgotten, self._forgotten = self._forgotten, set()
             try:
                 await self._reports.attachments(report)
-                failures = 0
+                retry.succeeded()
                 self._remove_records(forgotten - self._forgotten - self.records.keys())
             except RegistryUnavailable as error:
                 self._forgotten |= forgotten
-                failures += 1
-                if failures == 1:
+                if not retry.failures:
                     log.warning("report_not_taken", reason=str(error))
-                await asyncio.sleep(REGISTRY_RETRY.after(failures))
+                await retry.pause()
                 self._to_report.set()
 
     def _remove_records(self, keys: Collection[VolumeKey]) -> None:

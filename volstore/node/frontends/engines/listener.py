@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.sockets import make_room
 from volstore.node.frontends.claiming import Failed
 
@@ -76,16 +77,14 @@ def open_socket(path: Path | None) -> Listening | None:
 
 async def serve(listening: socket.socket, answering: Answering) -> None:
     """Serve until cancelled. The socket's file stays: without it Docker would forget the plugin."""
-    loop, tasks = asyncio.get_running_loop(), set[asyncio.Task[None]]()
+    loop, conversations = asyncio.get_running_loop(), Supervisor(log_only)
 
     def accept() -> None:
         try:
             connection, _ = listening.accept()
         except BlockingIOError:
             return
-        task = loop.create_task(_converse(connection, answering))
-        tasks.add(task)
-        task.add_done_callback(tasks.discard)
+        conversations.start(_converse(connection, answering))
 
     # Not asyncio's server, which drops what it has just accepted when it closes, and since Python 3.13 its file too.
     listening.setblocking(False)
@@ -95,11 +94,7 @@ async def serve(listening: socket.socket, answering: Answering) -> None:
     finally:
         loop.remove_reader(listening)
         listening.close()
-        if tasks:
-            await asyncio.wait(tasks, timeout=LAST_SECONDS)
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await conversations.stop(grace_seconds=LAST_SECONDS)
 
 
 async def _converse(connection: socket.socket, answering: Answering) -> None:

@@ -1,0 +1,53 @@
+"""Repeats work that has failed, with pauses that grow, so that a server or a driver in trouble isn't flooded."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import TypeVar
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Backoff:
+    """The seconds before the next try: `first` after one failure, and twice as many after each further failure, up to
+    `longest`."""
+
+    first: float
+    longest: float
+
+    def after(self, failures: int) -> float:
+        """The pause after this many failures in a row, which must be at least one."""
+        return float(min(self.longest, self.first * 2 ** min(failures - 1, 30)))
+
+
+@dataclass(slots=True)
+class Retry:
+    """Counts the failures in a row of one loop. Use `until_done` if the loop would do nothing but try again."""
+
+    backoff: Backoff
+    failures: int = 0
+
+    def failed(self) -> float:
+        """Count a failure, and return the seconds until the next try."""
+        self.failures += 1
+        return self.backoff.after(self.failures)
+
+    async def pause(self) -> None:
+        """Count a failure, and sleep until the next try."""
+        await asyncio.sleep(self.failed())
+
+    def succeeded(self) -> None:
+        self.failures = 0
+
+
+async def until_done(work: Callable[[], Awaitable[T]], passing: type[Exception], backoff: Backoff) -> T:
+    """Repeat `work` for as long as it raises `passing`, and return its result. Other exceptions reach the caller."""
+    retry = Retry(backoff)
+    while True:
+        try:
+            return await work()
+        except passing:
+            await retry.pause()
