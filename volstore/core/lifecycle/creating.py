@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from volstore.core.attachments.claiming import reaches
 from volstore.core.classes.use import filled
 from volstore.core.failover.settings import set_failover
-from volstore.core.lifecycle import clean_ups, guards, operations, placement, texts
+from volstore.core.lifecycle import clean_ups, guards, lives, operations, placement, texts
 from volstore.core.lifecycle.operations import unique_name
 from volstore.core.lifecycle.rows import (
     CANCELLED,
@@ -247,7 +247,7 @@ def _register(state: State, one: VolumeOperation, given: Volume, result: CallRes
         home=one.executor if is_local else "",
         asked=(given.requested_capacity_min, given.requested_capacity_max),
     )
-    disk = kept or made
+    disk = lives.begun(state, made, kept, result.size) if lives.in_force(state) else kept or made
     late_until = max(disk.late_until, one.late_until)
     state.lifecycle.put_disk(replace(disk, volume_id=one.volume_id, csi_name=one.csi_name, late_until=late_until))
     operations.end(state, replace(one, external_id=result.id, late_until=0), DONE)

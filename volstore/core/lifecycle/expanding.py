@@ -12,7 +12,7 @@ from volstore.core.attachments.rows import Attachment
 from volstore.core.claims.rows import WRITE
 from volstore.core.classes.use import class_of, size_refusal
 from volstore.core.lifecycle import guards, operations, placement, texts
-from volstore.core.lifecycle.rows import DONE, EXPAND, EXPAND_VOLUME, CallResult, Disk, VolumeOperation
+from volstore.core.lifecycle.rows import DONE, EXPAND, EXPAND_VOLUME, CallResult, Disk, FullDisk, VolumeOperation
 from volstore.core.nodes import executors as able
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
@@ -152,7 +152,7 @@ def take_report(state: State, node_id: str, plugin_id: str, external_id: str, ca
 
 
 def _put(state: State, disk: Disk) -> None:
-    if disk.csi_name or disk.expand_to:
+    if disk.csi_name or disk.expand_to or isinstance(disk, FullDisk):
         state.lifecycle.put_disk(disk)
     else:
         state.lifecycle.remove_disk(disk)

@@ -10,7 +10,7 @@ from hashlib import blake2b
 
 from msgspec.structs import replace
 
-from volstore.core.lifecycle import placement
+from volstore.core.lifecycle import lives, placement
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     CLEAN_UP,
@@ -22,6 +22,7 @@ from volstore.core.lifecycle.rows import (
     QUEUED,
     SECOND,
     VolumeOperation,
+    full_operation,
 )
 from volstore.core.nodes.executors import Executor, at_once, executors
 from volstore.core.rules import Refusal, short
@@ -59,6 +60,8 @@ def begin(state: State, one: VolumeOperation) -> str:
     number = 0
     while state.lifecycle.operations.get(id := f"{OPERATION_PREFIX}{state.index}-{number}") is not None:
         number += 1
+    if lives.in_force(state):
+        one = replace(full_operation(one), progress_at=state.log_time)
     caller = one.caller or state.recorder.caller
     date = state.stamp or one.modify_time  # a move of log time has no date
     store(state, replace(one, id=id, caller=caller, create_index=state.index, create_time=date))

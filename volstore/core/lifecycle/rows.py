@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from msgspec import field
+from msgspec.structs import asdict
 
 from volstore.core.acl.rows import Caller
 from volstore.core.store.frozen import Frozen
@@ -62,6 +63,26 @@ class Disk(Frozen, frozen=True, kw_only=True):
     may_return: bool = False
 
 
+class FullDisk(Disk, frozen=True, kw_only=True):
+    """A disk as of level 10."""
+
+    born: int = 0
+    """The index at which this life of the disk began. Drivers use IDs again, so the ID alone is no identity (lives.py).
+    """
+    size: int = 0
+    """The bytes that the disk certainly has, also if its driver states no capacity; 0 if they are unknown."""
+    doubtful_size: int = 0
+    """The bytes that it may have, after an expansion without a certain result."""
+    expands_until: int = 0
+    """The log time until which an unanswered expansion may still set the disk to `doubtful_size`."""
+    directory: str = ""
+    """Where on a share the disk lies, if a parameter chose that instead of the driver (parameters.py)."""
+
+
+def full_disk(disk: Disk) -> FullDisk:
+    return disk if isinstance(disk, FullDisk) else FullDisk(**asdict(disk))
+
+
 class VolumeSnapshot(Frozen, frozen=True, kw_only=True):
     """A snapshot that was taken here. `id` is the driver's, and `external_id` its source's.
 
@@ -97,6 +118,22 @@ class VolumeSnapshot(Frozen, frozen=True, kw_only=True):
     @property
     def key(self) -> str:
         return snapshot_key(self.plugin_id, self.id)
+
+
+class FullSnapshot(VolumeSnapshot, frozen=True, kw_only=True):
+    """A snapshot as of level 10. These fields describe its source at the time when the snapshot was begun."""
+
+    source_born: int = 0
+    """The life of the source's disk: its `born`."""
+    class_name: str = ""
+    capacity: int = 0
+    """The source's bytes; 0 if they were unknown. The driver's `size` is often only the bytes that were in use."""
+    must_grow: bool = False
+    """The source's file system was still smaller than its disk."""
+
+
+def full_snapshot(row: VolumeSnapshot) -> FullSnapshot:
+    return row if isinstance(row, FullSnapshot) else FullSnapshot(**asdict(row))
 
 
 def snapshot_key(plugin_id: str, id: str) -> str:
@@ -198,6 +235,29 @@ class VolumeOperation(Frozen, frozen=True, kw_only=True):
     def holds(self, now: int) -> bool:
         """Whether anything of it may still happen or exist at the driver, without a row of its own."""
         return not self.ended or self.state == LEAKED or self.late_until > now
+
+
+class FullOperation(VolumeOperation, frozen=True, kw_only=True):
+    """An operation that was begun at level 10 or later."""
+
+    source_born: int = 0
+    """Of a snapshot: the life of its source's disk."""
+    source_size: int = 0
+    """Of a snapshot or a copy: the bytes of its source; 0 if they are unknown."""
+    must_grow: bool = False
+    """The source's file system is still smaller than its disk."""
+    offered: tuple[Topology, ...] = ()
+    """Of a create that requires no topology: those of the plugin's nodes, so that some node can reach the disk."""
+    exhausted: tuple[str, ...] = ()
+    """Of a create: the nodes whose controllers had no room for the disk."""
+    directory: str = ""
+    """As in FullDisk."""
+    progress_at: int = 0
+    """The log time at which the operation was begun, or a call of it last succeeded."""
+
+
+def full_operation(operation: VolumeOperation) -> FullOperation:
+    return operation if isinstance(operation, FullOperation) else FullOperation(**asdict(operation))
 
 
 class CallResult(Frozen, frozen=True, kw_only=True):

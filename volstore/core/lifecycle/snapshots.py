@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.history.changes import SNAPSHOT_NAME
-from volstore.core.lifecycle import clean_ups, guards, operations, placement, texts
+from volstore.core.lifecycle import clean_ups, guards, lives, operations, placement, texts
 from volstore.core.lifecycle.creating import cancellation
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
@@ -17,9 +17,12 @@ from volstore.core.lifecycle.rows import (
     REMOVE_SNAPSHOT,
     SNAPSHOT,
     CallResult,
+    FullOperation,
     Root,
     VolumeOperation,
     VolumeSnapshot,
+    full_operation,
+    full_snapshot,
 )
 from volstore.core.nodes import executors as able
 from volstore.core.rules import Refusal, quoted
@@ -95,6 +98,15 @@ def take(
     held = lifecycle.naming(plugin_id, name, state.log_time, snapshot=True)
     if row is None and (held or lifecycle.has_csi_name(plugin_id, name)):
         one = replace(one, csi_name=operations.unique_name(state, one))
+    if lives.in_force(state):
+        source = lives.pin(state, volume)
+        one = replace(
+            full_operation(one),
+            class_name=source.class_name,
+            source_born=source.born,
+            source_size=lives.known_size(state, volume),
+            must_grow=bool(source.expand_to),
+        )
     id = operations.begin(state, one)
     operations.assign(state, plugin_id)
     return id
@@ -131,7 +143,7 @@ def cut(state: State, one: VolumeOperation, result: CallResult) -> None:
 
 def _new(state: State, one: VolumeOperation, result: CallResult) -> VolumeSnapshot:
     source = _source(state, one.namespace, one.volume_id, one.plugin_id, one.external_id)
-    return VolumeSnapshot(
+    row = VolumeSnapshot(
         plugin_id=one.plugin_id,
         id=result.id,
         namespace=one.namespace,
@@ -148,6 +160,15 @@ def _new(state: State, one: VolumeOperation, result: CallResult) -> VolumeSnapsh
         home=one.home,
         subdirectory=(one.root or Root()).subdirectory,
         create_index=state.index,
+    )
+    if not isinstance(one, FullOperation):
+        return row
+    return replace(
+        full_snapshot(row),
+        source_born=one.source_born,
+        class_name=one.class_name,
+        capacity=one.source_size,
+        must_grow=one.must_grow,
     )
 
 

@@ -22,13 +22,16 @@ from volstore.core.lifecycle.rows import (
     SNAPSHOT,
     VOLUME_SNAPSHOT,
     Disk,
+    FullDisk,
+    FullOperation,
+    FullSnapshot,
     Question,
     VolumeOperation,
     VolumeSnapshot,
     snapshot_key,
 )
 from volstore.core.store.rows import Note, Rows
-from volstore.core.store.tables import Sizes, Stored, Table
+from volstore.core.store.tables import Sizes, Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
 from volstore.core.volumes.rows import Volume
 
@@ -112,6 +115,7 @@ def _snapshot_keys(row: VolumeSnapshot) -> Iterator[Hashable]:
     yield "name", row.plugin_id, row.namespace, row.name
     yield "volume", row.namespace, row.volume_id
     yield "namespace", row.namespace
+    yield "disk", row.plugin_id, row.external_id
 
 
 def _due(one: VolumeOperation) -> int:
@@ -125,7 +129,17 @@ class Lifecycle:
     """Each table is absent from the state's bytes while it is empty. Lists of operations are oldest first."""
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
-        self.operations = Rows(OPERATION, "volume-ops", VolumeOperation, attrgetter("id"), tombstones, note)
+        self.operation_sizes = Sizes()
+        self.operations = Rows(
+            OPERATION,
+            "volume-ops",
+            VolumeOperation,
+            attrgetter("id"),
+            tombstones,
+            note,
+            grown(VolumeOperation, FullOperation),
+            self.operation_sizes,
+        )
         self.snapshot_sizes = Sizes()
         self.snapshots = Rows(
             VOLUME_SNAPSHOT,
@@ -134,9 +148,12 @@ class Lifecycle:
             attrgetter("key"),
             tombstones,
             note,
-            sizes=self.snapshot_sizes,
+            grown(VolumeSnapshot, FullSnapshot),
+            self.snapshot_sizes,
         )
-        self.disks: Table[tuple[str, str], Disk] = Table("disks", Disk, attrgetter("plugin_id", "external_id"))
+        self.disks: Table[tuple[str, str], Disk] = Table(
+            "disks", Disk, attrgetter("plugin_id", "external_id"), grown(Disk, FullDisk)
+        )
         self.questions: Table[str, Question] = Table("questions", Question, attrgetter("id"))
         self._operations: _Index[VolumeOperation] = _Index(_operation_keys, attrgetter("create_index", "id"))
         self._disks: _Index[Disk] = _Index(_disk_keys, attrgetter("plugin_id", "external_id"))
@@ -277,8 +294,12 @@ class Lifecycle:
         return bool(self._snapshots.count("csi-name", plugin_id, csi_name))
 
     def snapshots_of(self, namespace: str, volume_id: str) -> list[VolumeSnapshot]:
-        """Oldest first. Also those of an earlier volume with this ID: `external_id` tells them apart."""
+        """Oldest first. Also those of an earlier volume with this ID: lives.py tells them apart."""
         return self._snapshots("volume", namespace, volume_id)
+
+    def snapshots_on(self, plugin_id: str, external_id: str) -> list[VolumeSnapshot]:
+        """Oldest first. Also those of an earlier disk with this ID."""
+        return self._snapshots("disk", plugin_id, external_id)
 
     def snapshots_in(self, namespace: str) -> int:
         return self._snapshots.count("namespace", namespace)
