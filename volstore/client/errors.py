@@ -27,12 +27,13 @@ class Unreachable(ClientError):
 
 
 class HttpError(ClientError):
-    """The server answered `status` and `text`."""
+    """The server answered `status` and `text`. `reason` is a code for programs to decide by, or ""."""
 
-    def __init__(self, status: int, text: str) -> None:
+    def __init__(self, status: int, text: str, reason: str = "") -> None:
         super().__init__(f"{text or 'no text'} ({status})")
         self.status = status
         self.text = text
+        self.reason = reason
 
     def __reduce__(self) -> tuple[object, ...]:
         """Pools of processes pickle errors."""

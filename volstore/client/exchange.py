@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 
 from volstore.client.connection import Connection
 from volstore.client.errors import BadAnswer, HttpError
+from volstore.common.refusals import NO_PLUGIN, REASON_HEADER, reason_in
 
 CONNECTING = 5.0
 """The time limit for connecting, in seconds."""
@@ -53,6 +54,11 @@ class Answer(NamedTuple):
     @property
     def text(self) -> str:
         return self.body.decode("utf-8", "replace").strip()
+
+    @property
+    def reason(self) -> str:
+        """An error's code (volstore/common/refusals.py); "" if it has none."""
+        return reason_in(self.status, self.headers.get(REASON_HEADER, ""), self.text) if self.status >= 400 else ""
 
     @property
     def json(self) -> Any:
@@ -117,9 +123,9 @@ def accepted(answer: Answer, connection: Connection) -> Answer:
     text = answer.text
     if answer.status == 403 and not connection.token:
         text += "; no token was given: use --token SECRET or VOLSTORE_TOKEN"
-    if answer.status == 400 and "no CSI plugin named" in text:
+    if answer.reason == NO_PLUGIN:
         text += (
             "; no node has reported it: volstore plugin list shows the known ones, and volstore setup node --plugin "
             "ID=SOCKET adds one to a host"
         )
-    raise HttpError(answer.status, text)
+    raise HttpError(answer.status, text, answer.reason)

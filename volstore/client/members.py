@@ -16,6 +16,7 @@ from typing import Any
 from volstore.client.connection import Connection, ports_of, servers_of
 from volstore.client.errors import BadAddress, Unreachable
 from volstore.client.exchange import Answer, Request, Transport
+from volstore.common.refusals import KEY_NEEDS_TOKEN, NO_LEADER
 from volstore.common.text import join_address
 
 MEMBERS = "/v1/agent/members"
@@ -75,7 +76,7 @@ class Members:
         if request.method != "GET" and self.does_once:
             keyed = request._replace(headers={**request.headers, "Idempotency-Key": key or new_key()})
             answer = await self.repeat(keyed, harmless=True)
-            if self._connection.token or answer.status != 400 or b"Idempotency-Key is kept for" not in answer.body:
+            if self._connection.token or answer.reason != KEY_NEEDS_TOKEN:
                 return answer
             self._may_send_keys = False
         return await self.repeat(request, harmless=request.method == "GET")
@@ -171,7 +172,7 @@ def addresses(members: Mapping[str, Any], asked: str) -> dict[str, str]:
 
 
 def _is_busy(answer: Answer) -> bool:
-    return answer.status in _BUSY or (answer.status == 500 and b"No cluster leader" in answer.body)  # Nomad's
+    return answer.status in _BUSY or answer.reason == NO_LEADER  # Nomad says that with 500.
 
 
 def pause_after(rounds: int) -> float:

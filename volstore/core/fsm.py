@@ -112,6 +112,7 @@ def apply(state: State, stamped: Stamped) -> Outcome:
 
 
 def _refused(state: State, refusal: Refusal) -> Outcome:
+    state.outcomes.note_reason(refusal.text, refusal.reason)
     return Outcome(state.index, refusal.status, refusal.text)
 
 

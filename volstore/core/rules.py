@@ -28,10 +28,13 @@ _SURROGATE = re.compile("[\ud800-\udfff]")
 
 
 class Refusal(NamedTuple):
-    """The refusal of a command, which then changes nothing: an HTTP status and the text for the client."""
+    """The refusal of a command, which then changes nothing: an HTTP status and the text for the client.
+    `reason` is a code of volstore/common/refusals.py. It isn't stored, so a released refusal may be given one.
+    """
 
     status: int
     text: str
+    reason: str = ""
 
 
 def partly(refused: dict[str, str]) -> Refusal:

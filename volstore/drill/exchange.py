@@ -12,10 +12,9 @@ import msgspec
 from volstore.client.errors import ClientError, Unreachable
 from volstore.client.exchange import Headers, Request
 from volstore.client.over_aiohttp import OverAiohttp
+from volstore.common.refusals import NOT_APPLIED, REASON_HEADER, reason_in
 from volstore.drill.record import Kind, Outcome
 from volstore.drill.targets.target import Access
-
-_NOT_APPLIED = "the write was not applied"
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +30,10 @@ class Answer:
     @property
     def text(self) -> str:
         return self.body.decode("utf-8", "replace").strip() or self.error
+
+    @property
+    def reason(self) -> str:
+        return reason_in(self.status or 0, self.headers.get(REASON_HEADER, ""), self.text)
 
     @property
     def index(self) -> int | None:
@@ -97,7 +100,7 @@ def outcome_of(kind: Kind, answer: Answer) -> Outcome:
     if kind.writes:
         if answer.status is None:
             return Outcome.UNKNOWN if answer.sent else Outcome.REFUSED
-        none = 400 <= answer.status < 500 or (answer.status == 503 and _NOT_APPLIED in answer.text)
+        none = 400 <= answer.status < 500 or answer.reason == NOT_APPLIED
         return Outcome.REFUSED if none else Outcome.UNKNOWN
     # "Not found" is a valid read if the answer has an index.
     if answer.status == 404 and answer.index is not None:

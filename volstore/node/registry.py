@@ -22,6 +22,7 @@ from volstore.client import Answer, ClientError, Connection, segment
 from volstore.client.exchange import CONNECTING, request_of
 from volstore.client.members import Members
 from volstore.client.over_aiohttp import OverAiohttp
+from volstore.common.refusals import OPERATION_RUNS
 from volstore.common.text_files import Unreadable, parse_token, read_text
 from volstore.linux.children import TookTooLong, ask_child
 from volstore.node.host.state_dir import Identity
@@ -40,11 +41,16 @@ log = structlog.get_logger()
 
 
 class Refused(Exception):
-    """The registry refused the request; `status` is HTTP's."""
+    """The registry refused the request; `status` is HTTP's, and `reason` a code of common/refusals.py or ""."""
 
-    def __init__(self, status: int, text: str) -> None:
+    def __init__(self, status: int, text: str, reason: str = "") -> None:
         super().__init__(text or f"status {status}")
         self.status = status
+        self.reason = reason
+
+
+class OperationRuns(RegistryUnavailable):
+    """The request's operation has begun, and hasn't ended yet. Repeating the request waits for it again."""
 
 
 class NotKnown(RegistryUnavailable):
@@ -124,7 +130,8 @@ class Registry:
         except ClientError as error:
             raise RegistryUnavailable(str(error)) from None
         if answer.status >= 500 or answer.status == 429:
-            raise RegistryUnavailable(f"{answer.server}: {answer.text[:_TEXT] or answer.status}")
+            unavailable = OperationRuns if answer.reason == OPERATION_RUNS else RegistryUnavailable
+            raise unavailable(f"{answer.server}: {answer.text[:_TEXT] or answer.status}")
         self._follow(answer.server)
         return answer
 
@@ -142,7 +149,7 @@ class Registry:
         """As `ask`, but also raises Refused."""
         answer = await self.ask(method, path, body, **options)
         if answer.status >= 300:
-            raise Refused(answer.status, answer.text.strip()[:_TEXT])
+            raise Refused(answer.status, answer.text.strip()[:_TEXT], answer.reason)
         return answer
 
     # The node agent's ports.
@@ -225,7 +232,7 @@ class Registry:
         if answer.status == 403 and (token := self._token()):
             answer = await self.ask("PUT", path, dict(node), token=token)
         if answer.status >= 300:
-            raise Refused(answer.status, answer.text.strip()[:_TEXT])
+            raise Refused(answer.status, answer.text.strip()[:_TEXT], answer.reason)
         self.unknown.clear()
         self.known.set()
         return _seconds(answer)

@@ -9,12 +9,13 @@ const KEPT = 'volstore-token'
 const AGAIN = 1000
 /** Milliseconds until the event stream's script is requested again. */
 
-/** An answer that isn't 200. The message is the server's text. */
+/** An answer that isn't 200. The message is the server's text, and `reason` its code or ''. */
 export class Refused extends Error {
-  /** @param {number} status @param {string} text */
-  constructor(status, text) {
+  /** @param {number} status @param {string} text @param {string} [reason] */
+  constructor(status, text, reason = '') {
     super(text || `The server answered ${status} without a word.`)
     this.status = status
+    this.reason = reason
   }
 
   /** Whether the server failed, not the request: a later attempt may succeed. */
@@ -69,7 +70,10 @@ export function moveTo(host) {
  * cluster has a leader, as far as is known; without one, stale reads are sent.
  */
 export const contact = { last: Date.now(), lostSince: 0, led: true }
-const LEADERLESS = 'No cluster leader'
+
+/** An error's code. A member of release 0.2.0 sends none. @param {Response} response @param {string} text */
+const reasonOf = (response, text) =>
+  response.headers.get('X-Volstore-Reason') ?? (text.startsWith('No cluster leader') ? 'no-leader' : '')
 
 /**
  * @typedef {{method?: string, query?: Record<string, string | number | boolean | undefined>, body?: unknown,
@@ -114,11 +118,11 @@ export async function ask(path, { method = 'GET', query = {}, body, signal } = {
   }
   contact.last = Date.now()
   contact.lostSince = 0
-  if (reads && !stale && text.startsWith(LEADERLESS)) {
+  if (reads && !stale && reasonOf(response, text) === 'no-leader') {
     contact.led = false
     return ask(path, { query, signal })
   }
-  if (!response.ok) throw new Refused(response.status, text)
+  if (!response.ok) throw new Refused(response.status, text, reasonOf(response, text))
   return { value: text ? JSON.parse(text) : null, next: response.headers.get('X-Nomad-NextToken') ?? '' }
 }
 

@@ -118,3 +118,19 @@ async def test_after_a_restore_another_hosts_report_ends_the_wait(fleet: Api, mo
     report = {"BootID": "b", "WorkIndex": fleet.registry.state.index}
     assert (await put(fleet, "/v1/node/n2/attachments", report, MANAGEMENT))[0] == 200
     assert (await asyncio.wait_for(task, 20))[0] == 200
+
+
+async def test_a_refusal_has_its_reason_in_a_header(fleet: Api) -> None:
+    async def reason(path: str = VOLUME, **fields: Any) -> str:
+        body = {"AllocationID": "second", "Mode": "write"} | fields
+        return (await fleet.do("PUT", f"{path}/claim", json=body, **with_token(MANAGEMENT)))[1]["X-Volstore-Reason"]
+
+    second = {"ID": "second", "NodeID": "n2", "JobID": "j", "ClientStatus": "running", "DesiredStatus": "run"}
+    stored = await put(fleet, "/v1/allocations", {"Allocations": [second]}, MANAGEMENT)
+    assert stored[0] == 200, stored
+    await attach(fleet)
+    assert await reason() == "taken"
+    assert await reason("/v1/volume/csi/other") == "no-volume"
+    assert (await put(fleet, f"{VOLUME}/claim", RELEASE))[0] == 200
+    assert await reason() == "leaving"
+    assert await reason(AllocationID="alloc-default") == "not-yet"

@@ -19,6 +19,7 @@ from volstore.api.common.views import encode
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.views import ClaimedVolumeView, Sees, claimed_volume_view, nobody
 from volstore.api.volumes.watch import work_of
+from volstore.common.refusals import NOT_YET
 from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.attachments.rows import ATTACHED, Attachment
 from volstore.core.backups.restored import waits
@@ -33,6 +34,7 @@ from volstore.core.claims.commands import (
     is_held,
     nothing_to_detach,
 )
+from volstore.core.claims.reasons import reason_of_conflict
 from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN
 from volstore.core.commands import Command, may
 from volstore.core.rules import Refusal
@@ -65,7 +67,7 @@ def attachment_of(state: State, command: ClaimVolumeV3) -> Attachment | None:
     """None on a node without a node agent. Raises ApiError 409 if the claim isn't held."""
     volume = state.volume(command.namespace, command.id)
     if volume is None or not is_held(volume, command):
-        raise ApiError(409, "the claim was released while it waited for its volume")
+        raise ApiError(409, "the claim was released while it waited for its volume", NOT_YET)
     claim = (volume.read_claims if command.mode == READ else volume.write_claims)[command.allocation_id]
     return state.attachments.get((volume.plugin_id, volume.external_id, claim.node_id))
 
@@ -158,7 +160,12 @@ async def _claim(call: Call) -> Reply:
     with call.service.waiters.one(call.caller.name(call.service.registry.state)) if blocks else nullcontext():
         asked = read_json(call.body, REQUEST)
         command = _claim_or_release(call, asked)
-        done = await _commit_repeatable(call, command, _foreseen, partial(_released_already, asked))
+        try:
+            done = await _commit_repeatable(call, command, _foreseen, partial(_released_already, asked))
+        except Refused as refused:
+            if refused.status == 409 and isinstance(command, ClaimVolumeV3):
+                refused.reason = reason_of_conflict(call.service.registry.state, command, refused.reason)
+            raise
         if blocks and isinstance(command, ClaimVolumeV3):
             await _until_attached(call, command)
     return done.reply(_claimed(call, command))

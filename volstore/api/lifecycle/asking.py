@@ -68,7 +68,7 @@ async def page(call: Call, method: str, plugin_id: str, ability: str, form: type
     if one is None:
         raise ApiError(503, f"plugin {plugin_id} on node {node_id} didn't answer {method} in time", retry_after=1)
     if one.code != "OK":
-        status, text = texts.of_driver(method, one.code, one.message, name=token)
+        status, text, _ = texts.of_driver(method, one.code, one.message, name=token)
         raise ApiError(400 if one.code == "ABORTED" else status, text)
     try:
         return msgspec.json.decode(one.answer, type=form)

@@ -12,6 +12,7 @@ from volstore.api.common.paging import Order
 from volstore.api.common.parameters import PLUGIN_ID
 from volstore.api.common.resource import Events, Resource, Right
 from volstore.api.common.views import View
+from volstore.common.refusals import OPERATION_RUNS
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.lifecycle import rows
 from volstore.core.lifecycle.rows import ASSIGNED, CLEAN_UP, DONE, NEVER, OPERATION, QUEUED, VolumeOperation
@@ -219,7 +220,7 @@ class Waiting:
         if one.ended or is_enough(one):
             return one
         text = f"operation {id} goes on ({named_view(registry.state, one).step}): repeat the request to wait for it"
-        raise ApiError(503, f"{text}; so far: {one.error}" if one.error else text, retry_after=1)
+        raise ApiError(503, f"{text}; so far: {one.error}" if one.error else text, OPERATION_RUNS, retry_after=1)
 
     async def succeeded(
         self, ids: Sequence[str], is_enough: Callable[[VolumeOperation], object] = lambda one: False

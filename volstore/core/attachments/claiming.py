@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from volstore.common import refusals
 from volstore.core.attachments.operations import attaches, settle
 from volstore.core.attachments.rows import ATTACHED, ATTACHING, DETACHING, Attachment, AttachmentKey, Host, HostClaim
 from volstore.core.attachments.unanswered_attach import comes_back
@@ -35,15 +36,15 @@ def check_take(
     if refusal := use_refusal(state, volume) or root_refusal(state, volume, allocation.node_id):
         return refusal
     if why := mount_refusal(state, volume, allocation.node_id):
-        return Refusal(409, why)
+        return Refusal(409, why, refusals.NEVER)
     if not attachments.used:
         return None
     host = attachments.host(allocation.node_id)
-    if host is not None and (why := _shut(state, host)):
-        return Refusal(409, why)
+    if host is not None and (refusal := _shut(state, host)):
+        return refusal
     for other in rivals(state, volume, allocation.node_id, mode):
         if other.node_id != allocation.node_id and (why := _in_the_way(other, volume, mode)):
-            return Refusal(409, f"volume max claim reached: {why}")
+            return Refusal(409, f"volume max claim reached: {why}", refusals.TAKEN)
     return None if host is None else _check_host(state, volume, allocation, mode, path, resume)
 
 
@@ -104,23 +105,27 @@ def _check_host(
     ):
         return Refusal(409, f"node {node.id} has the {info.max_volumes} volumes that {volume.plugin_id} takes there")
     if info is not None and volume.topologies and not reaches(info.accessible_topology, volume.topologies):
-        return Refusal(409, f"unschedulable: volume {volume.id} can't be reached from node {node.id}: its topology")
+        return Refusal(
+            409, f"unschedulable: volume {volume.id} can't be reached from node {node.id}: its topology", refusals.NEVER
+        )
     if path and (error := path_error(path) or _unprintable(path)):
         return Refusal(400, f"validation: {error}")
     return None
 
 
-def _shut(state: State, host: Host) -> str:
+def _shut(state: State, host: Host) -> Refusal | None:
     """The refusal if the node takes no volumes at all."""
     if host.fenced:
-        return f"node {host.id} is fenced ({host.reason}): volstore node fence -off {host.id} ends that"
+        text = f"node {host.id} is fenced ({host.reason}): volstore node fence -off {host.id} ends that"
+        return Refusal(409, text, refusals.NODE_CLOSED)
     if state.failover.under_way(host.id):
-        return BEING_FENCED.format(host.id)
+        return Refusal(409, BEING_FENCED.format(host.id))
     if host.revoked:
-        return f"node {host.id} hasn't yet given up what was taken from it while it was fenced"
+        return Refusal(409, f"node {host.id} hasn't yet given up what was taken from it while it was fenced")
     if host.draining:
-        return f"node {host.id} is drained: volstore node drain -off {host.id} ends that"
-    return ""
+        text = f"node {host.id} is drained: volstore node drain -off {host.id} ends that"
+        return Refusal(409, text, refusals.NODE_CLOSED)
+    return None
 
 
 def path_error(path: str) -> str:

@@ -7,6 +7,7 @@ Without an agent on the node neither is known for sure, so only the volume itsel
 
 from __future__ import annotations
 
+from volstore.common import refusals
 from volstore.core.attachments.claiming import rivals, words
 from volstore.core.attachments.rows import DETACHING, LEAVING, Attachment
 from volstore.core.backups.restored import cause, silent_host, unchecked
@@ -27,7 +28,7 @@ def check_disk(state: State, volume: Volume, allocation: Allocation, mode: int) 
         return None
     for row in rivals(state, volume, allocation.node_id, mode):
         if why := _in_the_way(state, row, volume, allocation, mode):
-            return Refusal(409, f"volume max claim reached: {why}: {words(row)}")
+            return Refusal(409, f"volume max claim reached: {why}: {words(row)}", refusals.TAKEN)
     if refusal := _unlisted_refusal(state, volume, allocation, mode):
         return refusal
     for other in state.sharing_disk_in_use(volume):
@@ -69,14 +70,16 @@ def _unlisted_refusal(state: State, volume: Volume, allocation: Allocation, mode
                 409,
                 f"volume max claim reached: node {id} has it, though the registry doesn't list that: run volstore node "
                 f"adopt there{fence}",
+                refusals.TAKEN,
             )
     if why := unchecked(state):
-        return Refusal(409, f"volume max claim reached: {why}")
+        return Refusal(409, f"volume max claim reached: {why}", refusals.TAKEN)
     if id := silent_host(state, volume.plugin_id, controllers=False, but=allocation.node_id):
         return Refusal(
             409,
             f"volume max claim reached: {cause(state)}, and node {id} hasn't said yet what it has: start "
             f"its agent, or, if that host is off for good: volstore node fence {id}",
+            refusals.TAKEN,
         )
     return None
 
@@ -96,12 +99,16 @@ def _other_name_refusal(
             writers_refusal(state, other, allocation) if mode == WRITE else None
         )
     else:
-        refusal = Refusal(409, f"volume max claim reached: it is used as {_modes(other)}, not as {_modes(volume)}")
+        refusal = Refusal(
+            409, f"volume max claim reached: it is used as {_modes(other)}, not as {_modes(volume)}", refusals.TAKEN
+        )
     if refusal is None or not _is_managed(state, other, allocation.node_id):
         return None
     if other.namespace != volume.namespace:
-        return Refusal(409, f"volume max claim reached: its disk is used as {_modes(other)} in another namespace")
-    return Refusal(409, f"{refusal.text}; volume {other.id} is the same disk")
+        return Refusal(
+            409, f"volume max claim reached: its disk is used as {_modes(other)} in another namespace", refusals.TAKEN
+        )
+    return Refusal(409, f"{refusal.text}; volume {other.id} is the same disk", refusal.reason)
 
 
 def _is_managed(state: State, other: Volume, node_id: str) -> bool:

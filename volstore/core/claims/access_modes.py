@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from volstore.common import refusals
 from volstore.core.attachments import claiming, sharing
 from volstore.core.claims.counts import size
 from volstore.core.claims.holders import claims_of, holders
@@ -57,7 +58,7 @@ def check_modes(
         return refusal
     volume = state.volume(command.namespace, command.id)
     if volume is None:
-        return Refusal(404, f"volume not found: {short(command.id)}")
+        return Refusal(404, f"volume not found: {short(command.id)}", refusals.NO_VOLUME)
     allocation = state.allocation(command.allocation_id)
     if allocation is None or allocation.namespace != command.namespace:
         return unknown_allocation(command)
@@ -128,7 +129,9 @@ def _mode_of_use(
     possible = _offered(volume, wanted)
     if not possible:
         known = ", ".join(map(_words, volume.requested_capabilities))
-        return Refusal(409, f"unschedulable: the volume can't be used as {_words(wanted)}, only as one of: {known}")
+        return Refusal(
+            409, f"unschedulable: the volume can't be used as {_words(wanted)}, only as one of: {known}", refusals.NEVER
+        )
     if share and command.mode == READ and (many := Capability(_MANY_READERS, possible[0].attachment_mode)) in possible:
         return many
     for capability in possible:
@@ -136,8 +139,8 @@ def _mode_of_use(
             return capability
     modes = list(dict.fromkeys(capability.access_mode for capability in possible))
     if len(modes) == 1:
-        return Refusal(409, f"unschedulable: access mode {modes[0]} takes no writers")
-    return Refusal(409, f"unschedulable: access modes {', '.join(modes)} take no writers")
+        return Refusal(409, f"unschedulable: access mode {modes[0]} takes no writers", refusals.NEVER)
+    return Refusal(409, f"unschedulable: access modes {', '.join(modes)} take no writers", refusals.NEVER)
 
 
 def _offered(volume: Volume, wanted: Capability) -> list[Capability]:
@@ -164,6 +167,7 @@ def _used_otherwise(state: State, volume: Volume, used: Capability, wanted: Capa
         409,
         f"{text}: it is used as {_words(used)}, not as {_words(wanted)}, until its last claim is released: claimed by "
         f"{holders(state, volume)}",
+        refusals.TAKEN,
     )
 
 

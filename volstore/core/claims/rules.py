@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from volstore.common import refusals
 from volstore.core.attachments import claiming
 from volstore.core.claims.holders import claims_of, claims_on, holders
 from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN, WRITE, Allocation
@@ -34,7 +35,7 @@ def check_claim(state: State, command: ClaimRequest, path: str = "") -> Refusal 
         return refusal
     volume = state.volume(command.namespace, command.id)
     if volume is None:
-        return Refusal(404, f"volume not found: {short(command.id)}")
+        return Refusal(404, f"volume not found: {short(command.id)}", refusals.NO_VOLUME)
     if command.mode == RELEASE:
         return _check_release(state, volume, command)
     allocation = state.allocation(command.allocation_id)
@@ -119,6 +120,7 @@ def other_node_refusal(state: State, volume: Volume, allocation: Allocation) -> 
         409,
         f"volume max claim reached: {volume.access_mode} is for one node at a time: claimed by "
         f"{holders(state, volume, elsewhere)}",
+        refusals.TAKEN,
     )
 
 
@@ -128,7 +130,7 @@ def _capacity_refusal(state: State, volume: Volume, allocation: Allocation, mode
     if refusal is not None or mode == READ:
         return refusal
     if volume.access_mode in READER_ONLY_MODES:
-        return Refusal(409, f"unschedulable: access mode {volume.access_mode} takes no writers")
+        return Refusal(409, f"unschedulable: access mode {volume.access_mode} takes no writers", refusals.NEVER)
     if volume.access_mode == SINGLE_WRITER:
         return other_writer_refusal(state, volume, allocation)
     return other_job_refusal(state, volume, allocation)
@@ -138,7 +140,7 @@ def writers_refusal(state: State, volume: Volume, allocation: Allocation) -> Ref
     """The refusal if the access mode takes no further writer, since level 3."""
     access_mode = volume.access_mode
     if access_mode in READER_ONLY_MODES:
-        return Refusal(409, f"unschedulable: access mode {access_mode} takes no writers")
+        return Refusal(409, f"unschedulable: access mode {access_mode} takes no writers", refusals.NEVER)
     if access_mode in _WRITERS_OF_ANY_JOB:
         return None
     if access_mode in _ONE_WRITER:
@@ -161,6 +163,7 @@ def other_writer_refusal(state: State, volume: Volume, allocation: Allocation) -
     return Refusal(
         409,
         f"volume max claim reached: {volume.access_mode} takes one writer: claimed by {holders(state, volume, others)}",
+        refusals.TAKEN,
     )
 
 
@@ -178,6 +181,7 @@ def other_job_refusal(state: State, volume: Volume, allocation: Allocation) -> R
         409,
         f"volume max claim reached: {volume.access_mode} takes writers of one job at a time: claimed by "
         f"{holders(state, volume, others)}",
+        refusals.TAKEN,
     )
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from volstore.common import refusals
 from volstore.core.attachments.claiming import reaches
 from volstore.core.classes.use import filled
 from volstore.core.failover.settings import set_failover
@@ -79,7 +80,7 @@ def planned(
     if state.namespace(given.namespace) is None:
         return Refusal(400, f"validation: volume {given.id} is in nonexistent namespace {short(given.namespace)}")
     if state.plugin_row(given.plugin_id) is None:
-        return Refusal(400, f"no CSI plugin named: {short(given.plugin_id)} could be found")
+        return Refusal(400, f"no CSI plugin named: {short(given.plugin_id)} could be found", refusals.NO_PLUGIN)
     request = given.requested_topologies
     if node_id and (near := placement.topology_of(state, node_id, given.plugin_id)) is not None:
         if request is not None and request.required and not reaches(near, request.required):

@@ -84,7 +84,7 @@ def rest(state: State, one: VolumeOperation, seconds: int = 0) -> None:
 def end(state: State, one: VolumeOperation, how: str, refusal: Refusal | None = None) -> None:
     """End it, and drop its secrets. A leaked one stays until somebody dismisses it."""
     forget_at = 0 if how == LEAKED else max(state.log_time + KEPT, one.late_until)
-    status, error = refusal or (0, "")
+    status, error = (refusal.status, refusal.text) if refusal else (0, "")
     one = replace(one, state=how, status=status, error=error, code=one.code if error else "", forget_at=forget_at)
     store(state, replace(one, volume=None, secrets=NOTHING, parameters=NOTHING))
     oldest = state.lifecycle.oldest_beyond(MOST_ENDED)

@@ -6,6 +6,7 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
+from volstore.common import refusals
 from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all, may_mount
 from volstore.core.claims.changes import ClaimChanges, free_node
 from volstore.core.commands import Command, Declaration, in_namespace
@@ -37,9 +38,11 @@ def _join(state: State, command: JoinQueue) -> Refusal | None:
     if not command.run_id or not command.boot_id:
         return Refusal(400, "validation: a standby needs a RunID and a BootID")
     if (volume := state.volume(*key)) is None:
-        return Refusal(404, f"volume not found: {short(command.volume_id)}")
+        return Refusal(404, f"volume not found: {short(command.volume_id)}", refusals.NO_VOLUME)
     if host is None or host.boot_id != command.boot_id:
-        return Refusal(409, f"node {short(node_id)} hasn't reported its volumes since this boot")
+        return Refusal(
+            409, f"node {short(node_id)} hasn't reported its volumes since this boot", refusals.NODE_UNREPORTED
+        )
     if old is not None and old.run_id == command.run_id:
         return None
     if why := mount_refusal(state, volume, node_id):
@@ -132,7 +135,7 @@ def _move(state: State, command: MoveVolume) -> Refusal | None:
     key = command.namespace, command.id
     volume, target = state.volume(*key), state.standbys.get(*key, command.node_id)
     if volume is None:
-        return Refusal(404, f"volume not found: {short(command.id)}")
+        return Refusal(404, f"volume not found: {short(command.id)}", refusals.NO_VOLUME)
     if target is None:
         return Refusal(
             409, f"node {short(command.node_id)} is no standby of volume {volume.id}: start volstore run there"

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
+from volstore.common import refusals
 from volstore.core.attachments.claiming import reaches
 from volstore.core.claims.rows import WRITE
 from volstore.core.classes.rows import VolumeClass
@@ -77,7 +78,9 @@ def jump_refusal(state: State, volume: Volume, node_id: str, mode: int) -> Refus
     first = next_up(state, volume.namespace, volume.id)
     if first is None or first.node_id == node_id:
         return None
-    return Refusal(409, f"volume max claim reached: it is the turn of the standby on node {first.node_id}")
+    return Refusal(
+        409, f"volume max claim reached: it is the turn of the standby on node {first.node_id}", refusals.TAKEN
+    )
 
 
 def _has_claim(volume: Volume, node_id: str, mode: int) -> bool:

@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
+from volstore.common.refusals import NO_LEADER, NOT_APPLIED
+
 
 class ApiError(Exception):
-    """The answer is `status` with `text`. `retry_after` is in seconds; `allow` lists methods (405)."""
+    """The answer is `status` with `text`. `reason` is a code of volstore/common/refusals.py. `retry_after` is in
+    seconds; `allow` lists methods (405)."""
 
     def __init__(
-        self, status: int, text: str, *, retry_after: int | None = None, allow: tuple[str, ...] | None = None
+        self,
+        status: int,
+        text: str,
+        reason: str = "",
+        *,
+        retry_after: int | None = None,
+        allow: tuple[str, ...] | None = None,
     ) -> None:
         super().__init__(text)
         self.status = status
         self.text = text
+        self.reason = reason
         self.retry_after = retry_after
         self.allow = allow
 
@@ -24,7 +34,8 @@ class NoLeader(ApiError):
         text = f"This node can't take part in the cluster: {fault}" if fault else "No cluster leader"
         if may_happen is not None:
             text += ": the write may still be applied" if may_happen else ": the write was not applied"
-        super().__init__(503, text, retry_after=1)
+        reason = NOT_APPLIED if may_happen is False else "" if fault else NO_LEADER
+        super().__init__(503, text, reason, retry_after=1)
         self.may_happen = may_happen
 
 

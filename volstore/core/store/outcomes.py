@@ -55,6 +55,7 @@ TOO_MANY_OF_ONE = (
     f"{CAPACITY} Idempotency-Keys are remembered at most, each for 10 minutes, and a caller has no more of them than "
     "are free: repeat later, or send none"
 )
+_REASONS_KEPT = 2048
 FORGOTTEN_AT_ONCE = 64
 """The most expired rows removed with one command. More than one, so that they never fill the table."""
 
@@ -81,12 +82,26 @@ class Remembered(Frozen, frozen=True, kw_only=True):
 class Outcomes:
     """Remembered outcomes by caller and key. The table's rows are in the order of their time."""
 
-    __slots__ = ("_by_caller", "_queue", "table")
+    __slots__ = ("_by_caller", "_queue", "_reasons", "table")
 
     def __init__(self) -> None:
         self.table: Table[tuple[str, str], Remembered] = Table("outcomes", Remembered, _key)
         self._queue: deque[Remembered] = deque()
         self._by_caller: dict[str, int] = {}
+        self._reasons: dict[str, str] = {}
+        """The codes of the latest refusals, by their texts. An outcome's form is fixed by the releases, so the code
+        reaches the answer this way. It is no part of the replicated state, and no applier may read it."""
+
+    def note_reason(self, text: str, reason: str) -> None:
+        if reason:
+            self._reasons.pop(text, None)
+            self._reasons[text] = reason
+            if len(self._reasons) > _REASONS_KEPT:
+                del self._reasons[next(iter(self._reasons))]
+
+    def reason_of(self, outcome: Outcome) -> str:
+        """The code of a refusal that this member has applied lately; "" if it has none."""
+        return self._reasons.get(outcome.text, "")
 
     def has_its_share(self, caller: str) -> bool:
         """Whether a caller has as many keys as there are free places. So a few callers can't take all of them. Checked

@@ -17,6 +17,7 @@ from typing import Any
 from msgspec import field
 from msgspec.structs import replace
 
+from volstore.common import refusals
 from volstore.core import quota
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, may_mount
 from volstore.core.attachments import claiming
@@ -365,7 +366,7 @@ def check_merge(state: State, command: RegisterVolumesV2) -> Refusal | None:
         seen.add(key)
         if volume.plugin_id != plugin_id and state.plugin(plugin_id := volume.plugin_id) is None:
             # Repeating may help here: plugins appear when nodes start.
-            return Refusal(400, f"no CSI plugin named: {short(volume.plugin_id)} could be found")
+            return Refusal(400, f"no CSI plugin named: {short(volume.plugin_id)} could be found", refusals.NO_PLUGIN)
     for volume in command.volumes:
         if volume.namespace != namespace and state.namespace(namespace := volume.namespace) is None:
             return Refusal(

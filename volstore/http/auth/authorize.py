@@ -45,7 +45,7 @@ NODE_WRITE_OR_SECRET = 'node { policy = "write" }, or the secret of the node'
 
 def text_of(error: ApiError, endpoint: Endpoint, query: Parameters) -> str:
     """The error's text, with the needed right if that is the reason."""
-    if (error.status, error.text) != PERMISSION_DENIED:
+    if (error.status, error.text) != (PERMISSION_DENIED.status, PERMISSION_DENIED.text):
         return error.text
     return f"{error.text}: this takes {_words(endpoint, query.namespace)}"
 

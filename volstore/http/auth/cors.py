@@ -11,7 +11,7 @@ from volstore.http.server.registry import ClusterView
 _SHARED = {
     "Access-Control-Allow-Headers": "Content-Type, X-Nomad-Token",
     "Access-Control-Allow-Methods": "GET, PUT, POST, DELETE",
-    "Access-Control-Expose-Headers": "X-Nomad-Index, X-Nomad-NextToken, X-Volstore-Warning",
+    "Access-Control-Expose-Headers": "X-Nomad-Index, X-Nomad-NextToken, X-Volstore-Warning, X-Volstore-Reason",
     "Access-Control-Max-Age": "600",
 }
 

@@ -10,6 +10,7 @@ from typing import Protocol
 import msgspec
 from msgspec import Struct
 
+from volstore.common.refusals import REASON_HEADER
 from volstore.common.text import printable
 from volstore.core.store.errors import ApiError
 from volstore.http.json.reader import without_texts
@@ -65,6 +66,8 @@ class Reply(Struct, kw_only=True):
 def refusal(error: ApiError) -> Reply:
     """The reply for an error. Its text may quote the request, so control characters are escaped."""
     headers = {}
+    if error.reason:
+        headers[REASON_HEADER] = error.reason
     if error.retry_after is not None:
         headers["Retry-After"] = str(error.retry_after)
     if error.allow is not None:

@@ -12,6 +12,7 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from volstore.common.refusals import KEY_NEEDS_TOKEN
 from volstore.core.commands import Command, cost_of, may, named_in, quota_refusal
 from volstore.core.quota import REWRITTEN_BYTES
 from volstore.core.rules import Refusal
@@ -60,10 +61,12 @@ class Unchanged(Struct, frozen=True):
 class Refused(ApiError):
     """The state refuses `command`, at `index`."""
 
-    def __init__(self, state: State, command: Command, status: int, text: str, index: int = 0) -> None:
+    def __init__(
+        self, state: State, command: Command, status: int, text: str, reason: str = "", *, index: int = 0
+    ) -> None:
         if status == 409:  # Other refusals may quote the request, which must not reveal a node's name.
             text = for_people(state, text, getattr(command, "namespace", ""))
-        super().__init__(status, text, retry_after=1 if status in (429, 503) else None)
+        super().__init__(status, text, reason, retry_after=1 if status in (429, 503) else None)
         self.index = index or state.index
 
 
@@ -145,7 +148,8 @@ async def commit(
         if leave is not None:
             leave()
     if outcome.status != 200:
-        raise Refused(registry.state, command, outcome.status, outcome.text, outcome.index)
+        reason = registry.state.outcomes.reason_of(outcome)
+        raise Refused(registry.state, command, outcome.status, outcome.text, reason, index=outcome.index)
     return Committed(command, outcome)
 
 
@@ -181,7 +185,8 @@ def _key(call: Call) -> Idempotency | None:
     if call.idempotency is None or not caller.restricted:
         return call.idempotency
     if caller.anonymous:
-        raise ApiError(400, "validation: an Idempotency-Key is kept for the token that sends it: send one, or no key")
+        text = "validation: an Idempotency-Key is kept for the token that sends it: send one, or no key"
+        raise ApiError(400, text, KEY_NEEDS_TOKEN)
     key = replace(call.idempotency, caller=caller.name(state))
     if caller.accessor_id and key.caller != f"token {caller.accessor_id}":
         key = replace(key, key=f"{caller.accessor_id} {key.key}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+from volstore.common.refusals import REASON_HEADER
 from volstore.core.store.errors import ApiError
 from volstore.http.json.replies import WARNING, Reply
 from volstore.http.server.call import Call
@@ -15,7 +16,7 @@ HOPS_HEADER = "X-Volstore-Hops"
 """Header with the number of servers that forwarded the request."""
 _MOST_HOPS = 2
 _SECONDS, _CONNECT_SECONDS = 60.0, 2.0
-_KEPT_HEADERS = ("Content-Type", "X-Nomad-Index", "Retry-After", "Digest", WARNING)
+_KEPT_HEADERS = ("Content-Type", "X-Nomad-Index", "Retry-After", "Digest", WARNING, REASON_HEADER)
 
 
 async def on_leader(call: Call, reply: Callable[[Call], Awaitable[Reply]]) -> Reply:

@@ -13,8 +13,9 @@ from functools import lru_cache
 from typing import Any, TypeVar
 
 from volstore.client import segment
+from volstore.common.refusals import NEVER, NO_VOLUME, NODE_CLOSED, NOT_YET, TAKEN, UNKNOWN_FIELD
 from volstore.common.retry import Backoff, until_done
-from volstore.node.registry import Refused, Registry
+from volstore.node.registry import OperationRuns, Refused, Registry
 from volstore.node.work import HOLD_SUFFIX, READ, WRITE, Claim, RegistryUnavailable, is_hold
 
 # The allocations of `volstore mount`: each mount is one of this node's own.
@@ -163,18 +164,10 @@ _HOLDS_RETRY = Backoff(0.2, 0.5)
 """An engine gives a mount only seconds."""
 _TOLD_SECONDS = 0.3
 """The time that a node agent needs to tell the registry that a volume's last hold has ended."""
-_FINAL = re.compile(
-    r"unschedulable: (the volume can't be used as |access modes? |volume \S+ (can't be reached|has automatic failover))"
-)
-"""Conflicts that no other claim's end resolves: the volume lacks the mode, is out of this node's reach, or needs a
-fence device that this node lacks."""
 _CREATE_WAIT = "2s"
 """Each member is asked in turn when the time is over, and a caller must hear why it waits."""
-_GOES_ON = re.compile(r"operation (\S+) goes on .*to wait for it(.*)")
-_SHUT = re.compile(r"node .* is (drained|fenced)")
-_TAKEN = re.compile(r"volume max claim reached|cannot change attachment mode")
-_LEAVES = re.compile(r"\bup\) (is unmounting it|is about to release it)|is still being detached from")
-"""Holds wait for a volume that somebody else has only if it leaves there."""
+_SERVERS_WORDS = re.compile(r".*?operation (\S+) goes on .*to wait for it")
+"""What a server says about a create that runs. It is reworded, as the user has no request to repeat."""
 
 
 class Failed(Exception):
@@ -230,10 +223,10 @@ class Claiming:
                     raise
                 index = await self._claim_or_create(wanted, allocation_id, resume=resume)
             except Refused as error:
-                if error.status != 409 or _FINAL.match(str(error)) or (wanted.for_holds and _SHUT.match(str(error))):
+                if error.status != 409 or error.reason == NEVER or (wanted.for_holds and error.reason == NODE_CLOSED):
                     raise failed(str(error)) from None
                 why = str(error)
-                if wanted.for_holds and _TAKEN.match(why) and not _LEAVES.search(why) and not leaves_here():
+                if wanted.for_holds and error.reason == TAKEN and not leaves_here():
                     if was_taken:
                         raise failed(why) from None
                     was_taken = True  # its last use there may have ended a moment ago
@@ -263,14 +256,14 @@ class Claiming:
         try:
             return await self._claim(wanted, allocation_id, resume=resume)
         except Refused as error:
-            if not wanted.volume_class or error.status != 404:
+            if not wanted.volume_class or error.reason != NO_VOLUME:
                 raise
         try:
             await self.ask_to_create(wanted, detach=False)
-        except RegistryUnavailable as error:
-            if (going := _GOES_ON.search(str(error))) is None:
-                raise
-            raise Refused(409, f"it is being created by operation {going[1]}{going[2]}") from None
+        except OperationRuns as error:
+            raise Refused(
+                409, _SERVERS_WORDS.sub(r"it is being created by operation \1", str(error)), NOT_YET
+            ) from None
         return await self._claim(wanted, allocation_id, resume=resume)
 
     async def create(self, wanted: Wanted) -> None:
@@ -302,7 +295,7 @@ class Claiming:
         try:
             return await self._put(wanted, body | {"Share": True, "Resume": resume})
         except Refused as error:
-            if error.status != 400 or "unknown field" not in str(error):
+            if error.reason != UNKNOWN_FIELD:
                 raise
         return await self._put(wanted, body)  # for servers before level 9
 

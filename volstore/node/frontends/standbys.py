@@ -12,6 +12,7 @@ from collections.abc import AsyncGenerator
 import structlog
 
 from volstore.client import segment
+from volstore.common.refusals import NODE_UNREPORTED
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import wait_for
 from volstore.node.frontends.claiming import Failed, Step, Wanted
@@ -26,8 +27,6 @@ from volstore.node.work import RegistryUnavailable, Standby, Work
 LOOK_SECONDS = 1.0
 """Seconds between two looks at the processes of rows that no connection vouches for."""
 _EARLIER_RUN_SECONDS = 0.1
-_UNREPORTED = "hasn't reported its volumes since this boot"
-"""The refusal while this node's first report is under way."""
 _RETRY = Backoff(0.1, 2)
 
 log = structlog.get_logger()
@@ -130,7 +129,7 @@ class Standbys:
                 await self._holds.first_use.ask_to_create(wanted, detach=False)
                 answer = await self._registry.done("PUT", self._path, body)
         except Refused as error:
-            if _UNREPORTED in str(error):
+            if error.reason == NODE_UNREPORTED:
                 raise RegistryUnavailable(str(error)) from None
             raise Failed(self._holds.first_use.lacks_policy(wanted) if error.status == 403 else str(error)) from None
         return answer.number("X-Nomad-Index") or 0

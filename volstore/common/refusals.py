@@ -1,0 +1,77 @@
+"""The reasons of refusals, as codes that programs decide by.
+
+An error's text is for people: the server rewords it when it answers, and a later release may word it better. A program
+that matched such a text would take the wrong turn without anybody noticing. So an error that a program must tell from
+others also has a code, in the header `X-Volstore-Reason`.
+
+To give a refusal a code, add the code here and to docs/api.md, and pass it as the third argument of `Refusal` or
+`ApiError`. It arrives as `reason` in the client's `Answer` and `HttpError`, in the node agent's `Refused`, and in the
+console's `Refused`. Codes are public, so a code never changes its meaning.
+"""
+
+from __future__ import annotations
+
+import re
+
+REASON_HEADER = "X-Volstore-Reason"
+
+# Why a claim is refused with 409. Each such refusal has one of these codes.
+
+TAKEN = "taken"
+"""Somebody else has the volume, and shows no sign of giving it up."""
+LEAVING = "leaving"
+"""Somebody else has the volume, but is giving it up. Asking again soon is worthwhile."""
+NOT_YET = "not-yet"
+"""Something other than a holder is in the way, and may pass: a plugin that is starting, or a running operation."""
+NODE_CLOSED = "node-closed"
+"""The node is drained or fenced, and takes no volume until an operator ends that."""
+NEVER = "never"
+"""Waiting can't help: the volume lacks the mode, or can't be used on this node as both are set up."""
+
+# Other refusals.
+
+NO_VOLUME = "no-volume"
+"""404: the volume isn't registered."""
+NO_PLUGIN = "no-plugin"
+"""400: no node has reported the volume's plugin."""
+NODE_UNREPORTED = "node-unreported"
+"""409: the node's first report since its boot hasn't arrived yet."""
+OPERATION_RUNS = "operation-runs"
+"""503: the request's operation has begun, and hasn't ended within the request's time."""
+NO_LEADER = "no-leader"
+"""503: the server found no leader in time. A write may still be applied."""
+NOT_APPLIED = "not-applied"
+"""503: the server could not propose the write, which therefore had no effect."""
+KEY_NEEDS_TOKEN = "key-needs-token"
+"""400: with access control, only a caller with a token may send an Idempotency-Key."""
+UNKNOWN_FIELD = "unknown-field"
+"""400: the body has a field that the server doesn't know. Only older servers' texts yield this code."""
+
+_TAKEN = r"(volume max claim reached|cannot change attachment mode)"
+_TEXTS_OF_OLDER_SERVERS = (
+    (409, r"unschedulable: (the volume can't be used as |access modes? )", NEVER),
+    (409, r"unschedulable: volume \S+ (can't be reached|has automatic failover)", NEVER),
+    (409, r"node .* is (drained|fenced)", NODE_CLOSED),
+    (409, rf"{_TAKEN}.*(\bup\) is (unmounting|about to release) it|is still being detached from)", LEAVING),
+    (409, _TAKEN, TAKEN),
+    (409, r"node .* hasn't reported its volumes since this boot", NODE_UNREPORTED),
+    (404, r"volume not found", NO_VOLUME),
+    (400, r".*no CSI plugin named", NO_PLUGIN),
+    (400, r".*Idempotency-Key is kept for", KEY_NEEDS_TOKEN),
+    (400, r".*unknown field", UNKNOWN_FIELD),
+    (503, r"operation \S+ goes on ", OPERATION_RUNS),
+    (503, r".*the write was not applied", NOT_APPLIED),
+    (503, r"No cluster leader", NO_LEADER),
+    (500, r".*No cluster leader", NO_LEADER),  # Nomad answers so.
+)
+"""Nomad, and volstore up to 0.2.0, send no code. Their texts are fixed, so never add a row for a new text."""
+
+
+def reason_in(status: int, header: str, text: str) -> str:
+    """The code of an error that a server answered; "" if it has none. `header`: the value of REASON_HEADER, or ""."""
+    if header:
+        return header
+    for its_status, pattern, reason in _TEXTS_OF_OLDER_SERVERS:
+        if status == its_status and re.match(pattern, text, re.DOTALL):
+            return reason
+    return ""

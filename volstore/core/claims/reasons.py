@@ -1,0 +1,48 @@
+"""Completes the code of a refused claim from the state, at the moment when the refusal is answered.
+
+The rules only say that somebody else has the volume. A container's start should wait if that holder is giving the
+volume up, and fail at once if it isn't. The rules needn't know the difference, as they refuse in both cases.
+"""
+
+from __future__ import annotations
+
+from volstore.common.refusals import LEAVING, NOT_YET, TAKEN
+from volstore.core.attachments.rows import DETACHING, Attachment, HostClaim
+from volstore.core.claims.commands import ClaimVolumeV3, check_use
+from volstore.core.claims.rows import WRITE
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+
+_ONE_WRITER = "multi-node-single-writer"
+
+
+def reason_of_conflict(state: State, claim: ClaimVolumeV3, reason: str) -> str:
+    """The code for a claim that the rules refused with 409 and `reason`."""
+    if reason != TAKEN:
+        return reason or NOT_YET
+    volume = state.volume(claim.namespace, claim.id)
+    if volume is None or not isinstance(check_use(state, claim), Refusal):
+        return LEAVING  # The holder has left between the refusal and its answer.
+    # One holder that leaves is enough. If another one stays, the claim that is repeated afterwards gets TAKEN.
+    attachments = state.attachments.of_volume(volume.plugin_id, volume.external_id)
+    return LEAVING if any(_is_leaving(state, attachment, claim) for attachment in attachments) else TAKEN
+
+
+def _is_leaving(state: State, attachment: Attachment, refused: ClaimVolumeV3) -> bool:
+    if attachment.state == DETACHING:  # A controller does that, so the node itself may be down.
+        return True
+    node = state.node(attachment.node_id)
+    if node is None or node.status == "down":
+        return False
+    in_the_way = [claim for claim in attachment.claims if claim.allocation_id != refused.allocation_id]
+    if attachment.claims and not in_the_way:
+        return False
+    if attachment.access_mode == _ONE_WRITER:  # Readers may stay beside the next writer.
+        in_the_way = [claim for claim in in_the_way if claim.mode == WRITE] or in_the_way
+    return all(_is_ending(state, claim) for claim in in_the_way)
+
+
+def _is_ending(state: State, claim: HostClaim) -> bool:
+    """A node agent sets its allocation to "stop" some seconds before it releases an unused claim."""
+    allocation = state.allocation(claim.allocation_id)
+    return bool(claim.released) or (allocation is not None and allocation.desired_status == "stop")
