@@ -8,7 +8,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 RUNS := $(or $(wildcard $(READY)),$(VENV)/.runs)
 
-.PHONY: setup install run cluster drill test test-hosts check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup install run cluster drill test test-slow test-hosts check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
@@ -49,9 +49,13 @@ drill: $(RUNS)
 	@$(BIN)/volstore drill $(ARGS)
 
 # In several processes. Each starts many more, which would compile the whole program again without files of bytecode.
-test: export PYTHONDONTWRITEBYTECODE =
+# `make test` takes about three minutes; tests/parts.py says which tests are left to `make test-slow`.
+test test-slow: export PYTHONDONTWRITEBYTECODE =
 test: $(READY)
-	$(BIN)/python -m pytest -n auto $(ARGS)
+	$(BIN)/python -m pytest -n auto --part quick $(ARGS)
+
+test-slow: $(READY)
+	$(BIN)/python -m pytest -n auto --part slow $(ARGS)
 
 # Hosts with a real systemd, dockerd and podman, in namespaces; as root on Debian. The first run builds their root file
 # system (1 GB) in ~/.cache/volstore-lab, or in the folder that LAB_CACHE names. The files run side by side, as each
@@ -63,14 +67,6 @@ test-hosts: $(READY)
 
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
 # `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.
-# Not quick: tests that draw their examples, and these, which run simulations, fuzzers, browsers, drivers or whole clusters.
-NOT_QUICK := */simulation *fuzz.py */test_hostile.py */test_large_*.py */test_slow_links.py */test_browser.py \
-	*/cli/test_agent.py */test_nomads_flags.py */test_import_nomad.py \
-	*/drill/faults */test_drill_command.py */drill/test_run.py */test_existing.py */targets/test_namespaces.py \
-	*/test_agent_crashes.py */test_dev_node.py */test_partitions.py */test_real_drivers.py */test_secured.py \
-	*/test_mounting.py */host/test_disks.py */test_hidden_mounts.py */test_user_paths.py */test_leaving.py \
-	*/test_odd_drivers.py */test_fleet.py */test_new_cluster.py */test_driver_faults.py \
-	*/ui/test_actions.py */ui/test_failover.py */ui/test_looks.py
 SOURCE = $(if $(filter cluster,$(AREA)),cluster,volstore/$(AREA))
 TESTS = $(if $(AREA),tests/$(AREA),tests/core tests/formats tests/api)
 check: export PYTHONDONTWRITEBYTECODE =
@@ -80,7 +76,7 @@ check: $(READY)
 	$(BIN)/ruff check $(if $(AREA),$(SOURCE) $(TESTS),.)
 	$(BIN)/ruff format --check $(if $(AREA),$(SOURCE) $(TESTS),.)
 	$(BIN)/mypy $(if $(AREA),-p $(subst /,.,$(SOURCE)))
-	@$(BIN)/python -m pytest -q -n auto -m "not hypothesis" $(NOT_QUICK:%=--ignore-glob='%') $(TESTS) $(ARGS)
+	@$(BIN)/python -m pytest -q -n auto --part quick $(TESTS) $(ARGS)
 
 # The main job on the lowest versions that pyproject.toml declares, in an environment of its own.
 lowest: export PYTHONDONTWRITEBYTECODE =
@@ -184,7 +180,7 @@ zipapp: dist
 try-deb: deb
 	@deploy/packages/try-deb
 
-# The manual's steps for a cluster, on machines in namespaces; `make test` walks a part of it.
+# The manual's steps for a cluster, on machines in namespaces; `make test-slow` walks a part of it.
 try-guide: $(READY)
 	WHOLE_GUIDE=1 $(BIN)/python -m pytest tests/deploy/test_guide.py
 

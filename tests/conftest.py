@@ -9,6 +9,8 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+pytest_plugins = ["tests.parts"]
+
 IN_CI = os.environ.get("CI") == "true"
 
 # The duration of an example depends on how busy the machine is, so it has no deadline. Only `make nightly` draws seeds.

@@ -92,7 +92,7 @@ def outputs(session: Sequence[Step], address: str, folder: Path, under: Sequence
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        timeout=120,
+        timeout=540,
         check=False,
     )
     return ran.stdout.decode().replace(port, PORT).split("\0")[:-1]

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from packaging.requirements import Requirement
 
+from tests.checkout import tracked
 from tests.deploy.machines import ROOT
 
 
@@ -20,6 +21,7 @@ def pinned(lock: str) -> dict[str, str]:
 
 
 def test_two_builds_have_the_same_bytes_and_all_that_the_program_needs(tmp_path: Path) -> None:
+    sources = tracked("volstore", "cluster")
     builds = [
         subprocess.Popen([sys.executable, ROOT / "deploy/packages/release.py", tmp_path / name], umask=umask)
         for name, umask in (("a", 0o022), ("b", 0o077))
@@ -31,11 +33,10 @@ def test_two_builds_have_the_same_bytes_and_all_that_the_program_needs(tmp_path:
     assert first == second
     (wheel,) = (tmp_path / "a").glob("*.whl")
     packed = set(zipfile.ZipFile(wheel).namelist())
-    tracked = subprocess.run(["git", "-C", ROOT, "ls-files", "volstore", "cluster"], capture_output=True, text=True)
     links = ("drill/shipped", "shipped/helpers", "shipped/podman", "shipped/systemd")  # their files are packed
     beside = [f"volstore/{link}" for link in links]
     unused = (".md", ".ts")
-    assert [name for name in tracked.stdout.split() if name not in packed and not name.endswith(unused)] == beside
+    assert [name for name in sources if name not in packed and not name.endswith(unused)] == beside
     assert {f"{link}/{file.name}" for link in beside for file in (ROOT / link).iterdir()} <= packed
 
 

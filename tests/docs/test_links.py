@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-import subprocess
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 import pytest
+
+from tests.checkout import tracked
 
 ROOT = Path(__file__).parents[2]
 _FENCED = re.compile(r"^ *```.*?^ *```$", re.MULTILINE | re.DOTALL)
@@ -19,11 +20,6 @@ _HEADING = re.compile(r"^#+ +(.*)", re.MULTILINE)
 _FROM_THE_ROOT = re.compile(r"(?<![\w./-])(?:volstore|cluster|tests|deploy|docs|\.ci)/[\w./-]*[\w/]")
 _SHORT = re.compile(r"`([\w/]+\.(?:py|js|css|d\.ts))`")
 _MODULE = re.compile(r"python3? -m ((?:volstore|cluster|tests)(?:\.\w+)+)")
-
-
-def tracked() -> list[str]:
-    listed = subprocess.run(["git", "-C", ROOT, "ls-files"], capture_output=True, text=True, check=True)
-    return listed.stdout.splitlines()
 
 
 def prose(page: Path) -> str:

@@ -166,6 +166,7 @@ def test_agent_and_driver_killed_while_they_mount(fleet: Fleet) -> None:
     nothing_left(host, doubts=True)
 
 
+@pytest.mark.main_job
 def test_the_leader_is_killed_in_the_middle(tmp_path: Path) -> None:
     with fleet_of(tmp_path, servers=3, attaches=True, needs_secret=True) as fleet:
         one, two = two_hosts(fleet)

@@ -83,6 +83,8 @@ def test_a_silent_host_keeps_a_volume_whose_claim_was_lost(tmp_path: Path, way: 
             silent.start_agent()
             until(lambda: fleet.node(silent.id), silent.text)
             assert CliRunner().invoke(node_agent.hosts_checked, ["-address", server.url]).exit_code == 0
-        until(lambda: refused(f"node {silent.name} ({silent.id}, up) has it"), other.text)
+        # A host without an agent is marked as down after a while. It keeps the volume either way.
+        holders = [f"node {silent.name} ({silent.id}, {status}) has it" for status in ("up", "down")]
+        until(lambda: any(refused(holder) for holder in holders), other.text)
         client.request("PUT", f"/v1/node/{silent.id}/fence", {}, {"Force": True})
         done(other, Do="mount", Volume="db1")

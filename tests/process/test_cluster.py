@@ -35,6 +35,7 @@ LEADER_KILLS = 4
 TOTAL_KILLS = 5
 
 
+@pytest.mark.main_job
 async def test_leaders_that_are_killed_take_nothing_with_them(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (nodes, session):
         async with loaded(session, nodes) as load:
@@ -53,6 +54,7 @@ async def test_leaders_that_are_killed_take_nothing_with_them(tmp_path: Path) ->
         await digests_agree(session, nodes)
 
 
+@pytest.mark.main_job
 async def test_all_nodes_killed_at_once_lose_nothing(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (nodes, session):
         load = Load(session)
@@ -76,6 +78,7 @@ async def test_all_nodes_killed_at_once_lose_nothing(tmp_path: Path) -> None:
         await digests_agree(session, nodes)
 
 
+@pytest.mark.main_job
 async def test_a_leader_that_was_paused_answers_no_default_read_from_the_past(tmp_path: Path) -> None:
     async with cluster(tmp_path) as (nodes, session):
         for _ in range(3):

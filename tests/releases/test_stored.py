@@ -118,6 +118,7 @@ def test_the_recorded_directories_apply_every_kind_of_command(release, tmp_path)
 
 
 @pytest.mark.parametrize("release", trees.RELEASES)
+@pytest.mark.main_job
 def test_commands_keep_their_bytes_and_their_effects(release):
     histories = msgspec.msgpack.decode(lzma.decompress((trees.RECORDS / release / "histories.xz").read_bytes()))
     assert histories

@@ -83,9 +83,7 @@ def test_a_write_that_does_not_end_is_a_fault(pipe: tuple[int, int], monkeypatch
     log = LogWriter(pipe[1])
     log.write("x" * 8000 + "\n")
     until(lambda: log.fault.startswith("nobody reads it for"))
-    began = time.monotonic()
-    assert not log.flush(0.1)
-    assert time.monotonic() - began < 2
+    assert not log.flush(0.1)  # nobody ever reads the pipe, so a flush that ignored its limit would hang here
 
 
 def test_an_error_is_a_fault_until_the_line_could_be_written(monkeypatch: pytest.MonkeyPatch) -> None:

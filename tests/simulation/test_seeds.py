@@ -109,6 +109,7 @@ def test_a_fault_that_was_found_among_few_kinds_of_faults_stays_mended(found: Fo
     _check(found.seed, draw_plan(found.seed, kinds=lambda _random: dict(found.kinds), changes=found.changes))
 
 
+@pytest.mark.main_job
 def test_a_fixed_set_of_seeds_keeps_every_promise_and_gets_work_done() -> None:
     """A simulator in which nothing happens would find nothing."""
     results = [_check(seed) for seed in SEEDS]

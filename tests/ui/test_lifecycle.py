@@ -66,6 +66,7 @@ def fits_everybody(page: Page, name: str) -> None:
     for_everybody(page)
 
 
+@pytest.mark.main_job
 def test_a_volume_is_created_grown_copied_and_deleted(page: Page, host: Host) -> None:
     state, refusal = page.locator(".head p"), page.get_by_role("dialog").get_by_role("alert")
     page.goto("#/classes/fast")

@@ -255,12 +255,13 @@ def test_size_and_depth_are_bounded() -> None:
 
 
 def test_a_text_of_many_beginnings_is_read_in_time() -> None:
-    """Without cached results, each level would be read four times as often as the enclosing one."""
-    began = time.perf_counter()
+    """Without cached results, each level would be read four times as often as the enclosing one. The limit is on this
+    thread's processor time, which a busy machine doesn't stretch."""
+    began = time.thread_time()
     for text in ("(a == b and " * 11 + "c == d" + ")" * 10, "((((((((((a", "not (" * 11 + "x", "a." * 4000, "[" * 4000):
         with pytest.raises(SyntaxFault):
             parse(text)
-    assert time.perf_counter() - began < 2
+    assert time.thread_time() - began < 2
 
 
 def test_blocks_look_at_a_bounded_number_of_elements() -> None:
@@ -275,10 +276,10 @@ def test_blocks_look_at_a_bounded_number_of_elements() -> None:
 
 def test_no_pattern_takes_longer_than_its_text() -> None:
     row = {**V1, "Name": "a" * 1000 + "!"}
-    began = time.perf_counter()
+    began = time.thread_time()
     for pattern in ("^(a+)+$", "(a|a)*$", "(.*)*b", "^(a?){50}a{50}$"):
         answer(f"Name matches `{pattern}`", row)
-    assert time.perf_counter() - began < 2
+    assert time.thread_time() - began < 2
     with pytest.raises(EvaluationError, match="failed to compile regular expression"):
         answer("Name matches `((a{100}){100}){100}`", row)
     # RE2's time grows with the pattern's size, too: one like this took ten seconds.

@@ -163,23 +163,25 @@ async def test_five_thousand_waiters_are_woken_by_one_write(api: Api) -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most if most != resource.RLIM_INFINITY else 16_384, most))
     count = min(5000, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 2 - 200)
     clients: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
-    for start in range(0, count, 250):
-        some = range(min(250, count - start))
-        opened = await asyncio.gather(*(asyncio.open_connection(host, int(port)) for _ in some))
-        for _, writer in opened:  # at once: a connection without a request is closed after 10 s
-            writer.write(request)
-        clients += opened
-    await until(lambda: len(api.registry.watch) == len(clients))
-    barriers = api.registry.barriers
-    await api.register("v", Context={"changed": "yes"})
-    async with asyncio.timeout(240):
-        answers = await asyncio.gather(*(reader.readuntil(b"\r\n\r\n") for reader, _ in clients))
-    assert all(f"X-Nomad-Index: {index + 1}".encode() in answer for answer in answers)
-    assert len(api.registry.watch) == 0
-    assert api.registry.barriers - barriers == len(clients)  # each was woken once
-    for _, writer in clients:
-        writer.close()
-    await asyncio.gather(*(writer.wait_closed() for _, writer in clients))
+    try:
+        for start in range(0, count, 250):
+            some = range(min(250, count - start))
+            opened = await asyncio.gather(*(asyncio.open_connection(host, int(port)) for _ in some))
+            for _, writer in opened:  # at once: a connection without a request is closed after 10 s
+                writer.write(request)
+            clients += opened
+        await until(lambda: len(api.registry.watch) == len(clients), seconds=240)
+        barriers = api.registry.barriers
+        await api.register("v", Context={"changed": "yes"})
+        async with asyncio.timeout(240):
+            answers = await asyncio.gather(*(reader.readuntil(b"\r\n\r\n") for reader, _ in clients))
+        assert all(f"X-Nomad-Index: {index + 1}".encode() in answer for answer in answers)
+        assert len(api.registry.watch) == 0
+        assert api.registry.barriers - barriers == len(clients)  # each was woken once
+    finally:
+        for _, writer in clients:
+            writer.close()
+        await asyncio.gather(*(writer.wait_closed() for _, writer in clients))
 
 
 async def test_a_waiter_whose_client_hung_up_is_freed(api: Api) -> None:

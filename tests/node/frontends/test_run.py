@@ -103,6 +103,7 @@ def service(pair, tmp_path, request):
     until(lambda: not any(host.holds(made.volume) for host in pair) and not made.queue(), "nothing is left")
 
 
+@pytest.mark.main_job
 def test_the_next_starts_once_the_holder_has_stopped_and_a_restarted_one_goes_last(pair, service):
     a, b = pair
     first, _ = service.on_both(a, b)

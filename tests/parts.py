@@ -1,0 +1,104 @@
+"""Divides the tests into the quick part, `make test`, and the slow part, `make test-slow`.
+
+A test is slow if it has the marker `slow`, or if its file is listed here. A slow test with the marker `main_job` is in
+the quick part all the same, so that the quick part shows the main job with real processes. Whole files are listed here
+rather than marked, because each worker would otherwise import them only to leave them out.
+"""
+
+from collections import Counter
+from fnmatch import fnmatch
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+TESTS = Path(__file__).parent
+SLOW_FILES = {
+    "api/acl": "acl_fuzz",
+    "api/login": "login",
+    "api/volumes": "lists register_forms",
+    "backup": "destinations pruning",
+    "cli": "agent main",
+    "cli/nomad": "import_nomad",
+    "cli/operator": "operator",
+    "cluster/member": "intake log lost_logs slow_links",
+    "cluster/net": "outsiders strangers transport",
+    "cluster/storage": "journal_crashes",
+    "core": "laws",
+    "core/claims": "claim_laws",
+    "core/lifecycle": "seeds",
+    "deploy": "guide operator_pages packages",
+    "docs": "examples",
+    "drill": "drill_command hosts load run",
+    "drill/faults": "faults",
+    "drill/report": "browser",
+    "drill/targets": "existing",
+    "http/json": "large_bodies",
+    "http/server": "every_route fuzz",
+    "http/watch": "blocking wakeups",
+    "http/wire": "fast_path",
+    "node": "fencing fleet partitions",
+    "node/frontends": "engines holds requests run",
+    "node/host": "disks hidden_mounts user_paths",
+    "node/lifecycle": "usage",
+    "node/plugins": "host_volumes",
+    "node/reconcile": "agent_crashes driver_faults leaving",
+    "node/simulation": "*",
+    "process": "*",
+    "releases": "side_by_side stored surface",
+    "server/leader": "scheduled_backups",
+    "simulation": "*",
+    "simulation/failover": "*",
+    "ui": "*",
+}
+"""By folder, the names of the slow files without `test_` and `.py`."""
+
+
+@cache
+def is_slow_file(path):
+    if not path.is_relative_to(TESTS):
+        return False
+    names = SLOW_FILES.get(path.parent.relative_to(TESTS).as_posix(), "")
+    return any(fnmatch(path.name, f"test_{name}.py") for name in names.split())
+
+
+def pytest_addoption(parser):
+    parser.addoption("--part", choices=("quick", "slow"), help="run only this part of the tests (tests/parts.py)")
+
+
+def pytest_ignore_collect(collection_path, config):
+    if config.getoption("part") == "quick" and is_slow_file(collection_path):
+        return None if "mark.main_job" in collection_path.read_text() else True
+    return None
+
+
+def _part_of(item):
+    slow = is_slow_file(item.path) or item.get_closest_marker("slow")
+    return "slow" if slow and not item.get_closest_marker("main_job") else "quick"
+
+
+def pytest_collection_modifyitems(config, items):
+    if part := config.getoption("part"):
+        config.hook.pytest_deselected(items=[item for item in items if _part_of(item) != part])
+        items[:] = [item for item in items if _part_of(item) == part]
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_terminal_summary(terminalreporter, config):
+    """Say what did not run, and how to run it."""
+    skipped = terminalreporter.stats.get("skipped", [])
+    reasons = Counter(report.longrepr[2].removeprefix("Skipped: ") for report in skipped)
+    lines = [f"{count} skipped: {reason}" for reason, count in reasons.most_common()]
+    if any("root" in reason for reason in reasons):
+        lines.append("Without root, no test has mounted a volume. To run those tests too: sudo make test")
+    if any(reason.startswith("there is no ") for reason in reasons):
+        lines.append("On Debian, .ci/run installs every program that the tests need.")
+    if config.getoption("part") == "quick":
+        lines.append("The slow tests (simulators, fuzzers, browsers, whole clusters) are in: make test-slow")
+        lines.append(
+            "As root, make test-hosts has real systemd and engines, and make test-machines real storage."
+        )
+    if lines:
+        terminalreporter.section("not run")
+        for line in lines:
+            terminalreporter.write_line(line)
