@@ -95,9 +95,7 @@ def pytest_terminal_summary(terminalreporter, config):
         lines.append("On Debian, .ci/run installs every program that the tests need.")
     if config.getoption("part") == "quick":
         lines.append("The slow tests (simulators, fuzzers, browsers, whole clusters) are in: make test-slow")
-        lines.append(
-            "As root, make test-hosts has real systemd and engines, and make test-machines real storage."
-        )
+        lines.append("As root, make test-hosts has real systemd and engines, and make test-machines real storage.")
     if lines:
         terminalreporter.section("not run")
         for line in lines:

@@ -68,6 +68,7 @@ class Attachment(_Shape, frozen=True, kw_only=True):
     index at which the attachment was made. `code`: gRPC's name of that error, until the call is repeated. `awaits`: the
     controller's call that it waits for, in words. `namespace` and `volume_id`: the volume as which it came here.
     `expand_to`: the disk has grown to so many bytes, and its file system must follow; 0 if nothing is pending.
+    `one_writer`: a queue of standbys allows one writing node, although the access mode allows many.
     """
 
     plugin_id: str
@@ -90,6 +91,7 @@ class Attachment(_Shape, frozen=True, kw_only=True):
     volume_id: str = ""
     expand_to: int = 0
     root: Root | None = None
+    one_writer: bool = False
 
     @property
     def subdirectory(self) -> str:

@@ -62,6 +62,7 @@ from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.lifecycle.expanding import owed_by
 from volstore.core.lifecycle.requests import CancelVolumeOperation
 from volstore.core.lifecycle.rows import OPERATION_PREFIX
+from volstore.core.standbys import one_writer
 from volstore.core.standbys.rows import Standby
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -174,6 +175,7 @@ def _attachment(state: State, row: Attachment) -> HostAttachmentView:
         why = BEING_FENCED.format(row.node_id)
     disk = state.lifecycle.disks.get((row.plugin_id, row.external_id))
     return HostAttachmentView(
+        one_writer=one_writer.is_guarded(state, row),
         expand_to=owed_by(disk, row),
         root=lifecycle.root_view(disk),
         namespace=row.namespace,

@@ -51,7 +51,8 @@ class HostAttachmentView(_View, frozen=True, kw_only=True):
     """A physical volume that the node has, gets or loses. It includes secrets while it is claimed. `Awaits`: the
     controller call that it waits for, in words. `Code`: gRPC's name of the error, until a failed call is
     repeated. `Namespace` and `VolumeID`: the volume as which it came to the node. `ExpandTo`: the bytes to which the
-    node must grow its file system, or 0."""
+    node must grow its file system, or 0. `OneWriter`: a queue of standbys allows one writing node, although the access
+    mode allows many."""
 
     access_mode: str
     attachment_mode: str
@@ -66,6 +67,7 @@ class HostAttachmentView(_View, frozen=True, kw_only=True):
     external_id: str
     fs_type: str
     mount_flags: list[str]
+    one_writer: bool
     plugin_id: str
     publish_context: dict[str, str]
     root: RootView | None

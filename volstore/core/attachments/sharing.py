@@ -14,6 +14,7 @@ from volstore.core.backups.restored import cause, silent_host, unchecked
 from volstore.core.claims.rows import WRITE, Allocation
 from volstore.core.claims.rules import other_node_refusal, writers_refusal
 from volstore.core.rules import Refusal
+from volstore.core.standbys import one_writer
 from volstore.core.state import State
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Volume
 
@@ -34,6 +35,23 @@ def check_disk(state: State, volume: Volume, allocation: Allocation, mode: int) 
     for other in state.sharing_disk_in_use(volume):
         if refusal := _other_name_refusal(state, other, volume, allocation, mode):
             return refusal
+    return _second_writer_refusal(state, volume, allocation.node_id, mode)
+
+
+def _second_writer_refusal(state: State, volume: Volume, node_id: str, mode: int) -> Refusal | None:
+    """Refuse a writer on a second host. Hosts that wrote side by side before the queue began keep their claims, and the
+    service waits until they have left."""
+    if mode != WRITE or not one_writer.is_guarded(state, volume):
+        return None
+    if any(claim.node_id == node_id for claim in volume.write_claims.values()):
+        return None
+    text = "volume max claim reached: a volume under volstore run takes writers on one node at a time"
+    for attachment in state.attachments.of_volume(volume.plugin_id, volume.external_id):
+        if attachment.node_id != node_id and one_writer.may_still_write(state, attachment):
+            return Refusal(409, f"{text}, and {words(attachment)}", refusals.TAKEN)
+    for alias in (volume, *state.sharing_disk_in_use(volume)):
+        if others := sorted({claim.node_id for claim in alias.write_claims.values()} - {node_id}):
+            return Refusal(409, f"{text}, and node {others[0]} has it", refusals.TAKEN)
     return None
 
 
@@ -60,7 +78,7 @@ def _in_the_way(state: State, row: Attachment, volume: Volume, allocation: Alloc
 def _unlisted_refusal(state: State, volume: Volume, allocation: Allocation, mode: int) -> Refusal | None:
     """After a restore, hosts may have volumes that the registry doesn't list. They must report first."""
     alone = volume.access_mode in SINGLE_NODE_MODES
-    if not alone and (mode != WRITE or volume.access_mode != _ONE_WRITER):
+    if not alone and (mode != WRITE or not (volume.access_mode == _ONE_WRITER or one_writer.is_guarded(state, volume))):
         return None
     attachments = state.attachments
     for id in attachments.unlisted_on(volume.plugin_id, volume.external_id):

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from volstore.common.text import command_line
 from volstore.core.attachments.rows import ATTACHED, DETACH, Attachment, Operation
 from volstore.core.nodes.rows import Node
+from volstore.core.standbys import one_writer
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, dates
@@ -77,10 +78,15 @@ def waits(state: State, row: Attachment) -> str:
     return (set_up_waits(state, row) or _mounted_elsewhere(state, row)) if row.state == ATTACHED else ""
 
 
+def _is_shared(state: State, row: Attachment) -> bool:
+    """Whether other hosts may use the disk beside this one."""
+    return row.access_mode in _SHARED and not one_writer.is_guarded(state, row)
+
+
 def _mounted_elsewhere(state: State, row: Attachment) -> str:
     """Another host may have lost its record of the volume, and the registry its claim. Only the path tells then."""
     others = [id for id in state.attachments.nameless_on(row.plugin_id, row.external_id) if id != row.node_id]
-    if not others or row.access_mode in _SHARED:
+    if not others or _is_shared(state, row):
         return ""
     return (
         f"node {others[0]} has a mount of it that nothing lists: unmount it there "
@@ -90,7 +96,7 @@ def _mounted_elsewhere(state: State, row: Attachment) -> str:
 
 def set_up_waits(state: State, row: Attachment) -> str:
     """The reason why a volume of the backup can't be attached or mounted on its node yet; "" if it can."""
-    if row.epoch > state.attachments.restored_at or row.access_mode in _SHARED:
+    if row.epoch > state.attachments.restored_at or _is_shared(state, row):
         return ""
     for id in state.attachments.unlisted_on(row.plugin_id, row.external_id):
         if id != row.node_id:

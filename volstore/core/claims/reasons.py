@@ -11,6 +11,7 @@ from volstore.core.attachments.rows import DETACHING, Attachment, HostClaim
 from volstore.core.claims.commands import ClaimVolumeV3, check_use
 from volstore.core.claims.rows import WRITE
 from volstore.core.rules import Refusal
+from volstore.core.standbys import one_writer
 from volstore.core.state import State
 
 _ONE_WRITER = "multi-node-single-writer"
@@ -37,7 +38,8 @@ def _is_leaving(state: State, attachment: Attachment, refused: ClaimVolumeV3) ->
     in_the_way = [claim for claim in attachment.claims if claim.allocation_id != refused.allocation_id]
     if attachment.claims and not in_the_way:
         return False
-    if attachment.access_mode == _ONE_WRITER:  # Readers may stay beside the next writer.
+    if attachment.access_mode == _ONE_WRITER or one_writer.is_guarded(state, attachment):
+        # Readers may stay beside the next writer.
         in_the_way = [claim for claim in in_the_way if claim.mode == WRITE] or in_the_way
     return all(_is_ending(state, claim) for claim in in_the_way)
 

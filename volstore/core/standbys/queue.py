@@ -14,6 +14,7 @@ from volstore.core.events import Event, HostChanged, NodeChanged, VolumeChanged
 from volstore.core.failover.rows import FenceDevice, VolumeFailover
 from volstore.core.failover.rules import mount_refusal
 from volstore.core.rules import Refusal
+from volstore.core.standbys import one_writer
 from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Standby
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
@@ -99,7 +100,7 @@ def in_the_way(state: State, volume: Volume) -> list[str]:
     shared = volume.access_mode in _WRITER_BESIDE_READERS
     nodes = {claim.node_id for claim in volume.write_claims.values()} if shared else set(state.claimed_nodes(volume))
     for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
-        if row.access_mode not in _WRITER_BESIDE_READERS or row.fenced or any(one.mode == WRITE for one in row.claims):
+        if row.access_mode not in _WRITER_BESIDE_READERS or one_writer.may_still_write(state, row):
             nodes.add(row.node_id)
     return sorted(nodes)
 

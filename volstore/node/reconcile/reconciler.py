@@ -408,8 +408,8 @@ class Reconciler:
     def _next(self, key: VolumeKey, volume: Volume, table: MountTable) -> tuple[Step | None, Record | None, Seen]:
         """The volume's next step, if there is one now, with the facts that it is based on."""
         desired, record = self._desired.get(key), self.records.get(key)
-        if record is not None and desired is not None and record.nothing_left:
-            record = replace(record, block=desired.attachment_mode == BLOCK_DEVICE)  # it may be from an earlier use
+        if record is not None and desired is not None and record.nothing_left:  # it may be from an earlier use
+            record = replace(record, block=desired.attachment_mode == BLOCK_DEVICE, one_writer=False)
         # After a restore, a target without a claim may belong to a claim that the backup lacks.
         if key in self._revoked or (
             desired and desired.state == LEAVING and self.work and not self.work.restored_index
@@ -422,6 +422,10 @@ class Reconciler:
             record = rebuilt(desired, seen, self._boot_id)
             if not record.nothing_left:
                 self.records[key] = record  # report it from now on, even if its plugin stays down for long
+        if desired is not None and desired.one_writer and not record.one_writer:
+            record = replace(record, one_writer=True)
+            if key in self.records:
+                self.records[key] = replace(self.records[key], one_writer=True)
         now = self._clock()
         record = self._without_ended_calls(key, volume, record)
         record = self._without_old_doubts(volume, record, seen)

@@ -86,6 +86,9 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     stage_mounts: bool = False
     targets: dict[str, Target] = {}
     disks: tuple[Disk, ...] = ()
+    one_writer: bool = False
+    """The volume has had a queue of standbys while it was here. That still counts when the last standby has stopped,
+    because its service may have left a container behind that writes on."""
 
     @property
     def key(self) -> VolumeKey:

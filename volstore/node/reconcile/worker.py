@@ -243,7 +243,8 @@ class Worker:
         idle = not (taken and self._is_with_another_agent(record))  # its mounts look like a container's
         if not idle and not is_forced(desired, record, item):
             return
-        if desired is not None and desired.access_mode == "multi-node-multi-writer" and not item.startswith(NAMELESS):
+        shared = desired is not None and desired.access_mode == "multi-node-multi-writer" and not record.one_writer
+        if shared and not item.startswith(NAMELESS):
             return
         there = [id for id, one in record.targets.items() if one.progress.phase != ABSENT]
         last = there == [item] and not (desired is not None and desired.access_mode.endswith("reader-only"))

@@ -1,0 +1,89 @@
+"""A volume with a queue has one writing host, also in the access mode that admits many."""
+
+import pytest
+
+from tests.core.attachments.test_attachments import report
+from tests.core.backups.test_restore import backup_of, restore
+from tests.core.machine import volume
+from tests.core.test_standbys import KEY, claim, fleet, join, states
+from volstore.core.backups.restored import waits
+from volstore.core.claims.commands import ClaimVolumeV4, ReleaseClaim
+from volstore.core.claims.rows import READ, WRITE
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.standbys.commands import LeaveQueue
+
+MANY = "multi-node-multi-writer"
+
+
+def adopted(mode=MANY, queued="ab"):
+    machine = fleet(mode, queued=queued)
+    machine.done(AdoptLevel(10))
+    return machine
+
+
+def takes(machine, id):
+    machine.done(claim(id))
+    report(machine, id, id, staged=True)
+
+
+def test_a_second_host_may_read_but_not_write_until_the_queue_ends():
+    machine = adopted()
+    takes(machine, "a")
+    for id in "bd":
+        assert "takes writers on one node at a time, and node a has it" in machine.do(claim(id)).text
+    machine.done(claim("a"))
+    machine.done(claim("c", READ))
+    for id in "ab":
+        machine.done(LeaveQueue(*KEY, id, "run"))
+    machine.done(claim("d"))
+
+
+def test_another_name_of_the_disk_is_no_way_around():
+    machine = adopted()
+    machine.register(volume("alias", access_mode=MANY, external_id="ext-v"))
+    takes(machine, "a")
+    assert machine.do(ClaimVolumeV4("default", "alias", "d", WRITE)).status == 409
+
+
+def test_writers_from_before_the_queue_stay_and_the_service_waits_for_them():
+    machine = adopted(queued="")
+    takes(machine, "c")
+    takes(machine, "d")
+    machine.done(join("a"))
+    machine.done(claim("c"))
+    assert states(machine) == "a:waiting"
+    assert machine.do(claim("a")).status == 409
+
+
+@pytest.mark.parametrize("mode", ["single-node-writer", "multi-node-single-writer", MANY])
+def test_the_next_waits_until_the_old_host_has_unstaged(mode):
+    machine = adopted(mode)
+    takes(machine, "a")
+    machine.done(ReleaseClaim(*KEY, "a", 3))
+    report(machine, "a", staged=True)
+    assert states(machine) == "b:waiting a:waiting"
+    assert machine.do(claim("b")).status == 409
+    report(machine, "a")
+    machine.done(claim("b"))
+
+
+@pytest.mark.parametrize("mode", ["single-node-writer", MANY])
+def test_a_restore_from_before_a_move_starts_nothing_on_the_old_host(mode):
+    machine = adopted(mode)
+    takes(machine, "a")
+    backup = backup_of(machine)
+    machine.done(ReleaseClaim(*KEY, "a", 3))
+    report(machine, "a")
+    takes(machine, "b")
+    restore(machine, backup)
+    assert "node b has it" in waits(machine.state, machine.state.attachments.get(("p", "ext-v", "a")))
+
+
+def test_a_restore_from_before_the_queue_lets_no_standby_in_beside_the_holder():
+    machine = adopted(queued="")
+    backup = backup_of(machine)
+    machine.done(join("a"))
+    takes(machine, "a")
+    restore(machine, backup)
+    machine.done(join("b"))
+    assert "node a has it, though the registry doesn't list that" in machine.do(claim("b")).text
