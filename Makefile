@@ -8,7 +8,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 RUNS := $(or $(wildcard $(READY)),$(VENV)/.runs)
 
-.PHONY: setup install run cluster drill test test-slow test-hosts check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup install run cluster drill test test-slow test-hosts test-machines check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
@@ -64,6 +64,13 @@ test-hosts: export PYTHONDONTWRITEBYTECODE =
 test-hosts: $(READY)
 	$(BIN)/python -m tests.hosts.root
 	$(BIN)/python -m pytest -n $(words $(wildcard tests/hosts/test_*.py)) --dist loadfile tests/hosts $(ARGS)
+
+# Guests of qemu with Debian's own kernel, NFS, iSCSI and IPMI; as root on Debian 12. The first run builds their disk
+# (3 GB) beside that of test-hosts. `make test-machines ARGS="-m short_scenario"` runs the two scenarios of .ci/run.
+test-machines: export PYTHONDONTWRITEBYTECODE =
+test-machines: $(READY)
+	$(BIN)/python -m tests.machines.image
+	$(BIN)/python -m pytest tests/machines $(ARGS)
 
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
 # `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.

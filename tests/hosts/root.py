@@ -71,9 +71,28 @@ def lacking() -> str:
     return f"there is no {missing[0]}" if missing else ""
 
 
+def cache_folder() -> Path:
+    return Path(os.environ.get("LAB_CACHE") or Path.home() / ".cache/volstore-lab").resolve()
+
+
+def bootstrap(root: Path) -> None:
+    """Puts a bare Debian into `root`, unless it has one."""
+    if not (root / "usr/bin/apt-get").exists() or (root / "debootstrap").exists():
+        subprocess.run(["sh", "-ec", _BOOTSTRAP, "-", SUITE, root], cwd=root.parent, umask=0o022, check=True)
+
+
+def run_inside(root: Path, script: str) -> None:
+    """Runs a script that installs packages, with `root` as its root directory."""
+    shutil.copy("/etc/hosts", root / "etc/hosts")
+    inside = ["unshare", "-mpf", f"--mount-proc={root}/proc", "chroot", root]
+    variables = {"DEBIAN_FRONTEND": "noninteractive", "PATH": PATH}
+    variables |= {name: value for name, value in os.environ.items() if name.endswith("_proxy")}
+    subprocess.run([*inside, "sh", "-ec", script], env=variables, umask=0o022, check=True)
+
+
 def build() -> Path:
     """Needs an earlier `apt-get update`: the packages come from the archive that this machine uses."""
-    cache = Path(os.environ.get("LAB_CACHE") or Path.home() / ".cache/volstore-lab").resolve()
+    cache = cache_folder()
     cache.mkdir(parents=True, exist_ok=True)
     root = cache / f"root-{SUITE}"
     built = root / ".built"
@@ -81,13 +100,8 @@ def build() -> Path:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if built.exists() and built.read_text() == _INSTALL:
             return root
-        if not (root / "usr/bin/apt-get").exists() or (root / "debootstrap").exists():
-            subprocess.run(["sh", "-ec", _BOOTSTRAP, "-", SUITE, root], cwd=cache, umask=0o022, check=True)
-        shutil.copy("/etc/hosts", root / "etc/hosts")
-        inside = ["unshare", "-mpf", f"--mount-proc={root}/proc", "chroot", root]
-        variables = {"DEBIAN_FRONTEND": "noninteractive", "PATH": PATH}
-        variables |= {name: value for name, value in os.environ.items() if name.endswith("_proxy")}
-        subprocess.run([*inside, "sh", "-ec", _INSTALL], env=variables, umask=0o022, check=True)
+        bootstrap(root)
+        run_inside(root, _INSTALL)
         built.write_text(_INSTALL)
     return root
 

@@ -1,0 +1,186 @@
+"""The disk and the kernel of the lab's guests, built once by `python -m tests.machines.image` or by the first test.
+
+A guest is Debian 12 with Debian's own kernel, because NFS, iSCSI and LVM live in the kernel, and the hosts of
+tests/hosts have only the kernel of the machine. The variable LAB_CACHE names the folder that keeps the result. Nothing
+is installed on the machine.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import lzma
+import os
+import shutil
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+from tests.hosts import root as hosts_root
+
+PACKAGES = (
+    "systemd systemd-sysv udev dbus kmod procps iproute2 iputils-arping iptables busybox-static python3 strace curl"
+    " sudo e2fsprogs xfsprogs lvm2 thin-provisioning-tools open-iscsi sg3-utils targetcli-fb tgt"
+    " nfs-common nfs-kernel-server cifs-utils samba bindfs fuse3"
+    " python3-pexpect python3-pycurl ipmitool openipmi postgresql podman crun conmon netavark"
+)
+_DISABLED = (
+    "nfs-server rpcbind.service rpcbind.socket nfs-blkmap tgt rtslib-fb-targetctl openipmi ipmievd smbd nmbd"
+    " samba-ad-dc postgresql podman.service podman.socket podman-restart podman-auto-update.service"
+)
+_MASKED = "getty.target systemd-logind timers.target e2scrub_reap systemd-pstore"
+_BOOT_MODULES = "virtio_pci virtio_blk virtio_net virtio_console virtio_rng crc32c_generic ext4 9pnet_virtio 9p"
+
+# Runs the lab's commands. It listens on a serial port, so it works while the guest's cable is pulled.
+_COMMANDS = r"""
+import glob, json, subprocess, tempfile, threading
+port, lock = open(glob.glob("/dev/vport*p1")[0], "r+b", buffering=0), threading.Lock()
+def say(*message):
+    data = b"\n" + json.dumps(message).encode() + b"\n"
+    with lock:
+        while data:
+            data = data[port.write(data):]
+def run(number, script):
+    with tempfile.TemporaryFile(dir="/run") as out:
+        code = subprocess.call(
+            ["bash", "-c", script], stdin=subprocess.DEVNULL, stdout=out, stderr=out, start_new_session=True
+        )
+        out.seek(0)
+        say(number, code, out.read().decode(errors="replace"))
+say(0, 0, "booted")
+for line in open(port.fileno(), "rb"):
+    threading.Thread(target=run, args=json.loads(line)).start()
+"""
+_COMMANDS_UNIT = """\
+[Unit]
+DefaultDependencies=no
+After=dbus.service
+IgnoreOnIsolate=yes
+[Service]
+ExecStart=python3 /usr/local/sbin/lab-commands
+Environment=HOME=/root
+Delegate=yes
+[Install]
+WantedBy=multi-user.target
+"""
+# The initial RAM disk gives the guest the name and the address that are on the kernel's command line.
+_INIT = r"""#!/busybox sh
+export PATH=/; /busybox --install -s /; mkdir -p /dev /new; mount -t devtmpfs dev /dev
+for module in $(cat /modules); do insmod /$module; done
+mount -t ext4 /dev/vda /new
+[ -s /new/etc/hostname ] || echo $lab_name > /new/etc/hostname
+[ -s /new/etc/hosts ] || printf "127.0.0.1 localhost\n$lab_address $lab_name\n10.0.0.9 nas\n" > /new/etc/hosts
+echo InitiatorName=iqn.2026-01.test.lab:$lab_name > /new/etc/iscsi/initiatorname.iscsi
+printf "[Match]\nName=eth0\n[Network]\nAddress=$lab_address/16\nLinkLocalAddressing=no\n" \
+  > /new/etc/systemd/network/lab.network
+n=0; for place in $(echo $lab_binds | tr , ' '); do
+  mkdir -p /new$place; mount -t 9p -o ro,trans=virtio,cache=loose,msize=512000 bind$n /new$place; n=$((n + 1))
+done
+exec switch_root /new /lib/systemd/systemd
+"""
+_FILES = {
+    "usr/local/sbin/lab-commands": _COMMANDS,
+    "etc/systemd/system/lab-commands.service": _COMMANDS_UNIT,
+    "initrd/init": _INIT,
+    "etc/dpkg/dpkg.cfg.d/lab": "force-unsafe-io\npath-exclude=/usr/share/doc/*\npath-exclude=/usr/share/locale/*\n",
+    "etc/postgresql-common/createcluster.d/lab.conf": "create_main_cluster = false\n",
+    # An emulated machine on a busy processor would run into these limits.
+    "etc/systemd/system/systemd-networkd-wait-online.service.d/lab.conf": (
+        "[Service]\nExecStart=\nExecStart=/bin/true\n"
+    ),
+    "etc/systemd/system.conf.d/lab.conf": "[Manager]\nDefaultTimeoutStartSec=15min\nDefaultDeviceTimeoutSec=15min\n",
+    "etc/sysctl.d/lab.conf": "kernel.soft_watchdog = 0\n",
+}
+_INSTALL = f"""
+printf '#!/bin/sh\\nexit 101\\n' > /usr/sbin/policy-rc.d; chmod 755 /usr/sbin/policy-rc.d
+apt='apt-get -qq -o Acquire::Check-Valid-Until=false -o Acquire::Check-Date=false'
+$apt update
+$apt install -y --no-install-recommends {PACKAGES}
+apt-get clean
+
+# These two are only unpacked: the kernel depends on a slow initramfs, and the agents on the libraries of all clouds.
+if ! ls /boot/vmlinuz-* 2>/dev/null; then
+    cd "$(mktemp -d)"
+    $apt download fence-agents $(apt-cache depends linux-image-amd64 | awk '/Depends/ {{print $2}}')
+    for package in *.deb; do dpkg -x $package .; done
+    rm -r lib/modules/*/kernel/sound lib/modules/*/kernel/drivers/gpu lib/modules/*/kernel/drivers/media
+    rm -r lib/modules/*/kernel/drivers/net/wireless lib/modules/*/kernel/drivers/net/ethernet
+    mv usr/sbin/* /usr/sbin; mv usr/share/fence /usr/share; mkdir -p /lib/modules; mv lib/modules/* /lib/modules
+    mv boot/* /boot
+    rm -r "$PWD"
+fi
+version=$(ls /lib/modules); depmod $version
+cd /initrd; cp /bin/busybox .; chmod 755 init; : > modules
+for module in $(modprobe -S $version -a --show-depends {_BOOT_MODULES} | awk '/^insmod/ && !seen[$2]++ {{print $2}}')
+do
+    cp $module .; basename $module >> modules
+done
+find . | busybox cpio -o -H newc > /boot/initrd
+
+# What `podman import` makes the one container image of.
+cd "$(mktemp -d)"; chmod 755 .; mkdir bin tmp; cp /bin/busybox bin; chroot . /bin/busybox --install -s /bin
+tar -cf /busybox.tar .
+rm -r "$PWD"; cd /
+
+systemctl enable lab-commands systemd-networkd; systemctl mask {_MASKED}
+for unit in {_DISABLED}; do systemctl disable $unit || true; done
+python3 -m compileall -q /usr/lib/python3.11 /usr/share/fence || true
+ldconfig; touch /etc/.updated /var/.updated; rm -f /var/lib/dbus/machine-id
+for file in machine-id resolv.conf hosts hostname; do : > /etc/$file; done
+"""
+
+
+@dataclass(frozen=True)
+class Image:
+    root: Path
+    """The guests' files as a folder, from which the hub takes tgt, ipmi_sim and the fence agents."""
+    disk: Path
+    kernel: Path
+    initrd: Path
+
+
+def lacking() -> str:
+    """What this machine lacks for guests, as the reason of a skip."""
+    if hosts_root.SUITE != "bookworm" or os.uname().machine != "x86_64":
+        return "there is no Python 3.11 for x86-64, whose libraries the guests' Debian 12 could run"
+    missing = [name for name in ("qemu-system-x86_64", "qemu-img", "mke2fs") if not shutil.which(name)]
+    return hosts_root.lacking() or (f"there is no {missing[0]}" if missing else "")
+
+
+def build() -> Image:
+    """Needs an earlier `apt-get update`. Each recipe has a disk of its own, so guests that run keep theirs."""
+    cache = hosts_root.cache_folder() / "machines"
+    recipe = hashlib.sha256(repr((_FILES, _INSTALL)).encode()).hexdigest()[:12]
+    folder = cache / recipe
+    image = Image(cache / "root", folder / "disk", folder / "kernel", folder / "initrd")
+    folder.mkdir(parents=True, exist_ok=True)
+    with (cache / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not image.disk.exists():
+            _install(image.root)
+            _pack(image)
+    return image
+
+
+def _install(root: Path) -> None:
+    hosts_root.bootstrap(root)
+    for name, text in _FILES.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+    shutil.copy("/etc/resolv.conf", root / "etc/resolv.conf")
+    hosts_root.run_inside(root, _INSTALL)
+
+
+def _pack(image: Image) -> None:
+    packed = next(image.root.glob("boot/vmlinuz-*")).read_bytes()  # a guest would need seconds to unpack its kernel
+    image.kernel.write_bytes(lzma.LZMADecompressor().decompress(packed[packed.index(b"\xfd7zXZ\0\0") :]))
+    shutil.copy(image.root / "boot/initrd", image.initrd)
+    unfinished = image.disk.with_suffix(".new")
+    unfinished.unlink(missing_ok=True)
+    subprocess.run(["mke2fs", "-q", "-t", "ext4", "-d", image.root, unfinished, "8G"], check=True)
+    unfinished.rename(image.disk)
+
+
+if __name__ == "__main__" and not lacking():
+    os.umask(0o022)
+    build()

@@ -1,0 +1,198 @@
+"""One qemu guest with one emulated processor, 1 GiB of memory and a watchdog (i6300esb).
+
+Python is about ten times slower in a guest than outside, so only node agents, drivers and services run there.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import queue
+import shlex
+import socket
+import subprocess
+import threading
+import time
+
+PATIENCE = 900
+"""Seconds for a boot or a command. Only a hang takes that long, but a busy machine comes near."""
+
+_KERNEL_WORDS = (
+    "console=ttyS0 quiet systemd.show_status=1 net.ifnames=0 mitigations=off cryptomgr.notests tsc=reliable"
+    " no_timer_check"
+)
+_BMC = """name "bmc"
+set_working_mc 0x20
+startlan 1
+  addr {address} 623
+  priv_limit admin
+  allowed_auths_admin md5
+  guid a123456789abcdefa123456789abcdef
+endlan
+chassis_control "sh {switch}"
+user 2 true "admin" "secret" admin 10 md5
+"""
+_BMC_COMMANDS = "mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\nmc_enable 0x20\n"
+_SWITCH = """case "$*" in
+  "get power") grep -q "populated 1" {cgroup}/cgroup.events && echo power:1 || echo power:0;;
+  "set power 0") echo 1 > {cgroup}/cgroup.kill;;
+esac
+"""
+
+
+class Machine:
+    """`Lab.machine` makes one. Its `folder` has `console`, with the messages of the kernel and of systemd."""
+
+    def __init__(self, lab, name, number, binds, disks):
+        self.lab, self.name, self.number, self.binds, self.disks = lab, name, number, binds, disks
+        self.address = f"10.0.0.{number}"
+        self.folder, self.cgroup = lab.work / name, lab.cgroup / name
+        self.boots = 0
+        self._qemu = self._port = self._bmc_options = None
+        self._command_numbers = itertools.count(1)
+        self._waiting = {}
+        self._sending = threading.Lock()
+
+    # Power
+
+    def boot(self, timeout=PATIENCE):
+        """Switches the guest on with the disk that it had, and waits until systemd has started everything."""
+        self.power_cut()
+        boots = self.boots
+        self._port, theirs = socket.socketpair()
+        with theirs, (self.folder / "qemu.log").open("a") as log:
+            self._qemu = self.lab.start_in_hub(
+                self._qemu_arguments(theirs.fileno()), self.cgroup,
+                stdin=subprocess.PIPE, stdout=log, stderr=log, bufsize=0, pass_fds=[theirs.fileno()],
+            )  # fmt: skip
+        threading.Thread(target=self._listen, args=[self._port], daemon=True).start()
+        self.wait_for_boot(boots, timeout)
+
+    def _qemu_arguments(self, port):
+        image = self.lab.image
+        options = f"""-accel tcg -m 1024 -nodefaults -display none -monitor stdio -serial chardev:log
+            -chardev file,id=log,append=on,path={self.folder}/console -kernel {image.kernel} -initrd {image.initrd}
+            -drive if=none,id=root,cache=unsafe,file={self.folder}/disk.qcow2 -device virtio-blk,drive=root
+            -netdev tap,id=net,ifname=tap{self.number},script=no,downscript=no
+            -device virtio-net,netdev=net,romfile=,mac=02:00:00:00:00:{self.number:02x}
+            -chardev socket,id=port,fd={port} -device virtio-serial -device virtserialport,chardev=port
+            -device virtio-rng -device i6300esb"""
+        for index, source in enumerate(self.binds):
+            options += f" -virtfs local,path={source},mount_tag=bind{index},security_model=none,readonly=on"
+            options += ",multidevs=remap"
+        for index, disk in enumerate(self.disks):
+            options += f" -drive if=none,id=d{index},format=raw,file.locking=off,file={disk}"
+            options += f" -device virtio-blk,drive=d{index},serial={disk.name}"
+        own = f"lab_name={self.name} lab_address={self.address} lab_binds={','.join(self.binds.values())}"
+        return ["qemu-system-x86_64", *options.split(), "-append", f"{_KERNEL_WORDS} {own}"]
+
+    def _listen(self, port):
+        with port, contextlib.suppress(OSError), port.makefile("rb") as lines:
+            for line in lines:
+                # A reset may leave half a line, and an answer may come after its caller has given up.
+                with contextlib.suppress(ValueError, KeyError):
+                    number, *answer = json.loads(line)
+                    if number:
+                        self._waiting[number].put(answer)
+                    else:
+                        self.boots += 1
+
+    def wait_for_boot(self, boots, timeout=PATIENCE):
+        """For a reset from inside the guest. `boots` is the value that `self.boots` had before the reset."""
+        end = time.monotonic() + timeout
+        while self.boots == boots:
+            if not self.is_on or time.monotonic() > end:
+                raise RuntimeError(f"{self.name} didn't start: {(self.folder / 'qemu.log').read_text()}")
+            time.sleep(0.1)
+        self.run("systemctl is-system-running --wait; udevadm settle -t 600", timeout=timeout)
+
+    def reboot(self, timeout=PATIENCE):
+        """With an orderly shutdown."""
+        boots = self.boots
+        self.run("systemctl reboot --no-block &")
+        self.wait_for_boot(boots, timeout)
+
+    def power_cut(self):
+        """The guest loses its page cache. Its disks keep all writes that have reached them."""
+        if self._qemu is not None:
+            self._qemu.kill()
+            self._qemu.wait()
+            self._qemu.stdin.close()
+
+    def pause(self, paused):
+        """Its clocks and its watchdog stand still meanwhile."""
+        self._qemu.stdin.write(b"stop\n" if paused else b"cont\n")
+
+    @property
+    def is_on(self):
+        return self._qemu is not None and self._qemu.poll() is None
+
+    def bmc(self):
+        """Starts its IPMI controller, which can only switch it off. Returns the options for `fence_ipmilan`."""
+        if self._bmc_options is None:
+            address, folder = f"10.0.9.{self.number}", self.folder
+            (folder / "switch").write_text(_SWITCH.format(cgroup=self.cgroup))
+            (folder / "lan.conf").write_text(_BMC.format(address=address, switch=folder / "switch"))
+            (folder / "bmc.emu").write_text(_BMC_COMMANDS)
+            self.lab.in_hub(f"ip addr replace {address}/16 dev br0")
+            simulator = f"ipmi_sim -n -c {folder}/lan.conf -f {folder}/bmc.emu -s {folder}"
+            self.lab.start_in_hub([*self.lab.debian, *simulator.split()])
+            self._bmc_options = f"ip={address} lanplus=1 cipher=3 username=admin password=secret"
+        return self._bmc_options
+
+    # Commands
+
+    def run(self, script, *, timeout=PATIENCE):
+        """Runs a script of bash as root. Standard error is in `stdout`. Several threads may call this.
+
+        After a TimeoutError the script goes on.
+        """
+        number, boots, end = next(self._command_numbers), self.boots, time.monotonic() + timeout
+        answers = self._waiting[number] = queue.SimpleQueue()
+        with self._sending, contextlib.suppress(OSError):  # the loop below says that the guest is off
+            self._port.sendall(json.dumps([number, script]).encode() + b"\n")
+        try:
+            while answers.empty():
+                if not self.is_on or self.boots != boots:
+                    raise RuntimeError(f"{self.name} is off, or was reset")
+                if time.monotonic() > end:
+                    raise TimeoutError(f"{self.name}: {script}")
+                time.sleep(0.02)
+        finally:
+            del self._waiting[number]
+        return subprocess.CompletedProcess(script, *answers.get())
+
+    def sh(self, script, *, timeout=PATIENCE):
+        """The output of a script whose every command must succeed."""
+        done = self.run(f"set -e; {script}", timeout=timeout)
+        assert done.returncode == 0, f"{self.name}: {script}: exit code {done.returncode}: {done.stdout}"
+        return done.stdout
+
+    def write(self, path, text, mode="644"):
+        path = shlex.quote(str(path))
+        self.sh(
+            f'mkdir -p "$(dirname {path})"; printf %s {shlex.quote(text)} >{path}; chmod {mode} {path}; sync {path}'
+        )
+
+    def journal(self, lines=60):
+        return self.run(f"journalctl --no-pager -n {lines}", timeout=60).stdout
+
+    def import_busybox(self):
+        """Gives podman the image `busybox`, which can't be pulled in the lab."""
+        self.sh("podman image exists busybox || podman import -q /busybox.tar docker.io/library/busybox")
+
+    # The network
+
+    def link(self, up):
+        """Pulls or plugs its cable."""
+        self.lab.in_hub(f"ip link set tap{self.number} {'master br0' if up else 'nomaster'}")
+
+    def reach(self, address, can):
+        """Silently drops all that the guest sends to one address, until it boots."""
+        nowhere = "lladdr 02:ff:ff:ff:ff:ff nud permanent"
+        self.sh(f"ip neigh del {address} dev eth0" if can else f"ip neigh replace {address} dev eth0 {nowhere}")
+
+    def processor_seconds(self):
+        """What the guest has cost the machine so far."""
+        return int((self.cgroup / "cpu.stat").read_text().split()[1]) / 1e6
