@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import bisect
 import os
+import posixpath
 import re
 import select
 import time
@@ -17,12 +18,14 @@ from functools import lru_cache
 from types import TracebackType
 from typing import NamedTuple
 
+NFS_TYPES = ("nfs", "nfs4")
 _TRIES = 20
 _ESCAPE = re.compile(rb"\\([0-7]{3})")
 
 
 class Mount(NamedTuple):
-    """One mount. `device` is "major:minor"; `root` is the directory of its file system that shows at `point`.
+    """One mount. `device` is "major:minor"; `root` is the directory of its file system that shows at `point`. For
+    NFS, `root` is the directory's path on the server.
 
     `options` are those of this mount (proc(5), field 6), where `ro` stands for a read-only bind mount; `shared` says
     that it propagates, and `slave` that another one propagates to it. `parent` is the `id` of the mount under it.
@@ -54,6 +57,11 @@ class Mount(NamedTuple):
     def origin(self) -> tuple[str, str]:
         """The origin of the content: equal for a mount and a bind of it."""
         return self.device, self.root
+
+    def has_origin(self, origin: tuple[str, str] | None) -> bool:
+        """Whether this mount is the one whose origin a node agent has stored. Node agents up to version 0.2 stored the
+        root "/" for every mount of NFS, and their mounts outlast an upgrade."""
+        return origin == self.origin or (self.fs_type in NFS_TYPES and origin == (self.device, "/"))
 
 
 class MountTable:
@@ -126,21 +134,32 @@ def _mount(line: bytes) -> Mount:
     fields = line.split(b" ")
     try:
         dash = fields.index(b"-", 6)
+        fs_type, source = plain(fields[dash + 1]), plain(fields[dash + 2])
         return Mount(
             device=fields[2].decode(),
-            root=plain(fields[3]),
+            root=_path_on_server(source) if fs_type in NFS_TYPES else plain(fields[3]),
             point=plain(fields[4]),
             options=frozenset(fields[5].decode().split(",")),
-            fs_type=plain(fields[dash + 1]),
+            fs_type=fs_type,
             shared=any(field.startswith(b"shared:") for field in fields[6:dash]),
             slave=any(field.startswith(b"master:") for field in fields[6:dash]),
             id=int(fields[0]),
             parent=int(fields[1]),
-            source=plain(fields[dash + 2]),
+            source=source,
             fs_read_only=not {b"ro", b"emergency_ro"}.isdisjoint(fields[dash + 3].split(b",")),
         )
     except (IndexError, ValueError):
         raise ValueError(f"this is no line of mountinfo: {line[:200]!r}") from None
+
+
+def _path_on_server(source: str) -> str:
+    """The directory that a mount of NFS shows, from a source such as nas:/export/db1 or [fd00::9]:/export/db1.
+
+    The kernel lists the root "/" for every mount of NFS, and gives all directories of one export the same device. Only
+    the source tells them apart, and the kernel keeps it right for bind mounts too.
+    """
+    after_address = source.partition("]")[2] if source.startswith("[") else source
+    return posixpath.normpath("/" + after_address.partition(":")[2].lstrip("/"))
 
 
 def plain(field: bytes) -> str:

@@ -18,7 +18,7 @@ class HoldPaths:
         self._host = host
 
     def shows(self, path: str, origin: Origin) -> bool:
-        return any(mount.origin == origin for mount in self._host.table().at(path))
+        return any(mount.has_origin(origin) for mount in self._host.table().at(path))
 
     def lives(self, owner: Process | None) -> bool:
         return owner is not None and hold_users.process(owner.pid) == owner
@@ -49,7 +49,7 @@ class HoldPaths:
     async def unbind(self, target: str, path: str, origin: Origin, *, made: bool, sealed: bool, force: bool) -> None:
         """`made`: remove the mount point. `sealed`: keep services that still expect the volume from writing there."""
         if self.shows(path, origin):
-            if self._host.table().at(path)[-1].origin != origin:
+            if not self._host.table().at(path)[-1].has_origin(origin):
                 raise Refused(f"something else is mounted over {path}: unmount that first")
             if sealed:
                 await user_path.seal(path)

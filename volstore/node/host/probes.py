@@ -15,8 +15,10 @@ from volstore.linux.children import TookTooLong, ask_child
 from volstore.linux.mountinfo import Mount, MountTable
 
 _ENDED = (errno.ENOTCONN, errno.ECONNABORTED)
-_DEAD = (*_ENDED, errno.EIO, errno.ESTALE, errno.EUCLEAN, errno.ESHUTDOWN, errno.EHOSTDOWN, errno.ENODEV)
+_DEAD = (*_ENDED, errno.EROFS, errno.EIO, errno.ESTALE, errno.EUCLEAN, errno.ESHUTDOWN, errno.EHOSTDOWN, errno.ENODEV)
 _AGAIN = "stop its users, unmount it, and mount it again"
+_NO_ATTRIBUTE = "user.volstore.probe"
+_READ_ONLY = f"its file system has become read-only (see dmesg): {_AGAIN}"
 
 
 class Fault(NamedTuple):
@@ -36,7 +38,7 @@ async def faults(table: MountTable, targets: Collection[str], paths: Collection[
     mounts = [table.at(path)[-1] for path in targets if table.at(path) and path not in found]
     for mount in mounts:
         if mount.is_of_a_disk and mount.fs_read_only and not mount.read_only:
-            found[mount.point] = Fault(f"its file system has become read-only (see dmesg): {_AGAIN}")
+            found[mount.point] = Fault(_READ_ONLY)
     return found | await _asked(mounts)
 
 
@@ -58,6 +60,8 @@ async def _asked(mounts: list[Mount]) -> dict[str, Fault]:
 def _fault(mount: Mount, number: int) -> Fault:
     if number in _ENDED and mount.fs_type.startswith("fuse"):
         return Fault("the program behind its file system has ended", mount.device)
+    if number == errno.EROFS:
+        return Fault(_READ_ONLY)
     if number == errno.ENODEV:
         return Fault(f"its device is gone: {_AGAIN}")
     return Fault(f"its file system is dead ({os.strerror(number)}): {_AGAIN}")
@@ -75,8 +79,27 @@ def _error(mount: Mount) -> int:
             there = Path(f"/sys/dev/block/{os.major(found.st_rdev)}:{os.minor(found.st_rdev)}").exists()
             return 0 if there else errno.ENODEV
         os.statvfs(mount.point)
-        if mount.fs_type in ("ext2", "ext3", "ext4"):  # after a shutdown it answers both from memory, but not this
-            os.getxattr(mount.point, "user.volstore")
+        if mount.fs_type in ("ext2", "ext3", "ext4"):
+            _ask_ext4(mount)
     except OSError as error:
         return error.errno if error.errno is not None and error.errno in _DEAD else 0
     return 0
+
+
+def _ask_ext4(mount: Mount) -> None:
+    """Raises the OSError that a user of the file system would get. ext4 answers `stat` and `statvfs` from memory."""
+    try:
+        os.getxattr(mount.point, _NO_ATTRIBUTE)  # fails after a shutdown
+    except OSError as error:
+        if error.errno != errno.ENODATA:
+            raise
+    # After an error, Debian 12's kernel refuses all writes and still lists the file system as writable, so only an
+    # attempt to write tells. Removing an attribute that doesn't exist changes nothing. It would wait for a frozen file
+    # system, though, so a file system that has never had an error is spared the attempt.
+    if not mount.read_only and _has_had_errors(mount):
+        os.removexattr(mount.point, _NO_ATTRIBUTE)
+
+
+def _has_had_errors(mount: Mount) -> bool:
+    name = Path("/sys/dev/block", mount.device).resolve().name
+    return Path("/sys/fs/ext4", name, "errors_count").read_text().strip() != "0"

@@ -120,7 +120,7 @@ async def give_back(path: str, *, made: bool) -> None:
 async def hide(host: Host, path: str, origin: tuple[str, str], *, detach: bool) -> None:
     """Remove our own mounts at the path. Raises Refused, naming their users."""
     shown = host.table().at(path)
-    while shown and shown[-1].origin == origin:
+    while shown and shown[-1].has_origin(origin):
         await host.unmount_to(path, len(shown) - 1, detach=detach)
         shown = host.table().at(path)
 

@@ -304,8 +304,8 @@ async def copies(paths: Paths, target: str, path: str, origin: tuple[str, str]) 
     own_end, found = target.removeprefix(paths.base), []
     async for namespace in namespaces.every():
         if not namespace.is_home and any(mount.point.endswith(own_end) for mount in namespace.mounts(origin[0])):
-            visible = {mount.point: mount.origin for mount in namespace.mounts() if mount.point.endswith(path)}
-            found += [(namespace, point) for point, shown in visible.items() if shown == origin]
+            visible = {mount.point: mount for mount in namespace.mounts() if mount.point.endswith(path)}
+            found += [(namespace, point) for point, shown in visible.items() if shown.has_origin(origin)]
     return found
 
 

@@ -172,11 +172,12 @@ def _tear_down(target: Target, seen: Seen, plugin: PluginView, *, force: bool, r
     mounts = seen.targets.get(item, ())
     if target.bound is not None:
         shown = seen.paths.get(item, ())
-        if shown and shown[-1].origin != target.bound and any(mount.origin == target.bound for mount in shown):
+        on_top = bool(shown) and shown[-1].has_origin(target.bound)
+        if not on_top and any(mount.has_origin(target.bound) for mount in shown):
             return f"something else is mounted over {target.path}: unmount that first"
         if not returns:
             return Step(UNBIND, item)
-        if shown and shown[-1].origin == target.bound:
+        if on_top:
             return Step(HIDE, item)
     if inside := seen.below.get(item):
         return f"mounted inside the volume: {', '.join(inside[:3])}; unmount that first"
@@ -252,7 +253,7 @@ def shows_at_path(target: Target, seen: Seen) -> bool:
         return False
     mounts = seen.targets.get(target.allocation_id)
     origin = (mounts[-1].device, target.directory(mounts[-1].root)) if mounts else target.bound
-    return any(mount.origin == origin for mount in seen.paths.get(target.allocation_id, ()))
+    return any(mount.has_origin(origin) for mount in seen.paths.get(target.allocation_id, ()))
 
 
 # Volumes whose paths lie inside each other: the outer one comes first and leaves last.
@@ -273,7 +274,7 @@ class _UserPath(NamedTuple):
         return target.bound if target is not None and target.path == self.path else None
 
     def is_mounted(self, records: Mapping[VolumeKey, Record], table: MountTable) -> bool:
-        return self.bound(records) in {mount.origin for mount in table.at(self.path)}
+        return any(mount.has_origin(self.bound(records)) for mount in table.at(self.path))
 
 
 class Nesting:
