@@ -73,6 +73,7 @@ tests:
       - {series: 'volstore_host_mounts_broken{instance="s2"}', values: 1x19 0x10}
       - {series: 'volstore_host_mounts_missing{instance="s1"}', values: 1x19 0x10}
       - {series: 'volstore_host_mounts_missing{instance="s2"}', values: 1x19 0x10}
+      - {series: 'volstore_host_starts_refused{instance="s1"}', values: 1x19 0x10}
       - {series: 'volstore_host_volumes_unavailable{instance="s2"}', values: 1x19 0x10}
       - {series: 'volstore_host_down_with_volumes{instance="s1"}', values: 1x19 0x10}
       - {series: 'volstore_host_down_with_volumes{instance="s2"}', values: 1x19 0x10}
@@ -96,6 +97,7 @@ tests:
           - {labels: '{alertname="VolstoreNodeDownWithVolumes"}', value: 1}
           - {labels: '{alertname="VolstorePluginUnhealthy"}', value: 1}
           - {labels: '{alertname="VolstoreVolumeNotMounted"}', value: 1}
+          - {labels: '{alertname="VolstoreStartRefused"}', value: 1}
           - {labels: '{alertname="VolstoreHostVolumeUnavailable"}', value: 1}
           - {labels: '{alertname="VolstoreVolumeStuck"}', value: 1}
           - {labels: '{alertname="VolstoreSnapshotsFailing"}', value: 1}

@@ -123,6 +123,13 @@ groups:
           summary: "{{ $value }} volumes are claimed but not mounted"
           action: >-
             `volstore operator health` names them, their nodes and the reasons
+      - alert: VolstoreStartRefused
+        expr: max(volstore_host_starts_refused) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} containers or mounts are down, as they are refused their volumes"
+          action: "`volstore operator health` names them, their nodes and the refusals"
       - alert: VolstoreHostVolumeUnavailable
         expr: max(volstore_host_volumes_unavailable) > 0
         for: 5m

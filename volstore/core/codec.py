@@ -26,10 +26,12 @@ import volstore.core.history.commands
 import volstore.core.host_volumes.commands
 import volstore.core.joining.commands
 import volstore.core.legacy.commands
+import volstore.core.lifecycle.first_use
 import volstore.core.lifecycle.reports
 import volstore.core.lifecycle.requests
 import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
+import volstore.core.refused.commands
 import volstore.core.schedules.commands
 import volstore.core.standbys.commands
 import volstore.core.usage.commands

@@ -26,6 +26,7 @@ from volstore.core.lifecycle.tables import Lifecycle
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Namespace
 from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, NodePool, Plugin
 from volstore.core.nodes.tables import Draining, Instances, Nodes
+from volstore.core.refused.rows import RefusedUses
 from volstore.core.schedules.rows import Schedules
 from volstore.core.standbys.tables import Standbys
 from volstore.core.store import snapshot
@@ -92,6 +93,7 @@ class State:
         self.failover = Failover(self.tombstones, self.note)
         self.lifecycle = Lifecycle(self.tombstones, self.note)
         self.schedules = Schedules(self.tombstones, self.note)
+        self.refused_uses: Table[str, RefusedUses] = Table("refused-uses", RefusedUses, lambda row: row.node_id)
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -117,6 +119,7 @@ class State:
         yield Stored(self.attachments.conditions, self.attachments.conditions.load, bool(self.attachments.conditions))
         yield from self.lifecycle.stored()
         yield Stored(self.schedules, self.schedules.load, bool(self.schedules))
+        yield Stored(self.refused_uses, self.refused_uses.load, bool(self.refused_uses))
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

@@ -98,6 +98,7 @@ from volstore.core.legacy.commands import (
     ReportOutcomeV2,
     ReportOutcomeV3,
 )
+from volstore.core.lifecycle.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.reports import AnswerQuestion, AskPlugins, RenewLease, ReportCall, ReportExpansion
 from volstore.core.lifecycle.requests import (
     CancelVolumeOperation,
@@ -124,6 +125,8 @@ from volstore.core.nodes.commands import (
     UpdateDrainV2,
 )
 from volstore.core.nodes.rows import Drain, NodePool, reported
+from volstore.core.refused.commands import ReportRefusedUses
+from volstore.core.refused.rows import RefusedUse
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
@@ -241,6 +244,9 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (DetachVolume("default", "v", "n1"), {"write", "n1"}),
     (ReportConditions("n1", ()), {"n1"}),
     (JoinQueue("other", "v", "n1", "boot", "run"), set()),
+    (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", user="container db"),)), {"n1"}),
+    (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", awaits_failover=True),)), set()),
+    (CreateAtFirstUse("other", "new", "n1", "fast", clone="v"), set()),
     (LeaveQueue("default", "v", "n1", "run"), {"n1"}),
     (MoveVolume("default", "v", "n1"), {"write"}),
     (PutNode(REPORT), set(CALLERS)),  # the report itself shows the node's secret

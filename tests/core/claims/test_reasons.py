@@ -19,13 +19,13 @@ from tests.core.attachments.test_sharing import (
     use,
 )
 from tests.core.machine import allocation, drain_node, fingerprint, node, put_managed_node
-from volstore.common.refusals import LEAVING, NEVER, NO_VOLUME, NODE_CLOSED, NOT_YET, TAKEN, reason_in
+from volstore.common.refusals import FAILING_OVER, LEAVING, NEVER, NO_VOLUME, NODE_CLOSED, NOT_YET, TAKEN, reason_in
 from volstore.core.attachments.commands import FenceNodeV3
 from volstore.core.claims.allocation_commands import PutAllocationsV4
 from volstore.core.claims.commands import ClaimVolumeV4
 from volstore.core.claims.reasons import reason_of_conflict
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.failover.commands import SetFailover
+from volstore.core.failover.commands import PutFenceDevice, SetFailover
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
 from volstore.core.standbys.commands import JoinQueue
@@ -128,6 +128,16 @@ TABLE = [
     case("until its last claim", LEAVING, [WRITER, READERS], has("web-m1", READ), stops("web-m1"), older=TAKEN),
     case("on one node", LEAVING, [ONE_WRITER], has("web-m1"), has("db-m1", READ), stops("web-m1"), older=TAKEN),
     case("writers of one job", LEAVING, [WRITER], has("db-m2"), stops("db-m2"), older=TAKEN),
+    case(
+        "m1 (down) has it",
+        FAILING_OVER,
+        [WRITER],
+        has("web-m1"),
+        PutFenceDevice("m2", "fence_ipmilan", {"ip": "bmc-2"}),
+        SetFailover("default", "v", "automatic"),
+        SetNodeStatus("m1", "down"),
+        older=TAKEN,
+    ),
     case("is complete", NOT_YET, [WRITER], allocation_is("web-m2", client_status="complete"), older=""),
     case("doesn't run plugin", NOT_YET, [WRITER], m2_has(), older=""),
     case("is not healthy", NOT_YET, [WRITER], plugin_is_ill, older=""),

@@ -55,6 +55,8 @@ BODIES: dict[str, Any] = {
     "claimVolume": {"AllocationID": "v", "Mode": "write"},
     "reportAttachments": {"BootID": "b", "WorkIndex": 1},
     "joinQueue": {"VolumeID": "v", "BootID": "b", "RunID": "r"},
+    "reportRefusedUses": {"BootID": "b"},
+    "createAtFirstUse": {"Class": "none"},
     "moveVolume": {"NodeID": "v"},
     "reportUsage": {"Volumes": [{"PluginID": "p", "ExternalID": "v", "Usage": {"UsedBytes": 1}}]},
     "reportConditions": {"Volumes": [{"PluginID": "p", "ExternalID": "v", "Condition": "worn"}]},
@@ -79,6 +81,7 @@ BODIES: dict[str, Any] = {
 NOWHERE = "resource not found: GET /v1/openapi.json lists what is there"
 REFUSED = {
     "readFence": 404,
+    "createAtFirstUse": 404,
     "reportFenceCheck": 409,
     "reportFenceOutcome": 409,
     "confirmHosts": 409,

@@ -33,6 +33,7 @@ from volstore.core.events import Event, NodeChanged
 from volstore.core.failover.problems import of_failover
 from volstore.core.lifecycle.problems import STORAGE_LEAKED
 from volstore.core.nodes.rows import Fingerprint, Node
+from volstore.core.refused.reading import START_REFUSED, of_refused_uses
 from volstore.core.schedules.problems import SCHEDULE_FAILS
 from volstore.core.state import State
 from volstore.core.wording import for_people
@@ -51,6 +52,7 @@ _GAUGES = (
     (STORAGE_LEAKED, "storage_leaked", "Disks and snapshots that a plugin may have, and that nothing lists"),
     (MOUNT_BROKEN, "host_mounts_broken", "Mounted volumes that don't work, as with a dead file system"),
     (MOUNT_MISSING, "host_mounts_missing", "Volumes that a node that is up has claimed but not mounted"),
+    (START_REFUSED, "host_starts_refused", "Containers and mounts that are down, as they are refused their volumes"),
     (NODE_DOWN, "host_down_with_volumes", "Nodes that are down, keep volumes and aren't fenced"),
     (HOST_VOLUME_UNAVAILABLE, "host_volumes_unavailable", "Host volumes that their nodes have lost"),
     (VOLUME_ABNORMAL, "volumes_abnormal", "Mounted volumes that their plugins find abnormal"),
@@ -110,7 +112,7 @@ def details(state: State, flapping: Flapping) -> list[Problem]:
     """The problems for the operator. Many of one kind don't hide those of another."""
     flaps = (one._replace(text=for_people(state, one.text)) for one in flapping.problems())
     counts, shown = Counter[str](), []
-    for one in (*of_registry(state, time.time_ns()), *of_failover(state), *flaps):
+    for one in (*of_registry(state, time.time_ns()), *of_failover(state), *of_refused_uses(state), *flaps):
         counts[one.kind] += 1
         if counts[one.kind] <= MOST_SHOWN:
             shown.append(one)
@@ -129,6 +131,7 @@ def problems(state: State, flapping: Flapping) -> list[str]:
 def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     """The metrics. Those that only node agents move appear with the first of them."""
     counts = Counter(one.kind for one in of_registry(state, time.time_ns()))
+    counts.update(problem.kind for problem in of_refused_uses(state))
     for kind, name, help in _GAUGES:
         yield gauge(name, help, counts[kind])
     attachments = state.attachments

@@ -89,6 +89,7 @@ NO_NODES = frozenset(
         "heartbeat",
         "host-volume",
         "purge",
+        "refused",
         "standby",
         "status",
         "usage",

@@ -6,10 +6,11 @@ volume up, and fail at once if it isn't. The rules needn't know the difference, 
 
 from __future__ import annotations
 
-from volstore.common.refusals import LEAVING, NOT_YET, TAKEN
+from volstore.common.refusals import FAILING_OVER, LEAVING, NOT_YET, TAKEN
 from volstore.core.attachments.rows import DETACHING, Attachment, HostClaim
 from volstore.core.claims.commands import ClaimVolumeV3, check_use
 from volstore.core.claims.rows import WRITE
+from volstore.core.failover.rules import is_automatic
 from volstore.core.rules import Refusal
 from volstore.core.standbys import one_writer
 from volstore.core.state import State
@@ -26,7 +27,15 @@ def reason_of_conflict(state: State, claim: ClaimVolumeV3, reason: str) -> str:
         return LEAVING  # The holder has left between the refusal and its answer.
     # One holder that leaves is enough. If another one stays, the claim that is repeated afterwards gets TAKEN.
     attachments = state.attachments.of_volume(volume.plugin_id, volume.external_id)
+    if is_automatic(state, volume) and any(_is_on_a_dead_host(state, attachment) for attachment in attachments):
+        return FAILING_OVER
     return LEAVING if any(_is_leaving(state, attachment, claim) for attachment in attachments) else TAKEN
+
+
+def _is_on_a_dead_host(state: State, attachment: Attachment) -> bool:
+    node = state.node(attachment.node_id)
+    is_down = node is not None and node.status == "down"
+    return not attachment.fenced and (is_down or bool(state.failover.under_way(attachment.node_id)))
 
 
 def _is_leaving(state: State, attachment: Attachment, refused: ClaimVolumeV3) -> bool:

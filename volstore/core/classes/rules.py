@@ -80,12 +80,16 @@ def _of_sizes(row: VolumeClass) -> Iterator[str]:
         yield f"the default size ({row.default_size} bytes) is above the largest ({row.max_size} bytes)"
 
 
-def _of_root(row: VolumeClass) -> Iterator[str]:
-    for what, account in (("owner", row.owner), ("group", row.group)):
+def root_errors(owner: str, group: str, mode: str) -> Iterator[str]:
+    for what, account in (("owner", owner), ("group", group)):
         if account and not (_ACCOUNT(account) or (_NUMBER(account) and int(account) < _NO_ACCOUNT)):
             yield f'invalid {what} {quoted(account)}: give a number like "999" or a name like "postgres"'
-    if row.mode and not _MODE(row.mode):
-        yield f'invalid mode {quoted(row.mode)}: give octal digits like "0750"'
+    if mode and not _MODE(mode):
+        yield f'invalid mode {quoted(mode)}: give octal digits like "0750"'
+
+
+def _of_root(row: VolumeClass) -> Iterator[str]:
+    yield from root_errors(row.owner, row.group, row.mode)
     has_files = any(one.attachment_mode == "file-system" for one in row.capabilities)
     if (row.owner or row.group or row.mode) and not has_files:
         yield "owner, group and mode are those of a file system's root, and no capability is a file-system"

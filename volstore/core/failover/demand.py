@@ -8,6 +8,7 @@ must rest on rows that only commands of a new feature level write.
 from __future__ import annotations
 
 from volstore.core.failover.rules import automatic_on
+from volstore.core.refused.reading import awaits_failover
 from volstore.core.standbys.queue import next_up
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
@@ -15,7 +16,8 @@ from volstore.core.volumes.rows import Volume
 
 def wants_volume(state: State, volume: Volume, *, holder: str) -> bool:
     """Whether something on another node than `holder` waits for the volume, and could use it at once."""
-    return next_up(state, volume.namespace, volume.id, but=holder) is not None
+    standby = next_up(state, volume.namespace, volume.id, but=holder)
+    return standby is not None or awaits_failover(state, volume, holder=holder)
 
 
 def is_wanted(state: State, node_id: str) -> bool:

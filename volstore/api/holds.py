@@ -1,0 +1,163 @@
+"""The endpoints that node agents use for containers and fstab. A node's secret can't read volumes, snapshots or
+histories, so these give it just what it needs of them."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from volstore.api.common.resource import immediate
+from volstore.api.common.schemas import IDENTIFIER, NAME
+from volstore.api.common.views import View
+from volstore.api.lifecycle.operations import DETACH, Waiting
+from volstore.api.lifecycle.volumes import answer
+from volstore.api.volumes.endpoints import MISSING_ID
+from volstore.core.acl.callers import MOUNT, Rights
+from volstore.core.history.changes import DELETED
+from volstore.core.history.reading import end_of
+from volstore.core.lifecycle.first_use import CreateAtFirstUse
+from volstore.core.lifecycle.requests import may_write, operations_in
+from volstore.core.refused.commands import MOST_USES, ReportRefusedUses, changes_nothing
+from volstore.core.refused.rows import RefusedUse
+from volstore.core.state import State
+from volstore.core.wording import node_name
+from volstore.http.auth.rights import READ_VOLUME
+from volstore.http.json.parameters import NAMESPACE, READS, WAIT
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Reply
+from volstore.http.json.schema import Boolean, Integer, ListOf, Object, Text
+from volstore.http.server.call import Call
+from volstore.http.server.commit import Unchanged, commit
+from volstore.http.server.declaration import Read, Write
+
+# Refused uses.
+
+
+class _Report(Struct, frozen=True):
+    boot_id: str = ""
+    uses: tuple[RefusedUse, ...] = ()
+
+
+_USE = Object(
+    RefusedUse,
+    {
+        "Namespace": ("namespace", NAME),
+        "VolumeID": ("volume_id", IDENTIFIER),
+        "AwaitsFailover": ("awaits_failover", Boolean()),
+        "User": ("user", Text(longest=1024)),
+        "Why": ("why", Text(longest=2048)),
+    },
+)
+_REPORT = Object(_Report, {"BootID": ("boot_id", IDENTIFIER), "Uses": ("uses", ListOf(_USE, most=MOST_USES))})
+
+
+async def _unless_known(call: Call, command: ReportRefusedUses) -> ReportRefusedUses | Unchanged:
+    """Each node agent reports when it starts, and most have nothing to say."""
+    contact = await call.barrier()
+    return Unchanged(contact) if changes_nothing(call.service.registry.state, command) else command
+
+
+async def _report(call: Call) -> Reply:
+    body = read_json(call.body, _REPORT)
+    command = ReportRefusedUses(call.path_id("missing node ID"), body.boot_id, body.uses)
+    return (await commit(call, command, _unless_known)).reply()
+
+
+REPORT_REFUSED = Write(
+    route="PUT /v1/node/{id}/refused",
+    name="reportRefusedUses",
+    before_body=lambda call, state, rights: bool(rights.node_secret_hash),
+    denial="the secret of the node, with csi-mount-volume in the node's own policy",
+    summary="Replace the list of a node's containers and mounts that were refused their volumes",
+    statuses=(404,),
+    body=_REPORT,
+    reply=_report,
+)
+
+# Creating at first use.
+
+_FIRST_USE = Object(
+    CreateAtFirstUse,
+    {
+        "NodeID": ("node_id", IDENTIFIER),
+        "Class": ("class_name", IDENTIFIER),
+        "RequestedCapacityMin": ("size", Integer(minimum=0)),
+        "Snapshot": ("snapshot", Text(longest=1024)),
+        "Clone": ("clone", IDENTIFIER),
+        "Owner": ("owner", NAME),
+        "Group": ("group", NAME),
+        "Mode": ("mode", NAME),
+    },
+)
+
+
+async def _create(call: Call) -> Reply:
+    waiting = Waiting(call)
+    command = replace(read_json(call.body, _FIRST_USE), namespace=call.query.namespace, id=call.path_id(MISSING_ID))
+    await waiting.succeeded(operations_in((await commit(call, command)).outcome))
+    return answer(call, None)
+
+
+CREATE_AT_FIRST_USE = Write(
+    route="PUT /v1/volume/csi/{id}/first-use",
+    name="createAtFirstUse",
+    before_body=lambda call, state, rights: bool(rights.node_secret_hash) or may_write(rights, call.query.namespace),
+    denial='csi-write-volume in {namespace}, and plugin { policy = "read" }; or the secret of a node that may mount',
+    summary="Create a volume from a class unless it exists: as a copy, or with an owner of its own",
+    parameters=(NAMESPACE, DETACH, WAIT),
+    statuses=(404, 501, 502),
+    body=_FIRST_USE,
+    reply=_create,
+)
+
+# A name's summary.
+
+
+class SummaryView(View):
+    """`Holders`: the names of the nodes that claim the volume. If the volume doesn't exist, `DeletedIndex` is the index
+    at which it was deleted with its disk; it is 0 if the volume has gone in another way, or is unknown."""
+
+    access_modes: list[str]
+    capacity_bytes: int
+    class_: str
+    deleted_index: int
+    exists: bool
+    holders: list[str]
+
+
+def _summary(namespace: str, id: str, state: State) -> SummaryView:
+    volume = state.volume(namespace, id)
+    if volume is None:
+        end = end_of(state, namespace, id)
+        return SummaryView([], 0, "", end.index if end is not None and end.cause == DELETED else 0, False, [])
+    disk = state.lifecycle.disk_of(volume)
+    return SummaryView(
+        access_modes=[capability.access_mode for capability in volume.requested_capabilities],
+        capacity_bytes=volume.capacity or volume.requested_capacity_min,
+        class_=disk.class_name if disk is not None else "",
+        deleted_index=0,
+        exists=True,
+        holders=sorted(node_name(state, node_id) for node_id in state.claimed_nodes(volume)),
+    )
+
+
+def _may_read_summary(call: Call, state: State, rights: Rights) -> bool:
+    node_id = state.access.node_of(rights.node_secret_hash) if rights.node_secret_hash else ""
+    if node_id and state.access.acl_of_node(node_id).allows(MOUNT, call.query.namespace):
+        return True
+    return rights.acl.allows_one(READ_VOLUME, call.query.namespace)
+
+
+SUMMARY = Read(
+    route="GET /v1/volume/csi/{id}/summary",
+    name="readVolumeSummary",
+    need=_may_read_summary,
+    denial="csi-read-volume or csi-mount-volume in {namespace}",
+    summary="A volume's size, class and holders, or when it was deleted",
+    answer=SummaryView,
+    parameters=(NAMESPACE, *READS),
+    ask=lambda call: immediate(partial(_summary, call.query.namespace, call.path_id(MISSING_ID))),
+    blocking=False,
+)

@@ -1,0 +1,128 @@
+"""The create of a volume at its first use, with options for this one volume: a source to copy, or an owner.
+
+A node may create volumes only from classes, and it can read neither snapshots nor disks. So the node names a source as
+its user wrote it, and the applier looks the source up, within the new volume's own namespace.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.acl.callers import Rights
+from volstore.core.classes.rules import root_errors
+from volstore.core.classes.use import class_of
+from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
+from volstore.core.history.changes import REQUEST
+from volstore.core.lifecycle.requests import CreateVolumes
+from volstore.core.lifecycle.rows import Root
+from volstore.core.rules import Refusal, quoted
+from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
+
+_CREATE = DECLARATIONS[CreateVolumes]
+
+
+class CreateAtFirstUse(Command, frozen=True, tag="create-at-first-use"):
+    """Create a volume from a class, unless it exists. `snapshot`: a snapshot's name or ID, or VOLUME/NAME. `clone`: a
+    volume's ID. Without a class, a copy gets that of its source. `owner`, `group` and `mode` replace the class's."""
+
+    namespace: str = ""
+    id: str = ""
+    node_id: str = ""
+    class_name: str = ""
+    size: int = 0
+    snapshot: str = ""
+    clone: str = ""
+    owner: str = ""
+    group: str = ""
+    mode: str = ""
+
+
+def _as_create(command: CreateAtFirstUse, snapshot_id: str = "", clone_id: str = "") -> CreateVolumes:
+    volume = Volume(
+        id=command.id,
+        namespace=command.namespace,
+        requested_capacity_min=command.size,
+        snapshot_id=snapshot_id,
+        clone_id=clone_id,
+    )
+    classes = {(command.namespace, command.id): command.class_name}
+    return CreateVolumes((volume,), classes=classes, if_missing=True, node_id=command.node_id)
+
+
+def _create(state: State, command: CreateAtFirstUse) -> Refusal | None:
+    create = _form_refusal(command) or _with_source(state, command)
+    if isinstance(create, Refusal):
+        return create
+    outcome = _CREATE.apply(state, create)
+    begun = state.lifecycle.creating(command.namespace, command.id)
+    if begun is not None and begun.create_index == state.index and begun.root is not None:
+        root = Root(
+            begun.root.subdirectory,
+            command.owner or begun.root.owner,
+            command.group or begun.root.group,
+            command.mode or begun.root.mode,
+        )
+        state.lifecycle.store_quietly(replace(begun, root=root))
+    return outcome
+
+
+def _form_refusal(command: CreateAtFirstUse) -> Refusal | None:
+    if command.snapshot and command.clone:
+        return Refusal(400, "validation: a volume is made from a snapshot or as a clone, not both")
+    if (command.snapshot or command.clone) and (command.owner or command.group or command.mode):
+        return Refusal(400, "validation: a copy keeps the owner and the mode of its source: leave them out")
+    error = next(root_errors(command.owner, command.group, command.mode), "")
+    return Refusal(400, f"validation: {error}") if error else None
+
+
+def _with_source(state: State, command: CreateAtFirstUse) -> CreateVolumes | Refusal:
+    namespace, snapshot_id, clone_id, source = command.namespace, "", "", None
+    if command.clone:
+        if (source := state.volume(namespace, command.clone)) is None:
+            return Refusal(400, f"validation: there is no volume {quoted(command.clone)} to clone")
+        clone_id = source.external_id
+    elif command.snapshot:
+        found = [
+            snapshot
+            for snapshot in state.lifecycle.snapshots
+            if snapshot.namespace == namespace
+            and command.snapshot in (snapshot.id, snapshot.name, f"{snapshot.volume_id}/{snapshot.name}")
+        ]
+        if len(found) != 1:
+            problem = "matches several snapshots: write VOLUME/NAME" if found else "is no snapshot's name or ID"
+            return Refusal(400, f"validation: {quoted(command.snapshot)} {problem}; see volstore volume snapshot list")
+        snapshot_id, source = found[0].id, state.first_on_disk(found[0].plugin_id, found[0].external_id)
+    of_source = class_of(state, source) if source is not None else None
+    class_name = command.class_name or (of_source.name if of_source is not None else "")
+    if not class_name:
+        return Refusal(400, f"validation: volume {quoted(command.id)} needs a class: see volstore class list")
+    # Two plugins may use one ID for different things, and the create would look for the source at the class's plugin.
+    plugin_id = found[0].plugin_id if snapshot_id else source.plugin_id if source is not None else ""
+    its_class = state.classes.get(class_name)
+    if its_class is not None and plugin_id not in ("", its_class.plugin_id):
+        return Refusal(400, f"validation: the source belongs to plugin {plugin_id}, and class {class_name} doesn't")
+    return _as_create(replace(command, class_name=class_name), snapshot_id, clone_id)
+
+
+def _may_create(state: State, rights: Rights, command: CreateAtFirstUse) -> bool:
+    """Who may mount in a namespace can read all its volumes, so a copy within it needs no further right."""
+    return _CREATE.may(state, rights, _as_create(command))
+
+
+def _quota(state: State, command: CreateAtFirstUse, most_bytes: int) -> Refusal | None:
+    return _CREATE.quota(state, _as_create(command), most_bytes) if _CREATE.quota is not None else None
+
+
+Declaration(
+    CreateAtFirstUse,
+    apply=_create,
+    level=10,
+    may=_may_create,
+    cause=REQUEST,
+    cost=None,
+    quota=_quota,
+    names=lambda command: [in_namespace(command.namespace, command.id)],
+    fresh_time=None,
+    fall_back=None,
+)

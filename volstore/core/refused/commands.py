@@ -1,0 +1,61 @@
+"""The command by which a node agent replaces the list of its refused uses."""
+
+from __future__ import annotations
+
+from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all
+from volstore.core.commands import Command, Declaration
+from volstore.core.history.changes import REQUEST
+from volstore.core.refused.reading import is_current
+from volstore.core.refused.rows import RefusedUse, RefusedUses
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+
+MOST_USES = 1000
+
+
+class ReportRefusedUses(Command, frozen=True, tag="report-refused-uses"):
+    node_id: str
+    boot_id: str
+    uses: tuple[RefusedUse, ...]
+
+
+def changes_nothing(state: State, command: ReportRefusedUses) -> bool:
+    old = state.refused_uses.get(command.node_id)
+    if old is None:
+        return not command.uses
+    return is_current(state, old) and (old.boot_id, old.uses) == (command.boot_id, command.uses)
+
+
+def _report(state: State, command: ReportRefusedUses) -> Refusal | None:
+    if state.attachments.host(command.node_id) is None:
+        return Refusal(404, f"node {short(command.node_id)} is none that manages its volumes")
+    if len(command.uses) > MOST_USES:
+        return Refusal(413, f"validation: a node reports at most {MOST_USES} refused uses")
+    # This also drops the reports of nodes that were removed.
+    for node_id in sorted(state.refused_uses.rows):
+        if node_id == command.node_id or state.attachments.host(node_id) is None:
+            state.refused_uses.remove(node_id)
+    if command.uses:
+        state.refused_uses.put(RefusedUses(command.node_id, command.boot_id, state.index, command.uses))
+    return None
+
+
+def _may_report(state: State, rights: Rights, command: ReportRefusedUses) -> bool:
+    """Waiting for a failover can switch another host off, so it takes the right to mount that volume."""
+    own = state.access.acl_of_node(command.node_id)
+    awaited = (use.namespace for use in command.uses if use.awaits_failover)
+    return is_node_of_all(state, rights, {command.node_id}) and all(own.allows(MOUNT, name) for name in awaited)
+
+
+Declaration(
+    ReportRefusedUses,
+    apply=_report,
+    level=10,
+    may=_may_report,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
