@@ -12,6 +12,7 @@ import pytest
 from tests.cli.conftest import Cli
 from volstore.cli import volstore
 from volstore.cli.common.arguments import INSTEAD
+from volstore.cli.volumes.commands import volume as volume_verbs
 
 
 def commands(group: click.Group, context: click.Context) -> Iterator[tuple[str, click.Command, click.Context]]:
@@ -77,10 +78,7 @@ async def test_help_ends_with_an_example_and_a_wrong_command_is_told_the_right_o
     assert shown.endswith("Examples:\n  volstore volume deregister db1\n")
     refused = await cli("volume", "shove")
     assert refused.code == 2
-    there = (
-        "apply, claim, claim delete, claim list, create, delete, deregister, detach, expand, export, failover, "
-        "history, init, move, operation, register, release, restore, snapshot, status"
-    )
+    there = ", ".join(sorted({*volume_verbs.commands, "claim delete", "claim list"}))  # test_main.py pins the verbs
     assert f"There are: {there}." in refused.stderr
 
 

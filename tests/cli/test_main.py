@@ -252,7 +252,8 @@ async def test_commands_and_ids_are_completed(server: RecordedServer) -> None:
     assert await completed("volstore volume status -wa") == ["-watch"]
     assert await completed("volstore volume ") == [
         *("apply", "claim", "create", "delete", "deregister", "detach", "expand", "export", "failover", "history"),
-        *("init", "move", "operation", "register", "release", "restore", "snapshot", "status"),
+        *("init", "move", "operation", "protect", "register", "release", "restore", "snapshot", "status"),
+        "unprotect",
     ]
     assert await completed("volstore volume status v") == ["v1", "v2"]
     assert await completed("volstore plugin status e") == ["ebs"]

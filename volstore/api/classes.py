@@ -16,8 +16,8 @@ from volstore.api.common.schemas import CAPABILITY, IDENTIFIER, MOUNT_OPTIONS, N
 from volstore.api.common.views import View
 from volstore.api.volumes.views import CapabilityView
 from volstore.core.acl.callers import Rights
-from volstore.core.classes.commands import DeleteClass, PutClass
-from volstore.core.classes.rows import CLASS, MANUAL, Schedule, VolumeClass
+from volstore.core.classes.commands import DeleteClass, PutClass, PutClassV2
+from volstore.core.classes.rows import CLASS, MANUAL, GuardedClass, Schedule, VolumeClass, guarded
 from volstore.core.classes.use import usable_namespaces
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -56,7 +56,8 @@ class ClassTopologiesView(View):
 
 
 class ClassView(View):
-    """Sizes are bytes, 0 for none. Of its secrets, only the keys are shown."""
+    """Sizes are bytes, 0 for none. Of its secrets, only the keys are shown. `KeepDeleted` is a duration in Go's
+    notation, empty for a class without a bin."""
 
     capabilities: list[CapabilityView]
     create_index: int
@@ -65,6 +66,7 @@ class ClassView(View):
     description: str
     failover: str
     group: str
+    keep_deleted: str
     max_size: int
     mode: str
     modify_index: int
@@ -75,7 +77,9 @@ class ClassView(View):
     parameters: dict[str, str]
     plugin_id: str
     prefix: str
+    protected: bool
     secret_keys: list[str]
+    snapshot_parameters: dict[str, str]
     snapshot_schedule: ScheduleView | None
     topologies: ClassTopologiesView | None
 
@@ -84,7 +88,8 @@ def _segments(topologies: tuple[Topology, ...]) -> list[SegmentsView]:
     return [SegmentsView(one.segments or {}) for one in topologies]
 
 
-def class_view(row: VolumeClass) -> ClassView:
+def class_view(stored: VolumeClass) -> ClassView:
+    row = guarded(stored)
     options, request, schedule = row.mount_options, row.topologies, row.schedule
     return ClassView(
         capabilities=[CapabilityView(one.access_mode, one.attachment_mode) for one in row.capabilities],
@@ -94,6 +99,7 @@ def class_view(row: VolumeClass) -> ClassView:
         description=row.description,
         failover=row.failover,
         group=row.group,
+        keep_deleted=go_duration(row.keep_deleted),
         max_size=row.max_size,
         mode=row.mode,
         modify_index=row.modify_index,
@@ -106,7 +112,9 @@ def class_view(row: VolumeClass) -> ClassView:
         parameters=row.parameters,
         plugin_id=row.plugin_id,
         prefix=row.prefix,
+        protected=row.protected,
         secret_keys=sorted(row.secrets),
+        snapshot_parameters=row.snapshot_parameters,
         snapshot_schedule=None
         if schedule is None
         else ScheduleView(go_duration(schedule.every), go_duration(schedule.keep)),
@@ -116,12 +124,15 @@ def class_view(row: VolumeClass) -> ClassView:
     )
 
 
-def _command(secrets: dict[str, str] | None = None, failover: str = "", **members: Any) -> PutClass:
-    return PutClass(VolumeClass(secrets=secrets or {}, failover=failover or MANUAL, **members), secrets is None)
+def _command(secrets: dict[str, str] | None = None, failover: str = "", **members: Any) -> PutClass | PutClassV2:
+    """A class that needs nothing of level 10 is put by the older command, which every member knows."""
+    row = GuardedClass(secrets=secrets or {}, failover=failover or MANUAL, **members)
+    plain = VolumeClass(**{name: getattr(row, name) for name in VolumeClass.__struct_fields__})
+    return PutClass(plain, secrets is None) if guarded(plain) == row else PutClassV2(row, secrets is None)
 
 
 SCHEDULE: Object[Schedule] = Object(Schedule, {"Every": ("every", TtlSchema()), "Keep": ("keep", TtlSchema())})
-BODY: Object[PutClass] = Object(
+BODY: Object[PutClass | PutClassV2] = Object(
     _command,
     {
         "Name": ("name", IDENTIFIER),
@@ -142,6 +153,9 @@ BODY: Object[PutClass] = Object(
         "Failover": ("failover", IDENTIFIER),
         "DeleteOnRemove": ("delete_on_remove", Boolean()),
         "SnapshotSchedule": ("schedule", Nullable(SCHEDULE)),
+        "SnapshotParameters": ("snapshot_parameters", TEXT_MAP),
+        "KeepDeleted": ("keep_deleted", TtlSchema()),
+        "Protected": ("protected", Boolean()),
     },
     passed=("SecretKeys", "CreateIndex", "ModifyIndex", *REQUESTS),
 )

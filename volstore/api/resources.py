@@ -23,6 +23,7 @@ from volstore.api.nodes.plugins import PLUGINS
 from volstore.api.nodes.pools import POOLS
 from volstore.api.schedules import SCHEDULES
 from volstore.api.standbys import STANDBYS
+from volstore.api.volumes.facts import STORED_FACTS
 
 RESOURCES: tuple[Resource[Any], ...] = (
     ALLOCATIONS,
@@ -44,5 +45,6 @@ RESOURCES: tuple[Resource[Any], ...] = (
     SNAPSHOTS,
     SETTINGS,
     STANDBYS,
+    STORED_FACTS,
     TOKENS,
 )

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from volstore.common.text import shortened
 from volstore.core.backups.commands import RESTORE_PIECE_BYTES, BeginRestore, RestoreBackupV2, RestorePiece
+from volstore.core.belongings import TABLES
 from volstore.core.codec import Stamped
 from volstore.core.commands import Command
 from volstore.core.fsm import apply
-from volstore.core.schedules.rows import VolumeSchedule
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
@@ -41,7 +41,7 @@ class Difference(NamedTuple):
 
 def differences(before: State, after: State) -> Iterator[Difference]:
     """All differences, by kind and name."""
-    for kind, rows, name in _KINDS:
+    for kind, rows, name in filter(None, (entry.compared for entry in TABLES)):
         old, new = ({name(row): row for row in rows(state)} for state in (before, after))
         for key in sorted(old.keys() | new.keys()):
             if key not in old:
@@ -70,10 +70,11 @@ def of_restore(present: Iterable[bytes], backup: bytes, command: RestoreBackupV2
 
 def _changes(kind: str, key: str, old: Any, new: Any) -> Iterator[Difference]:
     before, after = asdict(old), asdict(new)
+    after = {name: None for name in before if name not in after and before[name]} | after  # of an earlier form of row
     fields = [
         f"{name}: changed" if name in _SECRET else f"{name}: {_short(before.get(name))} → {_short(value)}"
         for name, value in after.items()
-        if name not in _MOVING | _FORM | _CLAIMS and before.get(name) != value
+        if name not in _MOVING | _FORM | _CLAIMS and before.get(name) != value and (name in before or value)
     ]
     if fields:
         yield Difference(kind, key, CHANGED, "; ".join(fields))
@@ -102,49 +103,3 @@ def _claims(volume: Volume) -> dict[str, str]:
 
 def _short(value: object) -> str:
     return shortened(repr(value), _LONGEST)
-
-
-def _as_set(row: VolumeSchedule) -> VolumeSchedule:
-    """Without what changes as it runs."""
-    named = VolumeSchedule(namespace=row.namespace, volume_id=row.volume_id, schedule=row.schedule, due=0, begun=0)
-    return replace(named, class_name=row.class_name)
-
-
-def _in_namespace(row: Any) -> str:
-    return f"{row.namespace}/{row.id}"
-
-
-_Kind = tuple[str, Callable[[State], Iterable[Any]], Callable[[Any], str]]
-_KINDS: tuple[_Kind, ...] = (
-    ("namespace", lambda state: state.namespaces(), lambda row: row.name),
-    ("volume", lambda state: state.newest_volumes(), _in_namespace),
-    (
-        "attachment",
-        lambda state: state.attachments.rows,
-        lambda row: f"{row.plugin_id}/{row.external_id} on node {row.node_id}",
-    ),
-    (
-        "standby",
-        lambda state: state.standbys.rows,
-        lambda row: f"{row.namespace}/{row.volume_id} on node {row.node_id}",
-    ),
-    ("volume snapshot", lambda state: state.lifecycle.snapshots, lambda row: f"{row.namespace}/{row.name}"),
-    ("operation", lambda state: state.lifecycle.unfinished(), lambda row: f"{row.id} ({row.kind})"),
-    ("host volume", lambda state: state.host_volumes.all(), _in_namespace),
-    ("host volume claim", lambda state: state.host_volumes.claims, _in_namespace),
-    ("class", lambda state: state.classes, lambda row: row.name),
-    ("schedule", lambda state: map(_as_set, state.schedules), lambda row: row.id),
-    ("plugin", lambda state: state.plugins(), lambda row: row.id),
-    ("node pool", lambda state: state.pools.all(), lambda row: row.name),
-    ("node", lambda state: state.nodes(), lambda row: row.id),
-    ("fence device", lambda state: state.failover.devices, lambda row: row.node_id),
-    ("volume's failover", lambda state: state.failover.volumes, lambda row: row.id),
-    ("setting", lambda state: (state.failover.pause,), lambda row: "failover"),
-    ("allocation", lambda state: state.allocations(), lambda row: row.id),
-    ("policy", lambda state: state.access.policies, lambda row: row.name),
-    ("role", lambda state: state.access.roles, lambda row: row.id),
-    ("token", lambda state: state.access.tokens, lambda row: row.accessor_id),
-    ("auth method", lambda state: state.access.methods, lambda row: row.name),
-    ("binding rule", lambda state: state.access.rules, lambda row: row.id),
-    ("setting", lambda state: (state.recorder.table.bounds,), lambda row: "history"),
-)

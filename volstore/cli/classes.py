@@ -31,6 +31,12 @@ class "fast" {
   default_size = "1GiB"
   max_size     = "100GiB"
 
+  # A deleted volume stays in the bin for so long, and `volstore volume restore` brings it back.
+  keep_deleted = "24h"
+
+  # Nothing deletes a volume of this class until `volstore volume unprotect` lifts that.
+  # protected = true
+
   # How its volumes can be used. This is the default.
   capability {
     access_mode     = "single-node-writer"
@@ -44,6 +50,7 @@ class "fast" {
 
   # For the plugin; its manual lists what it takes.
   # parameters { type = "ssd" }
+  # snapshot_parameters { detachedSnapshots = "true" }
   # secrets { password = "..." }
   # mount_options {
   #   fs_type     = "ext4"
@@ -76,6 +83,7 @@ _SAMPLE_JSON = """\
       "description": "Disks for databases",
       "default_size": "1GiB",
       "max_size": "100GiB",
+      "keep_deleted": "24h",
       "capability": [{"access_mode": "single-node-writer", "attachment_mode": "file-system"}]
     }
   }
@@ -197,6 +205,8 @@ def status(client: SyncClient, name: str, form: Form) -> None:
             *((name, found[name]) for name in ("Owner", "Group", "Mode", "Prefix", "Failover")),
             ("Delete On Remove", found["DeleteOnRemove"]),
             ("Snapshot Schedule", schedule_text(found["SnapshotSchedule"])),
+            ("Keep Deleted", found.get("KeepDeleted", "")),
+            ("Protected", found.get("Protected", False)),
         ]
     )
     echo("\nCapabilities")
@@ -205,6 +215,9 @@ def status(client: SyncClient, name: str, form: Form) -> None:
     if found["Parameters"]:
         echo("\nParameters")
         fields(sorted(found["Parameters"].items()))
+    if found.get("SnapshotParameters"):
+        echo("\nSnapshot Parameters")
+        fields(sorted(found["SnapshotParameters"].items()))
     places = [
         [kind.lower(), ", ".join(f"{key}={value}" for key, value in sorted(one["Segments"].items()))]
         for kind in ("Required", "Preferred")

@@ -86,6 +86,15 @@ class SyncClient:
     def destroy(self, volume_id: str, *, namespace: str = "", progress: Progress | None = None) -> None:
         result_of(self._client.destroy(volume_id, namespace=namespace, progress=progress))
 
+    def facts(self, volume_id: str, *, namespace: str = "") -> dict[str, Any]:
+        return result_of(self._client.facts(volume_id, namespace=namespace))
+
+    def set_facts(self, volume_id: str, facts: Mapping[str, Any], *, namespace: str = "") -> None:
+        result_of(self._client.set_facts(volume_id, facts, namespace=namespace))
+
+    def protect_volume(self, volume_id: str, *, protected: bool = True, namespace: str = "") -> None:
+        result_of(self._client.protect_volume(volume_id, protected=protected, namespace=namespace))
+
     def create_snapshot(
         self, volume_id: str, name: str, *, namespace: str = "", progress: Progress | None = None
     ) -> Snapshot:

@@ -185,6 +185,22 @@ class Client:
         """Delete a volume and its disk. Its snapshots stay."""
         await self._operate("DELETE", f"/v1/volume/csi/{segment(volume_id)}/delete", _within(namespace), None, progress)
 
+    async def facts(self, volume_id: str, *, namespace: str = "") -> dict[str, Any]:
+        """What is said about a volume besides Nomad's fields, by the API's names: `{"Class": "fast", …}`."""
+        found: dict[str, Any] = (await self.request("GET", _facts_path(volume_id), _within(namespace)))["Facts"]
+        return found
+
+    async def set_facts(self, volume_id: str, facts: Mapping[str, Any], *, namespace: str = "") -> None:
+        """Set facts of a volume. None removes a fact, and those that aren't named stay."""
+        await self.request("PUT", _facts_path(volume_id), _within(namespace), facts)
+
+    async def protect_volume(self, volume_id: str, *, protected: bool = True, namespace: str = "") -> None:
+        """Protect a volume against a delete, a deregister and a revert, or lift that."""
+        await self.set_facts(volume_id, {"Protected": protected or None}, namespace=namespace)
+        # Only a volume whose class is protected becomes an exception. The others go on following their class.
+        if not protected and (await self.request("GET", _facts_path(volume_id), _within(namespace)))["Protected"]:
+            await self.set_facts(volume_id, {"Protected": False}, namespace=namespace)
+
     async def create_snapshot(
         self, volume_id: str, name: str, *, namespace: str = "", progress: Progress | None = None
     ) -> Snapshot:
@@ -399,6 +415,10 @@ class Client:
 def _within(namespace: str) -> Mapping[str, str]:
     """The parameter of a namespace. Without it, a request is in the connection's."""
     return {"namespace": namespace} if namespace else _NONE
+
+
+def _facts_path(volume_id: str) -> str:
+    return f"/v1/volume/csi/{segment(volume_id)}/facts"
 
 
 def _by_key(rows: list[Kind]) -> dict[tuple[str, str], Kind]:

@@ -184,6 +184,9 @@ class VolumeClass(Row, frozen=True, kw_only=True):
     failover: str = ""
     delete_on_remove: bool = False
     snapshot_schedule: Schedule | None = None
+    snapshot_parameters: dict[str, str] = {}
+    keep_deleted: str = ""
+    protected: bool = False
 
     @classmethod
     def _without_null(cls, answer: Any) -> Any:

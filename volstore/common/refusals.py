@@ -46,6 +46,8 @@ NOT_APPLIED = "not-applied"
 """503: the server could not propose the write, which therefore had no effect."""
 KEY_NEEDS_TOKEN = "key-needs-token"
 """400: with access control, only a caller with a token may send an Idempotency-Key."""
+PROTECTED = "protected"
+"""409: the volume or class is protected."""
 UNKNOWN_FIELD = "unknown-field"
 """400: the body has a field that the server doesn't know. Only older servers' texts yield this code."""
 

@@ -19,6 +19,7 @@ TOPICS = (
     "Operator",
     "SnapshotSchedule",
     "Standby",
+    "VolumeFacts",
     "VolumeOperation",
     "VolumeSnapshot",
 )

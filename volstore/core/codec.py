@@ -21,6 +21,7 @@ import volstore.core.claims.allocation_commands
 import volstore.core.claims.commands
 import volstore.core.classes.commands
 import volstore.core.cluster_commands
+import volstore.core.facts.commands
 import volstore.core.failover.commands
 import volstore.core.history.commands
 import volstore.core.host_volumes.commands

@@ -17,8 +17,9 @@ from volstore.core.backups.upload import Upload
 from volstore.core.claims.counts import Job
 from volstore.core.claims.rows import Allocation
 from volstore.core.claims.tables import Allocations
-from volstore.core.classes.rows import CLASS, VolumeClass
+from volstore.core.classes.rows import CLASS, GuardedClass, VolumeClass
 from volstore.core.events import Event, PluginChanged, Restored, VolumeChanged
+from volstore.core.facts.rows import VOLUME_FACTS, VolumeFacts
 from volstore.core.failover.tables import Failover
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
@@ -89,7 +90,24 @@ class State:
         self.pools = self.node_rows.pools
         self.host_volumes = HostVolumes(self.tombstones, self.note)
         self.standbys = Standbys(self.tombstones, self.note)
-        self.classes = Rows(CLASS, "classes", VolumeClass, lambda row: row.name, self.tombstones, self.note)
+        self.classes = Rows(
+            CLASS,
+            "classes",
+            VolumeClass,
+            lambda row: row.name,
+            self.tombstones,
+            self.note,
+            grown(VolumeClass, GuardedClass),
+        )
+        self.facts = Rows(
+            VOLUME_FACTS,
+            "volume_facts",
+            VolumeFacts,
+            lambda row: row.id,
+            self.tombstones,
+            self.note,
+            sizes=self.volume_sizes,
+        )
         self.failover = Failover(self.tombstones, self.note)
         self.lifecycle = Lifecycle(self.tombstones, self.note)
         self.schedules = Schedules(self.tombstones, self.note)
@@ -97,7 +115,8 @@ class State:
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
-        """All tables, in the order of snapshots. A new one goes to the end, and is `used` only while it has rows."""
+        """All tables, in the order of snapshots. A new one goes to the end, is `used` only while it has rows, and
+        needs a line in belongings.py."""
         yield Stored(self.namespace_rows, self.namespace_rows.load)
         yield Stored(self.node_rows, self._load_node)
         yield Stored(self._plugins, self._plugins.load)
@@ -120,6 +139,7 @@ class State:
         yield from self.lifecycle.stored()
         yield Stored(self.schedules, self.schedules.load, bool(self.schedules))
         yield Stored(self.refused_uses, self.refused_uses.load, bool(self.refused_uses))
+        yield Stored(self.facts, self.facts.load, bool(self.facts))
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""
@@ -145,6 +165,10 @@ class State:
         and prefix lists cost only what they yield; other filters start from the narrowest index.
         """
         return self._volumes.matching(query, after)
+
+    def volumes_in(self, namespace: str) -> Iterator[Volume]:
+        """By ID."""
+        return self._volumes.matching(VolumeQuery(namespace=namespace))
 
     def earlier_volumes(self) -> AbstractContextManager[Mapping[Key, Volume | None]]:
         """Collects the present row of each volume that changes during the block; None for a new one. With them, a
@@ -371,10 +395,10 @@ class State:
         self._volumes.left(volume, nodes, self.index)
 
     def remove_volume(self, namespace: str, id: str) -> None:
+        """Remove only the row. Appliers call `belongings.remove_volume`, which also removes what goes with it."""
         removed = self._volumes.remove(namespace, id, self.index)
         self.recorder.volume(self, removed, None, None)
         self._events.append(VolumeChanged(removed, None))
-        self.failover.remove_setting(namespace, id, self.index)
 
     def put_plugin(self, plugin: Plugin) -> None:
         old = self._plugins.put(plugin)

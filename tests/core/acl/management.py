@@ -20,7 +20,7 @@ from volstore.core.backups.commands import (
     RestoreForeignBackup,
 )
 from volstore.core.claims.commands import SweepClaims, SweepClaimsV2
-from volstore.core.classes.commands import DeleteClass, PutClass
+from volstore.core.classes.commands import DeleteClass, PutClass, PutClassV2
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.failover.commands import AssignCheckers, BeginFence, DeleteFenceDevice, PutFenceDevice, ReviewFence
 from volstore.core.history.commands import BoundHistory
@@ -85,6 +85,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         AskPlugins,
         RunSchedules,
         PutClass,
+        PutClassV2,
         DeleteClass,
         AssignCheckers,
         BeginFence,

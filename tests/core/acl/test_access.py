@@ -55,11 +55,12 @@ from volstore.core.claims.commands import (
     SweepClaims,
     SweepClaimsV2,
 )
-from volstore.core.classes.commands import DeleteClass, PutClass
-from volstore.core.classes.rows import VolumeClass
+from volstore.core.classes.commands import DeleteClass, PutClass, PutClassV2
+from volstore.core.classes.rows import GuardedClass, VolumeClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import DECLARATIONS, Command, management_only
+from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.failover.commands import (
     AssignCheckers,
     BeginFence,
@@ -341,6 +342,9 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (SetFailover("default", "v", "automatic"), {"write"}),
     (SetFailover("other", "v", "automatic"), set()),
     (PutClass(VolumeClass(name="fast", plugin_id="p")), set()),
+    (PutClassV2(GuardedClass(name="fast", plugin_id="p")), set()),
+    (SetFacts("default", "v", {"protected": "true"}), {"write"}),
+    (RegisterWithFacts(CreateVolumes((volume("w"),)), {("default", "w"): {"protected": "true"}}), {"write"}),
     (DeleteClass("fast"), set()),
     (SetSchedule("default", "v", None), {"write"}),
     (RunSchedules(), set()),

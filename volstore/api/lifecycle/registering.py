@@ -13,6 +13,7 @@ from volstore.api.common.views import encode
 from volstore.api.lifecycle.asking import ask
 from volstore.api.lifecycle.operations import Waiting
 from volstore.api.lifecycle.work import capabilities_of
+from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.watch import work_of
 from volstore.core.attachments.rows import AttachmentKey
 from volstore.core.lifecycle import deleting, expanding, placement, texts
@@ -49,7 +50,7 @@ def unchecked(command: RegisterVolumesV4) -> Warnings:
     return [(command.volumes[0].id, f"plugins check and expand at most {MOST} volumes of a request, so none of these")]
 
 
-async def register(call: Call, whole: RegisterVolumesV4) -> tuple[int, Warnings]:
+async def register(call: Call, whole: RegisterVolumesV4, facts: FactsByVolume) -> tuple[int, Warnings]:
     """Returns an index at which all of it is done. Raises ApiError."""
     waiting, registry = Waiting(call), call.service.registry
     warnings: Warnings = []
@@ -59,7 +60,7 @@ async def register(call: Call, whole: RegisterVolumesV4) -> tuple[int, Warnings]
         warnings.extend(await validate(call, command))
         return command
 
-    done = await commit(call, RegisterAndExpand(*astuple(whole)), prepare)
+    done = await commit(call, RegisterAndExpand(*astuple(whole)), with_facts(prepare, facts))
     ids = []
     for one in filter(None, map(registry.state.lifecycle.operations.get, operations_in(done.outcome))):
         if one.ended or able.executors(registry.state, one.plugin_id, able.EXPAND):

@@ -20,6 +20,7 @@ from volstore.api.lifecycle.registering import located, until_grown
 from volstore.api.lifecycle.work import root_view
 from volstore.api.volumes.body import REGISTER, listed
 from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
+from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.views import Sees, VolumeView, nobody, volume_view, weight_of_claims, without_claims
 from volstore.core.acl.callers import Rights, sees_allocation
 from volstore.core.lifecycle.requests import MOST, CreateVolumes, DeleteVolume, ExpandVolume, may_write, operations_in
@@ -59,6 +60,12 @@ class BegunView(View):
     operations: list[OperationView]
 
 
+def _asked_class(member: dict[str, Any]) -> str:
+    """An exported volume states all that it got from its class, so its `Class` only says where it came from."""
+    is_exported = member.get("ExternalID") and member.get("RequestedCapabilities")
+    return "" if is_exported else IDENTIFIER.read(member.pop("Class", ""))
+
+
 class _CreateSchema:
     """The body of a register, in which each volume may name a `Class`."""
 
@@ -67,7 +74,7 @@ class _CreateSchema:
         classes = []
         for member in members if isinstance(members, list) else ():
             try:
-                classes.append(IDENTIFIER.read(member.pop("Class", "")) if isinstance(member, dict) else "")
+                classes.append(_asked_class(member) if isinstance(member, dict) else "")
             except SchemaError as error:
                 raise error.inside("Class") from None
         volumes = REGISTER.read(value)
@@ -85,7 +92,7 @@ class _CreateSchema:
 _CREATE = _CreateSchema()
 
 
-def _create_command(call: Call) -> CreateVolumes:
+def _create_command(call: Call) -> tuple[CreateVolumes, FactsByVolume]:
     try:
         read = read_json(call.body, _CREATE)
     except InvalidBody as error:
@@ -98,7 +105,7 @@ def _create_command(call: Call) -> CreateVolumes:
             read = [(replace(volume, id=path_id), class_name)]
         elif volume.id not in ("", path_id):
             raise path_disagrees("volume", path_id, volume.id)
-    volumes, empty, failover = placed([volume for volume, _ in read], call.query.namespace)
+    volumes, empty, failover, facts = placed([volume for volume, _ in read], call.query.namespace)
     query = call.query
     return CreateVolumes(
         volumes,
@@ -109,12 +116,12 @@ def _create_command(call: Call) -> CreateVolumes:
         classes={(volume.namespace, volume.id): name for volume, (_, name) in zip(volumes, read, strict=True) if name},
         if_missing=query.flag("if_missing"),
         node_id=query.text("node_id"),
-    )
+    ), facts
 
 
 async def _create(call: Call) -> Reply:
-    waiting, command = Waiting(call), _create_command(call)
-    done = await commit(call, command, unless(rewriting_refusal))
+    waiting, (command, facts) = Waiting(call), _create_command(call)
+    done = await commit(call, command, with_facts(unless(rewriting_refusal), facts))
     keys = [(volume.namespace, volume.id) for volume in command.volumes]
     return await _finished(call, waiting, operations_in(done.outcome), keys)
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from msgspec import structs
+from msgspec import field, structs
 
 from volstore.api.common.schemas import (
     CAPABILITY,
@@ -19,6 +19,7 @@ from volstore.api.common.schemas import (
     TOPOLOGY,
     TOPOLOGY_REQUEST,
 )
+from volstore.api.volumes.facts import MEMBERS
 from volstore.api.volumes.views import AttachedVolumeView, ClaimedVolumeView, VolumeItem
 from volstore.core.classes.rows import FAILOVERS
 from volstore.core.state import State
@@ -44,10 +45,10 @@ from volstore.http.json.typed import Typed
 
 class WithMore(Volume, frozen=True):
     """A volume that was given with what its row doesn't hold, as in RegisterVolumesV4. `empty`: the names of empty
-    lists and maps, which mean something else than absent ones. `failover`: "" if it wasn't given."""
+    lists and maps, which mean something else than absent ones. `facts`: by their names."""
 
     empty: tuple[str, ...] = ()
-    failover: str = ""
+    facts: dict[str, str] = field(default_factory=dict)
 
 
 _MAY_BE_EMPTY = {
@@ -82,20 +83,25 @@ class _VolumeSchema(Object[Volume]):
         empty = tuple(sorted(_empty_in(value))) if isinstance(value, dict) else ()
         if not volume.access_mode:  # only a volume with top-level modes loses fields so
             empty = tuple(name for name in empty if name in KEPT_EMPTY)
-        failover = _failover_in(value) if isinstance(value, dict) else ""
-        fields: tuple[Any, ...] = (*structs.astuple(volume), empty, failover) if empty or failover else ()
+        facts = _facts_in(value) if isinstance(value, dict) else {}
+        fields: tuple[Any, ...] = (*structs.astuple(volume), empty, facts) if empty or facts else ()
         return WithMore(*fields) if fields else volume
 
     def schema(self) -> dict[str, Any]:
         whole = Object.schema(self)
-        return {**whole, "properties": {**whole["properties"], "Failover": NAME.schema()}}
+        return {**whole, "properties": {**whole["properties"], **_FACTS.schema()["properties"]}}
 
 
-def _failover_in(value: dict[str, Any]) -> str:
-    given = next((member for name, member in value.items() if name.lower() == "failover"), None)
-    if given not in (None, "", *FAILOVERS):
+_FACTS: Object[dict[str, str]] = Object(dict, MEMBERS, passed=None)
+_FACT_NAMES = {name.lower(): name for name in MEMBERS}
+
+
+def _facts_in(value: dict[str, Any]) -> dict[str, str]:
+    """A fact without a value counts as not given, so an existing volume keeps it."""
+    given = {_FACT_NAMES[name.lower()]: member for name, member in value.items() if name.lower() in _FACT_NAMES}
+    if given.get("Failover") not in (None, "", *FAILOVERS):
         raise SchemaError(f"expected one of: {', '.join(FAILOVERS)}").inside("Failover")
-    return given or ""
+    return {name: text for name, text in _FACTS.read(given).items() if text} if given else {}
 
 
 _BESIDE = ("PolicyOverride", *REQUESTS)
@@ -126,12 +132,12 @@ VOLUME = _VolumeSchema(
     },
     passed=(
         *(
-            field.encode_name
+            shown.encode_name
             for view in (VolumeItem, AttachedVolumeView, ClaimedVolumeView)
-            for field in structs.fields(view)
+            for shown in structs.fields(view)
         ),
         *_BESIDE,
-        "Failover",  # `read` takes it
+        *MEMBERS,  # `read` takes them
     ),
 )
 _VOLUMES = ListOf(VOLUME)

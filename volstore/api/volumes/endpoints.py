@@ -21,6 +21,7 @@ from volstore.api.lifecycle import registering
 from volstore.api.operator.cluster_admin import ClusterAdmin
 from volstore.api.volumes import body as volume_body
 from volstore.api.volumes.body import REGISTER, WithMore, read_volumes
+from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.lists import VOLUME, ChangesView, Page, VolumeLists
 from volstore.api.volumes.views import (
     AttachedVolumeView,
@@ -36,8 +37,11 @@ from volstore.api.volumes.views import (
     without_claims,
 )
 from volstore.api.volumes.watch import VolumeTopic
+from volstore.common.volume_facts import FAILOVER
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights, sees_allocation
 from volstore.core.attachments.claiming import listed_refusal
+from volstore.core.facts.commands import RegisterWithFacts, facts_refusal
+from volstore.core.facts.values import own_facts
 from volstore.core.history.changes import DELETED
 from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
@@ -189,17 +193,17 @@ def _read(call: Call) -> Query:
 
 
 async def _register(call: Call) -> Reply:
-    command = _put_volumes(call)
+    command, facts = _put_volumes(call)
     asks = registering.asks_plugins(call.service.registry.state, command)
     if asks and len(command.volumes) <= MOST and not call.cuts:
-        index, warnings = await registering.register(call, command)
+        index, warnings = await registering.register(call, command, facts)
         answer = _Registered(call, warnings)
         answer.add(command)
         return Reply(json=answer.json(index), headers=freshness(index, Contact(last_contact=0, known_leader=True)))
     answer = _Registered(call, registering.unchecked(command) if asks else [])
     if call.cuts:
-        return await _register_in_pieces(call, command, answer)
-    done = await commit(call, command, _NOT_TOO_LARGE)
+        return await _register_in_pieces(call, command, facts, answer)
+    done = await commit(call, command, with_facts(_NOT_TOO_LARGE, facts))
     answer.add(command)
     return done.reply(answer.json(done.index))
 
@@ -207,30 +211,35 @@ async def _register(call: Call) -> Reply:
 _NOT_TOO_LARGE: Prepare[RegisterVolumesV4] = unless(rewriting_refusal)
 
 
-def _put_volumes(call: Call) -> RegisterVolumesV4:
+def _put_volumes(call: Call) -> tuple[RegisterVolumesV4, FactsByVolume]:
     volumes = read_volumes(call.body) if call.batch is None else call.batch
     if len(volumes) == 1 and call.ids:
         volumes = (_named_by_path(volumes[0], call.ids[0]),)
-    volumes, empty, failover = placed(volumes, call.query.namespace)
+    volumes, empty, failover, facts = placed(volumes, call.query.namespace)
     if_exists = 412 if call.only_if_absent else 409 if call.service.settings.strict_register else 0
-    return RegisterVolumesV4(volumes, call.query.flag("keep_secrets"), if_exists, empty, failover)
+    return RegisterVolumesV4(volumes, call.query.flag("keep_secrets"), if_exists, empty, failover), facts
 
 
 def placed(
     given: Sequence[Volume], namespace: str
-) -> tuple[tuple[Volume, ...], dict[Key, tuple[str, ...]], dict[Key, str]]:
-    """The volumes of a body, the names of what each gave as empty, and their failover. Each is in the namespace that it
-    names, as in Nomad since 1.3, otherwise in the request's."""
+) -> tuple[tuple[Volume, ...], dict[Key, tuple[str, ...]], dict[Key, str], FactsByVolume]:
+    """The volumes of a body, the names of what each gave as empty, their failover, and their other facts. Failover is
+    apart because registers of level 9 can set it. Each volume is in the namespace that it names, as in Nomad since 1.3,
+    otherwise in the request's."""
     volumes = tuple([volume if volume.namespace else replace(volume, namespace=namespace) for volume in given])
     more = {(volume.namespace, volume.id): volume for volume in volumes if isinstance(volume, WithMore)}
     if not more:
-        return volumes, {}, {}
+        return volumes, {}, {}, {}
     volumes = tuple([Volume(*astuple(volume)[: len(Volume.__struct_fields__)]) for volume in volumes])
     empty = {key: volume.empty for key, volume in more.items() if volume.empty}
-    return volumes, empty, {key: volume.failover for key, volume in more.items() if volume.failover}
+    facts = {key: dict(volume.facts) for key, volume in more.items()}
+    failover = {key: values.pop(FAILOVER.name) for key, values in facts.items() if FAILOVER.name in values}
+    return volumes, empty, failover, {key: values for key, values in facts.items() if values}
 
 
-async def _register_in_pieces(call: Call, command: RegisterVolumesV4, answer: _Registered) -> Reply:
+async def _register_in_pieces(
+    call: Call, command: RegisterVolumesV4, facts: FactsByVolume, answer: _Registered
+) -> Reply:
     """Check all volumes before any is written. Only a failure or another request can stop it halfway."""
     pieces = await Pieces.begin(call, command)
     registry, seen, commands, is_repeated = call.service.registry, set[Key](), [], repeats(call)
@@ -245,10 +254,13 @@ async def _register_in_pieces(call: Call, command: RegisterVolumesV4, answer: _R
                 raise ApiError(400, f"validation: volume id {quoted(min(twice)[1])} is given twice")
             seen.update(keys)
             refusal = check_merge(registry.state, piece) or rewriting_refusal(registry.state, piece)
+            refusal = refusal or facts_refusal(registry.state, RegisterWithFacts(piece, facts))
             if refusal is not None and not is_repeated:
                 raise ApiError(*refusal)
     for number, piece in enumerate(commands):
-        await pieces.commit(number, piece)
+        keys = [(volume.namespace, volume.id) for volume in piece.volumes]
+        its_facts = {key: facts[key] for key in keys if key in facts}
+        await pieces.commit(number, RegisterWithFacts(piece, its_facts) if its_facts else piece)
         answer.add(piece)
     return pieces.reply(answer.json(pieces.index))
 
@@ -504,14 +516,16 @@ def restore_volume(admin: ClusterAdmin) -> Admin:
         namespace, id = call.query.namespace, call.path_id(MISSING_ID)
         call.audited.concerns((f"{namespace}/{id}",))
         await call.barrier()
-        row, index = await _last_row(admin, call.service.registry.state, namespace, id)
+        row, facts, index = await _last_row(admin, call.service.registry.state, namespace, id)
         if call.caller.restricted:
             _check_caller(call, row)
-        command = _registering(row)
+        key = row.namespace, row.id
+        failover = facts.pop(FAILOVER.name, "")
+        command = replace(_registering(row), failover={key: failover} if failover else {})
         if registering.asks_plugins(call.service.registry.state, command):  # its disk may have been deleted
             call.remarks.extend(text for _, text in await registering.validate(call, command))
         try:
-            done = await commit(further(call), command)
+            done = await commit(further(call), RegisterWithFacts(command, {key: facts}) if facts else command)
         except Refused as refused:
             if refused.status == _EXISTS:
                 raise _exists(id) from None
@@ -538,8 +552,8 @@ def _exists(id: str) -> ApiError:
     return ApiError(409, f"volume exists: {id} is registered, and a restore never changes a registered volume")
 
 
-async def _last_row(admin: ClusterAdmin, state: State, namespace: str, id: str) -> tuple[Volume, int]:
-    """The volume before it was last removed, and that state's index. Raises ApiError.
+async def _last_row(admin: ClusterAdmin, state: State, namespace: str, id: str) -> tuple[Volume, dict[str, str], int]:
+    """The volume before it was last removed, its facts, and that state's index. Raises ApiError.
 
     The history doesn't say which volumes a restore removed, so the states before later restores are looked at first.
     """
@@ -558,10 +572,11 @@ async def _last_row(admin: ClusterAdmin, state: State, namespace: str, id: str) 
             raise ApiError(
                 410, f"the history knows no such volume, and a restore may have removed it: {error.text}"
             ) from None
-        row = (await asyncio.to_thread(State.restored, [past.state])).volume(namespace, id)
+        earlier = await asyncio.to_thread(State.restored, [past.state])
+        row = earlier.volume(namespace, id)
         # A history that came with another cluster's backup has that cluster's indexes.
         if row is not None and (removal.row is None or dates(removal.row) == dates(row)):
-            return row, past.index
+            return row, own_facts(earlier, row), past.index
     raise ApiError(404, "volume not found: this cluster's history has no removed volume with this ID in this namespace")
 
 

@@ -11,6 +11,7 @@ from typing import NamedTuple, TypeVar
 from volstore.cli.common.output import show_warnings
 from volstore.cli.volumes.definitions import CHANGED, CREATED, Change, Key, change
 from volstore.client import HttpError, SyncClient, segment
+from volstore.common.volume_facts import FACTS
 from volstore.formats.hcl.volume_file import definition
 from volstore.http.json.reader import weight_at_most
 
@@ -28,6 +29,8 @@ _OF_ONE_VOLUME = (
     HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
 )
 """Statuses of refusals because of a single volume."""
+
+_FACT_NAMES = frozenset(fact.api_name for fact in FACTS)
 
 REMOVED = "-"
 
@@ -109,7 +112,7 @@ def _not_taken(wanted: Change, row: dict[str, object] | None) -> str:
     """Fields of an existing volume that stay the same without a refusal, for example its topologies."""
     if wanted.kind != CHANGED or row is None:
         return ""
-    shown = {name: value for name, value in wanted.body.items() if name != "Failover"}  # no answer has it
+    shown = {name: value for name, value in wanted.body.items() if name not in _FACT_NAMES}  # no answer has facts
     left = change(shown, row, hidden=True)
     if left.kind != CHANGED:
         return ""

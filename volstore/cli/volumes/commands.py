@@ -29,6 +29,8 @@ from volstore.cli.history import history, show_latest
 from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
 from volstore.cli.volumes.apply import apply, export
+from volstore.cli.volumes.facts import VERBS as FACT_VERBS
+from volstore.cli.volumes.facts import show_facts
 from volstore.cli.volumes.failover import failover, show_failover
 from volstore.cli.volumes.lifecycle import create, delete, expand, show_lifecycle
 from volstore.cli.volumes.operations import operation
@@ -51,7 +53,8 @@ from volstore.client.exchange import CREATE_ONLY
 _TITLES = {
     "Look": ("status", "history"),
     "At the storage": ("create", "expand", "snapshot", "delete", "operation"),
-    "In the registry": ("init", "register", "apply", "export", "deregister", "restore"),
+    "In the registry": ("init", "register", "apply", "export", "deregister"),
+    "A way back": ("protect", "unprotect", "restore"),
     "Who has a volume": ("claim", "release", "detach", "move", "failover"),
     "Host volumes of Nomad's jobs": ("claim list", "claim delete"),
 }
@@ -68,7 +71,7 @@ def volume() -> None:
     """
 
 
-for _command in (create, expand, delete, snapshot, operation):
+for _command in (create, expand, delete, snapshot, operation, *FACT_VERBS):
     volume.add_command(_command)
 for _command in (apply, claim, release, detach, export, failover, history, move, *HOST_VOLUME_COMMANDS):
     volume.add_command(_command)
@@ -147,6 +150,7 @@ def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bo
                 if not short:
                     show_usage(client, shown)
                     show_failover(client, shown)
+                    show_facts(client, shown)
                     show_standbys(client, shown)
                     show_lifecycle(client, shown)
                 show_problems(client, shown)

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from volstore.cli.common.output import Failed
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import shortened
+from volstore.common.volume_facts import for_the_api
 from volstore.core.volumes.rows import READER_AS_INIT_WRITES, READER_ONLY, REDACTED, Topology, Volume, registered_modes
 from volstore.formats.hcl.volume_file import FILE_NAMES, definition
 
@@ -55,7 +56,7 @@ def read_definitions(client: SyncClient, keys: Collection[Key]) -> dict[Key, dic
         if count >= _MANY and client.of_volstore:
             found |= _whole_namespace(client, namespace)
     found |= each([key for key in keys if key not in found], lambda key: read_volume(client, key))
-    return _with_failover(client, {key: definition(volume) for key in keys if (volume := found[key]) is not None})
+    return _with_facts(client, {key: definition(volume) for key in keys if (volume := found[key]) is not None})
 
 
 def _whole_namespace(client: SyncClient, namespace: str) -> dict[Key, dict[str, Any]]:
@@ -68,17 +69,27 @@ def _whole_namespace(client: SyncClient, namespace: str) -> dict[Key, dict[str, 
         return {}
 
 
-def _with_failover(client: SyncClient, volumes: dict[Key, dict[str, Any]]) -> dict[Key, dict[str, Any]]:
-    """The definitions with their own settings of failover, which a volume's read doesn't have. Raises ClientError."""
-    own = {}
+def _with_facts(client: SyncClient, volumes: dict[Key, dict[str, Any]]) -> dict[Key, dict[str, Any]]:
+    """The definitions with their facts, which a volume's read doesn't have. Raises ClientError."""
+    facts: dict[Key, dict[str, Any]] = {}
     for namespace in sorted({namespace for namespace, _ in volumes}) if client.of_volstore else ():
+        facts |= {(namespace, id): found for id, found in _facts_in(client, namespace).items()}
+    return {key: volume | facts.get(key, {}) for key, volume in volumes.items()}
+
+
+def _facts_in(client: SyncClient, namespace: str) -> dict[str, dict[str, Any]]:
+    """The facts of a namespace's volumes, by ID. An older server knows only failover, or not even that."""
+    routes: dict[str, Callable[[dict[str, Any]], dict[str, Any]]] = {
+        "/v1/volumes/facts": lambda row: row["Facts"],
+        "/v1/volumes/failover": lambda row: {"Failover": row["Own"]},
+    }
+    for path, facts_of_row in routes.items():
         try:
-            rows = listed(client, "/v1/volumes/failover", namespace=namespace)
-            own.update({(namespace, row["ID"]): {"Failover": row["Own"]} for row in rows})
+            return {row["ID"]: facts_of_row(row) for row in listed(client, path, namespace=namespace)}
         except HttpError as error:
-            if error.status != HTTPStatus.NOT_FOUND:  # an older server
+            if error.status != HTTPStatus.NOT_FOUND:
                 raise
-    return {key: volume | own.get(key, {}) for key, volume in volumes.items()}
+    return {}
 
 
 def read_volume(client: SyncClient, key: Key) -> dict[str, Any] | None:
@@ -96,15 +107,13 @@ def definitions_of_backup(client: SyncClient, key_file: Path | None) -> dict[Key
     """All volumes with the fields that reads hide, from a backup. `key_file` decrypts it if necessary. Raises
     Failed."""
     from volstore.cli.backups import NOW, read_state
+    from volstore.core.facts.values import facts_of
 
     try:
         state = read_state(client, NOW, key_file)
     except Failed as error:
         raise Failed(f"{error.message}; only a backup shows secrets") from None
-    found = {(row.namespace, row.id): of_row(row) for row in state.newest_volumes()}
-    for setting in state.failover.volumes:
-        found[setting.namespace, setting.volume_id]["Failover"] = setting.failover
-    return found
+    return {(row.namespace, row.id): of_row(row) | for_the_api(facts_of(state, row)) for row in state.newest_volumes()}
 
 
 def of_row(row: Volume) -> dict[str, Any]:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.classes.rows import VolumeClass
+from volstore.common.refusals import PROTECTED
+from volstore.core.classes.rows import GuardedClass, VolumeClass, guarded
 from volstore.core.classes.rules import class_refusal
 from volstore.core.classes.use import not_found, volumes_of
 from volstore.core.commands import Command, Declaration, management_only
@@ -26,9 +27,16 @@ class PutClass(Command, frozen=True, tag="put-class"):
     keep_secrets: bool = False
 
 
-def _completed(command: PutClass, old: VolumeClass | None) -> VolumeClass:
+class PutClassV2(Command, frozen=True, tag="put-class-v2"):
+    """As PutClass, for a class with a bin, protection or parameters for snapshots."""
+
+    row: GuardedClass
+    keep_secrets: bool = False
+
+
+def _completed(command: PutClass | PutClassV2, old: VolumeClass | None) -> VolumeClass:
     """With defaults and with what it keeps. Secrets serve other namespaces only where the class says so."""
-    row = command.row
+    row: VolumeClass = command.row
     if old is not None and command.keep_secrets:
         row = replace(row, secrets=old.secrets)
     if old is not None and old.mount_options and row.mount_options and row.mount_options.mount_flags == (REDACTED,):
@@ -67,7 +75,7 @@ def _conflict(state: State, row: VolumeClass, old: VolumeClass | None) -> Refusa
     return None
 
 
-def _put_class(state: State, command: PutClass) -> Refusal | None:
+def _put_class(state: State, command: PutClass | PutClassV2) -> Refusal | None:
     old = state.classes.get(command.row.name)
     row = _completed(command, old)
     refusal = class_refusal(row) or _conflict(state, row, old)
@@ -92,6 +100,18 @@ Declaration(
     fresh_time=None,
     fall_back=None,
 )
+Declaration(
+    PutClassV2,
+    apply=_put_class,
+    level=10,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.row.name],
+    fresh_time=None,
+    fall_back=None,
+)
 
 
 class DeleteClass(Command, frozen=True, tag="delete-class"):
@@ -99,8 +119,11 @@ class DeleteClass(Command, frozen=True, tag="delete-class"):
 
 
 def _delete_class(state: State, command: DeleteClass) -> Refusal | None:
-    if state.classes.get(command.name) is None:
+    row = state.classes.get(command.name)
+    if row is None:
         return not_found(command.name)
+    if guarded(row).protected:
+        return Refusal(409, f"class {row.name} is protected: apply it with protected = false first", PROTECTED)
     if why := _in_use(state, command.name):
         return Refusal(409, f"class {command.name} is in use: {why}")
     state.classes.delete(command.name, state.index)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from msgspec import field
+from msgspec.structs import asdict
 
 from volstore.core.acl.rights import glob_matches
 from volstore.core.store.frozen import Frozen
@@ -57,3 +58,22 @@ class VolumeClass(Frozen, frozen=True, kw_only=True):
 
     def serves(self, namespace: str) -> bool:
         return any(glob_matches(glob, namespace) for glob in self.namespaces)
+
+
+class GuardedClass(VolumeClass, frozen=True, kw_only=True):
+    """A class as of level 10. Only a class that sets one of these fields has this form."""
+
+    keep_deleted: int = 0
+    """The nanoseconds for which a deleted volume of the class stays in the bin; 0: its disk is destroyed at once."""
+    protected: bool = False
+    """The class can't be deleted, and its volumes are protected unless they say otherwise."""
+    snapshot_parameters: dict[str, str] = field(default_factory=dict)
+    """For the plugin, with each snapshot of the class's volumes."""
+
+
+def guarded(row: VolumeClass) -> GuardedClass:
+    return row if isinstance(row, GuardedClass) else GuardedClass(**asdict(row))
+
+
+def keep_deleted_of(row: VolumeClass | None) -> int:
+    return row.keep_deleted if isinstance(row, GuardedClass) else 0

@@ -6,12 +6,13 @@ import re
 from collections.abc import Iterator
 
 from volstore.common.units import format_duration
-from volstore.core.classes.rows import FAILOVERS, Schedule, VolumeClass
+from volstore.core.classes.rows import FAILOVERS, Schedule, VolumeClass, keep_deleted_of
 from volstore.core.rules import Refusal, id_refusal, quoted
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, ATTACHMENT_MODES, READER_AS_INIT_WRITES
 
 LONGEST_DESCRIPTION = 256
 SHORTEST_PERIOD = 10**9
+LONGEST_KEEP_DELETED = 3650 * 24 * 3600 * 10**9
 MOST_KEPT = 1000
 """The most snapshots that a schedule may keep of one volume."""
 
@@ -29,6 +30,8 @@ def class_refusal(row: VolumeClass) -> Refusal | None:
     faults = [*_of_names(row), *_of_modes(row), *_of_sizes(row), *_of_root(row)]
     if row.schedule is not None and (fault := schedule_fault(row.schedule)):
         faults.append(fault)
+    if not 0 <= keep_deleted_of(row) <= LONGEST_KEEP_DELETED:
+        faults.append("keep_deleted is a time of at most ten years, or 0 for no bin")
     return Refusal(400, f"validation: {'; '.join(faults[:10])}") if faults else None
 
 
@@ -78,6 +81,10 @@ def _of_sizes(row: VolumeClass) -> Iterator[str]:
         yield "a size is a number of bytes, at least 0"
     elif 0 < row.max_size < row.default_size:
         yield f"the default size ({row.default_size} bytes) is above the largest ({row.max_size} bytes)"
+
+
+def is_class_name(text: str) -> bool:
+    return _NAME(text) is not None
 
 
 def root_errors(owner: str, group: str, mode: str) -> Iterator[str]:

@@ -6,7 +6,7 @@ Changes contain no secrets, only that they changed. A change of more than MOST_B
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from functools import cache
 from itertools import compress
 from operator import ne
@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import astuple, replace
 
+from volstore.common.volume_facts import BY_NAME
 from volstore.core.claims.rows import Claim
 from volstore.core.store.frozen import NOTHING, Frozen
 from volstore.core.volumes.rows import DatedVolume, StatedVolume, Volume, dated
@@ -48,9 +49,10 @@ and the two of failover of that setting. DELETED: the volume was removed with it
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 """The kind of caller: without a token, with a token, a node by its secret, or the cluster itself."""
 
-CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME = _NOTED = "condition", "proof", "snapshot_schedule", "snapshot"
+CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME = "condition", "proof", "snapshot_schedule", "snapshot"
 """Texts in changes that the volume's row doesn't have: why its plugin finds it abnormal, how it is known that the host
 of the ended claims is off, its own schedule, and a snapshot that was taken or deleted."""
+_NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, *BY_NAME))
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """Fields that aren't recorded: they follow from the others."""
@@ -155,9 +157,14 @@ def beside(context: Context) -> bytes:
     return _encode((context.index, context.date, context.at, context.cause, context.who))
 
 
-def noted(context: Context, name: str, old: str, new: str) -> bytes:
-    moved = FieldMoved(name, msgspec.Raw(_encode(old)), msgspec.Raw(_encode(new)))
-    return _encode((context.index, context.date, context.at, context.cause, context.who, False, (moved,)))
+def noted(context: Context, moves: Mapping[str, tuple[str, str]]) -> bytes:
+    """A change of texts that the volume's row doesn't have: each with its value before and after."""
+    fields = tuple(FieldMoved(name, *(msgspec.Raw(_encode(text)) for text in texts)) for name, texts in moves.items())
+    whole = _encode((context.index, context.date, context.at, context.cause, context.who, False, fields))
+    if len(whole) <= MOST_BYTES or len(moves) == 1:
+        return whole
+    names = tuple(FieldMoved(name, _NIL, _NIL) for name in moves)
+    return _encode((context.index, context.date, context.at, context.cause, context.who, False, names))
 
 
 def _fields_moved(before: tuple[Any, ...], after: tuple[Any, ...]) -> Iterator[FieldMoved]:

@@ -6,7 +6,7 @@ History is of level 3 (levels.py). Commands of earlier levels are recorded, too,
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from typing import Protocol
 
 from msgspec.structs import replace
@@ -114,7 +114,14 @@ class Recorder:
     def note(self, state: Present, key: tuple[str, str], name: str, old: str, new: str) -> None:
         """Record a change of a volume's CONDITION, SNAPSHOT_SCHEDULE or SNAPSHOT_NAME."""
         context = self._context_of(state)
-        self.table.add(key, noted(context, name, old, new), context.index, context.at)
+        self.table.add(key, noted(context, {name: (old, new)}), context.index, context.at)
+
+    def facts(self, state: Present, key: tuple[str, str], moves: Mapping[str, tuple[str, str]]) -> None:
+        """Record a change of a volume's facts, unless the command has changed the volume already: a history has one
+        change for each index."""
+        changes, context = self.table.changes(key), self._context_of(state)
+        if not changes or changes[-1].index != state.index:
+            self.table.add(key, noted(context, moves), context.index, context.at)
 
     def plugin(self, state: Present, old: Plugin | None, new: Plugin | None) -> None:
         """Record that the plugin's volumes can no longer be mounted, or can again."""

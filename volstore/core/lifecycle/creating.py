@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from volstore.common import refusals
 from volstore.core.attachments.claiming import reaches
 from volstore.core.classes.use import filled
+from volstore.core.facts.values import set_facts
 from volstore.core.failover.settings import set_failover
 from volstore.core.lifecycle import clean_ups, guards, lives, operations, placement, texts
 from volstore.core.lifecycle.operations import unique_name
@@ -22,6 +23,7 @@ from volstore.core.lifecycle.rows import (
     Disk,
     Root,
     VolumeOperation,
+    full_operation,
 )
 from volstore.core.nodes.executors import executors
 from volstore.core.nodes.plugins import put_plugin
@@ -251,6 +253,7 @@ def _register(state: State, one: VolumeOperation, given: Volume, result: CallRes
     disk = lives.begun(state, made, kept, result.size) if lives.in_force(state) else kept or made
     late_until = max(disk.late_until, one.late_until)
     state.lifecycle.put_disk(replace(disk, volume_id=one.volume_id, csi_name=one.csi_name, late_until=late_until))
+    set_facts(state, volume, full_operation(one).facts)
     operations.end(state, replace(one, external_id=result.id, late_until=0), DONE)
 
 

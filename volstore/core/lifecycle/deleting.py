@@ -6,12 +6,13 @@ from msgspec.structs import replace
 
 from volstore.core.attachments import claiming
 from volstore.core.backups.restored import silence, silent_host, unchecked
+from volstore.core.belongings import remove_volume
 from volstore.core.claims.holders import holders
+from volstore.core.facts.protection import protection_refusal
 from volstore.core.history.changes import DELETED
 from volstore.core.lifecycle import clean_ups, operations, placement
 from volstore.core.lifecycle.rows import CLEAN_UP, CREATE_VOLUME, DELETE, DELETE_VOLUME, DONE, Disk, VolumeOperation
 from volstore.core.nodes.executors import CREATE_DELETE
-from volstore.core.nodes.plugins import release_plugin
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.frozen import NOTHING
@@ -42,6 +43,8 @@ def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> s
     lifecycle, disk = state.lifecycle, state.lifecycle.disk_of(volume)
     if not volume.external_id:
         return Refusal(400, f"validation: volume {volume.id} has no external ID, so it has no disk: deregister it")
+    if refusal := protection_refusal(state, volume):
+        return refusal
     if why := in_use(state, volume):
         return Refusal(409, f"volume in use: {volume.id}: {why}")
     for one in lifecycle.on_disk(volume.plugin_id, volume.external_id):
@@ -91,8 +94,7 @@ def succeeded(state: State, one: VolumeOperation) -> None:
         if disk.may_return:
             _watch(state, one, volume, disk)
     state.recorder.begin(one.caller, DELETED)
-    state.remove_volume(volume.namespace, volume.id)
-    release_plugin(state, volume.plugin_id)
+    remove_volume(state, volume)
     operations.end(state, one, DONE)
 
 

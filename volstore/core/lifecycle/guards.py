@@ -3,9 +3,10 @@ earlier levels keep their effect."""
 
 from __future__ import annotations
 
+from volstore.core.facts.protection import protection_refusal
 from volstore.core.lifecycle.rows import DELETE, DELETE_VOLUME, LEAKED, VolumeOperation
 from volstore.core.nodes.rows import reported
-from volstore.core.rules import Refusal, short
+from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
@@ -53,16 +54,11 @@ def register_refusal(state: State, given: Volume) -> Refusal | None:
 
 
 def deregister_refusal(state: State, volume: Volume) -> Refusal | None:
-    """Who deregisters expects the disk to stay."""
+    """A running delete would destroy the disk, which a deregister promises to keep. A protected volume could be
+    registered again without its protection."""
+    if refusal := protection_refusal(state, volume):
+        return refusal
     one = barred(state, volume.plugin_id, volume.external_id)
     if one is not None and one.kind == DELETE and not one.ended:
         return Refusal(409, f"volume in use: {volume.id}: {bar_words(one)}; wait for that, or cancel it")
-    return None
-
-
-def namespace_refusal(state: State, name: str) -> Refusal | None:
-    if count := state.lifecycle.snapshots_in(name):
-        return Refusal(409, f"namespace {short(name)} has {count} snapshots of volumes: delete them first")
-    if count := state.lifecycle.unfinished_in(name):
-        return Refusal(409, f"namespace {short(name)} has {count} unfinished operations: wait for them, or cancel them")
     return None

@@ -254,6 +254,8 @@ class FullOperation(VolumeOperation, frozen=True, kw_only=True):
     """As in FullDisk."""
     progress_at: int = 0
     """The log time at which the operation was begun, or a call of it last succeeded."""
+    facts: dict[str, str] = field(default_factory=dict)
+    """Of a create: the facts that its volume was given with."""
 
 
 def full_operation(operation: VolumeOperation) -> FullOperation:

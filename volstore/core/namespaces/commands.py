@@ -5,13 +5,12 @@ from __future__ import annotations
 from msgspec import field
 
 from volstore.core.acl.commands import description_errors, errors_refusal, name_errors
+from volstore.core.belongings import namespace_obstacle
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import guards
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, Choice, FullNamespace, Namespace, TaskRules
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
-from volstore.core.volumes.queries import VolumeQuery
 
 
 class PutNamespaceV2(Command, frozen=True, tag="store-namespace"):
@@ -86,20 +85,13 @@ class DeleteNamespace(Command, frozen=True, tag="delete-namespace"):
 
 
 def _delete_namespace(state: State, command: DeleteNamespace) -> Refusal | None:
-    """Refused while the namespace has volumes or allocations."""
     name = short(command.name)
     if command.name == DEFAULT_NAMESPACE:
         return Refusal(400, "validation: the default namespace cannot be deleted")
     if state.namespace(command.name) is None:
         return Refusal(404, f"namespace not found: {name}")
-    volume = next(state.volumes(VolumeQuery(namespace=command.name)), None)
-    if volume is not None:
-        return Refusal(409, f"namespace {name} has volumes, {volume.id} among them: deregister them first")
-    allocation = next(iter(state.allocations(namespace=command.name)), None)
-    if allocation is not None:
-        return Refusal(409, f"namespace {name} has allocations, {allocation.id} among them: they must go first")
-    if refusal := guards.namespace_refusal(state, command.name):
-        return refusal
+    if obstacle := namespace_obstacle(state, command.name):
+        return Refusal(409, f"namespace {name} has {obstacle}")
     state.remove_namespace(command.name)
     return None
 

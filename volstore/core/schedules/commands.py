@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from volstore.common.units import format_duration
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.classes.rows import Schedule
 from volstore.core.classes.rules import schedule_fault
@@ -11,8 +10,9 @@ from volstore.core.history.changes import REQUEST, SNAPSHOT_SCHEDULE
 from volstore.core.lifecycle.placement import plugin_refusal
 from volstore.core.nodes.executors import SNAPSHOT
 from volstore.core.rules import Refusal, short
-from volstore.core.schedules import following, running
+from volstore.core.schedules import giving, running
 from volstore.core.schedules.rows import OFF
+from volstore.core.schedules.wording import own_schedule, schedule_words
 from volstore.core.state import State
 
 AT_ONCE = 32
@@ -33,7 +33,7 @@ def _set_schedule(state: State, command: SetSchedule) -> Refusal | None:
         return Refusal(404, f"volume not found: {short(command.volume_id)}")
     if schedule is None:
         _record(state, command)
-        following.as_class(state, volume)
+        giving.as_class(state, volume)
         return None
     if schedule != OFF and (fault := schedule_fault(schedule)):
         return Refusal(400, f"validation: {fault}")
@@ -42,22 +42,15 @@ def _set_schedule(state: State, command: SetSchedule) -> Refusal | None:
     if schedule != OFF and refusal is not None and refusal.status == 501:  # a controller that is down may come back
         return refusal
     _record(state, command)
-    following.give(state, volume, schedule)
+    giving.give(state, volume, schedule)
     return None
 
 
 def _record(state: State, command: SetSchedule) -> None:
-    row = state.schedules.of(command.namespace, command.volume_id)
-    own = None if row is None or row.class_name else row.schedule
+    own = own_schedule(state, command.namespace, command.volume_id)
     if own != command.schedule:
         key = command.namespace, command.volume_id
-        state.recorder.note(state, key, SNAPSHOT_SCHEDULE, _words(own), _words(command.schedule))
-
-
-def _words(own: Schedule | None) -> str:
-    if own is None or own == OFF:
-        return "" if own is None else "off"
-    return f"every {format_duration(own.every / 1e9)}, kept for {format_duration(own.keep / 1e9)}"
+        state.recorder.note(state, key, SNAPSHOT_SCHEDULE, schedule_words(own), schedule_words(command.schedule))
 
 
 def _may_set(state: State, rights: Rights, command: SetSchedule) -> bool:

@@ -6,12 +6,13 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from volstore.core.classes.rows import Schedule, VolumeClass
-from volstore.core.classes.use import class_of, volumes_of
+from volstore.core.classes.rows import VolumeClass
+from volstore.core.classes.use import volumes_of
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.lifecycle.rows import VolumeOperation
-from volstore.core.schedules.rows import OFF, VolumeSchedule
-from volstore.core.schedules.running import ended, store
+from volstore.core.schedules.giving import as_class, drop, store
+from volstore.core.schedules.running import ended
+from volstore.core.schedules.wording import own_schedule
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Volume
@@ -21,9 +22,10 @@ def follow(state: State, events: Iterable[Event]) -> None:
     for event in events:
         match event:
             case VolumeChanged(old=None, new=Volume() as volume):
-                as_class(state, volume, at_once=False)
+                if own_schedule(state, volume.namespace, volume.id) is None:  # a restored volume may have its own
+                    as_class(state, volume, at_once=False)
             case VolumeChanged(old=Volume() as volume, new=None):
-                _drop(state, volume)
+                drop(state, volume)
             case RowChanged(old=VolumeClass() as old, new=VolumeClass() as new) if old.schedule != new.schedule:
                 for volume in volumes_of(state, new.name):
                     row = state.schedules.of(volume.namespace, volume.id)
@@ -40,40 +42,3 @@ def follow_restore(state: State) -> None:
     for row in list(state.schedules):
         if row.taking or row.dropping:
             store(state, replace(row, taking="", dropping="", pruned_to=None))
-
-
-def as_class(state: State, volume: Volume, *, at_once: bool = True) -> None:
-    """Give the volume the schedule of its class, or none."""
-    its = class_of(state, volume)
-    if its is None or its.schedule is None:
-        _drop(state, volume)
-    else:
-        give(state, volume, its.schedule, its.name, at_once=at_once)
-
-
-def give(state: State, volume: Volume, schedule: Schedule, class_name: str = "", *, at_once: bool = True) -> None:
-    """A schedule that runs already goes on from its last snapshot, so that to set it again takes none."""
-    old, now = state.schedules.of(volume.namespace, volume.id), state.log_time
-    if old is None:
-        due = now if at_once else now + schedule.every
-        row = VolumeSchedule(
-            namespace=volume.namespace,
-            volume_id=volume.id,
-            schedule=schedule,
-            due=due,
-            begun=now,
-            create_index=state.index,
-        )
-    elif (old.schedule, old.class_name) == (schedule, class_name):
-        return
-    elif OFF in (old.schedule, schedule):
-        row = replace(old, schedule=schedule, due=now, pruned_to=None, error="", pruning_error="")
-    else:
-        due = old.begun + schedule.every
-        row = replace(old, schedule=schedule, due=min(due, old.due) if old.error or old.due <= now else due)
-    store(state, replace(row, class_name=class_name))
-
-
-def _drop(state: State, volume: Volume) -> None:
-    if (row := state.schedules.of(volume.namespace, volume.id)) is not None:
-        state.schedules.delete(row.id, state.index)

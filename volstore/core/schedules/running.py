@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from volstore.core.lifecycle import snapshots
 from volstore.core.lifecycle.rows import DONE, SECOND, VolumeOperation, VolumeSnapshot
 from volstore.core.rules import Refusal, short
+from volstore.core.schedules.giving import store
 from volstore.core.schedules.rows import OFF, VolumeSchedule
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
@@ -22,10 +23,6 @@ TRY_AGAIN = 300 * SECOND
 """The pause after a failed snapshot, if the schedule itself isn't faster."""
 GRACE = 10 * SECOND
 """A snapshot is late if it takes so much longer than the period."""
-
-
-def store(state: State, row: VolumeSchedule) -> None:
-    state.schedules.store(replace(row, modify_index=state.index))
 
 
 def run(state: State, row: VolumeSchedule) -> None:

@@ -21,13 +21,13 @@ from volstore.common import refusals
 from volstore.core import quota
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, may_mount
 from volstore.core.attachments import claiming
+from volstore.core.belongings import remove_volume
 from volstore.core.claims.access_modes import own_modes
 from volstore.core.claims.holders import claims, holders, is_alive
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.failover.settings import set_failover
 from volstore.core.history.changes import REQUEST
 from volstore.core.lifecycle import guards
-from volstore.core.nodes.plugins import release_plugin
 from volstore.core.nodes.rows import Plugin
 from volstore.core.quota import LEAST_REWRITTEN, any_grows, namespace_full, volume_cost
 from volstore.core.rules import Refusal, id_refusal, quoted, short
@@ -703,8 +703,7 @@ def _deregister_volume(state: State, command: DeregisterVolume) -> Refusal | Non
     refusal = check_deregister(state, command) or _attached_refusal(state, volume)
     if refusal is not None or volume is None:
         return refusal
-    state.remove_volume(volume.namespace, volume.id)
-    release_plugin(state, volume.plugin_id)
+    remove_volume(state, volume)
     return None
 
 

@@ -123,4 +123,7 @@ _CLASS: Schema = {
     "failover": ("Failover", text),
     "delete_on_remove": ("DeleteOnRemove", volume_file.switch),
     "snapshot_schedule": ("SnapshotSchedule", _schedule),
+    "snapshot_parameters": ("SnapshotParameters", text_map),
+    "keep_deleted": ("KeepDeleted", _duration),
+    "protected": ("Protected", volume_file.switch),
 }

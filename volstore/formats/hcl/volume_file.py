@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from volstore.common.text import in_quotes, json_text
+from volstore.common.volume_facts import FACTS
 from volstore.formats.hcl import json_form, parser
 from volstore.formats.hcl.fields import (
     FieldError,
@@ -46,7 +47,7 @@ from volstore.formats.hcl.parser import HclError, Item, Items, Number, Place, Va
 _SETTABLE = (
     "ID", "Name", "Namespace", "ExternalID", "PluginID", "AccessMode", "AttachmentMode", "Topologies", "MountOptions",
     "Secrets", "Parameters", "Context", "RequestedCapabilities", "RequestedCapacityMin", "RequestedCapacityMax",
-    "Capacity", "CloneID", "SnapshotID", "RequestedTopologies", "Failover",
+    "Capacity", "CloneID", "SnapshotID", "RequestedTopologies", *(fact.api_name for fact in FACTS),
 )  # fmt: skip
 _COMPUTED = (
     "Allocations", "ReadAllocs", "WriteAllocs", "ReadClaims", "WriteClaims", "PastClaims", "Schedulable", "Provider",
@@ -56,6 +57,7 @@ _COMPUTED = (
 )  # fmt: skip
 _NAMES = {name.lower(): name for name in (*_SETTABLE, *_COMPUTED)}
 _IN_FILES_TOO = frozenset(("id", "name", "namespace", "secrets", "parameters", "context", "topologies"))
+_FACTS_IN_FILES = frozenset(fact.name for fact in FACTS)
 _OF_THE_ANSWER = frozenset(("warnings", "index", "nexttoken", "lastcontact", "knownleader"))
 _MODES = ("AccessMode", "AttachmentMode")
 _CLAIMS = frozenset(("readallocs", "writeallocs", "readclaims", "writeclaims", "pastclaims", "allocations"))
@@ -94,7 +96,9 @@ def _describe(value: Value) -> str:
 def is_api_volume(items: Items) -> bool:
     """Whether an object has the API's names rather than a volume file's (`type`, `plugin_id`, …)."""
     names = {item.name for item in items}
-    if any(name.lower() in _NAMES and name.lower() not in _IN_FILES_TOO for name in names):
+    if any(
+        name.lower() in _NAMES and name.lower() not in _IN_FILES_TOO and name not in _FACTS_IN_FILES for name in names
+    ):
         return True
     return "ID" in names and not any(name.lower() == "type" for name in names)
 
@@ -180,7 +184,7 @@ def definition(answer: Mapping[str, Any]) -> dict[str, Any]:
     """The user's definition of a volume from an answer. Registering it again makes the same volume. It has no empty,
     computed or hidden fields, except mount flags: "[REDACTED]" there keeps the present ones.
     """
-    volume = {name: answer[name] for name in _SETTABLE if answer.get(name)}
+    volume = {name: answer[name] for name in _SETTABLE if answer.get(name) or answer.get(name) is False}
     modes = {name: volume[name] for name in _MODES if name in volume}
     if "RequestedCapabilities" in volume and "CreateIndex" in answer:
         used = any(value and name.lower() in _CLAIMS for name, value in answer.items())
@@ -392,7 +396,7 @@ VOLUME: Schema = {
     "capacity_max": ("RequestedCapacityMax", size),
     "clone_id": ("CloneID", text),
     "snapshot_id": ("SnapshotID", text),
-    "failover": ("Failover", text),
+    **{fact.name: (fact.api_name, switch if fact.is_switch else written_text) for fact in FACTS},
     "mount_options": ("MountOptions", _mount_options),
     "secrets": ("Secrets", text_map),
     _KEEP: (_KEEP, switch),
@@ -419,7 +423,7 @@ Body = list[tuple[str, Any]]
 
 _FIELDS = (
     ("id", "ID"), ("name", "Name"), ("namespace", "Namespace"), ("external_id", "ExternalID"),
-    ("plugin_id", "PluginID"), ("snapshot_id", "SnapshotID"), ("clone_id", "CloneID"), ("failover", "Failover"),
+    ("plugin_id", "PluginID"), ("snapshot_id", "SnapshotID"), ("clone_id", "CloneID"),
 )  # fmt: skip
 _SIZES = (("capacity", "Capacity"), ("capacity_min", "RequestedCapacityMin"), ("capacity_max", "RequestedCapacityMax"))
 _MAPS = (("parameters", "Parameters"), ("context", "Context"), ("secrets", "Secrets"))
@@ -446,6 +450,7 @@ def as_block(volume: dict[str, Any]) -> str:
 def _body(volume: dict[str, Any]) -> Body:
     body: Body = [(name, volume[field]) for name, field in _FIELDS if volume.get(field)]
     body.insert(1, ("type", "csi"))
+    body += [(fact.name, volume[fact.api_name]) for fact in FACTS if volume.get(fact.api_name) not in (None, "")]
     body += [(name, _size(volume[field])) for name, field in _SIZES if volume.get(field)]
     if volume.get("Secrets", {}) is None:
         body.append(("keep_secrets", True))

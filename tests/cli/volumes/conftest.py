@@ -1,0 +1,37 @@
+"""A cluster of level 10 with a model of a driver, for the tests of facts and of the way back."""
+
+from dataclasses import replace
+
+import pytest
+
+from tests.api.lifecycle.agent import Agent
+from tests.http.conftest import SETTINGS, serve
+from tests.http.guarded import MANAGEMENT
+from volstore.core.cluster_commands import AdoptLevel
+
+
+@pytest.fixture
+async def cluster(monkeypatch):
+    """Its class `fast` has a bin, and `plain` has none."""
+    async for api in serve(replace(SETTINGS, acl_enabled=True, deadline=30.0)):
+        monkeypatch.setenv("VOLSTORE_ADDR", api.url)
+        monkeypatch.setenv("VOLSTORE_TOKEN", MANAGEMENT)
+        async with Agent(api).running() as running:
+            api.registry.apply(AdoptLevel(10))
+            running.driver = await running.runs("p")
+            plain = {"PluginID": "p", "DefaultSize": 2**20, "Secrets": {"key": "hush"}, "Owner": "999"}
+            assert (await running.admin("PUT", "/v1/class/plain", plain))[0] == 200
+            assert (await running.admin("PUT", "/v1/class/fast", plain | {"KeepDeleted": "24h"}))[0] == 200
+            yield running
+
+
+@pytest.fixture
+def run(cli, cluster):
+    """Runs `volstore volume WORDS`, and returns its output, or its error if `code` isn't 0."""
+
+    async def run_verb(words, *more, code=0, stdin=""):
+        result = await cli("volume", *words.split(), *more, stdin=stdin.encode())
+        assert result.code == code, result
+        return result.stderr if code else result.stdout
+
+    return run_verb

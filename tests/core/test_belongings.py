@@ -1,0 +1,45 @@
+"""Every table says what it belongs to, and its rows go, stay and are compared accordingly."""
+
+import pytest
+
+from tests.core.lifecycle.fleet import Fleet
+from tests.core.machine import Machine
+from volstore.backup.differences import differences
+from volstore.core.belongings import TABLES, OfVolume
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.facts.commands import SetFacts
+from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
+from volstore.core.state import State
+from volstore.core.volumes.commands import DeregisterVolume
+
+FACTS = {"failover": "manual", "snapshot_schedule": "every 6h, kept for 24h", "protected": "false"}
+
+
+def test_every_table_is_listed_in_belongings():
+    stored = sorted(stored.table.name for stored in State()._stored())
+    assert sorted(entry.table for entry in TABLES) == stored, "list your table in volstore/core/belongings.py"
+
+
+def test_a_removed_volume_leaves_no_row_in_the_tables_of_volumes():
+    fleet = Fleet()
+    fleet.done(AdoptLevel(10))
+    fleet.create()
+    before = State.restored([fleet.backup()])
+    fleet.done(SetFacts("default", "v", FACTS))
+    assert {found.kind for found in differences(before, fleet.state)} == {
+        "volume's failover",
+        "schedule",
+        "volume's facts",
+    }
+    fleet.done(DeregisterVolume("default", "v"))
+    assert not {entry.table for entry in TABLES if isinstance(entry, OfVolume)} & fleet.state.counts().keys()
+
+
+@pytest.mark.parametrize(("level", "status"), [(9, 200), (10, 409)])
+def test_a_host_volume_keeps_its_namespace_from_level_10_on(level, status):
+    machine = Machine()
+    machine.done(AdoptLevel(level))
+    machine.done(PutNamespaceV2("lab"))
+    machine.state.host_volumes.put(HostVolume(id="h", namespace="lab", name="h", node_id="n1"))
+    assert machine.do(DeleteNamespace("lab")).status == status

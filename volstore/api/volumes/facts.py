@@ -1,0 +1,188 @@
+"""The endpoints of volumes' facts, and the facts in the body of a register or a create."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+from itertools import islice
+from operator import attrgetter
+from typing import Any
+
+from volstore.api.acl.views import go_duration
+from volstore.api.common.filters import schema_of
+from volstore.api.common.paging import NEXT, rendered
+from volstore.api.common.resource import Events, Resource, Right, Watched, immediate
+from volstore.api.common.views import View
+from volstore.common.volume_facts import FACTS, FALSE, TRUE, Fact, for_the_api
+from volstore.core.acl.callers import WRITE_VOLUME
+from volstore.core.classes.rows import keep_deleted_of
+from volstore.core.classes.use import class_of
+from volstore.core.facts.commands import RegisterWithFacts, SetFacts, changes_facts
+from volstore.core.facts.protection import is_protected
+from volstore.core.facts.rows import VOLUME_FACTS, VolumeFacts
+from volstore.core.facts.values import facts_of
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key, Volume
+from volstore.http.auth.rights import EVERY, READ_VOLUME
+from volstore.http.json.parameters import NAMESPACE, NEXT_TOKEN, PER_PAGE, READS
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Json, Reply
+from volstore.http.json.schema import REQUESTS, Boolean, Object, Text
+from volstore.http.server.call import Call
+from volstore.http.server.commit import Prepare, Unchanged, commit
+from volstore.http.server.declaration import NotFound, Query, Read, Write
+from volstore.http.watch.waiters import NOTHING
+
+FactsByVolume = dict[Key, dict[str, str]]
+
+_MISSING = "missing volume ID"
+_PAGE = 1000
+_READS = Right(READ_VOLUME)
+
+
+class _Value:
+    """Reads a fact as it is stored. null is "", which stands for no value."""
+
+    def __init__(self, fact: Fact) -> None:
+        self._given = Boolean() if fact.is_switch else Text(longest=fact.longest)
+
+    def read(self, value: object) -> str:
+        read = "" if value is None else self._given.read(value)
+        return read if isinstance(read, str) else TRUE if read else FALSE
+
+    def schema(self) -> dict[str, Any]:
+        return self._given.schema()
+
+
+MEMBERS = {fact.api_name: (fact.name, _Value(fact)) for fact in FACTS}
+_BODY: Object[dict[str, str]] = Object(dict, MEMBERS, passed=REQUESTS)
+
+
+def with_facts(prepare: Prepare[Any], facts: FactsByVolume) -> Prepare[Any]:
+    """The `prepare` of a register or a create whose volumes were given with `facts`."""
+    if not facts:
+        return prepare
+
+    async def prepare_both(call: Call, command: Any) -> Any:
+        prepared = await prepare(call, command)
+        if isinstance(prepared, Unchanged):
+            return prepared
+        await call.barrier()
+        both = RegisterWithFacts(prepared, facts)
+        return both if changes_facts(call.service.registry.state, both) else prepared
+
+    return prepare_both
+
+
+class FactsView(View):
+    """`Facts`: those that the volume has itself. `Protected` and `KeepDeleted` hold for it now, be it by its class."""
+
+    facts: Mapping[str, str | bool]
+    id: str
+    keep_deleted: str
+    namespace: str
+    protected: bool
+
+
+class FactsChangedView(View):
+    """`Facts` lacks failover, the schedule, and what describes the disk."""
+
+    facts: Mapping[str, str | bool]
+    id: str
+    namespace: str
+
+
+class _Named(View):
+    id: str
+    namespace: str
+
+
+STORED_FACTS = Resource[VolumeFacts](
+    kind=VOLUME_FACTS,
+    rows=lambda state: state.facts,
+    id=attrgetter("id"),
+    namespace=attrgetter("namespace"),
+    right=_READS,
+    view=lambda state, row: FactsChangedView(for_the_api(row.values), row.volume_id, row.namespace),
+    schema=schema_of(_Named, "VolumeFacts"),
+    missing_id=_MISSING,
+    not_found="volume not found",
+    events=Events(topic="VolumeFacts", right=_READS, keys=lambda row: (row.volume_id,)),
+    search=None,
+)
+
+
+def _view(state: State, volume: Volume) -> FactsView:
+    return FactsView(
+        facts=for_the_api(facts_of(state, volume)),
+        id=volume.id,
+        keep_deleted=go_duration(keep_deleted_of(class_of(state, volume))),
+        namespace=volume.namespace,
+        protected=is_protected(state, volume),
+    )
+
+
+def _view_by_id(namespace: str, id: str, state: State) -> FactsView:
+    volume = state.volume(namespace, id)
+    if volume is None:
+        raise NotFound("volume not found")
+    return _view(state, volume)
+
+
+def _list(call: Call) -> Query:
+    namespace, after, most = (
+        call.query.namespace,
+        call.query.text("next_token"),
+        min(call.query.per_page or _PAGE, _PAGE),
+    )
+    if namespace == EVERY:
+        raise ApiError(400, "validation: facts are listed for one namespace: ask for each")
+
+    async def reply(state: State) -> Reply:
+        volumes = list(islice(state.volumes(VolumeQuery(namespace), (namespace, after) if after else None), most))
+        views = [[_view(state, volume)] for volume in volumes]
+        return Reply(json=Json(await rendered(views)), headers={NEXT: volumes[-1].id} if len(volumes) == most else {})
+
+    return Watched(NOTHING, lambda state, index: True, reply)
+
+
+async def _set(call: Call) -> Reply:
+    command = SetFacts(call.query.namespace, call.path_id(_MISSING), read_json(call.body, _BODY))
+    return (await commit(call, command)).reply()
+
+
+LIST = Read(
+    route="GET /v1/volumes/facts",
+    name="listVolumeFacts",
+    need=_READS,
+    summary="The facts of a namespace's volumes, in pages of at most 1,000",
+    answer=list[FactsView],
+    parameters=(NAMESPACE, PER_PAGE, NEXT_TOKEN, *READS),
+    statuses=(400,),
+    ask=_list,
+    blocking=False,
+)
+READ = Read(
+    route="GET /v1/volume/csi/{id}/facts",
+    name="readVolumeFacts",
+    need=_READS,
+    summary="What is said about a volume besides Nomad's fields, such as its class and its protection",
+    answer=FactsView,
+    parameters=(NAMESPACE, *READS),
+    statuses=(404,),
+    ask=lambda call: immediate(partial(_view_by_id, call.query.namespace, call.path_id(_MISSING))),
+    blocking=False,
+)
+SET = Write(
+    route="PUT /v1/volume/csi/{id}/facts",
+    name="setVolumeFacts",
+    before_body=lambda call, state, rights: rights.acl.allows(WRITE_VOLUME, call.query.namespace),
+    denial='csi-write-volume in {namespace}; for a schedule or a fact of the disk also plugin { policy = "read" }',
+    summary="Set facts of a volume; null removes one, and those that aren't named stay",
+    parameters=(NAMESPACE,),
+    statuses=(404,),
+    body=_BODY,
+    reply=_set,
+)

@@ -1,0 +1,76 @@
+"""The verbs that set a fact of a volume, such as `volstore volume protect`, and the facts in `volume status`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from volstore.cli.common.arguments import SingleDash, complete_volume, connected
+from volstore.cli.common.output import echo, failing, fields
+from volstore.client import HttpError, SyncClient, segment
+from volstore.common.volume_facts import FACTS, FAILOVER, PROTECTED, SCHEDULE
+
+_SHOWN_ELSEWHERE = (FAILOVER, SCHEDULE, PROTECTED)
+"""`volume status` shows these as they hold for the volume, be it by its class."""
+
+
+def _not_empty(ctx: click.Context, parameter: click.Parameter, given: str) -> str:
+    if not given:
+        raise click.UsageError("ID is empty")
+    return given
+
+
+_ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume, callback=_not_empty)
+
+
+def facts_if_known(client: SyncClient, volume_id: str, **parameters: str) -> dict[str, Any] | None:
+    """None if there is no such volume, the caller may not read it, or the server has no facts. Raises ClientError."""
+    try:
+        found: dict[str, Any] = client.get(f"/v1/volume/csi/{segment(volume_id)}/facts", **parameters)
+    except HttpError as error:
+        if error.status not in (403, 404, 405):
+            raise
+        return None
+    return found if "Facts" in found else None
+
+
+def show_facts(client: SyncClient, volume: dict[str, Any]) -> None:
+    with failing("querying volume"):
+        found = facts_if_known(client, volume["ID"], namespace=volume["Namespace"]) if client.of_volstore else None
+    if found is None:
+        return
+    own = found["Facts"]
+    shown: list[tuple[str, object]] = [
+        (fact.name.replace("_", " ").title(), own[fact.api_name])
+        for fact in FACTS
+        if fact.api_name in own and not fact.of_disk and fact not in _SHOWN_ELSEWHERE
+    ]
+    if found["Protected"]:
+        shown.append(("Protected", "yes" if PROTECTED.api_name in own else "yes, by its class"))
+    if shown:
+        echo()
+        fields(shown)
+
+
+@click.command(cls=SingleDash, short_help="Guard a volume against a delete.", examples=["volstore volume protect db1"])
+@_ID
+@connected
+def protect(client: SyncClient, volume_id: str) -> None:
+    """Protect the volume with exactly this ID. Nothing deletes, deregisters or reverts it until `unprotect`."""
+    with failing("protecting volume"):
+        client.protect_volume(volume_id)
+    echo(f'Volume "{volume_id}" is protected')
+
+
+@click.command(cls=SingleDash, short_help="Lift a volume's protection.", examples=["volstore volume unprotect db1"])
+@_ID
+@connected
+def unprotect(client: SyncClient, volume_id: str) -> None:
+    """Lift the protection of the volume with exactly this ID, also if its class is protected."""
+    with failing("lifting the protection"):
+        client.protect_volume(volume_id, protected=False)
+    echo(f'Volume "{volume_id}" is not protected')
+
+
+VERBS = (protect, unprotect)

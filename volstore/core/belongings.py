@@ -1,0 +1,195 @@
+"""What each table of the state belongs to: a volume, a namespace, or the cluster.
+
+Rows that lie beside a volume are easily forgotten by a feature that was written earlier. A new volume then inherits the
+rows of a removed one, or a namespace is deleted under its rows. So every table is listed here, and
+tests/core/test_belongings.py fails for a table that isn't. The removal of a volume, the delete of a namespace and the
+comparison of backups read this list.
+
+What users set for a volume must also come back with `volume restore`, and be in an export. Make it a fact
+(volstore/common/volume_facts.py): that needs no new table, and no line here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from volstore.core.facts.rows import facts_id
+from volstore.core.nodes.plugins import release_plugin
+from volstore.core.schedules.rows import VolumeSchedule
+from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
+
+
+class Compared(NamedTuple):
+    """How the comparison of backups shows a table: the word for a row, the rows, and the name of one."""
+
+    kind: str
+    rows: Callable[[State], Iterable[Any]]
+    name: Callable[[Any], str]
+
+
+class OfVolume(NamedTuple):
+    """Rows that go with their volume."""
+
+    table: str
+    compared: Compared | None
+    remove: Callable[[State, str, str], None] | None
+    """Removes the rows of the volume with this namespace and ID, if it has any. None: a module that follows the events
+    of each command does that."""
+
+
+class OfNamespace(NamedTuple):
+    """Rows that don't go with a volume, but can't be without their namespace."""
+
+    table: str
+    compared: Compared | None
+    obstacle: Callable[[State, str], str]
+    """What of the table the namespace has, and what to do about that; "" if the namespace may be deleted."""
+
+
+class OfCluster(NamedTuple):
+    """Rows that neither the removal of a volume nor that of a namespace concerns."""
+
+    table: str
+    compared: Compared | None = None
+
+
+def _in_namespace(row: Any) -> str:
+    return f"{row.namespace}/{row.id}"
+
+
+def _remove_facts(state: State, namespace: str, id: str) -> None:
+    if state.facts.rows and facts_id(namespace, id) in state.facts.rows:
+        state.facts.delete(facts_id(namespace, id), state.index)
+
+
+def _schedule_as_set(row: VolumeSchedule) -> VolumeSchedule:
+    """Without what changes as it runs."""
+    named = VolumeSchedule(namespace=row.namespace, volume_id=row.volume_id, schedule=row.schedule, due=0, begun=0)
+    return replace(named, class_name=row.class_name)
+
+
+def _some(rows: Iterable[Any], what: str, remedy: str) -> str:
+    first = next(iter(rows), None)
+    return "" if first is None else f"{what}, {first.id} among them: {remedy}"
+
+
+def _so_many(count: int, what: str, remedy: str) -> str:
+    return f"{count} {what}: {remedy}" if count else ""
+
+
+_by_id, _by_name = attrgetter("id"), attrgetter("name")
+
+TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
+    OfCluster("namespaces", Compared("namespace", lambda state: state.namespaces(), _by_name)),
+    OfNamespace(
+        "volumes",
+        Compared("volume", lambda state: state.newest_volumes(), _in_namespace),
+        lambda state, name: _some(state.volumes_in(name), "volumes", "deregister them first"),
+    ),
+    OfNamespace(
+        "allocations",
+        Compared("allocation", lambda state: state.allocations(), _by_id),
+        lambda state, name: _some(state.allocations(namespace=name), "allocations", "they must go first"),
+    ),
+    # A volume can't be removed while it has attachments.
+    OfCluster(
+        "attachments",
+        Compared(
+            "attachment",
+            lambda state: state.attachments.rows,
+            lambda row: f"{row.plugin_id}/{row.external_id} on node {row.node_id}",
+        ),
+    ),
+    OfVolume(
+        "standbys",
+        Compared(
+            "standby",
+            lambda state: state.standbys.rows,
+            lambda row: f"{row.namespace}/{row.volume_id} on node {row.node_id}",
+        ),
+        remove=None,
+    ),
+    OfVolume(
+        "volume_failover",
+        Compared("volume's failover", lambda state: state.failover.volumes, _by_id),
+        remove=lambda state, namespace, id: state.failover.remove_setting(namespace, id, state.index),
+    ),
+    OfVolume("schedules", Compared("schedule", lambda state: map(_schedule_as_set, state.schedules), _by_id), None),
+    OfVolume("volume_facts", Compared("volume's facts", lambda state: state.facts, _by_id), _remove_facts),
+    OfNamespace(
+        "volume-snapshots",
+        Compared("volume snapshot", lambda state: state.lifecycle.snapshots, lambda row: f"{row.namespace}/{row.name}"),
+        lambda state, name: _so_many(state.lifecycle.snapshots_in(name), "snapshots of volumes", "delete them first"),
+    ),
+    OfNamespace(
+        "volume-ops",
+        Compared("operation", lambda state: state.lifecycle.unfinished(), lambda row: f"{row.id} ({row.kind})"),
+        lambda state, name: _so_many(
+            state.lifecycle.unfinished_in(name), "unfinished operations", "wait for them, or cancel them"
+        ),
+    ),
+    OfNamespace(
+        "host_volumes",
+        Compared("host volume", lambda state: state.host_volumes.all(), _in_namespace),
+        lambda state, name: _some(state.host_volumes.matching("", name), "host volumes", "delete them first"),
+    ),
+    # These claims go with their host volume.
+    OfCluster("group_claims", Compared("host volume claim", lambda state: state.host_volumes.claims, _in_namespace)),
+    OfCluster("classes", Compared("class", lambda state: state.classes, _by_name)),
+    OfCluster("plugins", Compared("plugin", lambda state: state.plugins(), _by_id)),
+    OfCluster("node_pools", Compared("node pool", lambda state: state.pools.all(), _by_name)),
+    OfCluster("nodes", Compared("node", lambda state: state.nodes(), _by_id)),
+    OfCluster("fence_devices", Compared("fence device", lambda state: state.failover.devices, attrgetter("node_id"))),
+    OfCluster("failover_pause", Compared("setting", lambda state: (state.failover.pause,), lambda row: "failover")),
+    OfCluster("acl-policies", Compared("policy", lambda state: state.access.policies, _by_name)),
+    OfCluster("acl-roles", Compared("role", lambda state: state.access.roles, _by_id)),
+    OfCluster("acl-tokens", Compared("token", lambda state: state.access.tokens, attrgetter("accessor_id"))),
+    OfCluster("acl-methods", Compared("auth method", lambda state: state.access.methods, _by_name)),
+    OfCluster("acl-rules", Compared("binding rule", lambda state: state.access.rules, _by_id)),
+    OfCluster(
+        "history bounds", Compared("setting", lambda state: (state.recorder.table.bounds,), lambda row: "history")
+    ),
+    # A disk outlasts its volume, and so does a history.
+    OfCluster("disks"),
+    OfCluster("history"),
+    # The bookkeeping of the cluster, which no user sets.
+    OfCluster("acl-bootstraps"),
+    OfCluster("acl-keys"),
+    OfCluster("acl-one-time"),
+    OfCluster("conditions"),
+    OfCluster("departures"),
+    OfCluster("fences"),
+    OfCluster("hosts"),
+    OfCluster("losses"),
+    OfCluster("operations"),
+    OfCluster("outcomes"),
+    OfCluster("questions"),
+    OfCluster("refused-uses"),
+    OfCluster("staged"),
+    OfCluster("timers"),
+)
+_REMOVALS = tuple(entry.remove for entry in TABLES if isinstance(entry, OfVolume) and entry.remove is not None)
+_CHECKED_BEFORE_LEVEL_10 = ("volumes", "allocations", "volume-snapshots", "volume-ops")
+"""The delete of a namespace is a released command, which looked only at these tables."""
+
+
+def remove_volume(state: State, volume: Volume) -> None:
+    """Remove the volume with all that goes with it."""
+    state.remove_volume(volume.namespace, volume.id)
+    for remove in _REMOVALS:
+        remove(state, volume.namespace, volume.id)
+    release_plugin(state, volume.plugin_id)
+
+
+def namespace_obstacle(state: State, name: str) -> str:
+    """What keeps the namespace from being deleted; "" if nothing does."""
+    for entry in TABLES:
+        is_checked = state.level >= 10 or entry.table in _CHECKED_BEFORE_LEVEL_10
+        if isinstance(entry, OfNamespace) and is_checked and (obstacle := entry.obstacle(state, name)):
+            return obstacle
+    return ""

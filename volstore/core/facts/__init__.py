@@ -1,0 +1,1 @@
+"""The facts of volumes, which volstore/common/volume_facts.py lists: their table, their values and their commands."""

@@ -1,0 +1,155 @@
+"""The commands that set facts of volumes: by themselves, or together with a register or a create."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from volstore.common.volume_facts import BY_NAME, SCHEDULE
+from volstore.core.acl.callers import WRITE_VOLUME, Rights
+from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace, level_of, named_in
+from volstore.core.facts.values import disk_refusal, facts_of, form_refusal, set_facts, without_disk_facts
+from volstore.core.history.changes import REQUEST
+from volstore.core.lifecycle.requests import CreateVolumes, RegisterAndExpand, may_write
+from volstore.core.lifecycle.rows import full_operation
+from volstore.core.quota import namespace_full
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+from volstore.core.volumes.commands import RegisterVolumesV4
+from volstore.core.volumes.rows import Key, Volume
+
+_FIRST_LEVEL = 10
+
+
+def _level_of_facts(names: Iterable[str]) -> int:
+    return max((BY_NAME[name].level for name in names if name in BY_NAME), default=_FIRST_LEVEL)
+
+
+class SetFacts(Command, frozen=True, tag="set-facts"):
+    """Set facts of a volume, by their names. "" removes a fact, and a fact that isn't named stays."""
+
+    namespace: str
+    id: str
+    values: dict[str, str]
+
+
+def _set_facts(state: State, command: SetFacts) -> Refusal | None:
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:
+        return Refusal(404, f"volume not found: {short(command.id)}")
+    if refusal := form_refusal(command.values) or disk_refusal(state, volume, command.values):
+        return refusal
+    set_facts(state, volume, command.values)
+    return None
+
+
+def _may_set(state: State, rights: Rights, command: SetFacts) -> bool:
+    """A schedule and a class make the plugin work, so they need the rights of a register."""
+    if SCHEDULE.name in command.values or without_disk_facts(command.values) != command.values:
+        return may_write(rights, command.namespace)
+    return rights.acl.allows(WRITE_VOLUME, command.namespace)
+
+
+def _quota(state: State, command: SetFacts, most_bytes: int) -> Refusal | None:
+    """A switch can always be set: a full namespace must be able to lift a protection, and so to make room."""
+    has_text = any(value and name in BY_NAME and not BY_NAME[name].is_switch for name, value in command.values.items())
+    is_full = state.volume_sizes.of(command.namespace) >= most_bytes
+    return namespace_full(command.namespace, "volumes", most_bytes) if has_text and is_full else None
+
+
+Declaration(
+    SetFacts,
+    apply=_set_facts,
+    level=lambda command: _level_of_facts(command.values),
+    may=_may_set,
+    cause=REQUEST,
+    cost=None,
+    quota=_quota,
+    names=lambda command: [in_namespace(command.namespace, command.id)],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class RegisterWithFacts(Command, frozen=True, tag="register-with-facts"):
+    """Apply `register`, and give its volumes these facts in the same step. Otherwise a mount could come between the two
+    and show the wrong directory. A volume that is still being created gets its facts when it is there."""
+
+    register: RegisterVolumesV4 | RegisterAndExpand | CreateVolumes
+    facts: dict[Key, dict[str, str]]
+
+
+def _with_facts(state: State, command: RegisterWithFacts) -> Iterator[tuple[Volume, dict[str, str]]]:
+    """Each volume that has facts, as it is registered or else as it is given, with these facts."""
+    for given in command.register.volumes:
+        if values := command.facts.get((given.namespace, given.id)):
+            yield state.volume(given.namespace, given.id) or given, values
+
+
+def changes_facts(state: State, command: RegisterWithFacts) -> bool:
+    """If it doesn't, the plain register does the same, and works while a member is at an older level."""
+    return any(
+        state.volume(volume.namespace, volume.id) is None or not values.items() <= facts_of(state, volume).items()
+        for volume, values in _with_facts(state, command)
+    )
+
+
+def facts_refusal(state: State, command: RegisterWithFacts) -> Refusal | None:
+    for volume, values in _with_facts(state, command):
+        if refusal := form_refusal(values) or disk_refusal(state, volume, values):
+            return refusal
+    return None
+
+
+def _register_with_facts(state: State, command: RegisterWithFacts) -> Refusal | None:
+    register = command.register
+    if isinstance(register, CreateVolumes):  # only the plugin and the class decide what a new disk is like
+        command = replace(command, facts={key: without_disk_facts(values) for key, values in command.facts.items()})
+    if refusal := facts_refusal(state, command):
+        return refusal
+    stays = isinstance(register, CreateVolumes) and register.if_missing
+    outcome = DECLARATIONS[type(register)].apply(state, register)
+    if outcome is not None and outcome.status != 200:
+        return outcome
+    for volume, values in _with_facts(state, command):
+        if state.volume(volume.namespace, volume.id) is not None:
+            if not stays:
+                set_facts(state, volume, values)
+        elif (create := state.lifecycle.creating(volume.namespace, volume.id)) is not None:
+            create = full_operation(create)
+            state.lifecycle.store_quietly(replace(create, facts=create.facts | values))
+    return outcome
+
+
+def _may_register(state: State, rights: Rights, command: RegisterWithFacts) -> bool:
+    """A node may create at first use, but it may not state facts."""
+    may_register = DECLARATIONS[type(command.register)].may(state, rights, command.register)
+    return may_register and all(may_write(rights, namespace) for namespace, _ in command.facts)
+
+
+def _register_cost(state: State, command: RegisterWithFacts, most: int) -> int:
+    cost = DECLARATIONS[type(command.register)].cost
+    return 0 if cost is None else cost(state, command.register, most)
+
+
+def _register_quota(state: State, command: RegisterWithFacts, most_bytes: int) -> Refusal | None:
+    quota = DECLARATIONS[type(command.register)].quota
+    refusals = (_quota(state, SetFacts(*key, values), most_bytes) for key, values in command.facts.items())
+    return (quota and quota(state, command.register, most_bytes)) or next(filter(None, refusals), None)
+
+
+Declaration(
+    RegisterWithFacts,
+    apply=_register_with_facts,
+    level=lambda command: max(
+        level_of(command.register), _level_of_facts(name for values in command.facts.values() for name in values)
+    ),
+    may=_may_register,
+    cause=REQUEST,
+    cost=_register_cost,
+    quota=_register_quota,
+    names=lambda command: named_in(command.register),
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,25 @@
+"""The row with those facts of a volume that have no table of their own."""
+
+from __future__ import annotations
+
+from volstore.core.store.frozen import Frozen
+
+VOLUME_FACTS = "volume_facts"
+"""The kind in tombstones and events."""
+
+
+class VolumeFacts(Frozen, frozen=True, kw_only=True):
+    """`values` are by the name of the fact. A volume without any has no row."""
+
+    namespace: str
+    volume_id: str
+    values: dict[str, str]
+    modify_index: int = 0
+
+    @property
+    def id(self) -> str:
+        return facts_id(self.namespace, self.volume_id)
+
+
+def facts_id(namespace: str, volume_id: str) -> str:
+    return f"{namespace}/{volume_id}"

@@ -1,0 +1,162 @@
+"""Reads, checks and writes the facts of a volume, wherever each is stored.
+
+A fact lies in the table of facts, unless it is named here: failover and schedules have tables of their own, and what
+describes the disk is in the disk's row.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import asdict, replace
+
+from volstore.common.volume_facts import BY_NAME, CLASS, FACTS, FAILOVER, FALSE, SCHEDULE, TRUE
+from volstore.core.classes.rows import FAILOVERS, VolumeClass
+from volstore.core.classes.rules import is_class_name, root_errors
+from volstore.core.facts.rows import VolumeFacts, facts_id
+from volstore.core.failover.rules import own_failover
+from volstore.core.failover.settings import set_failover
+from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.rows import Disk, Root
+from volstore.core.rules import Refusal, quoted
+from volstore.core.schedules import giving
+from volstore.core.schedules.wording import own_schedule, schedule_of_words, schedule_words
+from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
+
+_OF_DISKS = frozenset(fact.name for fact in FACTS if fact.of_disk)
+_STORED_ELSEWHERE = _OF_DISKS | {FAILOVER.name, SCHEDULE.name}
+_DIRECTORY_NAME = re.compile(r"[0-9A-Za-z][-_.0-9A-Za-z]{0,127}").fullmatch
+
+
+def facts_of(state: State, volume: Volume) -> dict[str, str]:
+    """All facts that the volume has. What it only follows from its class is not among them."""
+    return own_facts(state, volume) | disk_facts(state.lifecycle.disk_of(volume))
+
+
+def own_facts(state: State, volume: Volume) -> dict[str, str]:
+    """The facts that go when the volume is removed."""
+    row = state.facts.get(facts_id(volume.namespace, volume.id))
+    elsewhere = {
+        FAILOVER.name: own_failover(state, volume),
+        SCHEDULE.name: schedule_words(own_schedule(state, volume.namespace, volume.id)),
+    }
+    return _given(elsewhere) | (row.values if row is not None else {})
+
+
+def disk_facts(disk: Disk | None) -> dict[str, str]:
+    return {} if disk is None else _given({CLASS.name: disk.class_name, **asdict(disk.root or Root())})
+
+
+def _given(values: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in sorted(values.items()) if value}
+
+
+def without_disk_facts(values: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in values.items() if name not in _OF_DISKS}
+
+
+# Checking.
+
+
+def form_refusal(values: Mapping[str, str]) -> Refusal | None:
+    """The refusal of values that no volume can have."""
+    fault = next(_faults(values), "")
+    return Refusal(400, f"validation: {fault}") if fault else None
+
+
+def _faults(values: Mapping[str, str]) -> Iterator[str]:
+    for name, value in values.items():
+        fact = BY_NAME.get(name)
+        if fact is None:
+            yield f"unknown fact {quoted(name)}, one of: {', '.join(BY_NAME)}"
+        elif len(value) > fact.longest:
+            yield f"{name} is longer than {fact.longest} characters"
+        elif fact.is_switch and value not in ("", TRUE, FALSE):
+            yield f"{name} is true or false, not {quoted(value)}"
+    if (failover := values.get(FAILOVER.name, "")) not in ("", *FAILOVERS):
+        yield f"unknown failover {quoted(failover)}, one of: {', '.join(FAILOVERS)}"
+    try:
+        schedule_of_words(values.get(SCHEDULE.name, ""))
+    except ValueError as error:
+        yield f"{SCHEDULE.name}: {error}"
+    if (class_name := values.get(CLASS.name)) and not is_class_name(class_name):
+        yield f"{quoted(class_name)} can't be the name of a class"
+    root = _root(values)
+    if root.subdirectory and not _DIRECTORY_NAME(root.subdirectory):
+        yield f'invalid subdirectory {quoted(root.subdirectory)}: give the name of one directory, like "data"'
+    yield from root_errors(root.owner, root.group, root.mode)
+
+
+def _root(values: Mapping[str, str]) -> Root:
+    return Root(*(values.get(name, "") for name in Root.__struct_fields__))
+
+
+def disk_refusal(state: State, volume: Volume, values: Mapping[str, str]) -> Refusal | None:
+    """The refusal of facts that would describe the volume's disk anew. They decide which files a mount shows, so they
+    are taken only for a disk that wasn't made here and that nobody uses. The volume needn't be registered yet."""
+    disk = state.lifecycle.disk_of(volume)
+    known = disk_facts(disk)
+    changed = [name for name, value in values.items() if name in _OF_DISKS and value != known.get(name, "")]
+    if not changed:
+        return None
+    if not volume.external_id:
+        return Refusal(400, f"validation: {changed[0]} describes a disk, and volume {volume.id} has no external ID")
+    start = f"volume {volume.id} cannot be updated so: its {changed[0]} is {quoted(known.get(changed[0], ''))}"
+    if lives.owner(state, volume.plugin_id, volume.external_id) not in ("", volume.namespace):
+        return Refusal(409, f"volume {volume.id} cannot be updated so: its disk belongs to another namespace")
+    if disk is not None and disk.csi_name:
+        return Refusal(409, f"{start}, as its disk was made here")
+    if volume.in_use or state.attachments.of_volume(volume.plugin_id, volume.external_id):
+        return Refusal(409, f"{start}, and its disk is in use")
+    return _class_refusal(state.classes.get(values.get(CLASS.name, "")), volume)
+
+
+def _class_refusal(volume_class: VolumeClass | None, volume: Volume) -> Refusal | None:
+    """A class that doesn't exist yet is no fault: the files of volumes may be applied before those of classes."""
+    if volume_class is None:
+        return None
+    if volume_class.plugin_id != volume.plugin_id:
+        return Refusal(400, f"validation: class {volume_class.name} is not of plugin {volume.plugin_id}")
+    if not volume_class.serves(volume.namespace):
+        return Refusal(403, f"validation: class {volume_class.name} doesn't serve namespace {quoted(volume.namespace)}")
+    return None
+
+
+# Writing.
+
+
+def set_facts(state: State, volume: Volume, values: Mapping[str, str]) -> None:
+    """Give a registered volume these checked values. "" removes a fact, and a fact that isn't named stays."""
+    before = facts_of(state, volume)
+    changed = {name: value for name, value in values.items() if value != before.get(name, "")}
+    if not changed:
+        return
+    after = _given(before | changed)
+    if volume.create_index != state.index:
+        moves = {name: (before.get(name, ""), value) for name, value in sorted(changed.items())}
+        state.recorder.facts(state, (volume.namespace, volume.id), moves)
+    if _OF_DISKS & changed.keys():
+        root = _root(after)
+        disk = lives.pin(state, volume)
+        state.lifecycle.put_disk(
+            replace(disk, class_name=after.get(CLASS.name, ""), root=root if root != Root() else None)
+        )
+    if FAILOVER.name in changed:
+        set_failover(state, volume, changed[FAILOVER.name])
+    if SCHEDULE.name in changed or CLASS.name in changed:
+        if (schedule := schedule_of_words(after.get(SCHEDULE.name, ""))) is None:
+            giving.as_class(state, volume, at_once=volume.create_index != state.index)
+        else:
+            giving.give(state, volume, schedule)
+    if changed.keys() - _STORED_ELSEWHERE:
+        _store(state, volume, {name: value for name, value in after.items() if name not in _STORED_ELSEWHERE})
+
+
+def _store(state: State, volume: Volume, values: dict[str, str]) -> None:
+    row = VolumeFacts(namespace=volume.namespace, volume_id=volume.id, values=values, modify_index=state.index)
+    if values:
+        state.facts.store(row)
+    else:
+        state.facts.delete(row.id, state.index)

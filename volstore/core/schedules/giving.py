@@ -1,0 +1,52 @@
+"""Gives a volume a schedule, or takes it away. It begins no operation, so the end of a create may use it."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.classes.rows import Schedule
+from volstore.core.classes.use import class_of
+from volstore.core.schedules.rows import OFF, VolumeSchedule
+from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
+
+
+def store(state: State, row: VolumeSchedule) -> None:
+    state.schedules.store(replace(row, modify_index=state.index))
+
+
+def as_class(state: State, volume: Volume, *, at_once: bool = True) -> None:
+    """Give the volume the schedule of its class, or none."""
+    its = class_of(state, volume)
+    if its is None or its.schedule is None:
+        drop(state, volume)
+    else:
+        give(state, volume, its.schedule, its.name, at_once=at_once)
+
+
+def give(state: State, volume: Volume, schedule: Schedule, class_name: str = "", *, at_once: bool = True) -> None:
+    """A schedule that runs already goes on from its last snapshot, so that to set it again takes none."""
+    old, now = state.schedules.of(volume.namespace, volume.id), state.log_time
+    if old is None:
+        due = now if at_once else now + schedule.every
+        row = VolumeSchedule(
+            namespace=volume.namespace,
+            volume_id=volume.id,
+            schedule=schedule,
+            due=due,
+            begun=now,
+            create_index=state.index,
+        )
+    elif (old.schedule, old.class_name) == (schedule, class_name):
+        return
+    elif OFF in (old.schedule, schedule):
+        row = replace(old, schedule=schedule, due=now, pruned_to=None, error="", pruning_error="")
+    else:
+        due = old.begun + schedule.every
+        row = replace(old, schedule=schedule, due=min(due, old.due) if old.error or old.due <= now else due)
+    store(state, replace(row, class_name=class_name))
+
+
+def drop(state: State, volume: Volume) -> None:
+    if (row := state.schedules.of(volume.namespace, volume.id)) is not None:
+        state.schedules.delete(row.id, state.index)

@@ -1,0 +1,38 @@
+"""A volume's own schedule as a text, which is how histories, volume files and kept volumes hold it."""
+
+from __future__ import annotations
+
+import re
+
+from volstore.common.units import format_duration, parse_duration
+from volstore.core.classes.rows import Schedule
+from volstore.core.classes.rules import schedule_fault
+from volstore.core.schedules.rows import OFF
+from volstore.core.state import State
+
+_WORDS = re.compile(r"every +(\S+), *kept for +(\S+)").fullmatch
+
+
+def own_schedule(state: State, namespace: str, volume_id: str) -> Schedule | None:
+    """None if the volume follows its class."""
+    row = state.schedules.of(namespace, volume_id)
+    return None if row is None or row.class_name else row.schedule
+
+
+def schedule_words(schedule: Schedule | None) -> str:
+    if schedule is None or schedule == OFF:
+        return "" if schedule is None else "off"
+    return f"every {format_duration(schedule.every / 1e9)}, kept for {format_duration(schedule.keep / 1e9)}"
+
+
+def schedule_of_words(words: str) -> Schedule | None:
+    """The reverse of `schedule_words`. Raises ValueError, also for a schedule that isn't valid."""
+    if words in ("", "off"):
+        return OFF if words else None
+    found = _WORDS(words)
+    if found is None:
+        raise ValueError('write it like "every 6h, kept for 7d", or "off"')
+    every, keep = (round(parse_duration(duration) * 10**9) for duration in found.groups())
+    if fault := schedule_fault(Schedule(every, keep)):
+        raise ValueError(fault)
+    return Schedule(every, keep)
