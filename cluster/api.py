@@ -204,3 +204,7 @@ class Log(Protocol):
 
 class LogError(Exception):
     """The log refused or failed; the text says what was wrong and what would be right."""
+
+
+class Removed(LogError):
+    """The cluster has removed this member."""

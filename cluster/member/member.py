@@ -12,7 +12,7 @@ from contextlib import suppress
 from random import Random as PseudoRandom
 from typing import Any
 
-from cluster.api import LogError, StateMachine
+from cluster.api import LogError, Removed, StateMachine
 from cluster.member.applier import Applier
 from cluster.member.boot import Booted, boot
 from cluster.member.changes import Changes
@@ -134,7 +134,7 @@ class Inbox:
     def _on_gone(self, peer: str, frame: Frame) -> None:
         kind, term, index = frame
         if self._peers.believes_removal(peer, term, index):
-            raise LogError(
+            raise Removed(
                 f"this node was removed from the cluster at log index {index}, says {peer}; "
                 "its data directory is of no further use to it"
             )

@@ -27,7 +27,7 @@ FROM_NEWER_MEMBERS = ("addRaftPeer",)
 async def whole() -> AsyncIterator[Api]:
     """A server with all routes of an agent, and a management token."""
     registry = InProcessRegistry()
-    more = (*operator_routes(OneNode()), *joining_routes(lambda: None, bytes), metrics_route(lambda: ()))
+    more = (*operator_routes(OneNode()), *joining_routes(lambda: None, bytes, lambda: None), metrics_route(lambda: ()))
     server = api_server(registry, HttpSettings(deadline=0.3, acl_enabled=True), more)
     address = await server.start("127.0.0.1", 0)
     async with aiohttp.ClientSession() as session:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -22,12 +23,16 @@ from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import GrantedToken
 from volstore.core.attachments.problems import Problem
 from volstore.core.joining.commands import (
+    CONTROLLER,
+    FENCING,
     NODE_TYPE,
+    NODE_TYPES,
     SERVER_TYPE,
     JoinNode,
     JoinServer,
     ParsedPolicy,
     PutJoinToken,
+    PutJoinTokenV2,
     joins_as,
 )
 from volstore.core.nodes.rows import Node, ReportedNode
@@ -37,33 +42,34 @@ from volstore.http.auth.caller import hash_secret
 from volstore.http.auth.rights import Need, must_be_on, nothing
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
-from volstore.http.json.schema import Object, Text
+from volstore.http.json.schema import ListOf, Object, Text
 from volstore.http.server.call import Call
 from volstore.http.server.commit import commit
 from volstore.http.server.declaration import Admin, Local, Write
 from volstore.http.server.router import Route, routes_of
 from volstore.tls.authority import Authority
-from volstore.tls.certificates import NAME, CertificateError, Role, identifies, public_key_in
+from volstore.tls.certificates import NAME, CertificateError, Role, fingerprint, identifies, public_key_in
 
 RENEWAL_FAULT = "volstore.renewal_fault"
 """The attribute in which a node agent reports why its certificate isn't renewed."""
-ASK_AGAIN, ASK_SOON = 300.0, 15.0
-"""Seconds until a node's next refresh: usually, and while the cluster has fewer than three servers."""
+SHORTEST_PAUSE, LONGEST_PAUSE = 5.0, 300.0
+"""The bounds of the seconds until a node's next refresh. Between them, the pause is a second for each node of the
+cluster. A node must hear of new servers before the last one that it knows is replaced."""
 
-_NODE_RULES = """\
-namespace "default" { capabilities = ["csi-mount-volume"] }
-plugin { policy = "write" }
-"""
 _READER_RULES = """\
 namespace "default" { capabilities = ["csi-list-volume", "csi-read-volume", "host-volume-read"] }
 plugin { policy = "read" }
 node { policy = "read" }
 """
 _ACCESSORS = uuid.UUID("6f0a6f0e-52f5-4b53-9d0c-7a5c1e0b8f45")
-"""The namespace of the accessors that follow from machines' names."""
+"""The namespace of the accessors that follow from machines' names, and of those of join tokens."""
+_BACKDATED_NS = 3600 * 10**9
+"""An authority's certificate is valid from so long before it was made."""
 
 _WORD, _SECRET, _PEM = Text(longest=64, one_line=True), Text(longest=1024, one_line=True), Text(longest=8192)
-_TOKEN: Object[dict[str, Any]] = Object(dict, {"Role": ("Role", _WORD), "TTL": ("TTL", TtlSchema())})
+_TOKEN: Object[dict[str, Any]] = Object(
+    dict, {"Role": ("Role", _WORD), "TTL": ("TTL", TtlSchema()), "Without": ("Without", ListOf(_WORD))}
+)
 _SERVER: Object[dict[str, Any]] = Object(dict, {"Name": ("Name", _WORD), "SecretID": ("SecretID", UuidSchema())})
 _NODE: Object[dict[str, Any]] = Object(
     dict,
@@ -79,7 +85,10 @@ _REFRESH: Object[dict[str, Any]] = Object(dict, {"Certificate": ("Certificate", 
 
 
 class AuthorityView(View):
+    """`Time` is the server's clock, in seconds since 1970. With a wrong clock, no certificate seems valid."""
+
     certificates: str
+    time: int
 
 
 class JoinTokenView(View):
@@ -91,10 +100,23 @@ class JoinTokenView(View):
     token: str
 
 
+class Handover(View):
+    """What a new server needs to keep the cluster's rules. `Settings` are by their names in a server's file.
+    `BackupKeys` and `RevokedCertificates` are the content of those files; empty if there is none. The key of a server's
+    data and the credentials of S3 are never handed on: the answer only says whether they are needed."""
+
+    backup_keys: str
+    encrypts_data: bool
+    needs_s3_credentials: bool
+    revoked_certificates: str
+    settings: dict[str, Any]
+
+
 class JoinedServerView(View):
     """`AuthorityKey` is empty if it is kept offline. `Servers` are HOST:PORT."""
 
     authority_key: str
+    handover: Handover
     region: str
     servers: list[str]
 
@@ -116,7 +138,9 @@ class RefreshView(View):
     servers: list[str]
 
 
-def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], bytes]) -> tuple[Route, ...]:
+def joining_routes(
+    authority: Callable[[], Authority | None], pin: Callable[[], bytes], handover: Callable[[], Handover]
+) -> tuple[Route, ...]:
     """`authority` gives None unless the server has HTTPS. `pin` is the fingerprint of its certificate's root."""
 
     def present() -> Authority:
@@ -124,17 +148,48 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
             raise ApiError(400, "machines join by token only over HTTPS: this server has no tls_http")
         return found
 
+    def signing_pin() -> bytes:
+        """The fingerprint of the authority that a machine gets its certificate or its key from. After the key was
+        replaced, this server's own certificate is of the earlier authority for up to a minute."""
+        signing = present()
+        if signing.key_file is None:
+            return pin()
+        with _files():
+            return fingerprint(signing.signer(_now())[0])
+
+    def check_token(call: Call) -> None:
+        """Refuse a join token whose date has passed or whose authority was replaced. The log knows neither: log time
+        stands still while the cluster is off, and the authority is in files."""
+        state, signing = call.service.registry.state, present()
+        token = call.caller.rights(state).token
+        if token is None or token.type not in (SERVER_TYPE, *NODE_TYPES):
+            return  # A management token needs no check, and the command refuses all others.
+        if state.access.expiration_date(token) <= time.time_ns():
+            raise ApiError(403, f"this join token expired at {go_time(state.access.expiration_date(token))}")
+        if uuid.UUID(token.accessor_id).version == 5:
+            is_replaced = token.accessor_id != _token_accessor(signing_pin(), token.secret_hash)
+        elif signing.key_file is not None:  # The tokens of 0.2.0 don't tell their authority, but they tell their age.
+            with _files():
+                made = signing.signer(_now())[0].not_valid_before_utc.timestamp() * 1e9 + _BACKDATED_NS
+            is_replaced = token.create_time < made
+        else:
+            is_replaced = False
+        if is_replaced:
+            raise ApiError(403, "this join token is of an authority that was replaced")
+
     def trusted(call: Call) -> Reply:
         with _files():
-            return Reply(json=Json(encode(AuthorityView(present().trusted()))))
+            return Reply(json=Json(encode(AuthorityView(present().trusted(), int(time.time())))))
 
     async def make_token(call: Call) -> Reply:
         must_be_on(call)
-        body = _read(call, _TOKEN)
+        body = _read(call, _TOKEN, optional="Without")
         present()
         if body["TTL"] > LONGEST_TTL:
             raise InvalidBody("TTL: at most 100 years")
-        done = await commit(call, PutJoinToken(str(uuid.uuid4()), draw(call), body["Role"], body["TTL"]))
+        secret_hash, without = draw(call), tuple(body.get("Without") or ())
+        fields = (_token_accessor(signing_pin(), secret_hash), secret_hash, body["Role"], body["TTL"])
+        done = await commit(call, PutJoinTokenV2(*fields, without) if without else PutJoinToken(*fields))
         access = call.service.registry.state.access
         row = access.token(done.command.accessor_id)
         if row is None:
@@ -148,15 +203,20 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
         body, signing = _read(call, _SERVER), present()
         name = _name(body)
         await call.barrier()
+        check_token(call)
         if any(server.name.lower() == name.lower() for server in call.service.registry.cluster().servers):
-            remove = command_line("operator raft remove-peer", **{"peer-id": name})
+            remove = command_line("server remove", name)
             raise ApiError(
                 409, f"{name} is a member already: choose another --name, or, if its disk is lost, run `{remove}` first"
             )
         with _files():
             key = signing.key(_now())
+        try:
+            handed_on = handover()
+        except OSError as error:
+            raise ApiError(503, f"a server can't read what it must hand on: {error}") from None
         done = await commit(call, JoinServer(name, _accessor("server", name), hash_secret(body["SecretID"])))
-        view = JoinedServerView(key, signing.region, _servers(call))
+        view = JoinedServerView(key, handed_on, signing.region, _servers(call))
         return done.reply(Json(encode(view)), index_only=True)
 
     async def join_node(call: Call) -> Reply:
@@ -164,9 +224,10 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
         body, signing = _read(call, _NODE), present()
         name, id = _name(body), body["NodeID"]
         await call.barrier()
+        check_token(call)
         others = (node for node in call.service.registry.state.nodes() if node.id != id)
         if namesake := next((node for node in others if node.name.lower() == name.lower()), None):
-            purge = command_line("operator api -X PUT", f"/v1/node/{namesake.id}/purge")
+            purge = command_line("node remove", namesake.name)
             raise ApiError(
                 409, f"another node is called {name}: choose another --name, or, if that machine is gone, run `{purge}`"
             )
@@ -178,7 +239,7 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
             hash_secret(body["NodeSecretID"]),
             _accessor("node", name),
             hash_secret(body["SecretID"]),
-            *(ParsedPolicy(text, parse_policy(text)) for text in (_NODE_RULES, _READER_RULES)),
+            *(ParsedPolicy(text, parse_policy(text)) for text in (_node_rules(call), _READER_RULES)),
         )
         done = await commit(call, command)
         return done.reply(Json(encode(JoinedNodeView(certificate, _servers(call)))), index_only=True)
@@ -197,7 +258,8 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
             except CertificateError as error:  # Until a node is affected, it shows in this server's health only.
                 fault = str(error) if signing.is_old(present_one, _now()) else ""
         servers = _servers(call)
-        pause = min(ASK_SOON if len(servers) < 3 else ASK_AGAIN, signing.lifetime.total_seconds() / 10)
+        pause = max(SHORTEST_PAUSE, call.service.registry.state.node_count())
+        pause = min(pause, LONGEST_PAUSE, signing.lifetime.total_seconds() / 10)
         return Reply(json=Json(encode(RefreshView(pause, certificate, fault, servers))))
 
     return routes_of(
@@ -224,7 +286,7 @@ def joining_routes(authority: Callable[[], Authority | None], pin: Callable[[], 
             Write(
                 route="PUT /v1/join/server",
                 name="joinAsServer",
-                summary="Make SecretID a management token for a new server, and get the authority's key",
+                summary="Make SecretID a new server's management token, and get the authority's key and settings",
                 before_body=lambda call, state, rights: joins_as(rights, SERVER_TYPE),
                 denial="a join token for servers",
                 body=_SERVER,
@@ -276,9 +338,26 @@ def renewal_problems(state: State) -> Iterator[Problem]:
         yield Problem("node-certificate", f"node {printable(node.name)} can't renew its certificate: {why}", node.id)
 
 
-def _read(call: Call, schema: Object[dict[str, Any]]) -> dict[str, Any]:
+def _node_rules(call: Call) -> str:
+    """The policy of the node that joins with the caller's token."""
+    token = call.caller.rights(call.service.registry.state).token
+    withheld = NODE_TYPES.get(token.type if token is not None else "", frozenset({CONTROLLER, FENCING}))
+    rules = 'namespace "default" { capabilities = ["csi-mount-volume"] }\n'
+    if CONTROLLER not in withheld:
+        rules += 'plugin { policy = "write" }\n'
+    if FENCING in withheld:
+        rules += 'node { policy = "deny" }\n'
+    return rules
+
+
+def _token_accessor(pin: bytes, secret_hash: bytes) -> str:
+    """The ID of a join token. It ties the token to its authority, for which a token's row has no field."""
+    return str(uuid.uuid5(_ACCESSORS, f"token {pin.hex()} {secret_hash.hex()}"))
+
+
+def _read(call: Call, schema: Object[dict[str, Any]], optional: str = "") -> dict[str, Any]:
     body = read_json(call.body, schema)
-    if missing := [name for name in schema.members if not body.get(name)]:
+    if missing := [name for name in schema.members if not body.get(name) and name != optional]:
         raise InvalidBody(f"{' and '.join(missing)} must be given")
     return body
 

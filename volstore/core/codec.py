@@ -32,6 +32,7 @@ import volstore.core.lifecycle.reports
 import volstore.core.lifecycle.requests
 import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
+import volstore.core.nodes.removal
 import volstore.core.refused.commands
 import volstore.core.schedules.commands
 import volstore.core.standbys.commands

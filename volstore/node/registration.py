@@ -68,6 +68,7 @@ class Registration:
         retry = Retry(_RETRY)
         while True:
             self._changed.clear()
+            self._registry.restored.clear()
             try:
                 self.heartbeats.registered(await self._registry.register(self._node()))
                 retry.succeeded()
@@ -92,12 +93,12 @@ class Registration:
         """Wait until the node must be reported again. Raises the error of a heartbeat that failed."""
         self.problem, self._failure = "", None
         self.registered.set()
-        waits = [asyncio.ensure_future(event.wait()) for event in (self._registry.unknown, self._changed)]
-        try:
+        causes = (self._registry.unknown, self._registry.restored, self._changed)
+        async with asyncio.TaskGroup() as tasks:
+            waits = [tasks.create_task(cause.wait()) for cause in causes]
             await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
-        finally:
-            for one in waits:
-                one.cancel()
+            for waiting in waits:
+                waiting.cancel()
         if self._failure is not None:
             raise self._failure
 

@@ -100,6 +100,9 @@ class Registry:
         self._poll_limit: asyncio.Timeout | None = None
         self.known, self.unknown = asyncio.Event(), asyncio.Event()
         """Whether the registry knows this node, according to its answers."""
+        self.restored = asyncio.Event()
+        """Set when the registry has gone back to a backup, and so to an earlier report of this node."""
+        self._restored_index = 0
 
     async def __aenter__(self) -> Registry:
         return self
@@ -168,9 +171,13 @@ class Registry:
             self._poll_limit = None
         self._must_be_known(answer)
         try:
-            return msgspec.json.decode(answer.text, type=Work)
+            work = msgspec.json.decode(answer.text, type=Work)
         except msgspec.DecodeError as error:
             raise RegistryUnavailable(f"its work can't be read: {error}") from None
+        if work.restored_index != self._restored_index:
+            self._restored_index = work.restored_index
+            self.restored.set()
+        return work
 
     async def attachments(self, report: HostReport) -> None:
         self._must_be_known(await self.ask("PUT", self._own("attachments"), report))

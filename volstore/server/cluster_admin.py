@@ -28,6 +28,7 @@ from volstore.http.server.members import MembersClient, MemberUnreachable
 from volstore.http.server.registry import ClusterView, LeadershipMoved, ServerView
 from volstore.server import logs
 from volstore.server.config.config import AgentConfig
+from volstore.server.config.safeguards import safeguards_of, why_not_join
 from volstore.server.config.tls import Tls
 from volstore.server.leader.autopilot import follow_moves, remove_the_dead
 from volstore.server.leader.scheduled_backups import ScheduledBackups
@@ -91,6 +92,23 @@ async def learn_cluster(addresses: Sequence[str], members: MembersClient) -> str
             except (MemberUnreachable, ValueError, KeyError, TypeError) as error:
                 obstacles.log(address, str(error) or type(error).__name__)
         await asyncio.sleep(_RETRY_AFTER)
+
+
+async def check_safeguards(config: AgentConfig, members: MembersClient) -> None:
+    """Compare a new server's safeguards with those of the cluster that it is to join. Raises LogError if the server
+    lacks one. If no member tells them, health reports a difference once the server has joined."""
+    for address in config.join:
+        try:
+            answer = await members.ask(address, "/v1/operator/health", headers=_headers(), seconds=_LEARN_SECONDS)
+            if answer.status != 200:
+                continue
+            why_not = why_not_join(config, os.environ, json.loads(answer.body))
+        except (MemberUnreachable, ValueError, KeyError, TypeError) as error:
+            _joining_log.warning("safeguards_not_compared", member=address, reason=str(error))
+            continue
+        if why_not:
+            raise LogError(why_not)
+        return
 
 
 async def _introductions(address: str, members: MembersClient) -> dict[str, bytes]:
@@ -160,12 +178,18 @@ async def cluster_to_serve(config: AgentConfig, members: MembersClient) -> str:
     if held is None:
         _check_first_start(config)
     if config.cluster_id_given:
+        if held is None:
+            await check_safeguards(config, members)
         return config.cluster_id
     if held is not None:
         if held.cluster_id != config.cluster_id and not config.join:
             _log.warning("servers_differ_from_first_start", cluster=held.cluster_id)
         return held.cluster_id
-    return await learn_cluster(config.join, members) if config.join else config.cluster_id
+    if not config.join:
+        return config.cluster_id
+    cluster_id = await learn_cluster(config.join, members)
+    await check_safeguards(config, members)  # before the directory has files that an encryption key would refuse
+    return cluster_id
 
 
 def _held(config: AgentConfig) -> identity.DataIdentity | None:
@@ -268,6 +292,7 @@ class LogAdmin:
             expiring_authority="" if self.tls is None else self.tls.expiring_authority,
             renews=self._renews,
             renewal_fault=self._renewal_fault,
+            safeguards=safeguards_of(self._config, self.tls),
             revoked_callers=() if self.tls is None else self.tls.revocations.refused(),
             data_key=data_key,
             backup_key=backup_key,

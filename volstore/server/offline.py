@@ -30,6 +30,9 @@ from volstore.core.codec import Stamped, encode
 from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, KeysError, data_keyring, reset_text
 
 DEV_MARKER = "volstore-dev"
+REMOVED_MARKER = "removed"
+"""A server leaves this file when it stops because the cluster has removed it. Its log may not say so, and without the
+file `volstore setup remove` couldn't tell it from a member that is only stopped."""
 _LOCK = "lock"
 """The lock file of cluster.storage.disk. It stays: otherwise two servers could lock different files of this name."""
 
@@ -157,6 +160,7 @@ def plan_recovery(directory: Path, key_file: Path | None = None) -> str:
 def recover(directory: Path, key_file: Path | None = None, address: str = "") -> str:
     """Make a cluster of one, at `address` if one is given, and say what was done. Raises OfflineError."""
     plan = _plan(directory, key_file, for_real=True, address=address)
+    (directory / REMOVED_MARKER).unlink(missing_ok=True)
     how = f"with --raft-advertise {address}" if address else "as before"
     return (
         f"{plan.name} is a cluster of one now, with the new cluster id {plan.cluster_id}. Start it {how} (if its "

@@ -18,7 +18,7 @@ from typing import Any
 import structlog
 import uvloop
 
-from cluster.api import LogError
+from cluster.api import LogError, Removed
 from volstore.common.descriptors import raise_descriptor_limit
 from volstore.common.libraries import UnfitLibrary, check_server
 from volstore.core.store.errors import NoLeader
@@ -30,6 +30,7 @@ from volstore.server.config.keys import KeysError
 from volstore.server.config.options import VERSION
 from volstore.server.config.tls import TlsError, members_client, tls_of
 from volstore.server.dev_node import DevNode, try_mounting
+from volstore.server.offline import REMOVED_MARKER
 from volstore.server.renewal import renew_before_start
 from volstore.server.sample import try_next
 from volstore.server.server import RunningServer
@@ -131,6 +132,8 @@ async def _run(config: AgentConfig, reload: Reload, with_node: bool) -> int:
         await stopping.wait()
         if server.log.failed.done():
             _log.error("agent_failed", reason=str(server.log.failed.exception()))
+            if isinstance(server.log.failed.exception(), Removed):
+                (config.data_dir / REMOVED_MARKER).touch(0o600)
             return 1
         _log.info("agent_stopping")
         return 0

@@ -59,6 +59,7 @@ from volstore.server.cluster_admin import LogAdmin, cluster_view
 from volstore.server.config.config import AgentConfig
 from volstore.server.config.keys import KeysError, backup_keyring, backup_keys, data_keyring, data_keys
 from volstore.server.config.options import VERSION, http_settings, log_options
+from volstore.server.config.safeguards import handover
 from volstore.server.config.tls import (
     Tls,
     TlsError,
@@ -265,7 +266,11 @@ class RunningServer:
                 sealing,
                 lambda: [*health.details(self.state, self._flapping), *renewal_problems(self.state)],
             ),
-            *joining_routes(lambda: authority_of(self._reloaded) if config.tls_http else None, self._pin),
+            *joining_routes(
+                lambda: authority_of(self._reloaded) if config.tls_http else None,
+                self._pin,
+                lambda: handover(self._reloaded),
+            ),
             metrics_route(self._families),
             gc_route(self._sweep),
             compact_route(self.admin.compact),

@@ -24,7 +24,7 @@ from volstore.core.classes.commands import DeleteClass, PutClass, PutClassV2
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.failover.commands import AssignCheckers, BeginFence, DeleteFenceDevice, PutFenceDevice, ReviewFence
 from volstore.core.history.commands import BoundHistory
-from volstore.core.joining.commands import PutJoinToken
+from volstore.core.joining.commands import PutJoinToken, PutJoinTokenV2
 from volstore.core.legacy.commands import (
     AdoptRestore,
     DrainNode,
@@ -60,6 +60,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         LogIn,
         PutClusterKeys,
         PutJoinToken,
+        PutJoinTokenV2,
         SweepClaims,
         SweepClaimsV2,
         AdoptRestore,

@@ -76,7 +76,7 @@ from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken
+from volstore.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken, PutJoinTokenV2
 from volstore.core.legacy.commands import (
     AdoptRestore,
     ClaimVolume,
@@ -125,6 +125,7 @@ from volstore.core.nodes.commands import (
     UpdateDrain,
     UpdateDrainV2,
 )
+from volstore.core.nodes.removal import RemoveNode
 from volstore.core.nodes.rows import Drain, NodePool, reported
 from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse
@@ -261,6 +262,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (SetNodeStatus("n1", "down"), {"nodes", "n1"}),
     (DeleteNode("n1"), {"nodes", "n1"}),
     (DeleteNode("none"), {"nodes"}),
+    (RemoveNode("n1"), set()),
+    (RemoveNode("n1", by_itself=True), {"n1"}),
     (PutAllocations((allocation("a1"), allocation("a3"))), {"nodes", "n1"}),
     (PutAllocations((allocation("a1"), allocation("a2", node_id="n2"))), {"nodes"}),
     (PutAllocations((allocation("a2"),)), {"nodes"}),  # n2's, which n1 would take
@@ -361,6 +364,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (PutClusterKeys((), 1, 0), set()),
     (LogIn("m", 1, (), "ann", "id", b"hash", "x", management=True), set()),
     (PutJoinToken("id", b"hash", "node", SECOND), set()),
+    (PutJoinTokenV2("id", b"hash", "node", SECOND, ("fencing",)), set()),
     (JoinServer("s4", "id", b"hash"), {"as server"}),
     (JoinNode("h", "new", b"own", "id", b"hash", *[ParsedPolicy("", parse_policy(""))] * 2), {"as node"}),
     (OfferSession("read", b"hash"), {"read"}),

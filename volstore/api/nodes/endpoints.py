@@ -90,6 +90,7 @@ NO_NODES = frozenset(
         "host-volume",
         "purge",
         "refused",
+        "remove",
         "standby",
         "status",
         "usage",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from volstore.http.server.registry import ServerView
@@ -60,7 +60,8 @@ class ServerStatus:
     address with which it was started; the log may have another one. `started`: when its process began (since 1970).
     `listens`: its raft_addr. `snapshot_fault`: why its disk didn't take the last snapshot. `join_waits`: why the
     members haven't added it yet. `last_sync_age`: for how long its log has had nothing to sync.
-    `renews`: it renews its certificate by itself; `renewal_fault`: why it can't.
+    `renews`: it renews its certificate by itself; `renewal_fault`: why it can't. `safeguards`: the state of those
+    that the other fields don't tell, by the name of their setting; "" for one that is off.
     """
 
     name: str
@@ -103,6 +104,7 @@ class ServerStatus:
     last_sync_age: float = 0.0
     renews: bool = False
     renewal_fault: str = ""
+    safeguards: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
+from volstore.api.operator import safeguards
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.common.quorum import majority
 from volstore.common.text import command_line
@@ -68,6 +69,7 @@ def judge(asked: ServerStatus, reports: Sequence[Report]) -> ClusterHealth:
                 problems += _of_address(said[peer.server.name], leader.name, peer)
     problems += _of_links(said, leader)
     problems += _differences(said)
+    problems += safeguards.differences(said.values())
     if tolerance <= 0 and len(voters) > 1 and leader is not None:
         problems.append(f"no other voter may be lost: {len(able)} of {len(voters)} can be asked, {quorum} are needed")
     return ClusterHealth(not problems, max(tolerance, 0), tuple(problems))

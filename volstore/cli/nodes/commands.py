@@ -20,11 +20,12 @@ from volstore.cli.nodes.drain import COMMANDS as DRAINS
 from volstore.cli.nodes.fence_devices import fence_device
 from volstore.cli.nodes.plugins import node_plugins
 from volstore.cli.nodes.pools import pool
+from volstore.cli.nodes.removal import remove
 from volstore.cli.volumes.views import show_allocations
 from volstore.client import SyncClient, segment
 
 _TITLES = {
-    "The cluster's nodes": ("status", "volumes", "drain", "eligibility", "pool", "report"),
+    "The cluster's nodes": ("status", "volumes", "drain", "remove", "eligibility", "pool", "report"),
     "After a failure": ("fence", "fence-device", "cancel", "hosts-checked"),
     "On this host": ("run", "doctor", "plugins", "wait", "adopt"),
     "Run by systemd and mount(8)": ("release", "mount-helper", "umount-helper"),
@@ -33,10 +34,11 @@ _TITLES = {
 
 @click.group(cls=Group, titles=_TITLES)
 def node() -> None:
-    """Inspect, drain and fence nodes; run this host's node agent."""
+    """Inspect, drain, fence and remove nodes; run this host's node agent."""
 
 
 node.add_command(doctor)
+node.add_command(remove)
 node.add_command(node_plugins)
 node.add_command(pool)
 node.add_command(fence_device)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 import ipaddress
-import json
 import os
 import shlex
 from collections.abc import Mapping, Sequence
@@ -17,6 +16,7 @@ from volstore.cli.common.arguments import Group
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.common.private_files import create_private
 from volstore.common.text import bare_token, host_and_port, join_address
+from volstore.formats.toml import toml
 
 HTTP_PORT, RAFT_PORT = 4646, 4647
 _STEP = 10
@@ -195,17 +195,12 @@ def _apart(server: _Node, insecure: bool) -> dict[str, object]:
 
 
 def _toml(settings: Mapping[str, object], region: str) -> str:
-    """Settings as TOML, whose strings, lists and booleans look as in JSON."""
-    lines = ["# A server of volstore: `volstore agent --config FILE`; `volstore agent --help` lists all settings."]
+    heading = "A server of volstore: `volstore agent --config FILE`; `volstore agent --help` lists all settings."
     comments = {
-        "servers": "# The first members, read at the first start only.",
-        "join": "# Members that an empty data directory makes this server ask to be added.",
+        "servers": "The first members, read at the first start only.",
+        "join": "Members that an empty data directory makes this server ask to be added.",
     }
-    for key, value in (dict(settings) | ({"region": region} if region != "global" else {})).items():
-        if key in comments:
-            lines.append(comments[key])
-        lines.append(f"{key} = {json.dumps(value)}")
-    return "\n".join(lines) + "\n"
+    return toml(heading, {**settings, **({"region": region} if region != "global" else {})}, comments).decode()
 
 
 def _write(files: Mapping[Path, str]) -> None:

@@ -13,6 +13,7 @@ from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.history import show_latest
 from volstore.cli.nodes.commands import show_node
 from volstore.cli.nodes.plugins import find_plugin, show_plugin
+from volstore.cli.operator.server_removal import remove
 from volstore.cli.volumes.views import find_volume, show_host_volume, show_volume
 from volstore.client import ClientError, SyncClient, segment
 from volstore.common.text import join_address, printable
@@ -20,7 +21,10 @@ from volstore.common.text import join_address, printable
 
 @click.group(cls=Group)
 def server() -> None:
-    """Inspect the servers of the cluster."""
+    """List and remove the servers of the cluster."""
+
+
+server.add_command(remove)
 
 
 @server.command(examples=["volstore server members"])

@@ -5,8 +5,10 @@ from __future__ import annotations
 import ipaddress
 import re
 import socket
+import sys
+from contextlib import suppress
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime
 from pathlib import Path
 
 import click
@@ -45,7 +47,8 @@ def setup() -> None:
     s2$ volstore setup server --join TOKEN
     h1$ volstore setup node --join TOKEN --plugin nfs=/run/nfs/csi.sock
 
-    A machine may be both. Each command is safe to repeat, and never overwrites a secret.
+    A machine may be both. `volstore setup remove` undoes both. Each command is safe to repeat, and never
+    overwrites a secret.
     """
 
 
@@ -74,7 +77,8 @@ def server(
     """Start the first server of a new cluster, or with --join a further one.
 
     It gets TLS and access control, and the command line on this machine gets a context with a management token.
-    Without --join it prints new join tokens.
+    Without --join it prints new join tokens. A server that joins gets the cluster's settings for encryption, backups,
+    audit and revocation. On a server, repeat the command with another --host to correct its address.
     """
     from volstore.cli.setup.machine import Machine  # imported here, as cryptography is slow to import
     from volstore.cli.setup.server import ServerSetup, Wishes
@@ -117,6 +121,49 @@ def node(join: str | None, plugins: tuple[str, ...], name: str | None, directory
         steps.plan()
     else:
         steps.run()
+
+
+@setup.command(examples=["volstore setup remove --dry-run", "volstore setup remove"])
+@click.option("-y", "--yes", is_flag=True, help="Don't ask. Without a terminal, this must be given.")
+@click.option("--force", is_flag=True, help="Go on if no server answers, or if nodes still need this last server.")
+@_directory
+@click.option("--dry-run", is_flag=True, help="Say what it would stop and delete, and do nothing.")
+def remove(yes: bool, force: bool, directory: Path | None, dry_run: bool) -> None:
+    """Take this machine out of its cluster, and remove what `volstore setup` wrote on it.
+
+    That includes a server's copy of the registry, and its keys. The data of volumes, backups and audit logs stay. The
+    command is refused while a volume is mounted here, or if the other servers would have no majority.
+    """
+    from volstore.cli.setup.machine import Machine
+    from volstore.cli.setup.removal import Removal
+
+    machine = Machine(directory)
+    with machine.removing():
+        removal = Removal(machine, force=force)
+        steps = removal.steps()
+        if not steps:
+            echo("`volstore setup` has left nothing on this machine")
+            return
+        if dry_run or not yes:
+            for step in steps:
+                echo(f"Would {step.words}")
+            if dry_run:
+                return
+            _confirm_removal()
+        for step in steps:
+            echo(step.words[0].upper() + step.words[1:])
+            step.do()
+        removal.tidy()
+    echo("This machine is no part of a cluster any more")
+
+
+def _confirm_removal() -> None:
+    if not sys.stdin.isatty():
+        raise Failed("Error: there is no terminal on which to ask, so nothing was changed: give --yes")
+    with suppress(click.Abort):  # the input has ended
+        if click.confirm("Do all this?", err=True):
+            return
+    raise Failed("Nothing was changed")
 
 
 def _token(given: str | None, role: str) -> JoinToken | None:
@@ -165,15 +212,25 @@ def tokens() -> None:
 @tokens.command(examples=["volstore setup token create --role node --ttl 7d"])
 @click.option("--role", type=click.Choice(ROLES), required=True, help="What the machines join as.")
 @click.option("--ttl", type=Duration(), help=f"How long it lasts. [server: {TTLS['server']}; node: {TTLS['node']}]")
+@click.option(
+    "--without",
+    type=click.Choice(["controller", "fencing"]),
+    multiple=True,
+    help="A right that the nodes don't get; may be repeated. A controller gets the secrets of its plugin's volumes, "
+    "and for fencing a node gets the passwords of other hosts' fence devices.",
+)
 @output_options
 @connected
-def create(client: SyncClient, role: str, ttl: float | None, form: Form) -> None:
+def create(client: SyncClient, role: str, ttl: float | None, without: tuple[str, ...], form: Form) -> None:
     """Print a new join token. Any number of machines can join with it until it expires.
 
     A token for servers is worth as much as root on a server.
     """
+    if without and role != "node":
+        raise click.UsageError("--without is for nodes: a server has every right")
+    body = {"Role": role, "TTL": TTLS[role] if ttl is None else round(ttl * 1e9)}
     with failing("making a join token"):
-        made = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role] if ttl is None else round(ttl * 1e9)})
+        made = client.put("/v1/join/token", {**body, "Without": without} if without else body)
     if not form.prints(made):
         echo(made["Token"])
         complain(f"Its ID is {made['AccessorID']}. Until {_end(made)}: volstore setup {role} --join TOKEN")
@@ -185,7 +242,8 @@ def create(client: SyncClient, role: str, ttl: float | None, form: Form) -> None
 @reading
 def list_tokens(client: SyncClient, paging: Paging, form: Form) -> None:
     """List the join tokens that haven't expired. Their secrets aren't stored."""
-    found = paging.choose(_listed(client))
+    now = datetime.now(UTC)
+    found = paging.choose([token for token in _listed(client) if datetime.fromisoformat(token["ExpirationTime"]) > now])
     if form.prints(found):
         return
     if found:
@@ -217,7 +275,7 @@ def revoke(client: SyncClient, id: str) -> None:
 
 def _listed(client: SyncClient) -> list[dict[str, str]]:
     with failing("listing join tokens"):
-        return list(client.get("/v1/acl/tokens", filter=" or ".join(f'Type == "{_TYPE}{role}"' for role in ROLES)))
+        return list(client.get("/v1/acl/tokens", filter=f'Type matches "^{_TYPE}"'))
 
 
 def _end(token: dict[str, str]) -> str:

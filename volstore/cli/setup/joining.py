@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import tempfile
+import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
@@ -16,10 +18,13 @@ from volstore.cli.common.output import Failed, complain, echo
 from volstore.cli.setup.machine import Machine
 from volstore.client import ClientError, Connection, HttpError, SyncClient
 from volstore.common.join_token import JoinToken
+from volstore.common.units import format_duration
 from volstore.tls.certificates import fingerprint, pem_of, read_certificates
 
 _AUTHORITY = "/v1/join/authority"
 _SECONDS = 15.0
+_SKEW_WARNED, _SKEW_REFUSED = 300, 3600
+"""Seconds by which a clock may differ from the servers'. Certificates are valid from an hour before they are made."""
 
 
 def urls(servers: Iterable[str]) -> list[str]:
@@ -36,7 +41,9 @@ def join(token: JoinToken, body: Mapping[str, str]) -> tuple[bytes, Any]:
     """The cluster's authorities as PEM, and its answer. Secrets go only to a server that has a certificate from the
     pinned authority. Raises Failed."""
     with tempfile.NamedTemporaryFile(suffix=".pem") as pinned:
-        pinned.write(pem_of(_pinned_authority(token)))
+        authority, seconds_ahead = _pinned_authority(token)
+        _check_clock(seconds_ahead)
+        pinned.write(pem_of(authority))
         pinned.flush()
         connection = Connection(",".join(urls(token.servers)), token.secret, cacert=pinned.name)
         client = SyncClient(connection, _SECONDS)
@@ -54,21 +61,43 @@ def join(token: JoinToken, body: Mapping[str, str]) -> tuple[bytes, Any]:
             raise Failed(f"Error joining: {error}") from None
 
 
-def _pinned_authority(token: JoinToken) -> x509.Certificate:
-    """The certificate with the token's fingerprint. It is public, so it doesn't matter who sends it."""
-    reasons = []
+def _check_clock(seconds_ahead: float) -> None:
+    if abs(seconds_ahead) < _SKEW_WARNED:
+        return
+    how = f"{format_duration(round(abs(seconds_ahead) / 60) * 60)} {'ahead of' if seconds_ahead > 0 else 'behind'}"
+    if abs(seconds_ahead) < _SKEW_REFUSED:
+        complain(f"Warning: this machine's clock is {how} the servers'; run NTP on all machines")
+        return
+    raise Failed(
+        f"Error: this machine's clock is {how} the servers', so new certificates would not seem valid: set the clock "
+        "that is wrong (`timedatectl set-ntp true`), and repeat this command. No secret was sent"
+    )
+
+
+def _pinned_authority(token: JoinToken) -> tuple[x509.Certificate, float]:
+    """The certificate with the token's fingerprint, and the seconds by which our clock is ahead of its server's. The
+    certificate is public, so it doesn't matter who sends it."""
+    reasons, unanswered = [], 0
     for url in urls(token.servers):
         try:
             answer = SyncClient(Connection(url, skip_verify="true"), _SECONDS).get(_AUTHORITY)
             for certificate in x509.load_pem_x509_certificates(str(answer["Certificates"]).encode()):
                 if fingerprint(certificate) == token.pin:
-                    return certificate
+                    return certificate, time.time() - answer["Time"] if "Time" in answer else 0
             reasons.append(f"{url} has another authority than the token pins, so it is not the token's cluster")
         except ClientError as error:
             reasons.append(str(error))
+            unanswered += 1
+            if url != urls(token.servers)[-1]:
+                complain(f"Trying the token's next server: {error}")
         except (ValueError, KeyError, TypeError):
             reasons.append(f"{url} is no server of volstore")
-    raise Failed(f"Error: {'; '.join(reasons)}. No secret was sent")
+    advice = (
+        f". A token names only the servers that the cluster had when it was made ({', '.join(token.servers)}). Start "
+        "one of them and open its port, or make a new token on a server that runs: "
+        f"volstore setup token create --role {token.role}"
+    )
+    raise Failed(f"Error: {'; '.join(reasons)}. No secret was sent{advice if unanswered == len(reasons) else ''}")
 
 
 def context_file(machine: Machine) -> Path:
@@ -76,6 +105,11 @@ def context_file(machine: Machine) -> Path:
     if machine.directory is not None:
         os.environ["XDG_CONFIG_HOME"] = str(machine.directory)
     return contexts.path()
+
+
+def is_of_setup(machine: Machine, name: str, context: Mapping[str, str]) -> bool:
+    """Whether `keep_context` has made this context on this machine."""
+    return bool(re.fullmatch(r"(server|node)-[0-9a-f]{6}(-new)*", name)) and context.get("cacert") == str(machine.ca)
 
 
 def keep_context(machine: Machine, role: str, addresses: Iterable[str], secret: str) -> None:
@@ -93,7 +127,10 @@ def keep_context(machine: Machine, role: str, addresses: Iterable[str], secret: 
         while name in known.named:
             name += "-new"
         known.named[name] = {"address": ",".join(dict.fromkeys(addresses)), "token": secret, "cacert": str(machine.ca)}
-        if known.current in ("", f"node-{cluster}"):
+        # After the machine was wiped by hand, the context in use is one of a cluster that has gone.
+        in_use = known.named.get(known.current, {})
+        is_outdated = is_of_setup(machine, known.current, in_use) and not _works_here(machine, in_use)
+        if is_outdated or known.current in ("", f"node-{cluster}"):
             known.current = name
         contexts.save(known)
         echo(f"Wrote the context {name} into {file}")
@@ -104,3 +141,9 @@ def keep_context(machine: Machine, role: str, addresses: Iterable[str], secret: 
     for variable in ("VOLSTORE_ADDR", "NOMAD_ADDR"):
         if os.environ.get(variable):
             complain(f"Warning: {variable} is set, and takes precedence over the context")
+
+
+def _works_here(machine: Machine, context: Mapping[str, str]) -> bool:
+    """Whether the context has the token of this machine's server or node."""
+    files = (machine.etc / "admin-token", machine.lib / "node/token")
+    return any(file.exists() and file.read_text().strip() == context.get("token") for file in files)

@@ -6,11 +6,10 @@ Each is written whole or not at all, and only if it is missing. So a command tha
 from __future__ import annotations
 
 import fcntl
-import json
 import os
 import uuid
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 from volstore.cli.common.output import Failed, echo
@@ -27,30 +26,49 @@ class Machine:
         self.etc = directory or Path("/etc/volstore")
         self.lib = directory or Path("/var/lib/volstore")
         self.run = directory or Path("/run/volstore")
+        self.log = directory or Path("/var/log/volstore")
         self.ca = self.etc / "ca.pem"
 
     @contextmanager
     def changing(self) -> Iterator[None]:
-        """Keep a second `volstore setup` out, and turn the errors of files into Failed."""
+        """Make the machine's directories, keep a second `volstore setup` out, and turn errors of files into Failed."""
         umask = os.umask(0o022)  # the server's user must get through the directories; secrets have their own mode
         try:
-            self.etc.mkdir(mode=0o750, parents=True, exist_ok=True)
-            self.lib.mkdir(mode=0o755, parents=True, exist_ok=True)
-            lock = os.open(self.etc, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-            try:
-                try:
-                    fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                except BlockingIOError:
-                    raise Failed("Error: another `volstore setup` runs on this machine") from None
-                yield
-            finally:
-                os.close(lock)
-        except (CertificateError, Unreadable) as error:
-            raise Failed(f"Error: {error}") from None
-        except OSError as error:
-            raise Failed(f"Error: {error.filename}: {error.strerror}") from None
+            with _errors_of_files():
+                self.etc.mkdir(mode=0o750, parents=True, exist_ok=True)
+                self.lib.mkdir(mode=0o755, parents=True, exist_ok=True)
+                with self._locked():
+                    yield
         finally:
             os.umask(umask)
+
+    @contextmanager
+    def removing(self) -> Iterator[None]:
+        """As `changing`, but it makes nothing."""
+        with _errors_of_files(), self._locked() if os.access(self.etc, os.R_OK) else nullcontext():
+            yield
+
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
+        lock = os.open(self.etc, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise Failed("Error: another `volstore setup` runs on this machine") from None
+            yield
+        finally:
+            os.close(lock)
+
+
+@contextmanager
+def _errors_of_files() -> Iterator[None]:
+    try:
+        yield
+    except (CertificateError, Unreadable) as error:
+        raise Failed(f"Error: {error}") from None
+    except OSError as error:
+        raise Failed(f"Error: {error.filename}: {error.strerror}") from None
 
 
 def write(path: Path, content: bytes) -> None:
@@ -77,9 +95,3 @@ def secret_in(path: Path) -> str:
 def show_plan(paths: Iterable[Path]) -> None:
     for path in paths:
         echo(f"Would keep {path}" if os.path.lexists(path) else f"Would write {path}")
-
-
-def toml(heading: str, settings: Mapping[str, object]) -> bytes:
-    """TOML's strings, lists and booleans look as in JSON."""
-    lines = (f"{key} = {json.dumps(value, default=str, ensure_ascii=False)}\n" for key, value in settings.items())
-    return f"# {heading}\n{''.join(lines)}".encode()

@@ -12,12 +12,13 @@ import click
 from volstore.cli.attachments.mount import answer
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.cli.setup.joining import check_cluster, context_file, join, keep_context, urls
-from volstore.cli.setup.machine import Machine, secret_in, show_plan, toml, write, write_key, write_once
+from volstore.cli.setup.machine import Machine, secret_in, show_plan, write, write_key, write_once
 from volstore.cli.setup.services import Service, services_of, wait_for
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.common.join_token import JoinToken
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import Unreadable, parse_toml, read_text
+from volstore.formats.toml import toml
 from volstore.linux import mountinfo
 from volstore.node.host import state_dir
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir

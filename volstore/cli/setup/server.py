@@ -3,24 +3,31 @@
 from __future__ import annotations
 
 import datetime
-import json
+import os
 import re
 import shlex
 import socket
+import time
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NoReturn
 
-from volstore.cli.common.output import Failed, echo, failing
+from volstore.backup.destinations import S3
+from volstore.cli.common.output import Failed, complain, echo, failing
 from volstore.cli.setup import addresses
+from volstore.cli.setup.handover import BACKUP_KEYS, DATA_KEYS, REVOKED, take_over
 from volstore.cli.setup.joining import check_cluster, context_file, join, keep_context, urls
-from volstore.cli.setup.machine import Machine, secret_in, show_plan, toml, write, write_key, write_once
+from volstore.cli.setup.machine import Machine, secret_in, show_plan, write, write_key, write_once
 from volstore.cli.setup.services import Service, services_of, wait_for
-from volstore.client import ClientError, Connection, HttpError, SyncClient
+from volstore.client import ClientError, Connection, HttpError, SyncClient, segment
 from volstore.common.join_token import TTLS, JoinToken
 from volstore.common.private_files import replace_private
 from volstore.common.text import host_and_port, join_address
+from volstore.formats.toml import toml, toml_line
 from volstore.http.auth.caller import hash_secret
 from volstore.server.config.config import AgentConfig, ConfigError, load
+from volstore.server.config.safeguards import why_not_join
 from volstore.server.config.settings import is_loopback
 from volstore.tls import certificates
 from volstore.tls.authority import Authority
@@ -28,6 +35,8 @@ from volstore.tls.certificates import Role, pem_of, read_certificates, read_key
 
 PORT = 4646
 _HEADING = "A server of volstore; `volstore agent --help` lists all settings."
+_DIAGNOSIS_SECONDS = 3.0
+"""How often the other servers are asked why this one isn't ready."""
 _BOOTSTRAP_HASH = re.compile(rb"^acl_bootstrap_hash = .*$", re.MULTILINE)
 
 
@@ -61,6 +70,10 @@ class ServerSetup:
         if not self._settings.exists():
             cluster = "a new cluster" if token is None else f"the cluster at {', '.join(token.servers)}"
             echo(f"Would make this machine the server {self._name} of {cluster}, at {self._address()}")
+            if token is not None:
+                echo("Would take over the cluster's settings for encryption, backups, audit, revocation and limits")
+        elif self._new_host(self._config()):
+            echo(f"Would change the address in {self._settings} to {self._wishes.host}, and restart the server")
         ca_key = [] if self._wishes.ca_cert else [self._ca_key]
         show_plan([self._secret, self._key, *ca_key, self._machine.ca, self._certificate, self._settings])
         echo(f"Would keep a context in {context_file(self._machine)}")
@@ -72,17 +85,24 @@ class ServerSetup:
             self._check()
             if not self._settings.exists():
                 self._configure()
+            is_moving = self._correct_address()
             self._services.install()
             own = (self._tls, self._key, self._certificate, self._ca_key, self._settings, self._machine.ca)
-            self._services.hand_over([self._machine.etc, *own])
+            taken_over = [self._machine.etc / name for name in (DATA_KEYS, BACKUP_KEYS, REVOKED)]
+            self._services.hand_over([self._machine.etc, *own, *taken_over])
             config, secret = self._config(), secret_in(self._secret)
             url = f"https://{config.http_advertise}"
             client = SyncClient(Connection(url, secret, cacert=str(self._machine.ca)))
-            self._start(config, client)
+            if config.join and not self._has_data():
+                self._prepare_first_start(config, secret)
+            self._start(config, client, again=is_moving)
             if config.acl_bootstrap_hash:
                 self._bootstrap(config, client)
+            _name_first_token(client, config.name)
             keep_context(self._machine, "server", [url, *urls(config.join)], secret)
         echo(f"{config.name} is a server of the cluster, at {url}")
+        if is_moving:
+            echo("A node that knows no other server needs `volstore setup node --join TOKEN` again, with a new token")
         if self._wishes.token is None:
             _invite(client)
 
@@ -92,7 +112,7 @@ class ServerSetup:
             check_cluster(self._machine, wishes.token)
             if self._settings.exists():
                 self._check_present(self._config())
-            elif self._data.is_dir() and any(self._data.iterdir()):
+            elif self._has_data():
                 raise Failed(f"Error: {self._data} holds the data of an earlier server: move it away first")
             elif wishes.token is None and (self._variables.exists() or self._trusts_another()):
                 raise Failed(f"Error: {etc} belongs to a cluster already: to make this a server of it, give --join")
@@ -100,6 +120,9 @@ class ServerSetup:
             raise Failed(f"Error: {error}") from None
         except OSError as error:
             raise Failed(f"Error: {error.filename}: {error.strerror}") from None
+
+    def _has_data(self) -> bool:
+        return self._data.is_dir() and any(self._data.iterdir())
 
     def _trusts_another(self) -> bool:
         """Whether the machine has an authority that a new cluster can't have from this command."""
@@ -111,10 +134,9 @@ class ServerSetup:
     def _check_present(self, config: AgentConfig) -> None:
         if not self._secret.exists():
             raise Failed(f"Error: this machine has a server, and no {self._secret}: {self._settings} is left as it is")
-        host, port = host_and_port(config.http_advertise)
+        _, port = host_and_port(config.http_advertise)
         for option, wish, present in (
             ("--name", self._wishes.name, config.name),
-            ("--host", self._wishes.host, host),
             ("--port", self._wishes.port, port),
         ):
             if wish not in (None, present):
@@ -136,7 +158,7 @@ class ServerSetup:
 
     def _configure(self) -> None:
         host, port = host_and_port(self._address())
-        listening = host if is_loopback(host) else "::" if ":" in host else "0.0.0.0"
+        listening = _listening(host)
         for number in (port, port + 1):
             _check_free(listening, number)
         secret = secret_in(self._secret)
@@ -177,7 +199,59 @@ class ServerSetup:
         write_once(self._machine.ca, lambda: authorities)
         if answer["AuthorityKey"]:
             write_once(self._ca_key, answer["AuthorityKey"].encode)
-        return {"region": answer["Region"], "join": answer["Servers"]}
+        # A server before 0.3.0 hands nothing on. `_prepare_first_start` then says what to set.
+        rules = take_over(self._machine, answer["Handover"]) if "Handover" in answer else {}
+        return {"region": answer["Region"], "join": answer["Servers"], **rules}
+
+    def _new_host(self, config: AgentConfig) -> str:
+        """The --host, if it is another one than the server has."""
+        wish = self._wishes.host
+        return "" if wish is None or wish == host_and_port(config.http_advertise)[0] else wish
+
+    def _correct_address(self) -> bool:
+        """Write a changed --host into the settings. Returns whether there was one. The leader notes the new address
+        when the server connects from it."""
+        config = self._config()
+        self._name = config.name
+        if not (host := self._new_host(config)):
+            return False
+        _check_own(host)
+        if not self._ca_key.exists() and host not in certificates.hosts_of(read_certificates(self._certificate)[0]):
+            self._ask_for_signature(host, config.region)
+        port, raft_port = host_and_port(config.http_advertise)[1], host_and_port(config.raft_advertise)[1]
+        changes: dict[str, object] = {
+            "http_addr": join_address(_listening(host), port),
+            "http_advertise": join_address(host, port),
+            "raft_addr": join_address(_listening(host), raft_port),
+            "raft_advertise": join_address(host, raft_port),
+        }
+        if config.join == (config.http_advertise,):
+            changes["join"] = [join_address(host, port)]
+        self._change_settings(changes)
+        echo(f"Changed the address in {self._settings} to {host}")
+        return True
+
+    def _change_settings(self, changes: Mapping[str, object]) -> None:
+        """Replace the lines of these settings, where the file has them. Comments and other lines stay."""
+        lines = self._settings.read_text().splitlines(keepends=True)
+        names = [line.partition("=")[0].strip() for line in lines]
+        text = "".join(
+            f"{toml_line(name, changes[name])}\n" if name in changes else line
+            for name, line in zip(names, lines, strict=True)
+        )
+        replace_private(self._settings, text.encode(), like=self._settings.stat())
+
+    def _prepare_first_start(self, config: AgentConfig, secret: str) -> None:
+        """Stop before any data is copied, if this server would lack a safeguard that a member has."""
+        with failing("comparing this server's settings with the cluster's"):
+            health = self._others(config, secret).get("/v1/operator/health")
+        if why_not := why_not_join(config, os.environ, health, of_any_member=True):
+            raise Failed(f"Error: {why_not}. Change {self._settings}, and repeat this command")
+        if config.backup_to is not None and not config.backup_to.startswith(S3):
+            self._services.let_server_write(Path(config.backup_to))
+
+    def _others(self, config: AgentConfig, secret: str) -> SyncClient:
+        return SyncClient(Connection(",".join(urls(config.join)), secret, cacert=str(self._machine.ca)))
 
     def _write_variables(self, secret: str) -> None:
         write_once(self._variables, f"VOLSTORE_TOKEN={secret}\n".encode)
@@ -189,30 +263,46 @@ class ServerSetup:
             authority = Authority(self._machine.ca, self._ca_key, region, lifetime)
             write(self._certificate, authority.sign(key.public_key(), Role.SERVER, self._name, [host], _now()))
         elif not self._certificate.exists():
-            public = self._tls / "server-public.pem"
-            write_once(public, lambda: certificates.public_pem(key))
-            flags = shlex.join(["--name", self._name, "--host", host, "--region", region, "--public-key", public.name])
-            echo(
-                f"The authority's key is kept offline. Copy {public} to it, and there run:\n"
-                f"  volstore tls cert create --server {flags}\n"
-                f"Copy the new server-{self._name}.pem to {self._certificate}, and repeat this command."
-            )
-            raise Failed(f"Error: there is no {self._certificate} yet")
+            self._ask_for_signature(host, region)
         elif certificates.read_public_key(self._certificate) != key.public_key():
             raise Failed(f"Error: {self._certificate} is not for this machine's key, {self._key}")
 
-    def _start(self, config: AgentConfig, client: SyncClient) -> None:
+    def _ask_for_signature(self, host: str, region: str) -> NoReturn:
+        public = self._tls / "server-public.pem"
+        write_once(public, lambda: certificates.public_pem(read_key(self._key)))
+        flags = shlex.join(["--name", self._name, "--host", host, "--region", region, "--public-key", public.name])
+        echo(
+            f"The authority's key is kept offline. Copy {public} to it, and there run:\n"
+            f"  volstore tls cert create --server {flags}\n"
+            f"Copy the new server-{self._name}.pem to {self._certificate}, and repeat this command."
+        )
+        lack = (
+            f"{self._certificate} is not for {host}"
+            if self._certificate.exists()
+            else f"there is no {self._certificate}"
+        )
+        raise Failed(f"Error: {lack} yet")
+
+    def _start(self, config: AgentConfig, client: SyncClient, *, again: bool) -> None:
+        diagnosis, diagnosed_at = "", time.monotonic()
+
         def why_not() -> str:
+            nonlocal diagnosis, diagnosed_at
             try:
                 client.transfer("GET", "/v1/agent/health/ready")
             except ClientError as error:
-                return str(error)
+                if set(config.join) - {config.http_advertise} and time.monotonic() > diagnosed_at + _DIAGNOSIS_SECONDS:
+                    diagnosis = _problems_about(self._others(config, client.connection.token), config)
+                    diagnosed_at = time.monotonic()
+                return diagnosis or str(error)
             return ""
 
-        if config.join and why_not():
+        if config.join and (again or why_not()):
             self._write_variables(client.connection.token)
-        self._services.start(self._service)
+        self._services.start(self._service, again=again)
         wait_for(self._services, self._service, why_not)
+        if again:
+            wait_for(self._services, self._service, lambda: _why_not_moved(client, config))
         self._variables.unlink(missing_ok=True)
 
     def _bootstrap(self, config: AgentConfig, client: SyncClient) -> None:
@@ -224,9 +314,50 @@ class ServerSetup:
                     raise
                 client.put("/v1/acl/bootstrap", {"BootstrapSecret": client.connection.token})
         # Without `join` a server whose disk is lost would found a second, empty cluster with the same certificates.
-        line = f"join = {json.dumps([config.http_advertise])}".encode()
+        line = toml_line("join", [config.http_advertise]).encode()
         text = _BOOTSTRAP_HASH.sub(lambda _: line, self._settings.read_bytes())
         replace_private(self._settings, text, like=self._settings.stat())
+
+
+def _name_first_token(client: SyncClient, name: str) -> None:
+    """Call the first server's token as those of the others, so that `volstore server remove` finds it."""
+    with failing("naming this server's token"):
+        token = client.get("/v1/acl/token/self")
+        if token["Name"] == "Bootstrap Token":
+            client.put(f"/v1/acl/token/{segment(token['AccessorID'])}", token | {"Name": f"server {name}"})
+
+
+def _problems_about(others: SyncClient, config: AgentConfig) -> str:
+    """What the other servers know about why this one doesn't get on. Only they see that they can't reach it."""
+    try:
+        problems = others.get("/v1/operator/health")["Problems"]
+    except ClientError as error:
+        return f"the other servers can't be asked: {error}"
+    name = re.compile(rf"(?<![\w.-]){re.escape(config.name)}(?![\w.-])")
+    found = "; ".join(problem for problem in problems if name.search(problem))
+    ports = f"The servers must reach each other's ports, here {config.raft_advertise} and {config.http_advertise}"
+    return f"{found}. {ports}" if found else ""
+
+
+def _why_not_moved(client: SyncClient, config: AgentConfig) -> str:
+    try:
+        members = client.get("/v1/operator/raft/configuration")["Servers"]
+    except ClientError as error:
+        return str(error)
+    address = next((member["Address"] for member in members if member["Name"] == config.name), "")
+    return "" if address == config.raft_advertise else f"the cluster still has the address {address} for {config.name}"
+
+
+def _listening(host: str) -> str:
+    return host if is_loopback(host) else "::" if ":" in host else "0.0.0.0"
+
+
+def _check_own(host: str) -> None:
+    """Behind NAT a right address is none of this machine's, so this only warns."""
+    try:
+        socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+    except OSError:
+        complain(f"Warning: {host} is no address of this machine. If it is mistyped, repeat this with the right one")
 
 
 def _invite(client: SyncClient) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import glob
 import os
 import pwd
 import shlex
@@ -26,6 +27,9 @@ from volstore.linux.proc_stat import life_of, parse_life
 USER = "volstore"
 WAIT_SECONDS = 180.0
 _STOP_SECONDS = 30.0
+_QUIET_SECONDS = 5.0
+"""A wait is explained after so long, and at most so often."""
+_ENGINE_SOCKET = Path("/run/docker/plugins/volstore.sock")
 _UNITS, _PACKAGED = Path("/etc/systemd/system"), Path("/lib/systemd/system/volstore.service")
 MARK = "# `volstore setup` replaces this file as long as it has this line.\n"
 """The last line of each unit, drop-in and helper that setup writes. `volstore setup remove` finds them by it."""
@@ -65,15 +69,44 @@ class Services(Protocol):
     def log(self, service: Service) -> str:
         """Where its log is."""
 
+    def let_server_write(self, directory: Path) -> None:
+        """Open a directory outside of its own ones to the server."""
+
+    # For `volstore setup remove`.
+
+    def check_rights(self) -> None: ...
+
+    def installed(self) -> list[str]:
+        """The names of the services that run or are enabled, in the order in which to stop them."""
+
+    def remove(self, name: str) -> None:
+        """Stop the service for good."""
+
+    def files(self) -> list[Path]:
+        """The files that `install` and `start` have made."""
+
+    def plugin_sockets(self) -> list[Path]:
+        """The sockets that volstore's own plugins may leave behind."""
+
+    def own_directories(self) -> list[Path]:
+        """The directories in which volstore keeps its files."""
+
+    def uninstall(self, kept: Sequence[Path]) -> None:
+        """Undo the rest of `install`, once the files are deleted. `kept` is what stays in `own_directories`."""
+
 
 def services_of(machine: Machine) -> Services:
-    return Systemd() if machine.directory is None else Processes(machine.directory)
+    return Systemd(machine) if machine.directory is None else Processes(machine.directory)
 
 
 def wait_for(services: Services, service: Service, why_not: Callable[[], str]) -> None:
-    """Wait until `why_not` has no reason. Raises Failed."""
+    """Wait until `why_not` has no reason, and tell the user that reason meanwhile. Raises Failed."""
     end = time.monotonic() + WAIT_SECONDS
+    said, quiet_until = "", time.monotonic() + _QUIET_SECONDS
     while why := why_not():
+        if why != said and time.monotonic() > quiet_until:
+            complain(f"Waiting for {service.name}: {why}")
+            said, quiet_until = why, time.monotonic() + _QUIET_SECONDS
         if services.has_ended(service):
             raise Failed(f"Error: {service.name} has ended; see {services.log(service)}, and repeat this command")
         if time.monotonic() > end:
@@ -84,12 +117,28 @@ def wait_for(services: Services, service: Service, why_not: Callable[[], str]) -
         time.sleep(0.25)
 
 
+def is_marked(path: Path) -> bool:
+    """Whether `volstore setup` has written this file, and nobody has made it their own by removing the mark."""
+    return (
+        path.is_file()
+        and not path.is_symlink()
+        and path.stat().st_size < 1 << 20
+        and MARK.encode() in path.read_bytes()
+    )
+
+
 class Systemd:
-    def check(self, service: Service) -> None:
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+
+    def check_rights(self) -> None:
         if os.geteuid() != 0:
             raise Failed("Error: this writes /etc/volstore and starts units: run it as root, or try it with --dir DIR")
         if not Path("/run/systemd/system").is_dir():
             raise Failed("Error: systemd doesn't run on this machine: with --dir DIR, this starts plain processes")
+
+    def check(self, service: Service) -> None:
+        self.check_rights()
         if not _PACKAGED.exists() and not (_home() / "bin/volstore").exists():
             raise Failed(f"Error: units need {_home()}/bin/volstore: install volstore into a virtual environment")
         if f"{service.name}.service" in _SANDBOXED:
@@ -135,6 +184,87 @@ class Systemd:
 
     def log(self, service: Service) -> str:
         return f"`journalctl -u {service.name}`"
+
+    def let_server_write(self, directory: Path) -> None:
+        user = pwd.getpwnam(USER)
+        trial = subprocess.run(["test", "-w", str(directory)], user=user.pw_uid, group=user.pw_gid, extra_groups=[])
+        if trial.returncode:
+            raise Failed(f"Error: the user {USER} must be able to write in {directory}: allow that, and repeat this")
+        drop_in = _UNITS / "volstore.service.d/backups.conf"
+        # With the dash, the server also starts while the folder is away.
+        text = f'[Service]\nReadWritePaths="-{str(directory).replace("%", "%%")}"\n{MARK}'
+        drop_in.parent.mkdir(mode=0o755, exist_ok=True)
+        replace_private(drop_in, text.encode())
+        drop_in.chmod(0o644)
+        echo(f"Wrote {drop_in}")
+        _run("systemctl", "daemon-reload")
+
+    def installed(self) -> list[str]:
+        """Those of the node agent come first, as it calls the plugins and the server. Mounts come last."""
+        running = _run("systemctl", "list-units", "--plain", "--no-legend", "volstore*").splitlines()
+        names = {line.split()[0] for line in running} | {link.name for link in _UNITS.glob("*.wants/volstore*")}
+        names |= {file.name for file in _UNITS.glob("*.*mount") if is_marked(file)}
+        first = ["volstore-holds.service", "volstore-engines.socket", "volstore-node.service"]
+        return [name for name in first if name in names] + sorted(
+            names - set(first), key=lambda name: (name.endswith("mount"), name)
+        )
+
+    def remove(self, name: str) -> None:
+        if name == "volstore-holds.service":
+            _stop_holds(name)
+        else:
+            _run("systemctl", "stop", name)
+        if any(_UNITS.glob(f"*.wants/{glob.escape(name)}")):
+            _run("systemctl", "disable", name)
+
+    def files(self) -> list[Path]:
+        candidates = {*_UNITS.glob("*"), *_UNITS.glob("*.d/*"), *(file.path for file in shipped.files(str(_UNITS)))}
+        return sorted(filter(is_marked, candidates))
+
+    def plugin_sockets(self) -> list[Path]:
+        return [_ENGINE_SOCKET, *_sockets_of_own_plugins(self._machine.run)]
+
+    def own_directories(self) -> list[Path]:
+        machine = self._machine
+        return [machine.lib, machine.log, machine.run, machine.etc, Path("/var/lib/volstore-backups")]
+
+    def uninstall(self, kept: Sequence[Path]) -> None:
+        podman = Path("/etc/containers/containers.conf.d")
+        for directory in (*_UNITS.glob("volstore*.d"), podman, podman.parent):
+            with suppress(OSError):  # Only an empty directory goes.
+                directory.rmdir()
+        _run("systemctl", "daemon-reload")
+        _run("systemctl", "reset-failed", "volstore*")
+        if not _has_user():
+            return
+        if _PACKAGED.exists():  # The package has made the user and this directory.
+            self._machine.etc.mkdir(mode=0o750, exist_ok=True)
+            self.hand_over([self._machine.etc])
+        elif any(path.lstat().st_uid == pwd.getpwnam(USER).pw_uid for file in kept for path in (file, file.parent)):
+            echo(f"Kept the user {USER}, who owns some of the files that stay")
+        else:
+            _run("userdel", USER)
+            echo(f"Deleted the user {USER}")
+
+
+def _stop_holds(name: str) -> None:
+    """This unit refuses to be stopped by hand, as it then releases all volumes. Here the node has none."""
+    drop_in = Path(f"/run/systemd/system/{name}.d/removal.conf")
+    drop_in.parent.mkdir(exist_ok=True)
+    drop_in.write_text("[Unit]\nRefuseManualStop=no\n[Service]\nExecStop=\nExecStop=/bin/true\n")
+    try:
+        _run("systemctl", "daemon-reload")
+        _run("systemctl", "stop", name)
+    finally:
+        drop_in.unlink()
+        with suppress(OSError):  # It has other files.
+            drop_in.parent.rmdir()
+        _run("systemctl", "daemon-reload")
+
+
+def _sockets_of_own_plugins(run: Path) -> list[Path]:
+    """By the IDs that setup gives its plugins: other plugins may have their sockets beside them."""
+    return [path for name in ("dir", "nfs*", "lvm-*") for path in run.glob(f"plugins/{name}/csi.sock*")]
 
 
 def _has_user() -> bool:
@@ -266,3 +396,29 @@ class Processes:
 
     def log(self, service: Service) -> str:
         return str(self._directory / f"{service.name}.log")
+
+    def let_server_write(self, directory: Path) -> None:
+        """A process has no sandbox."""
+
+    def check_rights(self) -> None:
+        """Whoever may write the directory may do this."""
+
+    def installed(self) -> list[str]:
+        names = (file.stem for file in self._directory.glob("volstore*.pid"))
+        return sorted(filter(self.running, names), key=lambda name: (name != "volstore-node", name == "volstore", name))
+
+    def remove(self, name: str) -> None:
+        self.stop(name)
+
+    def files(self) -> list[Path]:
+        names = [file.stem for file in self._directory.glob("volstore*.pid")]
+        return [self._directory / f"{name}.{suffix}" for name in sorted(names) for suffix in ("log", "stat", "pid")]
+
+    def plugin_sockets(self) -> list[Path]:
+        return _sockets_of_own_plugins(self._directory)
+
+    def own_directories(self) -> list[Path]:
+        return [self._directory]
+
+    def uninstall(self, kept: Sequence[Path]) -> None:
+        """Nothing was installed."""

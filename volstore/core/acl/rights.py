@@ -210,6 +210,10 @@ class Acl:
         """Whether `level` (as AREAS names them) is granted for "agent", "node", "operator", "quota" or "plugin"."""
         return self.management or self._areas.get(area, 0) >= AREAS[area].index(level) > 0
 
+    def denies_area(self, area: str) -> bool:
+        """Whether a rule denies the area, which says more than that no rule grants it."""
+        return not self.management and self._areas.get(area) == 0
+
     def allows_operator(self, capability: str) -> bool:
         """Whether one of OPERATOR_CAPABILITIES is granted; a deny of the area wins."""
         denied = self._areas.get("operator") == 0

@@ -34,7 +34,13 @@ class PutClassV2(Command, frozen=True, tag="put-class-v2"):
     keep_secrets: bool = False
 
 
-def _completed(command: PutClass | PutClassV2, old: VolumeClass | None) -> VolumeClass:
+def _has_secrets(state: State, row: VolumeClass) -> bool:
+    """From level 10 on, a mount flag with a value counts too, as in `password=…`. A word like `noatime` doesn't."""
+    flags = row.mount_options.mount_flags if row.mount_options is not None and state.level >= 10 else ()
+    return bool(row.secrets) or any("=" in flag for flag in flags)
+
+
+def _completed(state: State, command: PutClass | PutClassV2, old: VolumeClass | None) -> VolumeClass:
     """With defaults and with what it keeps. Secrets serve other namespaces only where the class says so."""
     row: VolumeClass = command.row
     if old is not None and command.keep_secrets:
@@ -44,7 +50,7 @@ def _completed(command: PutClass | PutClassV2, old: VolumeClass | None) -> Volum
     return replace(
         row,
         capabilities=row.capabilities or _USUAL,
-        namespaces=row.namespaces or ((DEFAULT_NAMESPACE,) if row.secrets else ("*",)),
+        namespaces=row.namespaces or ((DEFAULT_NAMESPACE,) if _has_secrets(state, row) else ("*",)),
     )
 
 
@@ -77,7 +83,7 @@ def _conflict(state: State, row: VolumeClass, old: VolumeClass | None) -> Refusa
 
 def _put_class(state: State, command: PutClass | PutClassV2) -> Refusal | None:
     old = state.classes.get(command.row.name)
-    row = _completed(command, old)
+    row = _completed(state, command, old)
     refusal = class_refusal(row) or _conflict(state, row, old)
     if refusal is not None:
         return refusal

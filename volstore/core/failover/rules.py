@@ -76,6 +76,8 @@ def can_execute(state: State, node_id: str) -> bool:
     node, host = state.node(node_id), state.attachments.host(node_id)
     if node is None or host is None or node.status != "ready" or host.fenced:
         return False
+    if state.level >= 10 and state.access.acl_of_node(node_id).denies_area("node"):
+        return False  # Its policy keeps other hosts' fence devices, and so their passwords, from it.
     return knows_fencing(state, node_id) and not state.failover.under_way(node_id)
 
 

@@ -21,13 +21,22 @@ from volstore.core.store.frozen import Frozen
 SERVER_TYPE, NODE_TYPE = "join-server", "join-node"
 TYPES = {"server": SERVER_TYPE, "node": NODE_TYPE}
 """The types of join tokens, by role."""
+CONTROLLER, FENCING = "controller", "fencing"
+"""The rights that a node can join without: to act as a plugin's controller, and to get other hosts' fence devices."""
+NODE_TYPES: dict[str, frozenset[str]] = {
+    NODE_TYPE: frozenset(),
+    f"{NODE_TYPE}-no-controller": frozenset({CONTROLLER}),
+    f"{NODE_TYPE}-no-fencing": frozenset({FENCING}),
+    f"{NODE_TYPE}-no-controller-no-fencing": frozenset({CONTROLLER, FENCING}),
+}
+"""The types of join tokens for nodes, each with the rights that it withholds. All but the first are of level 10."""
 READER_POLICY = "joined-nodes"
 """The policy of the token with which the command line on a node reads."""
 
 
 def joins_as(rights: Rights, kind: str) -> bool:
-    """Whether the caller has a join token of this type."""
-    return rights.token is not None and rights.token.type == kind
+    """Whether the caller has a join token of this type. Each of NODE_TYPES counts as NODE_TYPE."""
+    return rights.token is not None and rights.token.type in (NODE_TYPES if kind == NODE_TYPE else (kind,))
 
 
 def _put_token(
@@ -66,7 +75,20 @@ class PutJoinToken(Command, frozen=True, tag="put-join-token"):
     ttl: int
 
 
-def _put_join_token(state: State, command: PutJoinToken) -> Refusal | None:
+class PutJoinTokenV2(PutJoinToken, frozen=True, tag="put-join-token-v2"):
+    """As PutJoinToken, for nodes that don't get the rights in `without`."""
+
+    without: tuple[str, ...] = ()
+
+
+def _put_limited_token(state: State, command: PutJoinTokenV2) -> Refusal | None:
+    kind = next((kind for kind, withheld in NODE_TYPES.items() if withheld == set(command.without)), None)
+    if kind is None or command.role != "node":
+        return Refusal(400, f"validation: Without is for the Role node, and may name {CONTROLLER} and {FENCING}")
+    return _put_join_token(state, command, kind)
+
+
+def _put_join_token(state: State, command: PutJoinToken, kind: str = "") -> Refusal | None:
     if command.role not in TYPES:
         return Refusal(400, "validation: Role must be server or node")
     if command.ttl <= 0:
@@ -75,7 +97,7 @@ def _put_join_token(state: State, command: PutJoinToken) -> Refusal | None:
         return SECRET_IN_USE
     state.access.remove_expired(state.log_time, state.index, EXPIRED_REMOVED_AT_ONCE)
     name = f"join as a {command.role}"
-    _put_token(state, command.accessor_id, command.secret_hash, name, TYPES[command.role], ttl=command.ttl)
+    _put_token(state, command.accessor_id, command.secret_hash, name, kind or TYPES[command.role], ttl=command.ttl)
     return None
 
 
@@ -83,6 +105,18 @@ Declaration(
     PutJoinToken,
     apply=_put_join_token,
     level=9,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.accessor_id],
+    fresh_time=lambda command, lag: True,
+    fall_back=None,
+)
+Declaration(
+    PutJoinTokenV2,
+    apply=_put_limited_token,
+    level=10,
     may=management_only,
     cause=REQUEST,
     cost=None,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 import shutil
 import signal
@@ -14,6 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from volstore.drill.targets.target import TargetError, TargetServer
+from volstore.formats.toml import toml
 from volstore.server.config.settings import BY_NAME
 
 STOP_WITHIN = 30.0
@@ -66,7 +66,8 @@ class LocalServer:
             del settings["servers"]
             settings["join"] = list(join)
         file = self.folder / "agent.toml"
-        file.write_text("".join(f"{key} = {_toml(key, value)}\n" for key, value in settings.items()))
+        typed = {key: value == "true" if BY_NAME[key].switch else value for key, value in settings.items()}
+        file.write_bytes(toml("A server of a drill.", typed))
         inherited = {name: text for name, text in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
         command = [*self.prefix, sys.executable, "-P", "-m", "volstore", "agent", "--config", str(file)]
         with self.log.open("ab") as log:
@@ -126,8 +127,3 @@ class LocalServer:
     def wipe(self) -> None:
         """Remove its data, like the loss of its disk."""
         shutil.rmtree(self.data)
-
-
-def _toml(key: str, value: str | list[str]) -> str:
-    """A value as TOML, whose strings and lists look as in JSON."""
-    return str(value) if BY_NAME[key].switch else json.dumps(value)

@@ -55,6 +55,7 @@ class AgentConfig:
     raft_advertise: str
     servers: tuple[Server, ...]
     join: tuple[str, ...]
+    join_unguarded: bool = False
     cluster_id: str
     cluster_id_given: bool
     region: str

@@ -93,11 +93,15 @@ def names(file: Path) -> list[str]:
     return [key_name(key_id_of(key)) for key in read_keys(file)]
 
 
+def new_key() -> bytes:
+    return os.urandom(KEY_BYTES)
+
+
 def create_keys(file: Path) -> str:
     """Write a file with one new key, and return its name. Raises KeysError if the file exists or can't be written."""
-    key = os.urandom(KEY_BYTES)
+    key = new_key()
     try:
-        create_private(file, _text([key]))
+        create_private(file, keys_text([key]))
     except FileExistsError:
         raise KeysError(f"{file} exists already and is not overwritten") from None
     except OSError as error:
@@ -110,9 +114,9 @@ def rotate_keys(file: Path) -> str:
 
     Raises KeysError; then the file is unchanged.
     """
-    keys = [os.urandom(KEY_BYTES), *read_keys(file)]
+    keys = [new_key(), *read_keys(file)]
     try:
-        replace_private(file, _text(keys), like=file.stat())  # root may do this for the server's user
+        replace_private(file, keys_text(keys), like=file.stat())  # root may do this for the server's user
     except OSError as error:
         raise KeysError(f"can't write {file}: {error.strerror}") from None
     return key_name(key_id_of(keys[0]))
@@ -140,5 +144,6 @@ def _parsed(text: str, where: str) -> list[bytes]:
     return keys
 
 
-def _text(keys: list[bytes]) -> bytes:
+def keys_text(keys: list[bytes]) -> bytes:
+    """The content of a file with these keys."""
     return (_HEADER + "".join(base64.b64encode(key).decode() + "\n" for key in keys)).encode()

@@ -1,0 +1,38 @@
+"""Compares the servers' safeguards: encryption, backups, the audit log, revocation and the need for a token.
+
+Each server reads these from its own settings, but they protect the cluster only if every server has them. One server
+without encryption has all secrets in clear text, and one without an audit log takes writes that nobody can trace.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from volstore.api.operator.cluster_admin import ServerStatus
+
+SET = "set"
+"""The state of a safeguard whose value may differ between servers, such as the path of a file."""
+
+
+def states_of(servers: Iterable[ServerStatus]) -> dict[str, dict[str, list[str]]]:
+    """For the setting of each safeguard, the names of the servers by its state there. The state "" means that it is
+    off. Servers before 0.3.0 tell only of their keys and backups, and are left out for the other settings."""
+    found: dict[str, dict[str, list[str]]] = {}
+    for server in servers:
+        states = {
+            "encryption_key_file": SET if server.data_key else "",
+            "backup_key_file": f"the key {server.backup_key}" if server.backup_key else "",
+            "backup_to": server.schedule.to.rstrip("/") if server.schedule else "",
+            **server.safeguards,
+        }
+        for setting, state in states.items():
+            found.setdefault(setting, {}).setdefault(state, []).append(server.name)
+    return found
+
+
+def differences(servers: Iterable[ServerStatus]) -> Iterator[str]:
+    """A problem for each safeguard in which the servers differ."""
+    for setting, states in states_of(servers).items():
+        if len(states) > 1:
+            sides = (f"{state or 'not set'} on {' and '.join(sorted(names))}" for state, names in states.items())
+            yield f"the servers differ in {setting}, which protects only if all agree: {'; '.join(sorted(sides))}"

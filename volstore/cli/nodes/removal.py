@@ -1,0 +1,112 @@
+"""`volstore node remove`: drains a node, and removes it so that it doesn't come back by itself."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import click
+
+from volstore.cli.common.arguments import Duration, SingleDash, connected
+from volstore.cli.common.output import Failed, complain, echo, failing, only_match
+from volstore.cli.common.short_ids import matching_nodes
+from volstore.client import HttpError, SyncClient, segment
+from volstore.common.text import command_line
+
+_LOOK_EVERY = 0.5
+
+
+@click.command("remove", cls=SingleDash, examples=["volstore node remove h3"])
+@click.argument("node", metavar="NODE")
+@click.option(
+    "--timeout",
+    type=Duration(or_seconds=True),
+    default="10m",
+    show_default=True,
+    help="How long to wait until its volumes have left it.",
+)
+@connected
+def remove(client: SyncClient, node: str, timeout: float) -> None:
+    """Remove a node for good. NODE is its name or ID.
+
+    The node is drained first, and the command waits until its volumes are unmounted. Then the node, its tokens, its
+    policy and its fence device are removed. No volume is deleted. A node that is down and has volumes must be fenced
+    first. Afterwards, `volstore setup remove` on the machine removes its files.
+    """
+    with failing("removing the node"):
+        node_id, name, is_listed = _find(client, node)
+        if is_listed:
+            client.put(f"/v1/node/{segment(node_id)}/drain", {"DrainSpec": {"Deadline": 0}})
+        warnings = _remove_when_empty(client, node_id, name, timeout, is_listed=is_listed)
+    echo(f"Removed the node {name}. If the machine still runs, run `volstore setup remove` there")
+    for warning in warnings:
+        complain(f"Warning: {warning}")
+
+
+def _find(client: SyncClient, given: str) -> tuple[str, str, bool]:
+    """The node's ID and name, and whether the registry lists it. The leader forgets a node that is down for long, but
+    the token with which it joined stays, and keeps its name taken."""
+    matches = matching_nodes(client, given)
+    for listed in [] if matches else tokens_of_machines(client):
+        if listed["Name"].startswith("node ") and listed["Type"] == "client":
+            node_id, name = str(listed.get("NodeID", "")), listed["Name"].removeprefix("node ")
+            if node_id and given in (node_id, name):
+                return node_id, name, False
+    found = only_match(matches, given, "node")
+    return found["ID"], found["Name"] or found["ID"], True
+
+
+def tokens_of_machines(client: SyncClient) -> list[dict[str, Any]]:
+    """The tokens that servers and nodes got when they joined; none if access control is off."""
+    try:
+        return list(client.get("/v1/acl/tokens", filter='Name matches "^(node|server) "'))
+    except HttpError as error:
+        if error.status != 400:
+            raise
+        return []
+
+
+def _remove_when_empty(client: SyncClient, node_id: str, name: str, timeout: float, *, is_listed: bool) -> list[str]:
+    """Returns the servers' warnings."""
+    end, said, path = time.monotonic() + timeout, "", f"/v1/node/{segment(node_id)}"
+    while True:
+        why_not = _volumes_left(client, path, name) if is_listed else ""
+        if not why_not:
+            try:
+                return list(client.put(f"{path}/remove", None)["Warnings"])
+            except HttpError as error:
+                if error.status != 409:
+                    raise
+                why_not = error.text
+        if time.monotonic() > end:
+            raise Failed(
+                f"Error: node {name} is drained, but not removed after {timeout:g} s: {why_not}. Repeat this command, "
+                f"or end the drain: {command_line('node drain --disable', name)}"
+            )
+        if why_not != said:
+            complain(f"Waiting: {why_not}")
+            said = why_not
+        time.sleep(_LOOK_EVERY)
+
+
+def _volumes_left(client: SyncClient, path: str, name: str) -> str:
+    """What the node must still give up, in words. Raises Failed if it is down, as waiting wouldn't help then."""
+    node = client.get(path)
+    claimed = client.get("/v1/volumes", type="csi", namespace="*", node_id=node["ID"])
+    if not claimed:
+        return ""
+    volumes = ", ".join(f"{volume['Namespace']}/{volume['ID']}" for volume in claimed[:5])
+    if node["Status"] != "down":
+        return f"node {name} still has {volumes}; stop the containers and services that use them there"
+    try:
+        if client.get(f"{path}/volumes")["Fenced"]:
+            return f"{volumes} must still be detached from node {name}; see {command_line('node volumes', name)}"
+        remedy = command_line("node fence", name)
+    except HttpError as error:
+        if error.status != 404:
+            raise
+        remedy = "volstore volume release"  # The node has no agent, so it can't be fenced.
+    raise Failed(
+        f"Error: node {name} is down, and may still write to {volumes}. It is drained, but not removed. Make sure that "
+        f"its host is off, run `{remedy}`, and repeat this command"
+    )

@@ -1,0 +1,80 @@
+"""`volstore server remove`: takes a server out of the cluster, and ends the management token that it has."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import click
+
+from volstore.cli.common.arguments import SingleDash, connected
+from volstore.cli.common.output import NotFound, complain, echo, failing
+from volstore.cli.nodes.removal import tokens_of_machines
+from volstore.client import HttpError, SyncClient, members_of, segment
+from volstore.common.text import command_line
+
+PATIENCE = 30.0
+"""Seconds for which requests are repeated while the other servers choose a new leader."""
+
+
+@click.command("remove", cls=SingleDash, examples=["volstore server remove s3"])
+@click.argument("name", metavar="NAME")
+@connected
+def remove(client: SyncClient, name: str) -> None:
+    """Remove a server for good, and end its management token.
+
+    A leader hands over first, and the server stops. The command is refused if the other servers would have no majority.
+    Afterwards, `volstore setup remove` on the machine erases its data and keys.
+    """
+    with failing("removing the server"):
+        others = without(client, name)
+        tokens = [
+            token["AccessorID"]
+            for token in tokens_of_machines(others)
+            if (token["Name"], token["Type"]) == (f"server {name}", "management")
+        ]
+        if not remove_member(others, name) and not tokens:
+            raise NotFound(f"No server is called {name}; see volstore server members")
+        if not tokens:
+            _warn_of_first_token(others, name)
+        for accessor_id in tokens:
+            end_token(others, accessor_id)
+    echo(f"Removed the server {name}. If the machine still runs, run `volstore setup remove` there")
+
+
+def without(client: SyncClient, name: str) -> SyncClient:
+    """A client of the servers that stay. The given one may know only the server that goes."""
+    addresses = [member.connection.address for other, member in members_of(client).items() if other != name]
+    connection = replace(client.connection, address=",".join([*addresses, client.connection.address]))
+    return SyncClient(connection, patience=PATIENCE)
+
+
+def remove_member(client: SyncClient, name: str) -> bool:
+    """Returns whether the server was a member."""
+    if name not in (member["Name"] for member in client.get("/v1/operator/raft/configuration")["Servers"]):
+        return False
+    try:
+        client.request("DELETE", "/v1/operator/raft/peer", {"id": name})
+    except HttpError as error:
+        if error.status != 404:  # The answer to a first try was lost.
+            raise
+    return True
+
+
+def end_token(client: SyncClient, accessor_id: str) -> None:
+    """Delete a server's token, unless nobody could manage the cluster without it."""
+    managing = client.get("/v1/acl/tokens", filter='Type == "management"')
+    if all(token["AccessorID"] == accessor_id or token["ExpirationTime"] for token in managing):
+        complain(f"Warning: the server's token {accessor_id} stays, as it is the cluster's only management token")
+        return
+    client.delete(f"/v1/acl/token/{segment(accessor_id)}")
+    echo(f"Ended the server's token {accessor_id}")
+
+
+def _warn_of_first_token(client: SyncClient, name: str) -> None:
+    """`volstore setup` of 0.2.0 gave the first server the bootstrap token, and didn't name it after the server."""
+    if tokens_of_machines(client):
+        for token in client.get("/v1/acl/tokens", filter='Name == "Bootstrap Token"'):
+            complain(
+                f"Warning: no token is called `server {name}`. If {name} was the cluster's first server, it has the "
+                f"Bootstrap Token; end that by: {command_line('acl token delete', token['AccessorID'])}"
+            )

@@ -1,0 +1,86 @@
+"""Removes a node for good.
+
+DeleteNode takes only the node's row, and a node agent that still has its token registers again at once. This command
+also ends the node's tokens and its policy, in the same step, so that there is no moment in which the node comes back.
+"""
+
+from __future__ import annotations
+
+from volstore.common.text import command_line
+from volstore.core.acl.callers import Rights, is_node_of_all, may_join
+from volstore.core.acl.rows import GrantedToken
+from volstore.core.acl.tables import NODE_POLICY
+from volstore.core.commands import DECLARATIONS, Command, Declaration
+from volstore.core.history.changes import NODE_GONE
+from volstore.core.nodes.commands import DeleteNode
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+
+
+class RemoveNode(Command, frozen=True, tag="remove-node"):
+    """Remove a node with its tokens and its policy; or only those, if its row has gone already.
+
+    `by_itself`: the node asks, as `volstore setup remove` does. `shut_out`: access control is on, so the node can't
+    register again, and its fence and fence device go too.
+    """
+
+    id: str
+    by_itself: bool = False
+    shut_out: bool = False
+
+
+def _tokens_of(state: State, node_id: str) -> list[str]:
+    tokens = (token for token in state.access.tokens if isinstance(token, GrantedToken))
+    return sorted(token.accessor_id for token in tokens if token.node_id == node_id)
+
+
+def _fence_refusal(state: State, command: RemoveNode) -> Refusal | None:
+    node, host = state.node(command.id), state.attachments.host(command.id)
+    name = node.name if node is not None and node.name else command.id
+    if any(fence.node_id == command.id and (fence.under_way or fence.open_until) for fence in state.failover.present()):
+        return Refusal(409, f"node {name} is being fenced: repeat this once its fence program has ended")
+    if command.by_itself and host is not None and host.fenced:
+        return Refusal(
+            409, f"node {name} is fenced, so only an operator may remove it: {command_line('node remove', name)}"
+        )
+    return None
+
+
+def _remove_node(state: State, command: RemoveNode) -> Refusal | None:
+    is_listed = state.node(command.id) is not None
+    tokens, policy = _tokens_of(state, command.id), NODE_POLICY + command.id
+    if not command.id or not (is_listed or tokens or command.id in state.failover.devices.rows):
+        return Refusal(404, "node not found")
+    if refusal := _fence_refusal(state, command):
+        return refusal
+    if is_listed and (refusal := DECLARATIONS[DeleteNode].apply(state, DeleteNode(command.id))):
+        return refusal
+    for accessor_id in tokens:
+        state.access.remove_token(accessor_id, state.index)
+    if policy in state.access.policies.rows:
+        state.access.remove_policy(policy, state.index)
+    # A node without a row may have a fence that waits for its return. It must not end that fence itself.
+    if command.shut_out and (is_listed or not command.by_itself) and command.id in state.failover.devices.rows:
+        state.failover.remove_device(command.id, state.index)
+    return None
+
+
+def is_the_node(state: State, rights: Rights, node_id: str) -> bool:
+    """Whether the caller shows the node's secret, or, while the registry doesn't know that, the node's token."""
+    return is_node_of_all(state, rights, {node_id}) or may_join(state, rights, node_id)
+
+
+Declaration(
+    RemoveNode,
+    apply=_remove_node,
+    level=10,
+    may=lambda state, rights, command: (
+        rights.acl.management or (command.by_itself and is_the_node(state, rights, command.id))
+    ),
+    cause=NODE_GONE,
+    cost=lambda state, command, most: state.node_bytes(command.id) if state.node(command.id) is not None else 0,
+    quota=None,
+    names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,95 @@
+"""What a server tells others about its safeguards, and how a new server makes sure that it has the cluster's.
+
+A new member gets a copy of the whole registry within seconds, and serves requests from then on. So it compares its
+settings with the members' before it asks to be added. `volstore/api/operator/safeguards.py` compares running members.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from volstore.api.joining import Handover
+from volstore.api.operator.cluster_admin import ServerStatus
+from volstore.api.operator.safeguards import SET, states_of
+from volstore.backup.destinations import S3
+from volstore.common.units import format_duration
+from volstore.server.config.config import AgentConfig
+from volstore.server.config.keys import KeysError, backup_keys, keys_text
+from volstore.server.config.settings import BY_NAME, KEYS_VARIABLE, TABLE
+from volstore.server.config.tls import Tls
+
+_SWITCHES = ("acl_enabled", "audit_enforce", "metrics_require_token", "tls_verify_https_client")
+_HANDED_ON = (
+    *("audit_file", "audit_enforce", "metrics_require_token", "acl_readable_secrets", "tls_cert_lifetime", "ui"),
+    *("backup_to", "backup_every", "backup_keep", "log_retention", "log_retention_bytes"),
+    *("limits_requests_per_second", "limits_waiters_per_token", "limits_namespace_bytes", "strict_register"),
+    *("min_heartbeat_ttl", "heartbeat_grace", "node_gc_threshold", "node_gc_running_claims", "remove_dead_after"),
+)
+"""The settings that say how the cluster behaves, whichever server leads or answers."""
+
+
+def safeguards_of(config: AgentConfig, tls: Tls | None) -> dict[str, str]:
+    """For `ServerStatus.safeguards`."""
+    revoked = sorted(map(repr, tls.revoked)) if tls is not None else []
+    digest = hashlib.sha256(" ".join(revoked).encode()).hexdigest()[:8]
+    return {
+        "audit_file": SET if config.audit_file else "",
+        "tls_crl_file": f"list {digest} of {len(revoked)} revoked certificate(s)" if revoked else "",
+        **{setting: SET if getattr(config, setting) else "" for setting in _SWITCHES},
+    }
+
+
+def handover(config: AgentConfig) -> Handover:
+    """What a server that joins by token gets from this one. Raises OSError."""
+    defaults = {setting: given.value for setting, given in TABLE.defaults().items()}
+    values = {setting: getattr(config, setting) for setting in _HANDED_ON}
+    try:
+        keys = backup_keys(config.backup_key_file)
+    except KeysError as error:
+        raise OSError(str(error)) from None
+    return Handover(
+        settings={name: _written(name, value) for name, value in values.items() if value != defaults.get(name)},
+        encrypts_data=_is_set(config, "encryption_key_file", os.environ),
+        backup_keys=keys_text(keys).decode() if keys else "",
+        revoked_certificates=config.tls_crl_file.read_text("ascii", "replace") if config.tls_crl_file else "",
+        needs_s3_credentials=(config.backup_to or "").startswith(S3) and "AWS_ACCESS_KEY_ID" in os.environ,
+    )
+
+
+def _written(setting: str, value: object) -> str | int | bool:
+    """The value as a file of settings has it."""
+    if BY_NAME[setting].metavar == "DURATION":
+        assert isinstance(value, int | float)
+        return format_duration(value) if value else "0"
+    return value if isinstance(value, int) else str(value)
+
+
+def _is_set(config: AgentConfig, setting: str, environ: Mapping[str, str]) -> bool:
+    if setting == "encryption_key_file" and environ.get(KEYS_VARIABLE):
+        return True
+    return bool(getattr(config, setting, True))  # A newer member may have a safeguard that this version doesn't know.
+
+
+def why_not_join(config: AgentConfig, environ: Mapping[str, str], health: Any, *, of_any_member: bool = False) -> str:
+    """The reason why a new server with these settings must not join; "" if it may. `health` is a member's answer to
+    `/v1/operator/health`. A safeguard counts as the cluster's if all members that answer have it, or with
+    `of_any_member` if one of them has it."""
+    if config.join_unguarded:
+        return ""
+    members = [msgspec.convert(member["Node"], ServerStatus) for member in health["Nodes"] if member["Node"]]
+    lacking = [
+        f"{setting} (as on {min(name for state, names in states.items() if state for name in names)})"
+        for setting, states in states_of(members).items()
+        if (any(states) if of_any_member else all(states)) and not _is_set(config, setting, environ)
+    ]
+    if not lacking:
+        return ""
+    return (
+        f"{config.name} doesn't join, as it lacks safeguards of the cluster: set {', '.join(lacking)}. No data was "
+        "copied. To do without them on purpose, set join_unguarded"
+    )
