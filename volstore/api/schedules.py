@@ -9,6 +9,7 @@ from volstore.api.classes import SCHEDULE as BODY
 from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import Events, Resource, Right, showing
 from volstore.api.common.views import View
+from volstore.api.lifecycle import learning
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.schedules.commands import SetSchedule
 from volstore.core.schedules.rows import OFF, SCHEDULE, VolumeSchedule, schedule_id
@@ -83,7 +84,14 @@ def _read(call: Call) -> Query:
 
 async def _put(call: Call) -> Reply:
     command = SetSchedule(call.query.namespace, call.path_id(_MISSING), read_json(call.body, BODY))
-    return (await commit(call, command)).reply()
+    return (await commit(call, command, _before_put)).reply()
+
+
+async def _before_put(call: Call, command: SetSchedule) -> SetSchedule:
+    """A schedule asks nobody, so the registry must know now on which host the disk lies."""
+    if command.schedule != OFF:
+        await learning.learn_homes(call, await learning.registered(call, [(command.namespace, command.volume_id)]))
+    return command
 
 
 async def _delete(call: Call) -> Reply:

@@ -8,6 +8,7 @@ import contextlib
 from tests.core.lifecycle.driver import Driver, Refused
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, make_token, with_token
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
+from volstore.core.store.levels import LEVEL
 
 ABLE = dict.fromkeys(
     (
@@ -105,7 +106,7 @@ class Agent:
     @contextlib.asynccontextmanager
     async def running(self):
         make_token(self.api, MANAGEMENT)
-        self.api.registry.apply(AdoptLevel(9))
+        self.api.registry.apply(AdoptLevel(LEVEL))
         self.api.registry.apply(AdvanceTime(0, 0, 1))
         rules = 'plugin { policy = "write" }\nnamespace "default" { capabilities = ["csi-mount-volume"] }'
         name = f"node-{self.id}"

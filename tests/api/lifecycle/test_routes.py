@@ -70,8 +70,10 @@ async def test_a_registered_disk_is_deleted_on_the_host_that_has_it(agent):
 
 
 async def test_a_delete_during_a_create_leaves_no_disk(agent):
+    assert (await agent.admin("PUT", "/v1/class/fast", {"Name": "fast", "PluginID": "p"}))[0] == 200
     agent.open.clear()
-    (one,) = (await create(agent, query="detach=true"))["Operations"]
+    _, begun = await agent.admin("PUT", "/v1/volume/csi/v/create?detach=true", {"Volumes": [{"Class": "fast"}]})
+    (one,) = begun["Operations"]
     deleting = asyncio.create_task(agent.admin("DELETE", "/v1/volume/csi/v/delete"))
     await until(lambda: agent.api.registry.state.lifecycle.operations.get(one["ID"]).cancelled)
     assert (await agent.admin("PUT", f"/v1/operation/{one['ID']}/lease", {"Attempt": 1}, NODE_SECRET))[0] == 409
@@ -90,7 +92,7 @@ async def test_terraform_reads_back_what_it_sent_and_its_update_expands(agent):
 
 
 async def test_an_expansion_alone_keeps_the_secrets(agent):
-    await create(agent)
+    await create(agent, RequestedCapacityMin=10)
     status, answer = await agent.admin("PUT", "/v1/volume/csi/v/expand", {"RequestedCapacityMin": 30})
     assert (status, answer["Volumes"][0]["Capacity"]) == (200, 30)
     assert agent.api.registry.state.volume("default", "v").secrets == {"key": "hush"}
@@ -101,8 +103,9 @@ async def test_a_register_without_a_controller_succeeds_and_expands_later(agent)
     await agent.runs("p", healthy=False)
     status, answer = await agent.admin("PUT", "/v1/volume/csi/v", body(RequestedCapacityMin=20))
     assert status == 200
-    assert "it isn't checked: no healthy controllers" in answer["Warnings"]
     assert "as soon as a controller is up" in answer["Warnings"]
+    _, answer = await agent.admin("PUT", "/v1/volume/csi/new", body("new", ExternalID="x"))
+    assert "it isn't checked: no healthy controllers" in answer["Warnings"]
     await agent.runs("p")
     await until(lambda: agent.api.registry.state.volume("default", "v").capacity == 20)
 

@@ -39,7 +39,7 @@ async def test_the_requested_size_stands_beside_the_capacity(
     asked = volume("data", RequestedCapacityMin=least << 30, RequestedCapacityMax=most << 30)
     server.will_answer("GET", "/v1/volume/csi/data", json=asked)
     result = await cli("volume", "status", "data")
-    assert f"Capacity             = 0 B\nRequested Size       = {words}\n" in result.stdout
+    assert f"Capacity             = unknown\nRequested Size       = {words}\n" in result.stdout
 
 
 async def test_a_prefix_of_many_volumes_lists_them_and_fails(server: RecordedServer, cli: Cli) -> None:

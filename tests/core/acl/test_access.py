@@ -100,13 +100,21 @@ from volstore.core.legacy.commands import (
     ReportOutcomeV3,
 )
 from volstore.core.lifecycle.first_use import CreateAtFirstUse
-from volstore.core.lifecycle.reports import AnswerQuestion, AskPlugins, RenewLease, ReportCall, ReportExpansion
+from volstore.core.lifecycle.reports import (
+    AnswerQuestion,
+    AskPlugins,
+    NoteDisk,
+    RenewLease,
+    ReportCall,
+    ReportExpansion,
+)
 from volstore.core.lifecycle.requests import (
     CancelVolumeOperation,
     CreateVolumes,
     DeleteSnapshot,
     DeleteVolume,
     ExpandVolume,
+    ForgetSnapshot,
     RegisterAndExpand,
     TakeSnapshots,
     WantedSnapshot,
@@ -223,6 +231,9 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (DeleteVolume("other", "v"), set()),
     (TakeSnapshots("default", (WantedSnapshot("v", "s"),)), {"write"}),
     (DeleteSnapshot("default", "p", "s"), {"write"}),
+    (ForgetSnapshot("default", "p", "s"), {"write"}),
+    (NoteDisk("default", "v", "ext-v", 1, capacity=1), {"write"}),
+    (NoteDisk("default", "v", "ext-v", 1, home="n1"), set()),
     (CancelVolumeOperation("vop-1-0"), set()),
     (ReportCall("vop-1-0", 1, "OK"), {"n1", "n2"}),
     (RenewLease("vop-1-0", 1), {"n1", "n2"}),

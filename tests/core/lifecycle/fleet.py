@@ -19,6 +19,7 @@ from volstore.core.lifecycle.requests import CreateVolumes
 from volstore.core.lifecycle.rows import ASSIGNED
 from volstore.core.nodes.commands import ReportNodeV2
 from volstore.core.nodes.rows import ControllerFlags, NodeFlags, calls_attribute, reported
+from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.rows import Capability, Topology, Volume
 
 NODES = ("n1", "n2")
@@ -44,13 +45,13 @@ def wanted(id="v", **changes):
 class Fleet(Machine):
     """`local`: each node's driver keeps disks on its own host. Otherwise they share one storage."""
 
-    def __init__(self, *, local=False, calls=4, **quirks):
+    def __init__(self, *, local=False, calls=4, level=LEVEL, **quirks):
         super().__init__()
         self.calls = calls
         shared = Driver(**quirks)
         self.drivers = {id: Driver({"host": id}, prefix=id, **quirks) if local else shared for id in NODES}
         self.driver = self.drivers["n1"]
-        self.measured().done(AdoptLevel(9))
+        self.measured().done(AdoptLevel(level))
         for id in NODES:
             self.up(id)
 

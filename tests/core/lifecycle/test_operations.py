@@ -11,6 +11,8 @@ from volstore.core.attachments.commands import ReportAttachmentsV2
 from volstore.core.attachments.problems import of_registry
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import ConfirmNodes, NoteRecoveryV2
+from volstore.core.classes.commands import PutClass
+from volstore.core.classes.rows import VolumeClass
 from volstore.core.lifecycle import expanding, operations, outcomes
 from volstore.core.lifecycle.reports import RenewLease, ReportCall, ReportExpansion
 from volstore.core.lifecycle.requests import (
@@ -27,7 +29,7 @@ from volstore.core.lifecycle.rows import Root
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV4
-from volstore.core.volumes.rows import Topology, TopologyRequest
+from volstore.core.volumes.rows import Topology, TopologyRequest, Volume
 
 CREATE, DELETE = CreateVolumes((wanted(),)), DeleteVolume("default", "v")
 SNAPSHOT = TakeSnapshots("default", (WantedSnapshot("v", "s"),))
@@ -87,7 +89,7 @@ def test_a_disk_that_was_only_registered_is_never_taken_or_deleted(fleet):
     fleet.fail(fleet.begun(CREATE), "DEADLINE_EXCEEDED", unanswered=True)
     fleet.done(DELETE)
     fleet.work(3000)
-    assert (list(fleet.driver.disks), problems(fleet)) == ([disk.id], [])
+    assert (list(fleet.driver.disks), problems(fleet)) == ([disk.id], ["storage-leaked"])
 
 
 def test_errors_of_the_driver_never_cost_an_older_disk_of_the_same_name(fleet):
@@ -134,7 +136,8 @@ def test_a_copy_is_begun_again_after_a_crash_but_not_while_the_driver_is_at_it(f
 
 
 def test_what_cannot_be_removed_is_shown_until_it_is_dismissed(fleet):
-    fleet.fail(fleet.begun(CREATE), "INTERNAL")
+    fleet.done(PutClass(VolumeClass(name="fast", plugin_id="p")))
+    fleet.fail(fleet.begun(CreateVolumes((Volume("v"),), classes={("default", "v"): "fast"})), "INTERNAL")
     fleet.done(DELETE)
     (clean_up,) = fleet.assigned()
     fleet.fail(clean_up.id, "PERMISSION_DENIED")

@@ -91,6 +91,7 @@ REFUSED = {
     "deleteGroupClaim": 404,
     "readVolumeOperation": 404,
     "renewLease": 409,
+    "forgetSnapshot": 404,
     "putSnapshotSchedule": 501,
     **dict.fromkeys(("createVolume", "expandVolume", "deleteVolume"), 501),
     **dict.fromkeys(("createSnapshot", "listSnapshots", "deleteSnapshot"), 501),

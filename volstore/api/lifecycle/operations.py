@@ -7,6 +7,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from operator import attrgetter
 
+from msgspec.structs import replace
+
 from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import Order
 from volstore.api.common.parameters import PLUGIN_ID
@@ -15,7 +17,16 @@ from volstore.api.common.views import View
 from volstore.common.refusals import OPERATION_RUNS
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.lifecycle import rows
-from volstore.core.lifecycle.rows import ASSIGNED, CLEAN_UP, DONE, NEVER, OPERATION, QUEUED, VolumeOperation
+from volstore.core.lifecycle.rows import (
+    ASSIGNED,
+    CLEAN_UP,
+    DONE,
+    NEVER,
+    OPERATION,
+    QUEUED,
+    FullOperation,
+    VolumeOperation,
+)
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.wording import node_name
@@ -42,7 +53,8 @@ _DOING = {
 
 class OperationView(View):
     """`Step` says for people what it does or waits for. `Executor`: the node of its present or last attempt. `Code` and
-    `Error` are of the last failure. `CSIName`: the driver's name of the disk or snapshot."""
+    `Error` are of the last failure. `CSIName`: the driver's name of the disk or snapshot. `FollowedBy`: the
+    expansion that a copy needs because its driver made it too small."""
 
     attempt: int
     csi_name: str
@@ -52,6 +64,7 @@ class OperationView(View):
     error: str
     executor: str
     external_id: str
+    followed_by: str
     id: str
     kind: str
     modify_index: int
@@ -75,6 +88,7 @@ def operation_view(one: VolumeOperation, executor_name: str = "") -> OperationVi
         error=one.error,
         executor=one.executor,
         external_id=one.external_id,
+        followed_by=followed_by(one),
         id=one.id,
         kind=one.kind,
         modify_index=one.modify_index,
@@ -89,8 +103,22 @@ def operation_view(one: VolumeOperation, executor_name: str = "") -> OperationVi
     )
 
 
+def followed_by(operation: VolumeOperation) -> str:
+    return (
+        operation.partner
+        if isinstance(operation, FullOperation) and operation.state == DONE and operation.kind == rows.CREATE
+        else ""
+    )
+
+
 def named_view(state: State, one: VolumeOperation) -> OperationView:
-    return operation_view(one, node_name(state, one.executor) if one.executor else "")
+    view = operation_view(one, node_name(state, one.executor) if one.executor else "")
+    if one.state != QUEUED or one.not_before or not one.external_id:
+        return view
+    others = (other for other in state.lifecycle.on_disk(one.plugin_id, one.external_id) if other.id != one.id)
+    if first := next((other for other in others if one.kind == rows.DELETE or other.state == ASSIGNED), None):
+        return replace(view, step=f"waiting for operation {first.id} ({first.kind}) on the same disk")
+    return view
 
 
 def _step(one: VolumeOperation, executor: str) -> str:
@@ -183,10 +211,10 @@ class Waiting:
     """A request's wait for its operations. Make it before anything is proposed: it reads the query, which may be
     malformed."""
 
-    def __init__(self, call: Call) -> None:
+    def __init__(self, call: Call, usual_seconds: float = WAIT_SECONDS) -> None:
         self._call = call
         self.detached = call.query.flag("detach")
-        seconds = call.query.wait if call.query.given("wait") else WAIT_SECONDS
+        seconds = call.query.wait if call.query.given("wait") else usual_seconds
         self._until = asyncio.get_running_loop().time() + seconds
 
     async def until(self, topic: Topic, is_over: Callable[[State], bool], seconds: float = 0.0) -> bool:
@@ -231,6 +259,8 @@ class Waiting:
         for id in () if self.detached else ids:
             try:
                 one = await self.operation(id, is_enough)
+                if expansion := followed_by(one):
+                    one = await self.operation(expansion, is_enough)
             except ApiError as error:
                 errors.append(error)
                 continue

@@ -1,5 +1,8 @@
-"""What a register does if a node agent runs the plugin's controller: it asks the driver first, and expands. A delete
-asks in the same way where a registered disk is."""
+"""What a register does if a node agent runs the plugin's controller: it asks the driver about the disk, and expands.
+
+A register changes the registry, and programs use it while drivers are away, hang or are wrong. So it waits only a
+moment for a driver, and whatever the driver says is a warning, unless the request is `strict`.
+"""
 
 from __future__ import annotations
 
@@ -9,34 +12,35 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple, replace
 
-from volstore.api.common.views import encode
+from volstore.api.lifecycle import learning
 from volstore.api.lifecycle.asking import ask
-from volstore.api.lifecycle.operations import Waiting
+from volstore.api.lifecycle.operations import WAIT_SECONDS, Waiting
 from volstore.api.lifecycle.work import capabilities_of
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.watch import work_of
 from volstore.core.attachments.rows import AttachmentKey
-from volstore.core.lifecycle import deleting, expanding, placement, texts
-from volstore.core.lifecycle.requests import MOST, DeleteVolume, RegisterAndExpand, merge_refusal, operations_in
-from volstore.core.lifecycle.rows import DONE, EXPAND, VALIDATE, Question
+from volstore.core.lifecycle import expanding, lives, placement, requests, sizes, texts
+from volstore.core.lifecycle.requests import MOST, RegisterAndExpand, merge_refusal, operations_in
+from volstore.core.lifecycle.rows import VALIDATE, Question
 from volstore.core.nodes import executors as able
-from volstore.core.rules import quoted
+from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.core.volumes.commands import RegisterVolumesV4, rewriting_refusal
-from volstore.core.volumes.rows import REDACTED, Volume
+from volstore.core.volumes.commands import RegisterVolumesV4, rewriting_refusal, stated_capacity
+from volstore.core.volumes.rows import REDACTED, Key, Volume
+from volstore.http.json.parameters import BOOLEAN, Parameter
 from volstore.http.server.call import Call
 from volstore.http.server.commit import commit, unless
 
 Warnings = list[tuple[str, str]]
 """Each with its volume's ID."""
 
+STRICT = Parameter("strict", "Wait for the plugin, and refuse what it objects to, instead of warning.", BOOLEAN)
 _LEVEL = 9
-_VALIDATE_SECONDS = 10.0
+_QUESTION_SECONDS, _ALL_SECONDS = 1.0, 3.5
+"""How long a register that isn't strict waits for one kind of answer, and for everything."""
 _NODE_SECONDS = 30.0
 """How long a request waits for a node to grow a file system."""
-_PLACES = 8
-"""The most topologies in which an unknown disk is looked for."""
 
 
 def asks_plugins(state: State, command: RegisterVolumesV4) -> bool:
@@ -52,44 +56,89 @@ def unchecked(command: RegisterVolumesV4) -> Warnings:
 
 async def register(call: Call, whole: RegisterVolumesV4, facts: FactsByVolume) -> tuple[int, Warnings]:
     """Returns an index at which all of it is done. Raises ApiError."""
-    waiting, registry = Waiting(call), call.service.registry
+    strict, registry = call.query.flag("strict"), call.service.registry
+    waiting = Waiting(call, WAIT_SECONDS if strict else _ALL_SECONDS)
     warnings: Warnings = []
 
-    async def prepare(call: Call, command: RegisterAndExpand) -> RegisterAndExpand:
+    async def prepare(call: Call, command: RegisterVolumesV4) -> RegisterVolumesV4:
         await unless(lambda state, it: rewriting_refusal(state, it) or merge_refusal(state, command))(call, command)
-        warnings.extend(await validate(call, command))
-        return command
+        warnings.extend(await validate(call, command, strict=strict))
+        warnings.extend(await _prepare_growth(call, command, strict=strict))
+        growing = requests.grown_by_register(registry.state, command)
+        if all(requests.raises_minimum(registry.state, given) for given in growing):
+            return command
+        return whole  # until all servers are upgraded, the other command would grow a disk for less
 
     done = await commit(call, RegisterAndExpand(*astuple(whole)), with_facts(prepare, facts))
-    ids = []
-    for one in filter(None, map(registry.state.lifecycle.operations.get, operations_in(done.outcome))):
-        if one.ended or able.executors(registry.state, one.plugin_id, able.EXPAND):
-            ids.append(one.id)
+    ids = operations_in(done.outcome)
+    keys = []
+    for expansion in filter(None, map(registry.state.lifecycle.operations.get, ids)):
+        if not (expansion.ended or able.executors(registry.state, expansion.plugin_id, able.EXPAND)):
+            warnings.append((expansion.volume_id, f"operation {expansion.id} expands it as soon as a controller is up"))
+            continue
+        try:
+            await waiting.succeeded([expansion.id])
+        except ApiError as error:
+            if strict:
+                error.text = f"unable to update volume: {error.text}"
+                raise
+            warnings.append((expansion.volume_id, f"its disk hasn't grown: {error.text.removeprefix('validation: ')}"))
         else:
-            warnings.append((one.volume_id, f"operation {one.id} expands it as soon as a controller is up"))
-    try:
-        await waiting.succeeded(ids)
-    except ApiError as error:
-        error.text = f"unable to update volume: {error.text}"
-        raise
-    warnings += await until_grown(call, waiting, ids)
+            keys.append((expansion.namespace, expansion.volume_id))
+    warnings += await until_grown(call, waiting, keys)
     return registry.state.index if ids else done.index, warnings
 
 
-async def until_grown(call: Call, waiting: Waiting, ids: Sequence[str]) -> Warnings:
-    """Wait a while for the nodes that have expanded disks mounted."""
+async def _prepare_growth(call: Call, command: RegisterVolumesV4, *, strict: bool) -> Warnings:
+    """Learn what the registry must know of the disks whose minimum is raised, and tell which of them can't grow."""
+    state = call.service.registry.state
+    raised = [
+        (stored, given)
+        for given in command.volumes
+        if (stored := state.volume(given.namespace, given.id)) is not None
+        and given.requested_capacity_min > max(stored.requested_capacity_min, lives.known_size(state, stored))
+        and requests.can_expand(state, given)
+    ]
+    seconds, volumes = learning.SECONDS if strict else _QUESTION_SECONDS, [stored for stored, _ in raised]
+    try:
+        await learning.learn_homes(call, volumes, seconds)
+    except ApiError as error:
+        if strict or error.status != 409:
+            raise
+        # No controller that answers knows the disk, so its expansion will fail, and be reported.
+    await learning.learn_capacities(call, volumes, seconds)
+    warnings: Warnings = []
+    for _, given in raised:
+        if (refusal := _growth_refusal(call.service.registry.state, given)) is not None:
+            if strict:
+                raise ApiError(refusal.status, f"unable to update volume: {refusal.text}")
+            warnings.append((given.id, f"its disk hasn't grown: {refusal.text.removeprefix('validation: ')}"))
+    return warnings
+
+
+def _growth_refusal(state: State, given: Volume) -> Refusal | None:
+    if (stored := state.volume(given.namespace, given.id)) is None:
+        return None
+    low, stated = given.requested_capacity_min, stated_capacity(state, stored, given)
+    if low <= max(stated, lives.known_size(state, stored)):
+        return None
+    return requests.growth_refusal(state, given) or sizes.shrink_refusal(state, stored, low, stated)
+
+
+async def until_grown(call: Call, waiting: Waiting, keys: Sequence[Key]) -> Warnings:
+    """Wait a while for the nodes that have these volumes mounted, and must still grow their file systems."""
     registry, warnings = call.service.registry, []
-    for one in () if waiting.detached else list(map(registry.state.lifecycle.operations.get, ids)):
-        if one is None or (one.kind, one.state) != (EXPAND, DONE):
+    for volume in () if waiting.detached else [registry.state.volume(*key) for key in keys]:
+        if volume is None:
             continue
-        for row in registry.state.attachments.of_volume(one.plugin_id, one.external_id):
+        for row in registry.state.attachments.of_volume(volume.plugin_id, volume.external_id):
             if not any(claim.reported for claim in row.claims):
                 continue
             in_time = await waiting.until(work_of(row.node_id), _Grown(row.key), _NODE_SECONDS)
             disk = registry.state.lifecycle.disks.get(row.key[:2])
             if disk is not None and (disk.expand_error or not in_time):
                 why = disk.expand_error or f"node {row.node_id} is still at it"
-                warnings.append((one.volume_id, f"its disk has grown, but its file system hasn't yet: {why}"))
+                warnings.append((volume.id, f"its disk has grown, but its file system hasn't yet: {why}"))
                 break
     return warnings
 
@@ -109,9 +158,9 @@ class _Validated(Struct):
     message: str = ""
 
 
-async def validate(call: Call, command: RegisterVolumesV4) -> Warnings:
-    """Raises ApiError if a driver says no. A controller may know only its own host's disks, so one in each topology is
-    asked. Whatever leaves the question open is a warning."""
+async def validate(call: Call, command: RegisterVolumesV4, *, strict: bool = True) -> Warnings:
+    """Ask the drivers about the volumes. A controller may know only its own host's disks, so one in each topology is
+    asked. Whatever leaves the question open is a warning. So is a driver's no, but if `strict` that raises ApiError."""
     state, warnings = call.service.registry.state, []
     asked: list[tuple[Volume, int, bool]] = []
     questions: list[Question] = []
@@ -119,53 +168,31 @@ async def validate(call: Call, command: RegisterVolumesV4) -> Warnings:
         if not placement.is_served(state, given.plugin_id):
             continue
         volume = _as_registered(state, given, keep_secrets=command.keep_secrets)
-        nodes, is_all = _to_ask(state, volume)
+        if not strict and _is_as_before(state, volume):
+            continue
+        nodes, is_all = learning.to_ask(state, volume)
         if not nodes:
             warnings.append((given.id, f"it isn't checked: {able.why_no_executor(state, volume.plugin_id)}"))
             continue
         asked.append((volume, len(nodes), is_all))
-        questions += [_question(volume, node_id) for node_id in nodes]
-    answers = await ask(call, questions, _VALIDATE_SECONDS) if questions else []
+        questions += [learning.validation(volume, node_id) for node_id in nodes]
+    answers = await ask(call, questions, learning.SECONDS if strict else _QUESTION_SECONDS) if questions else []
     for volume, count, is_all in asked:
-        if text := _judged(volume, answers[:count], is_all=is_all):
-            warnings.append((volume.id, f"it isn't checked: {text}"))
+        verdict = _judged(volume, answers[:count], is_all=is_all)
         del answers[:count]
+        if isinstance(verdict, Refusal) and strict:
+            raise ApiError(*verdict)
+        if isinstance(verdict, Refusal):
+            warnings.append((volume.id, f"its plugin objects: {verdict.text.removeprefix('validation: ')}"))
+        elif verdict:
+            warnings.append((volume.id, f"it isn't checked: {verdict}"))
     return warnings
 
 
-def _to_ask(state: State, volume: Volume) -> tuple[list[str], bool]:
-    """A node in each topology that may have the disk, and whether no other controller may know it."""
-    executors = able.executors(state, volume.plugin_id, able.VALIDATE)
-    fitting = placement.fitting(executors, volume.topologies) or executors
-    places = list({tuple(sorted(one.topology.items())): one for one in reversed(fitting)}.values())
-    plugin = state.plugin(volume.plugin_id)
-    is_all = len(places) <= _PLACES and plugin is not None and plugin.controllers_expected == len(executors)
-    return [one.node_id for one in places[:_PLACES]], is_all or not any(one.topology for one in places)
-
-
-async def located(call: Call, command: DeleteVolume) -> DeleteVolume:
-    """With the home of a registered disk without a topology. A driver that keeps disks on their host would say anywhere
-    else that it has deleted it. Raises ApiError if the disk may be where nobody can be asked."""
-    if call.service.registry.state.volume(command.namespace, command.id) is None:
-        await call.barrier()
-    state = call.service.registry.state
-    volume = state.volume(command.namespace, command.id)
-    if volume is None or volume.topologies or not volume.external_id or deleting.in_use(state, volume):
-        return command
-    disk, (nodes, is_all) = state.lifecycle.disk_of(volume), _to_ask(state, volume)
-    is_begun = state.lifecycle.barring(volume.plugin_id, volume.external_id, state.log_time) is not None
-    if (disk is not None and disk.csi_name) or is_begun or (is_all and len(nodes) < 2):
-        return command
-    volume = replace(volume, secrets=volume.secrets | command.secrets)
-    answers = await ask(call, [_question(volume, node_id) for node_id in nodes], _VALIDATE_SECONDS)
-    codes = [one.code if one is not None else "" for one in answers]
-    if "OK" in codes:
-        is_everywhere = is_all and set(codes) == {"OK"}
-        return command if is_everywhere else replace(command, home=nodes[codes.index("OK")])
-    if "NOT_FOUND" in codes and not (is_all and set(codes) == {"NOT_FOUND"}):
-        text = f"volume {volume.id} may lie at a controller of plugin {volume.plugin_id} that can't be asked"
-        raise ApiError(409, f"controller delete volume: {text}: repeat this later, or deregister the volume")
-    return command
+def _is_as_before(state: State, volume: Volume) -> bool:
+    """Whether the driver would be asked about the disk and the capabilities that the volume has already."""
+    old = state.volume(volume.namespace, volume.id)
+    return old is not None and (old.external_id, capabilities_of(old)) == (volume.external_id, capabilities_of(volume))
 
 
 def _as_registered(state: State, given: Volume, *, keep_secrets: bool) -> Volume:
@@ -184,34 +211,24 @@ def _as_registered(state: State, given: Volume, *, keep_secrets: bool) -> Volume
     )
 
 
-def _question(volume: Volume, node_id: str) -> Question:
-    args = {
-        "volume_id": volume.external_id,
-        "volume_context": volume.context,
-        "volume_capabilities": capabilities_of(volume),
-        "parameters": volume.parameters,
-    }
-    return Question(
-        call=VALIDATE, plugin_id=volume.plugin_id, node_id=node_id, args=encode(args), secrets=volume.secrets
-    )
-
-
-def _judged(volume: Volume, answers: Sequence[Question | None], *, is_all: bool) -> str:
-    """Why the question is open; "" if the driver has no objection. Raises ApiError if it has one. `is_all`: every
-    controller that may know the disk was asked."""
-    known = [one for one in answers if one is None or one.code != "NOT_FOUND"]
-    one = next((one for one in known if one is not None and one.code == "OK"), (known or answers)[0])
-    if one is None:
+def _judged(volume: Volume, answers: Sequence[Question | None], *, is_all: bool) -> Refusal | str:
+    """The driver's objection, or why the question is open; "" if there is nothing to say. `is_all`: every controller
+    that may know the disk was asked."""
+    known = [answer for answer in answers if answer is None or answer.code != "NOT_FOUND"]
+    answer = next((answer for answer in known if answer is not None and answer.code == "OK"), (known or answers)[0])
+    if answer is None:
         return f"plugin {volume.plugin_id} didn't answer in time"
-    if one.code != "OK":
-        refusal = texts.of_driver(VALIDATE, one.code, one.message, disk=volume.external_id)
-        if one.code == "INVALID_ARGUMENT" or (one.code == "NOT_FOUND" and is_all):
-            raise ApiError(*refusal)
-        return refusal.text.removeprefix("validation: ")
+    if answer.code == "UNIMPLEMENTED":  # it never will, and its user can do nothing about that
+        return ""
+    if answer.code != "OK":
+        refusal = texts.of_driver(VALIDATE, answer.code, answer.message, disk=volume.external_id)
+        is_objection = answer.code == "INVALID_ARGUMENT" or (answer.code == "NOT_FOUND" and is_all)
+        return refusal if is_objection else refusal.text.removeprefix("validation: ")
     try:
-        read = msgspec.json.decode(one.answer, type=_Validated)
+        read = msgspec.json.decode(answer.answer, type=_Validated)
     except msgspec.DecodeError as error:
         return f"plugin {volume.plugin_id} answered with what CSI doesn't allow: {error}"
-    if read.confirmed is None and read.message:
-        raise ApiError(400, f"validation: controller validate volume: volume validation failed: {quoted(read.message)}")
-    return ""
+    if read.confirmed is not None:
+        return ""
+    why = quoted(read.message) if read.message else "the plugin doesn't confirm the capabilities, and gives no reason"
+    return Refusal(400, f"validation: controller validate volume: volume validation failed: {why}")

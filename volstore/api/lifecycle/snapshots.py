@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
+from itertools import islice
 from operator import attrgetter
 
 from msgspec import Struct
@@ -13,16 +15,25 @@ from volstore.api.common.parameters import PLUGIN_ID
 from volstore.api.common.resource import Events, Resource, Right, Watched
 from volstore.api.common.schemas import IDENTIFIER, NAME, TEXT_MAP
 from volstore.api.common.views import View, encode
+from volstore.api.lifecycle import learning
 from volstore.api.lifecycle.asking import header_secrets, page
 from volstore.api.lifecycle.operations import DETACH, VOLUME_ID, OperationView, Waiting
 from volstore.api.lifecycle.volumes import WRITES, BegunView, answer, may_change
 from volstore.api.lifecycle.work import CsiSnapshot
-from volstore.core.lifecycle import placement, rows
-from volstore.core.lifecycle.requests import MOST, DeleteSnapshot, TakeSnapshots, WantedSnapshot, operations_in
-from volstore.core.lifecycle.rows import VOLUME_SNAPSHOT, VolumeSnapshot
+from volstore.core.lifecycle import lives, placement, rows, sizes
+from volstore.core.lifecycle.requests import (
+    MOST,
+    DeleteSnapshot,
+    ForgetSnapshot,
+    TakeSnapshots,
+    WantedSnapshot,
+    operations_in,
+)
+from volstore.core.lifecycle.rows import VOLUME_SNAPSHOT, VolumeSnapshot, full_snapshot
 from volstore.core.nodes.executors import LIST_SNAPSHOTS
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.core.volumes.rows import Volume
 from volstore.http.auth.rights import LIST_VOLUMES, Need
 from volstore.http.json.parameters import (
     BLOCKING,
@@ -46,8 +57,12 @@ from volstore.http.watch.waiters import NOTHING
 
 class SnapshotView(View):
     """`ID` and `ExternalSourceVolumeID` are the driver's. `CreateTime`: seconds since 1970. Of a snapshot that wasn't
-    taken here, only what the driver lists is known."""
+    taken here, only what the driver lists is known.
 
+    `Class` and `SourceCapacity` are its source's at the time. `SourceDeleted`: the source's disk is gone, whatever has
+    its name now. `Parameters` and `Secrets` are null, as in Nomad."""
+
+    class_: str
     create_index: int
     create_time: int
     external_source_volume_id: str
@@ -56,9 +71,13 @@ class SnapshotView(View):
     modify_index: int
     name: str
     namespace: str
+    parameters: dict[str, str] | None
     plugin_id: str
     scheduled: bool
+    secrets: dict[str, str] | None
     size_bytes: int
+    source_capacity: int
+    source_deleted: bool
     source_volume_id: str
 
 
@@ -70,12 +89,16 @@ class SnapshotsView(View):
 class TakenView(View):
     """`Snapshots`: those that exist by now. `Operations`: those that the request began or joined."""
 
+    next_token: str
     operations: list[OperationView]
     snapshots: list[SnapshotView]
 
 
-def snapshot_view(row: VolumeSnapshot) -> SnapshotView:
+def snapshot_view(state: State, row: VolumeSnapshot) -> SnapshotView:
+    has_source = lives.has_source(state, row)
+    disk = state.lifecycle.disks.get((row.plugin_id, row.external_id)) if has_source else None
     return SnapshotView(
+        class_=full_snapshot(row).class_name or (disk.class_name if disk is not None else ""),
         create_index=row.create_index,
         create_time=row.created,
         external_source_volume_id=row.external_id,
@@ -84,13 +107,19 @@ def snapshot_view(row: VolumeSnapshot) -> SnapshotView:
         modify_index=row.modify_index,
         name=row.name,
         namespace=row.namespace,
+        parameters=None,
         plugin_id=row.plugin_id,
         scheduled=row.scheduled,
+        secrets=None,
         size_bytes=row.size,
+        source_capacity=sizes.of_source(state, row),
+        source_deleted=not has_source,
         source_volume_id=row.volume_id,
     )
 
 
+_SIZE_SECONDS = 2.0
+"""How long a snapshot waits to learn its source's capacity."""
 _LISTS = Right(LIST_VOLUMES)
 SNAPSHOTS = Resource[VolumeSnapshot](
     kind=VOLUME_SNAPSHOT,
@@ -98,10 +127,9 @@ SNAPSHOTS = Resource[VolumeSnapshot](
     id=attrgetter("key"),
     namespace=attrgetter("namespace"),
     right=_LISTS,
-    view=lambda state, row: snapshot_view(row),
-    item=snapshot_view,
+    view=snapshot_view,
     schema=schema_of(SnapshotView),
-    order=Order(lambda row: f"{row.create_index:020}.{row.key}", sort=True),
+    order=Order(attrgetter("position"), sort=True),
     missing_id="missing SnapshotID",
     not_found="snapshot not found",
     events=Events(
@@ -118,10 +146,20 @@ def _ours(call: Call) -> Query:
     query = call.query
     namespace, volume_id, plugin_id = query.namespace, query.text("volume_id"), query.text("plugin_id")
     prefix = query.text("prefix")
+
+    def among(state: State) -> Iterable[VolumeSnapshot]:
+        """As few rows as an index allows."""
+        if namespace != "*" and volume_id:
+            return state.lifecycle.snapshots_of(namespace, volume_id)
+        if namespace == "*" or plugin_id or prefix or query.text("filter") or not query.per_page:
+            return state.lifecycle.snapshots
+        ordered = state.lifecycle.snapshots_from(namespace, query.text("next_token"), reverse=query.reverse)
+        return islice(ordered, query.per_page + 1)
+
     return SNAPSHOTS.list_where(
         call,
         lambda row: volume_id in ("", row.volume_id) and plugin_id in ("", row.plugin_id) and row.id.startswith(prefix),
-        (lambda state: state.lifecycle.snapshots_of(namespace, volume_id)) if volume_id and namespace != "*" else None,
+        among,
     )
 
 
@@ -150,6 +188,7 @@ async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply
         if owner is None or acl.allows_one(LIST_VOLUMES, owner.namespace):
             views.append(
                 SnapshotView(
+                    class_="",
                     create_index=row.create_index if row else 0,
                     create_time=one.creation_time.seconds,
                     external_source_volume_id=one.source_volume_id,
@@ -158,9 +197,13 @@ async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply
                     modify_index=row.modify_index if row else 0,
                     name=row.name if row else "",
                     namespace=owner.namespace if owner else "",
+                    parameters=None,
                     plugin_id=plugin_id,
                     scheduled=row is not None and row.scheduled,
+                    secrets=None,
                     size_bytes=one.size_bytes,
+                    source_capacity=sizes.of_source(state, row) if row else 0,
+                    source_deleted=row is not None and not lives.has_source(state, row),
                     source_volume_id=row.volume_id if row else "",
                 )
             )
@@ -185,15 +228,35 @@ _SNAPSHOT: Object[WantedSnapshot] = Object(
 _WANTED: Object[_Wanted] = Object(_Wanted, {"Snapshots": ("snapshots", ListOf(_SNAPSHOT, most=MOST))}, passed=REQUESTS)
 
 
+async def _before_take(call: Call, command: TakeSnapshots) -> TakeSnapshots:
+    """Learn where the sources lie, and how large they are if nobody knows: a restore needs that."""
+    volumes = await learning.registered(call, [(command.namespace, wanted.volume_id) for wanted in command.wanted])
+    await learning.learn_homes(call, volumes)
+    state = call.service.registry.state
+    await learning.learn_capacities(
+        call, [volume for volume in volumes if _may_tell_size(state, volume)], _SIZE_SECONDS
+    )
+    return command
+
+
+def _may_tell_size(state: State, volume: Volume) -> bool:
+    """A driver that stated no capacity when it made the disk lists none either."""
+    disk = state.lifecycle.disk_of(volume)
+    return not lives.known_size(state, volume) and (disk is None or not disk.csi_name)
+
+
 async def _take(call: Call) -> Reply:
     waiting, wanted, namespace = Waiting(call), read_json(call.body, _WANTED).snapshots, call.query.namespace
-    done = await commit(call, TakeSnapshots(namespace, wanted))
+    done = await commit(call, TakeSnapshots(namespace, wanted), _before_take)
     state, ids = call.service.registry.state, operations_in(done.outcome)
     plugins = {one.volume_id: row.plugin_id for one in wanted if (row := state.volume(namespace, one.volume_id))}
     await waiting.succeeded(ids, attrgetter("snapshot_id"))
     named = call.service.registry.state.lifecycle.snapshot_named
     found = (named(plugins.get(one.volume_id, ""), namespace, one.name) for one in wanted)
-    return answer(call, TakenView(waiting.views(ids), [snapshot_view(row) for row in found if row]))
+    return answer(
+        call,
+        TakenView("", waiting.views(ids), [snapshot_view(call.service.registry.state, row) for row in found if row]),
+    )
 
 
 async def _delete(call: Call) -> Reply:
@@ -204,6 +267,23 @@ async def _delete(call: Call) -> Reply:
     return answer(call, BegunView(waiting.views(ids)) if waiting.detached else None)
 
 
+async def _forget(call: Call) -> Reply:
+    query = call.query
+    command = ForgetSnapshot(query.namespace, query.text("plugin_id"), query.text("snapshot_id"))
+    return (await commit(call, command)).reply()
+
+
+_SNAPSHOT_ID = Parameter("snapshot_id", "The snapshot's ID at its provider.")
+_WRITES_ITS_NAMESPACE = 'csi-write-volume in the snapshot\'s namespace, and plugin { policy = "read" }'
+FORGET = Write(
+    route="DELETE /v1/snapshots",
+    name="forgetSnapshot",
+    denial=_WRITES_ITS_NAMESPACE,
+    summary="Remove a snapshot from the registry, and leave it at its plugin",
+    parameters=(NAMESPACE, PLUGIN_ID, _SNAPSHOT_ID),
+    statuses=(404,),
+    reply=_forget,
+)
 LIST = Read(
     route="GET /v1/snapshots",
     name="listVolumeSnapshots",
@@ -240,16 +320,9 @@ TAKE = Write(
 DELETE = Write(
     route="DELETE /v1/volumes/snapshot",
     name="deleteSnapshot",
-    denial='csi-write-volume in the snapshot\'s namespace, and plugin { policy = "read" }',
+    denial=_WRITES_ITS_NAMESPACE,
     summary="Delete a snapshot through its plugin",
-    parameters=(
-        NAMESPACE,
-        PLUGIN_ID,
-        Parameter("snapshot_id", "The snapshot's ID at its provider."),
-        DETACH,
-        WAIT,
-        *READS,
-    ),
+    parameters=(NAMESPACE, PLUGIN_ID, _SNAPSHOT_ID, DETACH, WAIT, *READS),
     statuses=(404, 501, 502),
     takes_secrets=True,
     reply=_delete,

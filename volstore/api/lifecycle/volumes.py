@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import Any
 
@@ -14,15 +14,17 @@ from volstore.api.common.large_views import AT_ONCE_BYTES
 from volstore.api.common.resource import immediate
 from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.common.views import View, encode
+from volstore.api.lifecycle import learning
 from volstore.api.lifecycle.asking import header_secrets
 from volstore.api.lifecycle.operations import DETACH, OperationView, Waiting, named_view
-from volstore.api.lifecycle.registering import located, until_grown
+from volstore.api.lifecycle.registering import until_grown
 from volstore.api.lifecycle.work import root_view
 from volstore.api.volumes.body import REGISTER, listed
 from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.views import Sees, VolumeView, nobody, volume_view, weight_of_claims, without_claims
 from volstore.core.acl.callers import Rights, sees_allocation
+from volstore.core.lifecycle import expanding, lives, sizes
 from volstore.core.lifecycle.requests import MOST, CreateVolumes, DeleteVolume, ExpandVolume, may_write, operations_in
 from volstore.core.lifecycle.rows import CREATE, LEAKED
 from volstore.core.state import State
@@ -35,7 +37,7 @@ from volstore.http.json.reader import PIECE_BYTES, InvalidBody, read_json
 from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import REQUESTS, Integer, Object, SchemaError
 from volstore.http.server.call import Call, path_disagrees
-from volstore.http.server.commit import commit, unless
+from volstore.http.server.commit import commit, further, unless
 from volstore.http.server.declaration import Local, NotFound, Read, Write
 from volstore.http.server.registry import Contact, freshness
 
@@ -121,16 +123,48 @@ def _create_command(call: Call) -> tuple[CreateVolumes, FactsByVolume]:
 
 async def _create(call: Call) -> Reply:
     waiting, (command, facts) = Waiting(call), _create_command(call)
-    done = await commit(call, command, with_facts(unless(rewriting_refusal), facts))
+    done = await commit(call, command, with_facts(_before_create, facts))
     keys = [(volume.namespace, volume.id) for volume in command.volumes]
     return await _finished(call, waiting, operations_in(done.outcome), keys)
 
 
-async def _finished(call: Call, waiting: Waiting, ids: Sequence[str], keys: Iterable[Key]) -> Reply:
+async def _before_create(call: Call, command: CreateVolumes) -> CreateVolumes:
+    """Learn where the sources of clones lie, and what an expansion must know of the volumes that exist."""
+    await unless(rewriting_refusal)(call, command)
+    state = call.service.registry.state
+    for given in command.volumes:
+        key = given.namespace, given.id
+        stored, its_class = state.volume(*key), state.classes.get(command.classes.get(key, ""))
+        if stored is None and given.clone_id:
+            source = state.first_on_disk(its_class.plugin_id if its_class else given.plugin_id, given.clone_id)
+            await learning.learn_homes(call, [source] if source else [])
+            await learning.learn_capacities(call, [source] if source and not lives.known_size(state, source) else [])
+        low, high = given.requested_capacity_min, given.requested_capacity_max
+        if stored is not None and not (command.if_missing or its_class) and expanding.grows(state, stored, low, high):
+            await _before_growth(call, stored, low)
+    return command
+
+
+async def _before_growth(call: Call, volume: Volume, low: int) -> None:
+    """Raises ApiError if the disk might shrink. From level 10 on, the command itself checks that."""
+    state = call.service.registry.state
+    if not lives.in_force(state) and (refusal := sizes.shrink_refusal(state, volume, low)):
+        raise ApiError(*refusal)
+    await learning.learn_homes(call, [volume])
+    await learning.learn_capacities(call, [volume])
+
+
+async def _finished(call: Call, waiting: Waiting, ids: Sequence[str], keys: Sequence[Key]) -> Reply:
     await waiting.succeeded(ids)
-    warnings = await until_grown(call, waiting, ids)
+    warnings = await until_grown(call, waiting, () if call.query.flag("if_missing") else keys)
     state, rights = call.service.registry.state, caller_rights(call)
     rows = list(filter(None, (state.volume(*key) for key in keys)))
+    for row in rows:
+        disk = state.lifecycle.disk_of(row)
+        if (row.snapshot_id or row.clone_id) and disk is not None and 0 < row.capacity < disk.asked[0]:
+            warnings.append(
+                (row.id, f"its plugin gave it only {sizes.exactly(row.capacity)}, which is less than asked")
+            )
     sees: Sees = nobody if rights is None else partial(sees_allocation, state, rights)
     is_crowded = sum(weight_of_claims(state, row) for row in rows) > AT_ONCE_BYTES
 
@@ -161,11 +195,16 @@ def answer(call: Call, view: View | None) -> Reply:
 class _Bounds(Struct, frozen=True):
     low: int = 0
     high: int = 0
+    current: int = 0
 
 
 _BOUNDS: Object[_Bounds] = Object(
     _Bounds,
-    {"RequestedCapacityMin": ("low", Integer(minimum=0)), "RequestedCapacityMax": ("high", Integer(minimum=0))},
+    {
+        "RequestedCapacityMin": ("low", Integer(minimum=0)),
+        "RequestedCapacityMax": ("high", Integer(minimum=0)),
+        "CurrentCapacity": ("current", Integer(minimum=0)),
+    },
     passed=REQUESTS,
 )
 
@@ -175,19 +214,29 @@ async def _expand(call: Call) -> Reply:
     if not bounds.low:
         raise ApiError(400, "validation: missing RequestedCapacityMin: the bytes that the volume shall have")
     key = call.query.namespace, call.path_id(MISSING_ID)
-    done = await commit(call, ExpandVolume(*key, bounds.low, bounds.high))
+
+    async def prepare(call: Call, command: ExpandVolume) -> ExpandVolume:
+        for volume in await learning.registered(call, [key]):
+            if bounds.current:
+                note = learning.note_of(call.service.registry.state, volume)
+                await commit(further(call), replace(note, capacity=bounds.current))
+            if bounds.low > lives.known_size(call.service.registry.state, volume):
+                await _before_growth(call, volume, bounds.low)
+        return command
+
+    done = await commit(call, ExpandVolume(*key, bounds.low, bounds.high), prepare)
     return await _finished(call, waiting, operations_in(done.outcome), [key])
 
 
 async def _delete(call: Call) -> Reply:
     waiting = Waiting(call)
     command = DeleteVolume(call.query.namespace, call.path_id(MISSING_ID), header_secrets(call))
-    done = await commit(call, command, located)
+    done = await commit(call, command, learning.located)
     ids = operations_in(done.outcome)
     if waiting.detached:
         return answer(call, BegunView(waiting.views(ids)))
     one = await waiting.operation(ids[0], lambda one: False)
-    if one.kind != CREATE:
+    if one.kind != CREATE or one.state == LEAKED:
         await waiting.succeeded(ids)
     elif one.partner:  # the create is cancelled, and this removes what it has made
         clean_up = await waiting.operation(one.partner, lambda one: one.rounds)

@@ -21,9 +21,9 @@ from volstore.api.attachments.views import (
 from volstore.api.common.views import encode
 from volstore.core.acl.callers import Rights
 from volstore.core.commands import Command
-from volstore.core.lifecycle import questions, rows
+from volstore.core.lifecycle import parameters, questions, rows, sizes
 from volstore.core.lifecycle.reports import AnswerQuestion, RenewLease, ReportCall, ReportExpansion
-from volstore.core.lifecycle.rows import CallResult, Disk, VolumeOperation
+from volstore.core.lifecycle.rows import CallResult, Disk, FullOperation, VolumeOperation
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.store.logtime import MAX_STEP
@@ -90,16 +90,20 @@ def args_of(one: VolumeOperation) -> dict[str, Any]:
     if one.call == rows.REMOVE_SNAPSHOT:
         return {"snapshot_id": one.snapshot_id}
     if one.call == rows.CUT_SNAPSHOT:
-        return {"source_volume_id": one.external_id, "name": one.csi_name, "parameters": one.parameters}
+        return {"source_volume_id": one.external_id, "name": one.csi_name, "parameters": parameters.for_the_driver(one)}
     volume = one.volume
     assert volume is not None
     args: dict[str, Any] = {}
-    if volume.requested_capacity_min or volume.requested_capacity_max:
-        low, high = volume.requested_capacity_min, volume.requested_capacity_max
+    low, high = sizes.asked_of_driver(one)
+    if low or high:
         args["capacity_range"] = {"required_bytes": low, "limit_bytes": high}
     if one.call == rows.EXPAND_VOLUME:
         return args | {"volume_id": one.external_id, "volume_capability": capabilities_of(volume)[0]}
-    args |= {"name": one.csi_name, "volume_capabilities": capabilities_of(volume), "parameters": volume.parameters}
+    args |= {
+        "name": one.csi_name,
+        "volume_capabilities": capabilities_of(volume),
+        "parameters": parameters.for_the_driver(one),
+    }
     if one.with_source and volume.snapshot_id:
         args["volume_content_source"] = {"snapshot": {"snapshot_id": volume.snapshot_id}}
     if one.with_source and volume.clone_id:
@@ -109,6 +113,8 @@ def args_of(one: VolumeOperation) -> dict[str, Any]:
             "requisite": [{"segments": place.segments or {}} for place in request.required],
             "preferred": [{"segments": place.segments or {}} for place in request.preferred],
         }
+    elif isinstance(one, FullOperation) and one.offered:
+        args["accessibility_requirements"] = {"requisite": [{"segments": place.segments} for place in one.offered]}
     return args
 
 

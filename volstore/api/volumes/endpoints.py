@@ -418,6 +418,7 @@ REGISTER_VOLUMES = Write(
     parameters=(
         NAMESPACE,
         Parameter("keep_secrets", "An existing volume keeps its secrets if none are given.", BOOLEAN),
+        registering.STRICT,
         INDEX,
         WAIT,
     ),

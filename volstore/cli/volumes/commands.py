@@ -194,10 +194,11 @@ def _print_list(kind: str, volumes: Sequence[dict[str, Any]], *, verbose: bool, 
 )
 @click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
 @click.option("--create-only", is_flag=True, help="Refuse CSI volumes that exist. Nomad's servers ignore this.")
+@click.option("--strict", is_flag=True, help="Wait for the plugin, and fail if it objects. [only warn]")
 @host_volume_id
 @policy_override
 @connected
-def register(client: SyncClient, file: str, volume_id: str, create_only: bool) -> None:
+def register(client: SyncClient, file: str, volume_id: str, create_only: bool, strict: bool) -> None:
     """Register the volumes in FILE, in Nomad's HCL or JSON; `-` is stdin.
 
     JSON may also be the API's body, the output of `volume status --json ID`, or a list of volumes; HCL may have many
@@ -226,7 +227,9 @@ def register(client: SyncClient, file: str, volume_id: str, create_only: bool) -
     registered: list[str] = []
     for namespace, volumes in by_namespace.items():
         try:
-            _register(client, namespace, volumes, keep_secrets=parsed.keeps_secrets, create_only=create_only)
+            _register(
+                client, namespace, volumes, keep_secrets=parsed.keeps_secrets, create_only=create_only, strict=strict
+            )
         except ClientError as error:
             before = f"; registered before it: {', '.join(registered)}" if registered else ""
             raise Failed(f"Error registering volume: {error}{before}") from None
@@ -236,13 +239,21 @@ def register(client: SyncClient, file: str, volume_id: str, create_only: bool) -
 
 
 def _register(
-    client: SyncClient, namespace: str, volumes: list[dict[str, Any]], *, keep_secrets: bool, create_only: bool
+    client: SyncClient,
+    namespace: str,
+    volumes: list[dict[str, Any]],
+    *,
+    keep_secrets: bool,
+    create_only: bool,
+    strict: bool,
 ) -> None:
     """Register the volumes of one namespace in one request.
 
     Its path names the first; the server accepts any of them.
     """
     parameters = {"namespace": namespace} if namespace else {}
+    if strict:
+        parameters["strict"] = "true"
     if keep_secrets:
         parameters["keep_secrets"] = "true"
     path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"

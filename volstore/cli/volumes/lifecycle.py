@@ -104,13 +104,15 @@ def _source(client: SyncClient, class_name: str, snapshot: str, clone: str) -> d
     if snapshot:
         found = find_snapshot(client, snapshot)
         named, origin = {"SnapshotID": found["ID"]}, found["SourceVolumeID"]
+        class_name = class_name or found.get("Class", "")
+        origin = "" if found.get("SourceDeleted") else origin
     with failing("querying the source"):
         if clone:
             named = {"CloneID": client.get(_path(clone))["ExternalID"] or clone}
         if not class_name and origin:
             class_name = (_if_there(client, _path(origin, "/disk")) or {}).get("Class", "")
     if not class_name:
-        raise Failed("Error creating volume: its source is of no class, or is deleted; name one with --class")
+        raise Failed("Error creating volume: its source is of no class; name one with --class")
     return {**named, "Class": class_name}
 
 
@@ -124,16 +126,23 @@ def _create(
     if detach and not follow(client, answer, detach=True):
         return
     made = {(one["Namespace"], one["ID"]): one["ExternalID"] for one in answer["Volumes"] or ()}
-    errors = []
+    copies = all(volume.get("CloneID") or volume.get("SnapshotID") for volume in volumes)
+    errors, unchanged = [], set(made) if "Operations" in answer else set()
     for one in answer.get("Operations") or ():
         key = one["Namespace"], one["VolumeID"]
+        unchanged.discard(key)
         try:
             made[key] = wait_for(client, one["ID"]).external_id
         except ClientError as error:
             made.pop(key, None)
             errors.append(f"Error creating volume{f' {key[1]}' if len(volumes) > 1 else ''}: {error}")
     for (namespace, id), external_id in made.items():
-        echo(f"Created external volume {external_id} with ID {id}")
+        if (namespace, id) in unchanged and copies:
+            echo(f'Volume "{id}" exists already, and keeps its content: nothing was copied')
+        else:
+            echo(f"Created external volume {external_id} with ID {id}")  # scripts read Nomad's line, also of a repeat
+            if (namespace, id) in unchanged:
+                complain(f'Volume "{id}" exists already, and keeps its disk')
         if verbose:
             with failing("querying volume"):
                 show_volume(client.get(_path(id), namespace=namespace), verbose=True)
@@ -146,22 +155,40 @@ def _create(
 @click.command(cls=SingleDash, short_help="Make a volume larger.", examples=["volstore volume expand db1 --size 20GiB"])
 @_ID
 @click.option("--size", type=Size(), required=True, help="The new size, like 20GiB.")
+@click.option("--current-size", type=Size(), help="The size that the disk has now, if its plugin doesn't tell.")
 @detach_option
 @connected
-def expand(client: SyncClient, volume_id: str, size: int, detach: bool) -> None:
+def expand(client: SyncClient, volume_id: str, size: int, current_size: int | None, detach: bool) -> None:
     """Have the plugin grow the volume with exactly this ID. Volumes never shrink.
 
-    Its file system grows where it is mounted to write, or else at the next such mount.
+    Its file system grows where it is mounted to write, or else at the next such mount. The exit code is 1 if a node
+    that has it mounted can't grow the file system.
     """
     with failing("expanding volume"):
-        answer = begin(client, "PUT", _path(volume_id, "/expand"), {}, {"RequestedCapacityMin": size})
+        asked = {"RequestedCapacityMin": size} | ({"CurrentCapacity": current_size} if current_size else {})
+        answer = begin(client, "PUT", _path(volume_id, "/expand"), {}, asked)
         if not follow(client, answer, detach=detach):
             return
+        if not detach:
+            _wait_for_file_system(client, volume_id)
         capacity = bytes_text((_if_there(client, _path(volume_id)) or {}).get("Capacity", size))
     if answer.get("Operations"):
         echo(f'Expanded volume "{volume_id}" to {capacity}')
     else:
         echo(f'Volume "{volume_id}" has {capacity} already')
+
+
+def _wait_for_file_system(client: SyncClient, volume_id: str) -> None:
+    """A request that asks for nothing more waits for the nodes that must still grow the file system. Raises Failed."""
+    while True:
+        warnings = client.request("PUT", _path(volume_id, "/expand"), {"wait": "5s"}, {"RequestedCapacityMin": 1})[
+            "Warnings"
+        ]
+        disk = _if_there(client, _path(volume_id, "/disk"))
+        if not warnings or (disk is not None and not disk["ExpandTo"]):
+            return
+        if disk is None or disk["ExpandError"]:
+            raise Failed(f"Error expanding volume: {warnings.splitlines()[-1].removeprefix('* ')}")
 
 
 @click.command(

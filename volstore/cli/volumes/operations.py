@@ -81,7 +81,10 @@ def wait_for(client: SyncClient, operation_id: str) -> Operation:
     goes_on = f"The operation goes on: {command_line('volume operation wait', operation_id)}"
     try:
         with _steps() as show, SyncClient(client.connection, patience=_PATIENCE) as patient:
-            return patient.wait(operation_id, progress=show)
+            done = patient.wait(operation_id, progress=show)
+            if done.kind == "create" and (expansion := patient.get(_path(operation_id)).get("FollowedBy")):
+                patient.wait(expansion, progress=show)
+            return done
     except KeyboardInterrupt:
         complain(goes_on)
         raise
@@ -202,10 +205,16 @@ def wait(client: SyncClient, operation_id: str) -> None:
 def cancel(client: SyncClient, operation_id: str) -> None:
     """Cancel an operation, or dismiss one that has leaked.
 
-    A disk or snapshot that it may have made is deleted.
+    A disk or snapshot that the operation has made is deleted. One that may be older than the request stays, and the
+    operation is then listed as leaked.
     """
     with failing("cancelling operation"):
         if "VolumeID" not in client.get(_path(operation_id)):
             raise Failed(f"Error: it attaches or detaches a disk; see {command_line('node cancel -h')}")
         client.delete(_path(operation_id))
+        after = client.get(_path(operation_id))
     echo(f"Cancelled operation {operation_id}")
+    if after["State"] == "leaked":
+        complain(
+            f"Warning: {after['Error']}. To dismiss this, run {command_line('volume operation cancel', operation_id)}"
+        )

@@ -41,8 +41,13 @@ def _table_as_nomads(snapshots: Sequence[dict[str, Any]], *, verbose: bool) -> N
 
 
 def snapshot_table(snapshots: Sequence[dict[str, Any]]) -> None:
+    """The last column is there only if it has something to say."""
+    heads = ["Name", "Volume ID", "Size", "Create Time", "Ready?", "Scheduled", "Snapshot ID"]
     rows = [[one["Name"], one["SourceVolumeID"], *_facts(one), one["Scheduled"], one["ID"]] for one in snapshots]
-    table(["Name", "Volume ID", "Size", "Create Time", "Ready?", "Scheduled", "Snapshot ID"], rows)
+    sources = ["deleted" if listed.get("SourceDeleted") else "exists" for listed in snapshots]
+    if "deleted" in sources:
+        heads, rows = [*heads, "Source"], [[*row, source] for row, source in zip(rows, sources, strict=True)]
+    table(heads, rows)
 
 
 def find_snapshot(client: SyncClient, given: str) -> dict[str, Any]:
@@ -90,6 +95,9 @@ def create(
         made = answer["Snapshots"]
         if answer.get("Operations"):
             made = [one for one in client.get(OURS, volume_id=volume["ID"], **where) if one["Name"] == name]
+        elif made and "Operations" in answer:  # Nomad's answer doesn't tell
+            when = ago(made[0]["CreateTime"] * 10**9, time.time())
+            complain(f'Snapshot "{name}" exists already, taken {when}. No new one was taken: that needs another name.')
     _table_as_nomads(made, verbose=verbose)
 
 
@@ -159,6 +167,21 @@ def delete(client: SyncClient, named: tuple[str, ...], secrets: dict[str, str], 
         done = follow(client, begin(client, "DELETE", _OF_PLUGINS, asked, secrets=secrets), detach=detach)
     if done and len(named) == 1:
         echo(f'Successfully deleted snapshot "{named[0]}"!')
+
+
+@snapshot.command(examples=["volstore volume snapshot forget before-upgrade"])
+@click.argument("named", metavar="SNAPSHOT")
+@connected
+def forget(client: SyncClient, named: str) -> None:
+    """Remove a snapshot from the registry without asking its plugin, which keeps it. SNAPSHOT is as for `delete`.
+
+    Use it when the plugin or its storage is gone for good.
+    """
+    found = find_snapshot(client, named)
+    with failing("forgetting snapshot"):
+        asked = {"plugin_id": found["PluginID"], "snapshot_id": found["ID"], "namespace": found["Namespace"]}
+        client.request("DELETE", OURS, asked)
+    echo(f'Forgot snapshot "{named}". If plugin {found["PluginID"]} still has it, its ID there is {found["ID"]}')
 
 
 @snapshot.command(

@@ -64,6 +64,7 @@ def _read(client: SyncClient, volume_id: str, namespace: str | None = None) -> A
 
 def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = False) -> None:
     """Print a volume, in Nomad's order."""
+    is_unknown = not item.get("Capacity") and _requested_size(item)  # a driver's 0 says nothing
     fields(
         [
             ("ID", item["ID"]),
@@ -73,7 +74,7 @@ def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = Fa
             ("Plugin ID", item.get("PluginID")),
             ("Provider", item.get("Provider")),
             ("Version", item.get("ProviderVersion")),
-            ("Capacity", bytes_text(item.get("Capacity", 0))),
+            ("Capacity", "unknown" if is_unknown else bytes_text(item.get("Capacity", 0))),
             *_requested_size(item),
             ("Schedulable", item.get("Schedulable")),
             ("Controllers Healthy", item.get("ControllersHealthy", 0)),

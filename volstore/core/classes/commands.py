@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from volstore.common.refusals import PROTECTED
 from volstore.core.classes.rows import GuardedClass, VolumeClass, guarded
 from volstore.core.classes.rules import class_refusal
-from volstore.core.classes.use import not_found, volumes_of
+from volstore.core.classes.use import follow_root, not_found, volumes_of
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
@@ -91,6 +91,7 @@ def _put_class(state: State, command: PutClass | PutClassV2) -> Refusal | None:
         state.classes.store(replace(row, create_index=state.index, modify_index=state.index))
     elif (row := replace(row, create_index=old.create_index, modify_index=old.modify_index)) != old:
         state.classes.store(replace(row, modify_index=state.index))
+        follow_root(state, old, row)
     return None
 
 

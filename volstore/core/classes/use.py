@@ -8,16 +8,20 @@ from msgspec.structs import replace
 
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.acl.rights import Acl
-from volstore.core.classes.rows import VolumeClass
+from volstore.core.classes.rows import VolumeClass, guarded
+from volstore.core.lifecycle import lives, sizes
+from volstore.core.lifecycle.rights import owner_allows
 from volstore.core.lifecycle.rows import Root
+from volstore.core.lifecycle.sizes import exactly
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.volumes.rows import MountOptions, Volume
 
 SUBDIRECTORY = "data"
 """Where a volume of a class has its files: beside `lost+found`, so that it is empty at first."""
+_USUAL_SIZE = 1 << 30
+"""The size of a volume that needs one, if neither its request nor its class names any."""
 _OF_VOLUMES = ("csi-list-volume", "csi-read-volume", MOUNT, WRITE_VOLUME)
-_UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
 
 
 def not_found(name: str) -> Refusal:
@@ -40,6 +44,12 @@ def volumes_of(state: State, name: str) -> Iterator[Volume]:
             yield from state.sharing_disk(first, state.volume_count())
 
 
+def snapshot_parameters(state: State, volume: Volume) -> dict[str, str]:
+    """The parameters that the volume's class gives all of its snapshots."""
+    its = class_of(state, volume)
+    return guarded(its).snapshot_parameters if its is not None else {}
+
+
 # Rights.
 
 
@@ -60,23 +70,19 @@ def node_may_delete(state: State, rights: Rights, namespace: str, id: str) -> bo
     """Whether the caller is a node that may mount the volume, and its class lets an engine's remove delete it."""
     volume, making = state.volume(namespace, id), state.lifecycle.creating(namespace, id)
     its = state.classes.get(making.class_name) if making else class_of(state, volume) if volume else None
-    return its is not None and its.delete_on_remove and _acl_of_node(state, rights).allows(MOUNT, namespace)
+    acl = _acl_of_node(state, rights)
+    may_mount = acl.allows(MOUNT, namespace) and owner_allows(state, acl, namespace, id, MOUNT)
+    return its is not None and its.delete_on_remove and may_mount
 
 
 # New volumes.
 
 
-def _bytes(number: int) -> str:
-    """Exactly, so that a size never looks equal to the limit that it exceeds."""
-    power = max(power for power in range(len(_UNITS)) if number % 1024**power == 0)
-    return f"{number // 1024**power} {_UNITS[power]}"
-
-
 def size_refusal(its: VolumeClass | None, size: int) -> Refusal | None:
     if its is None or not 0 < its.max_size < size:
         return None
-    largest = f"the largest of class {its.name} is {_bytes(its.max_size)}"
-    return Refusal(400, f"validation: the requested capacity is {_bytes(size)}, and {largest}")
+    largest = f"the largest of class {its.name} is {exactly(its.max_size)}"
+    return Refusal(400, f"validation: the requested capacity is {exactly(size)}, and {largest}")
 
 
 def filled(state: State, given: Volume, class_name: str) -> tuple[Volume, Root | None] | Refusal:
@@ -93,7 +99,11 @@ def filled(state: State, given: Volume, class_name: str) -> tuple[Volume, Root |
         return usual
     low, high = given.requested_capacity_min, given.requested_capacity_max
     if 0 < low < usual:
-        return Refusal(400, f"validation: the requested capacity is {_bytes(low)}, and its source has {_bytes(usual)}")
+        return Refusal(
+            400, f"validation: the requested capacity is {exactly(low)}, and its source has {exactly(usual)}"
+        )
+    if not low and lives.in_force(state):
+        low = _size_unasked(state, its, given, usual)
     low = low or usual or min(its.default_size, high or its.default_size)
     if refusal := size_refusal(its, max(low, high)):
         return refusal
@@ -110,6 +120,17 @@ def filled(state: State, given: Volume, class_name: str) -> tuple[Volume, Root |
         requested_capacity_max=high or (0 if low else its.max_size),
     )
     return volume, _root(its)
+
+
+def _size_unasked(state: State, its: VolumeClass, given: Volume, source_size: int) -> int:
+    """The size of a volume whose request names none; 0 leaves it to the driver."""
+    snapshot = state.lifecycle.snapshot(its.plugin_id, given.snapshot_id)
+    if source_size and (snapshot is None or sizes.of_source(state, snapshot)):
+        return source_size
+    limit = given.requested_capacity_max or its.max_size
+    # Some drivers make the largest disk if they get only a limit. And a snapshot's own size would be full at once.
+    default = its.default_size or (_USUAL_SIZE if limit or source_size else 0)
+    return max(source_size, min(default, limit or default))
 
 
 def _overrides(its: VolumeClass, given: Volume) -> list[str]:
@@ -132,12 +153,25 @@ def _source_size(state: State, its: VolumeClass, given: Volume) -> int | Refusal
     """0 if it is unknown. A class copies only what the registry knows: rights can be checked on nothing else."""
     if given.snapshot_id:
         if (snapshot := state.lifecycle.snapshot(its.plugin_id, given.snapshot_id)) is not None:
-            return snapshot.size
+            return max(snapshot.size, sizes.of_source(state, snapshot)) if lives.in_force(state) else snapshot.size
     elif (source := state.first_on_disk(its.plugin_id, given.clone_id)) is not None:
-        return source.capacity
+        return sizes.for_a_copy_of(state, source) if lives.in_force(state) else source.capacity
     kind = "snapshot" if given.snapshot_id else "volume with the external ID"
     named = quoted(given.snapshot_id or given.clone_id)
     return Refusal(404, f"validation: plugin {its.plugin_id} of class {its.name} has no {kind} {named}")
+
+
+def follow_root(state: State, old: VolumeClass, new: VolumeClass) -> None:
+    """Hand a class's changed owner, group and mode to those of its disks that had the former ones. A node applies them
+    only to a directory that is still new, so this mends the volumes that a mistyped owner kept from their first mount.
+    """
+    changed = [name for name in ("owner", "group", "mode") if getattr(old, name) != getattr(new, name)]
+    for disk in state.lifecycle.disks_of_class(new.name) if changed and lives.in_force(state) else ():
+        if disk.root is not None and disk.plugin_id == new.plugin_id:
+            taken = {name: getattr(new, name) for name in changed if getattr(disk.root, name) == getattr(old, name)}
+            state.lifecycle.put_disk(replace(disk, root=replace(disk.root, **taken)))
+            for attachment in state.attachments.of_volume(disk.plugin_id, disk.external_id):
+                state.attachments.touch(attachment.node_id, state.index)
 
 
 def _root(its: VolumeClass) -> Root | None:

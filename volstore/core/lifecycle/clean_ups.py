@@ -2,13 +2,15 @@
 
 CSI can't look a name up. So each round repeats the call that makes the thing, which answers with its ID, and deletes
 that. Rounds are repeated, ever more rarely, until one has begun after the last moment at which a late call is expected.
+
+A clean-up is begun only for what the operation provably made (names.py). Anything else stays, and is shown as leaked.
 """
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.lifecycle import operations
+from volstore.core.lifecycle import lives, names, operations
 from volstore.core.lifecycle.rows import (
     CLEAN_UP,
     CREATE_VOLUME,
@@ -20,7 +22,9 @@ from volstore.core.lifecycle.rows import (
     QUEUED,
     REMOVE_SNAPSHOT,
     SECOND,
+    FullOperation,
     VolumeOperation,
+    full_operation,
 )
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
@@ -57,7 +61,27 @@ def begin(state: State, of: VolumeOperation, found: str = "", *, resumes: bool =
         looked_at=state.log_time,
         modify_time=of.modify_time,
     )
+    if lives.in_force(state):
+        # A driver may take a call without the source for another request, and then lose sight of the first copy.
+        source_first, asked = of.copies and of.doubt and not found, full_operation(of)
+        one = replace(
+            full_operation(one),
+            source_size=asked.source_size if of.copies else 0,
+            offered=asked.offered,
+            source_first=source_first,
+            with_source=source_first,
+        )
     return operations.begin(state, _removing(one, found) if found else one)
+
+
+def tries_source_first(clean_up: VolumeOperation) -> bool:
+    return isinstance(clean_up, FullOperation) and clean_up.source_first and clean_up.call == CREATE_VOLUME
+
+
+def try_without_source(state: State, clean_up: VolumeOperation) -> None:
+    """The copy fails again, perhaps because its source is gone or the storage is full. A plain create copies nothing,
+    and most drivers answer it with the disk's ID as well."""
+    operations.rest(state, replace(full_operation(clean_up), source_first=False, with_source=False))
 
 
 def is_listed(state: State, one: VolumeOperation, id: str) -> bool:
@@ -104,6 +128,8 @@ def leak(state: State, one: VolumeOperation, why: str) -> None:
 
 def _end_round(state: State, one: VolumeOperation) -> None:
     one = replace(one, rounds=one.rounds + 1, with_source=False, failures=0, refusals=0, code="", error="")
+    if isinstance(one, FullOperation):
+        one = replace(one, source_first=False, progress_at=state.log_time)
     if one.looked_at >= one.late_until:
         operations.end(state, one, DONE)
     else:
@@ -124,6 +150,16 @@ def _resume(state: State, one: VolumeOperation) -> None:
 
 def abandon(state: State, one: VolumeOperation, how: str, refusal: Refusal, found: str = "") -> None:
     """End a create or snapshot without a result, and clean up what it may have made."""
+    if (found or one.doubt) and lives.in_force(state):
+        if (kept := None if one.of_snapshot else state.lifecycle.disk_named(one.plugin_id, one.csi_name)) is not None:
+            state.lifecycle.put_disk(replace(kept, late_until=max(kept.late_until, one.late_until)))
+            if found in ("", kept.external_id):
+                operations.end(state, one, how, refusal)
+                return
+        if why := names.why_maybe_older(one):
+            known = replace(one, snapshot_id=found) if one.of_snapshot else replace(one, external_id=found)
+            leak(state, known, f"{why}, so it isn't deleted: {refusal.text.removeprefix('validation: ')}")
+            return
     if found or one.doubt:
         one = replace(one, partner=begin(state, one, found))
     operations.end(state, one, how, refusal)

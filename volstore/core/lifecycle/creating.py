@@ -9,21 +9,34 @@ from volstore.core.attachments.claiming import reaches
 from volstore.core.classes.use import filled
 from volstore.core.facts.values import set_facts
 from volstore.core.failover.settings import set_failover
-from volstore.core.lifecycle import clean_ups, guards, lives, operations, placement, texts
-from volstore.core.lifecycle.operations import unique_name
+from volstore.core.lifecycle import (
+    clean_ups,
+    expanding,
+    guards,
+    lives,
+    names,
+    operations,
+    parameters,
+    placement,
+    sizes,
+    texts,
+)
 from volstore.core.lifecycle.rows import (
     CANCELLED,
     CREATE,
     CREATE_VOLUME,
     DONE,
     FAILED,
+    LEAKED,
     NEVER,
     QUEUED,
     CallResult,
     Disk,
+    FullOperation,
     Root,
     VolumeOperation,
     full_operation,
+    full_snapshot,
 )
 from volstore.core.nodes.executors import executors
 from volstore.core.nodes.plugins import put_plugin
@@ -103,7 +116,28 @@ def planned(
         root=root,
         place=request.required if request is not None else (),
     )
-    return _with_source(state, one, given) if one.copies else one
+    placed = _with_source(state, one, given) if one.copies else one
+    return placed if isinstance(placed, Refusal) or not lives.in_force(state) else _completed(state, placed, given)
+
+
+def _completed(state: State, plan: VolumeOperation, given: Volume) -> FullOperation | Refusal:
+    """With what a create knows since level 10: its source's size, its directory, and the places of the nodes."""
+    create, lifecycle = full_operation(plan), state.lifecycle
+    if (snapshot := lifecycle.snapshot(create.plugin_id, given.snapshot_id)) is not None:
+        source_size = max(snapshot.size, sizes.of_source(state, snapshot))
+        create = replace(create, source_size=source_size, must_grow=full_snapshot(snapshot).must_grow)
+    elif given.clone_id and (source := state.first_on_disk(create.plugin_id, given.clone_id)) is not None:
+        disk = lifecycle.disk_of(source)
+        create = replace(
+            create, source_size=sizes.for_a_copy_of(state, source), must_grow=bool(disk and disk.expand_to)
+        )
+    if 0 < given.requested_capacity_max < create.source_size:
+        largest = f"the largest capacity of volume {given.id} is {sizes.exactly(given.requested_capacity_max)}"
+        return Refusal(400, f"validation: {largest}, and its source has {sizes.exactly(create.source_size)}")
+    if create.topologies is None or not (create.topologies.required or create.topologies.preferred):
+        create = replace(create, offered=placement.offered(state, create.plugin_id, create.place))
+    create = replace(create, directory=parameters.directory_of(create))
+    return parameters.refusal(state, create) or create
 
 
 def _with_source(state: State, one: VolumeOperation, given: Volume) -> VolumeOperation | Refusal:
@@ -157,15 +191,23 @@ def name_refusal(one: VolumeOperation, other_id: str) -> Refusal:
 
 def begin(state: State, one: VolumeOperation) -> str:
     if not _keeps_name(state, one):
-        return operations.begin(state, replace(one, csi_name=unique_name(state, one)))
-    kept = state.lifecycle.disk_named(one.plugin_id, one.name)
+        return operations.begin(state, replace(one, csi_name=names.generated(state, one)))
+    kept = state.lifecycle.disk_named(one.plugin_id, one.name) or next(iter(_given_up(state, one)), None)
     if kept is None or not kept.home:
         return operations.begin(state, replace(one, csi_name=one.name))
-    # A deregistered disk has the name, and only its own host may know it.
+    # A deregistered or leaked disk has the name, and only its own host may know it.
     there = placement.topology_of(state, kept.home, one.plugin_id)
     if there is None or (one.place and not reaches(there, one.place)):
-        return operations.begin(state, replace(one, csi_name=unique_name(state, one)))
+        return operations.begin(state, replace(one, csi_name=names.generated(state, one)))
     return operations.begin(state, replace(one, csi_name=one.name, home=kept.home, place=(there,)))
+
+
+def _given_up(state: State, create: VolumeOperation) -> list[VolumeOperation]:
+    """The namespace's earlier creates under the same plain name that have left their disk alone. That disk may hold
+    older data, so a new create must reach it, and not make an empty disk under another name."""
+    held = state.lifecycle.holding_disk_name(create.plugin_id, create.name, state.log_time)
+    ended = [other for other in held if other.kind == CREATE and other.ended and not other.partner]
+    return [other for other in ended if other.namespace == create.namespace] if lives.in_force(state) else []
 
 
 def _keeps_name(state: State, one: VolumeOperation) -> bool:
@@ -182,21 +224,30 @@ def _keeps_name(state: State, one: VolumeOperation) -> bool:
     disk = lifecycle.disk_named(one.plugin_id, one.name)
     if disk is not None and (disk.namespace != one.namespace or state.first_on_disk(one.plugin_id, disk.external_id)):
         return False
+    # Some drivers keep disks and snapshots in one directory, and older snapshots have their users' names.
+    is_unfit = not names.suits_drivers(one.name) or lifecycle.has_csi_name(one.plugin_id, one.name)
+    if is_unfit and disk is None and lives.in_force(state):
+        return False
     # Many drivers use the name as the ID, so a late delete of that ID would hit the new disk.
-    held = lifecycle.naming(one.plugin_id, one.name, now, snapshot=False)
-    return held is None and lifecycle.barring(one.plugin_id, one.name, now) is None
+    is_held = len(lifecycle.holding_disk_name(one.plugin_id, one.name, now)) > len(_given_up(state, one))
+    return not is_held and lifecycle.barring(one.plugin_id, one.name, now) is None
 
 
 def succeeded(state: State, one: VolumeOperation, result: CallResult) -> None:
-    assert one.volume is not None
+    given = one.volume
+    assert given is not None
     disk = state.lifecycle.disks.get((one.plugin_id, result.id))
     other = state.first_on_disk(one.plugin_id, result.id)
     owner = other or disk
+    if lives.in_force(state) and _is_local(one, result):  # only this host can remove or find the disk
+        one = replace(one, home=one.executor, place=result.topologies)
     if one.cancelled:
         found = "" if owner else result.id
+        if disk is not None and lives.in_force(state):
+            state.lifecycle.put_disk(replace(disk, late_until=max(disk.late_until, one.late_until)))
         clean_ups.abandon(state, replace(one, doubt=False), CANCELLED, cancellation(one), found)
     elif owner is not None and owner.namespace != one.namespace and one.csi_name == one.name:
-        operations.rest(state, replace(one, csi_name=unique_name(state, one), doubt=False, late_until=0))
+        operations.rest(state, replace(one, csi_name=names.generated(state, one), doubt=False, late_until=0))
     elif other is not None or (owner is not None and one.csi_name != one.name):
         text = texts.INCOMPATIBLE.format(name=quoted(one.name))
         operations.end(state, one, FAILED, Refusal(409, f"{text}: the plugin answered with another volume's disk"))
@@ -209,11 +260,16 @@ def succeeded(state: State, one: VolumeOperation, result: CallResult) -> None:
         else:
             clean_ups.leak(state, replace(one, external_id=result.id), f"{text}; it may be older, so it isn't deleted")
     else:
-        _register(state, one, one.volume, result, disk)
+        _register(state, one, given, result, disk)
 
 
 def cancellation(one: VolumeOperation) -> Refusal:
     return Refusal(409, f"validation: operation {one.id} was cancelled")
+
+
+def _is_local(create: VolumeOperation, result: CallResult) -> bool:
+    """Whether the disk may lie on the host whose controller has made it."""
+    return bool(result.topologies) and reaches(create.executor_at, result.topologies)
 
 
 def _is_outside(one: VolumeOperation, result: CallResult) -> bool:
@@ -239,7 +295,6 @@ def _register(state: State, one: VolumeOperation, given: Volume, result: CallRes
     )
     volume = put_volume(state, given, RegisterVolumesV4((), empty={(given.namespace, given.id): one.empty}))
     set_failover(state, volume, one.failover)
-    is_local = bool(result.topologies) and reaches(one.executor_at, result.topologies)
     made = Disk(
         plugin_id=one.plugin_id,
         external_id=result.id,
@@ -247,22 +302,54 @@ def _register(state: State, one: VolumeOperation, given: Volume, result: CallRes
         volume_id=one.volume_id,
         class_name=one.class_name,
         root=one.root,
-        home=one.executor if is_local else "",
-        asked=(given.requested_capacity_min, given.requested_capacity_max),
+        home=one.executor if _is_local(one, result) else "",
+        asked=sizes.asked_of_driver(one),
     )
-    disk = lives.begun(state, made, kept, result.size) if lives.in_force(state) else kept or made
+    disk = _with_life(state, one, made, kept, result) if lives.in_force(state) else kept or made
     late_until = max(disk.late_until, one.late_until)
     state.lifecycle.put_disk(replace(disk, volume_id=one.volume_id, csi_name=one.csi_name, late_until=late_until))
     set_facts(state, volume, full_operation(one).facts)
+    if lives.in_force(state):
+        one = replace(one, partner=_grow_if_too_small(state, one, volume))
     operations.end(state, replace(one, external_id=result.id, late_until=0), DONE)
 
 
+def _with_life(state: State, plan: VolumeOperation, made: Disk, kept: Disk | None, result: CallResult) -> Disk:
+    """The disk's row since level 10. The leaks that the disk explains end here."""
+    create, disk = full_operation(plan), lives.begun(state, made, kept, result.size)
+    disk = replace(disk, directory=create.directory or disk.directory)
+    if create.must_grow or 0 < create.source_size < disk.size:  # a copied file system keeps its size
+        disk = replace(disk, expand_to=disk.size)
+    for earlier in _given_up(state, create) if create.csi_name == create.name else ():
+        if earlier.home in ("", disk.home):
+            disk = replace(disk, late_until=max(disk.late_until, earlier.late_until))
+            if earlier.state == LEAKED:
+                operations.end(
+                    state, earlier, CANCELLED, Refusal(409, f"its disk has become volume {create.volume_id}")
+                )
+    return disk
+
+
+def _grow_if_too_small(state: State, create: VolumeOperation, volume: Volume) -> str:
+    """Some drivers give a copy the size of its source, whatever was asked. Returns the ID of the expansion, if any."""
+    low, high = sizes.asked_of_driver(create)
+    if not (create.copies and 0 < volume.capacity < low):
+        return ""
+    if expanding.expansion_refusal(state, volume, low, high, waits=True) is not None:
+        return ""
+    return expanding.begin(state, volume, low, high)
+
+
 def begin_again(state: State, one: VolumeOperation) -> None:
-    """A copy's attempt may have stopped halfway, and the driver would then answer a repetition with the torn disk. So
-    that is removed, and the copy is made under a new name."""
+    """The attempt of a copy or a snapshot may have stopped halfway, and the driver would then answer a repetition with
+    the half. So that is removed, and the copy is made under a new name."""
+    if lives.in_force(state) and names.why_maybe_older(one):  # it can't be removed, and a new name may not leave it
+        clean_ups.abandon(state, one, FAILED, Refusal(502, one.error))
+        return
     if one.rounds + 1 >= MOST_COPIES:
-        clean_ups.abandon(state, one, FAILED, Refusal(502, f"the copy was begun {MOST_COPIES} times: {one.error}"))
+        text = f"the {'snapshot' if one.of_snapshot else 'copy'} was begun {MOST_COPIES} times: {one.error}"
+        clean_ups.abandon(state, one, FAILED, Refusal(502, text))
         return
     partner = clean_ups.begin(state, one, resumes=True)
-    again = replace(one, csi_name=unique_name(state, one), rounds=one.rounds + 1, doubt=False, late_until=0)
+    again = replace(one, csi_name=names.generated(state, one), rounds=one.rounds + 1, doubt=False, late_until=0)
     operations.store(state, replace(again, state=QUEUED, not_before=NEVER, partner=partner))

@@ -10,7 +10,7 @@ from volstore.core.belongings import remove_volume
 from volstore.core.claims.holders import holders
 from volstore.core.facts.protection import protection_refusal
 from volstore.core.history.changes import DELETED
-from volstore.core.lifecycle import clean_ups, operations, placement
+from volstore.core.lifecycle import clean_ups, lives, operations, parameters, placement, snapshots
 from volstore.core.lifecycle.rows import CLEAN_UP, CREATE_VOLUME, DELETE, DELETE_VOLUME, DONE, Disk, VolumeOperation
 from volstore.core.nodes.executors import CREATE_DELETE
 from volstore.core.rules import Refusal
@@ -48,7 +48,7 @@ def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> s
     if why := in_use(state, volume):
         return Refusal(409, f"volume in use: {volume.id}: {why}")
     for one in lifecycle.on_disk(volume.plugin_id, volume.external_id):
-        if one.kind == CLEAN_UP and one.of_snapshot:  # `assign` lets the delete wait for it
+        if (one.kind == CLEAN_UP and one.of_snapshot) or snapshots.gives_way(state, one):  # `assign` waits for it
             continue
         if one.kind != DELETE or one.cancelled:
             return Refusal(409, f"volume in use: {volume.id}: operation {one.id} ({one.kind}) isn't finished")
@@ -56,6 +56,9 @@ def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> s
         return one.id
     for one in lifecycle.cloning(volume.plugin_id, volume.external_id):
         return Refusal(409, f"volume in use: {volume.id}: operation {one.id} clones it")
+    if lives.in_force(state) and (other := parameters.sharing_directory(state, volume)) is not None:
+        which = f"volume {other.id}" if other.namespace == volume.namespace else "a volume of another namespace"
+        return Refusal(409, f"volume in use: {volume.id}: {which} lies in the same directory: deregister it instead")
     refusal = placement.plugin_refusal(
         state,
         volume.plugin_id,
@@ -65,6 +68,7 @@ def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> s
     )
     if refusal := refusal or operations.crowd_refusal(state, volume.namespace):
         return refusal
+    snapshots.make_way(state, volume)
     if disk is not None and disk.late_until > state.log_time:
         lifecycle.put_disk(replace(disk, may_return=True))
     earlier = lifecycle.barring(volume.plugin_id, volume.external_id, state.log_time)

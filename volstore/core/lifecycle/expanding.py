@@ -1,7 +1,7 @@
 """Expansions: the controller grows the disk, and then a node that writes to it grows its file system.
 
 A volume takes the requested capacity only when its disk has it. So a failed request changes nothing, and a smaller size
-may be asked for afterwards.
+may be asked for afterwards, unless the disk may have grown after all (sizes.py).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from volstore.core.attachments.rows import Attachment
 from volstore.core.claims.rows import WRITE
 from volstore.core.classes.use import class_of, size_refusal
-from volstore.core.lifecycle import guards, operations, placement, texts
+from volstore.core.lifecycle import guards, lives, operations, placement, sizes, texts
 from volstore.core.lifecycle.rows import DONE, EXPAND, EXPAND_VOLUME, CallResult, Disk, FullDisk, VolumeOperation
 from volstore.core.nodes import executors as able
 from volstore.core.rules import Refusal, quoted
@@ -25,10 +25,18 @@ _SHARING = 100
 _SHOWN = 1024
 
 
-def grows(volume: Volume, low: int, high: int) -> bool:
-    """Whether these bounds ask for a larger disk. A registered volume's capacity may be unknown, so bounds that it has
-    already ask for nothing."""
-    return low > volume.capacity and (low, high) != (volume.requested_capacity_min, volume.requested_capacity_max)
+def grows(state: State, volume: Volume, low: int, high: int) -> bool:
+    """Whether a create with these bounds asks for a larger disk. The minimum that the volume has asks for nothing."""
+    if not lives.in_force(state):
+        return low > volume.capacity and (low, high) != (volume.requested_capacity_min, volume.requested_capacity_max)
+    known = lives.known_size(state, volume)
+    return low > known and low != volume.requested_capacity_min if known else low > volume.requested_capacity_min
+
+
+def is_raised(state: State, volume: Volume, low: int, stated: int = 0) -> bool:
+    """Whether a register raises the minimum above a capacity that is known. `stated`: one that the register gives."""
+    known = max(stated, lives.known_size(state, volume))
+    return bool(known) and low > max(known, volume.requested_capacity_min)
 
 
 def running(state: State, volume: Volume) -> VolumeOperation | None:
@@ -52,8 +60,10 @@ def _size(number: int) -> str:
     return f"{tenths / 10:.{1 if power and tenths < 100 else 0}f} {UNITS[power]}"
 
 
-def expansion_refusal(state: State, volume: Volume, low: int, high: int, *, waits: bool = False) -> Refusal | None:
-    """`waits`: it may be queued although no controller is up."""
+def expansion_refusal(
+    state: State, volume: Volume, low: int, high: int, *, waits: bool = False, stated: int = 0
+) -> Refusal | None:
+    """`waits`: it may be queued although no controller is up. `stated`: a capacity that the request gives."""
     if not volume.external_id:
         return Refusal(400, f"validation: volume {volume.id} has no external ID, by which its plugin would know it")
     if refusal := size_refusal(class_of(state, volume), low):
@@ -67,6 +77,8 @@ def expansion_refusal(state: State, volume: Volume, low: int, high: int, *, wait
     if refusal is not None and refusal.status == 501:
         return Refusal(501, f"validation: {refusal.text}")
     if refusal is not None and not waits:
+        return refusal
+    if lives.in_force(state) and (refusal := sizes.shrink_refusal(state, volume, low, stated)):
         return refusal
     if not able.expands_online(state, volume.plugin_id) and _is_used(state, volume):
         return Refusal(409, f"{texts.ONLINE.format(disk=quoted(volume.external_id))}: unmount it first")
@@ -84,7 +96,7 @@ def begin(state: State, volume: Volume, low: int, high: int) -> str:
         if volume.secrets != one.secrets:
             state.lifecycle.store_quietly(replace(one, secrets=volume.secrets))
         return one.id
-    disk = state.lifecycle.disk_of(volume)
+    disk = lives.pin(state, volume) if lives.in_force(state) else state.lifecycle.disk_of(volume)
     asked = Volume(
         volume.id,
         mount_options=volume.mount_options,
@@ -111,21 +123,32 @@ def begin(state: State, volume: Volume, low: int, high: int) -> str:
 
 def succeeded(state: State, one: VolumeOperation, result: CallResult) -> None:
     assert one.volume is not None
-    low, high = one.volume.requested_capacity_min, one.volume.requested_capacity_max
-    capacity = result.size or low
-    first = state.first_on_disk(one.plugin_id, one.external_id)
-    for volume in (first, *state.sharing_disk(first, _SHARING)) if first is not None else ():
-        row = replace(dated(volume), capacity=max(capacity, volume.capacity))
-        if (volume.namespace, volume.id) == (one.namespace, one.volume_id):
-            row = replace(row, requested_capacity_min=low, requested_capacity_max=high)
-        state.put_volume(replace(row, modify_index=state.index, touch_index=state.index, modify_time=state.stamp), ())
+    capacity = result.size or one.volume.requested_capacity_min
+    take_capacity(state, one.plugin_id, one.external_id, capacity, one)
     # A driver that finds the disk grown by an earlier attempt may forget that its file system hasn't.
     if result.needs_node or one.doubt:
         disk = state.lifecycle.disks.get((one.plugin_id, one.external_id)) or Disk(
             plugin_id=one.plugin_id, external_id=one.external_id, namespace=one.namespace, volume_id=one.volume_id
         )
         _put(state, replace(disk, expand_to=max(capacity, disk.expand_to), expanded_on=(), expand_error=""))
+    if lives.in_force(state):
+        sizes.note_end(state, one, DONE)  # while it still knows of its unanswered calls
     operations.end(state, replace(one, late_until=0), DONE)
+
+
+def take_capacity(
+    state: State, plugin_id: str, external_id: str, capacity: int, expansion: VolumeOperation | None = None
+) -> None:
+    """The disk has at least this capacity. The volume that asked for the `expansion` takes its bounds, too."""
+    first = state.first_on_disk(plugin_id, external_id)
+    for volume in (first, *state.sharing_disk(first, _SHARING)) if first is not None else ():
+        row = replace(dated(volume), capacity=max(capacity, volume.capacity))
+        if expansion is not None and (volume.namespace, volume.id) == (expansion.namespace, expansion.volume_id):
+            low, high = sizes.asked_of_driver(expansion)
+            row = replace(row, requested_capacity_min=low, requested_capacity_max=high)
+        state.put_volume(replace(row, modify_index=state.index, touch_index=state.index, modify_time=state.stamp), ())
+    if isinstance(disk := state.lifecycle.disks.get((plugin_id, external_id)), FullDisk):
+        state.lifecycle.put_disk(replace(disk, size=max(capacity, disk.size)))
 
 
 def owed_by(disk: Disk | None, row: Attachment) -> int:

@@ -59,7 +59,8 @@ def pin(state: State, volume: Volume) -> FullDisk:
         return stored
     oldest = _oldest_volume(state, *key) or volume
     disk = stored or Disk(plugin_id=key[0], external_id=key[1], namespace=oldest.namespace, volume_id=oldest.id)
-    pinned = replace(full_disk(disk), born=born(state, *key), size=known_size(state, volume))
+    size = max(full_disk(disk).size, known_size(state, volume) if disk.csi_name else 0)
+    pinned = replace(full_disk(disk), born=born(state, *key), size=size)
     state.lifecycle.put_disk(pinned)
     return pinned
 
@@ -75,9 +76,10 @@ def known_size(state: State, volume: Volume) -> int:
     """The bytes that the volume's disk certainly has; 0 if they are unknown. Some drivers state no capacity: a disk
     that they made here has what was asked of them."""
     disk = state.lifecycle.disk_of(volume)
+    stated = max(other.capacity for other in (volume, *state.sharing_disk(volume, _SHARING)))
     if isinstance(disk, FullDisk):
-        return max(volume.capacity, disk.size)
-    return volume.capacity or (disk.asked[0] if disk is not None else 0)
+        return max(stated, disk.size)
+    return stated or (disk.asked[0] if disk is not None else 0)
 
 
 def has_source(state: State, snapshot: VolumeSnapshot) -> bool:

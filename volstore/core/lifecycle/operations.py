@@ -5,18 +5,16 @@ A disk has one assigned operation at a time, and a plugin as many as its agents 
 
 from __future__ import annotations
 
-import re
-from hashlib import blake2b
-
 from msgspec.structs import replace
 
-from volstore.core.lifecycle import lives, placement
+from volstore.core.lifecycle import lives, placement, sizes
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     CLEAN_UP,
     CREATE_VOLUME,
     CUT_SNAPSHOT,
     DELETE,
+    EXPAND,
     LEAKED,
     OPERATION_PREFIX,
     QUEUED,
@@ -24,6 +22,7 @@ from volstore.core.lifecycle.rows import (
     VolumeOperation,
     full_operation,
 )
+from volstore.core.lifecycle.tables import yields
 from volstore.core.nodes.executors import Executor, at_once, executors
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
@@ -39,20 +38,12 @@ MOST_UNFINISHED = 1000
 """In one namespace."""
 _LOOKED_AT = 2000
 """The most waiting operations that one command looks at."""
-_NOT_IN_NAMES = re.compile("[^0-9A-Za-z]+")
 
 
 def crowd_refusal(state: State, namespace: str, more: int = 1) -> Refusal | None:
     if state.lifecycle.unfinished_in(namespace) + more <= MOST_UNFINISHED:
         return None
     return Refusal(429, f"namespace {short(namespace)} may have {MOST_UNFINISHED} unfinished operations: repeat later")
-
-
-def unique_name(state: State, one: VolumeOperation) -> str:
-    """A name for the driver that nothing has had, also in another cluster or before a restore."""
-    seed = f"{one.namespace}/{one.volume_id}/{one.name}/{state.index}/{state.stamp}"
-    stem = _NOT_IN_NAMES.sub("-", one.name).lower()[:40].strip("-") or "volume"
-    return f"{stem}-{blake2b(seed.encode(errors='replace'), digest_size=6).hexdigest()}"
 
 
 def begin(state: State, one: VolumeOperation) -> str:
@@ -83,6 +74,8 @@ def rest(state: State, one: VolumeOperation, seconds: int = 0) -> None:
 
 def end(state: State, one: VolumeOperation, how: str, refusal: Refusal | None = None) -> None:
     """End it, and drop its secrets. A leaked one stays until somebody dismisses it."""
+    if one.kind == EXPAND and lives.in_force(state):
+        sizes.note_end(state, one, how)
     forget_at = 0 if how == LEAKED else max(state.log_time + KEPT, one.late_until)
     status, error = (refusal.status, refusal.text) if refusal else (0, "")
     one = replace(one, state=how, status=status, error=error, code=one.code if error else "", forget_at=forget_at)
@@ -93,14 +86,16 @@ def end(state: State, one: VolumeOperation, how: str, refusal: Refusal | None = 
 
 
 def assign(state: State, plugin_id: str) -> None:
-    """Begin attempts for the plugin's oldest operations that can have one."""
+    """Begin attempts for the plugin's oldest operations that can have one. Schedules get only half of the plugin's
+    calls, so that a volume's first mount doesn't wait behind a row of slow snapshots."""
     lifecycle = state.lifecycle
     free = at_once(state, plugin_id) - lifecycle.running(plugin_id)
+    free_for_schedules = max(1, at_once(state, plugin_id) // 2) - lifecycle.running_for_schedules(plugin_id)
     able: dict[tuple[str, ...], list[Executor]] = {}
     chosen: list[tuple[VolumeOperation, Executor]] = []
     disks: set[str] = set()
     for number, one in enumerate(lifecycle.ready(plugin_id)):
-        if len(chosen) >= free or number == _LOOKED_AT:
+        if len(chosen) >= free or number == _LOOKED_AT or (yields(one) and free_for_schedules <= 0):
             break
         if one.external_id and (one.external_id in disks or lifecycle.running(plugin_id, one.external_id)):
             continue
@@ -111,6 +106,7 @@ def assign(state: State, plugin_id: str) -> None:
         if able[needs] and (executor := placement.choose(state, one, able[needs])):
             chosen.append((one, executor))
             disks.add(one.external_id)
+            free_for_schedules -= yields(one)
     for one, executor in chosen:
         looks = one.kind == CLEAN_UP and one.call in (CREATE_VOLUME, CUT_SNAPSHOT)
         store(

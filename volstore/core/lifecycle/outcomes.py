@@ -6,7 +6,19 @@ from msgspec.structs import replace
 
 from volstore.core.attachments.unanswered_attach import LATE
 from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import clean_ups, creating, deleting, expanding, operations, questions, snapshots, texts
+from volstore.core.lifecycle import (
+    clean_ups,
+    creating,
+    deleting,
+    expanding,
+    lives,
+    names,
+    operations,
+    placement,
+    questions,
+    snapshots,
+    texts,
+)
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     CANCELLED,
@@ -19,12 +31,15 @@ from volstore.core.lifecycle.rows import (
     EXPAND,
     FAILED,
     LEAKED,
+    NEVER,
     QUEUED,
     REMOVE_SNAPSHOT,
     SNAPSHOT,
     CallResult,
     VolumeOperation,
+    full_operation,
 )
+from volstore.core.nodes.executors import executors
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 
@@ -36,6 +51,12 @@ _GOES_ON = ("DEADLINE_EXCEEDED", "CANCELLED")
 """The driver may go on with the call, whoever says so."""
 _PENDING = "ABORTED"
 """The driver is still at it, or at another call for the volume. Long copies answer so for hours."""
+_MAY_LEAVE_A_PART = ("NOT_FOUND", "RESOURCE_EXHAUSTED")
+"""Drivers say so in the middle of a copy, too: when they find its source gone, or the storage full."""
+_PATIENCE = 3
+"""Errors in a row of a snapshot's clean-up after which nothing waits for it any more."""
+_MOST_PLACES = 32
+"""The most places in which a create looks for room."""
 
 
 def take(state: State, one: VolumeOperation, code: str, message: str, result: CallResult, *, unanswered: bool) -> None:
@@ -88,12 +109,57 @@ def _fail(state: State, one: VolumeOperation, code: str, message: str, open_at: 
         _give_up(state, one, CANCELLED, creating.cancellation(one))
     elif one.refusals >= MOST_REFUSALS and _may_be_older(state, one):
         clean_ups.leak(state, one, f"it may be older than this request, so it isn't deleted: {refusal.text}")
+    elif is_refusal and clean_ups.tries_source_first(one):
+        clean_ups.try_without_source(state, one)
+    elif is_certain and (elsewhere := _with_room_elsewhere(state, one)) is not None:
+        operations.rest(state, elsewhere)
     elif (is_certain and code in texts.FINAL and not is_busy) or one.refusals >= MOST_REFUSALS:
-        _give_up(state, one, FAILED, refusal)
-    elif one.kind == CREATE and one.copies and not is_certain and (open_at or code != _PENDING):
+        _give_up(state, _with_part_removed(state, one), FAILED, refusal)
+    elif _copies(state, one) and not is_certain and (open_at or code != _PENDING):
         creating.begin_again(state, one)
     else:
         operations.rest(state, one, min(2 ** min(one.failures - 1, 6), 60 if is_refusal else 15))
+        if one.kind == CLEAN_UP and one.of_snapshot and one.refusals >= _PATIENCE and lives.in_force(state):
+            _stop_holding_up(state, one)
+
+
+def _copies(state: State, operation: VolumeOperation) -> bool:
+    """Whether the operation's call copies bytes. Once a snapshot has its ID, its calls only ask whether it is ready."""
+    if operation.kind == SNAPSHOT:
+        return not operation.snapshot_id and lives.in_force(state)
+    return operation.kind == CREATE and operation.copies
+
+
+def _with_part_removed(state: State, operation: VolumeOperation) -> VolumeOperation:
+    """The refused operation, after a clean-up was begun for the part of a copy that the driver may have left."""
+    if not (lives.in_force(state) and _copies(state, operation) and operation.code in _MAY_LEAVE_A_PART):
+        return operation
+    if operation.doubt or names.why_maybe_older(operation):
+        return operation
+    return replace(operation, partner=clean_ups.begin(state, replace(_in_doubt(operation), doubt=False)))
+
+
+def _with_room_elsewhere(state: State, create: VolumeOperation) -> VolumeOperation | None:
+    """The create for its next attempt, if its controller's place is full and another place may take the disk."""
+    if not (lives.in_force(state) and create.kind == CREATE and create.code == "RESOURCE_EXHAUSTED"):
+        return None
+    if create.copies or create.doubt or create.home or create.executor_at is None:
+        return None
+    exhausted = (*full_operation(create).exhausted, create.executor_at)
+    fitting = placement.fitting(executors(state, create.plugin_id, *placement.abilities(create)), create.place)
+    if len(exhausted) >= _MOST_PLACES or not placement.untried(fitting, exhausted):
+        return None
+    return replace(full_operation(create), exhausted=exhausted, failures=0, refusals=0)
+
+
+def _stop_holding_up(state: State, clean_up: VolumeOperation) -> None:
+    """A snapshot's clean-up keeps failing. The snapshot that waits for it fails with its own error. If the volume's
+    delete waits, the clean-up ends as leaked: it can find nothing once the disk is gone."""
+    waiting = state.lifecycle.operations.get(clean_up.partner)
+    if waiting is not None and (waiting.state, waiting.not_before) == (QUEUED, NEVER):
+        operations.end(state, waiting, FAILED, Refusal(waiting.status, waiting.error))
+    if any(other.kind == DELETE for other in state.lifecycle.on_disk(clean_up.plugin_id, clean_up.external_id)):
+        clean_ups.leak(state, clean_up, clean_up.error)
 
 
 def _may_be_older(state: State, one: VolumeOperation) -> bool:

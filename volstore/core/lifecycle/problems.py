@@ -1,17 +1,24 @@
-"""The problems of operations, for health: leaks, calls that keep failing, and file systems that don't grow."""
+"""The problems of operations, for health: leaks, operations without progress, and file systems that don't grow."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
 from volstore.common.text import command_line
-from volstore.core.lifecycle.rows import LEAKED, Disk, VolumeOperation
+from volstore.core.lifecycle import clean_ups, placement
+from volstore.core.lifecycle.rows import ASSIGNED, LEAKED, NEVER, SECOND, Disk, VolumeOperation, full_operation
+from volstore.core.nodes.executors import executors
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
 STORAGE_LEAKED, OPERATION_FAILS = "storage-leaked", "operation-fails"
 FAILURES = 3
 """Failures in a row after which an operation is reported."""
+PENDING = 10
+"""The same, if the driver answers ABORTED: about a minute and a half. It may be busy, but some drivers say so of every
+error that they don't classify."""
+WAITED, RAN = 120 * SECOND, 3600 * SECOND
+"""An operation is reported if it has found no controller for so long, or has had no result for so long."""
 
 Found = tuple[str, str, str, str, str, str]
 """The fields of a Problem."""
@@ -19,23 +26,47 @@ Found = tuple[str, str, str, str, str, str]
 
 def of_all(state: State) -> Iterator[Found]:
     lifecycle = state.lifecycle
-    return _of((*lifecycle.leaked(), *lifecycle.unfinished()), lifecycle.failing_expansions())
+    return _of(state, (*lifecycle.leaked(), *lifecycle.unfinished()), lifecycle.failing_expansions())
 
 
 def of_one(state: State, volume: Volume) -> Iterator[Found]:
     disk = state.lifecycle.disk_of(volume)
-    return _of(state.lifecycle.about(volume.namespace, volume.id), [disk] if disk and disk.expand_error else [])
+    return _of(state, state.lifecycle.about(volume.namespace, volume.id), [disk] if disk and disk.expand_error else [])
 
 
-def _of(operations: Iterable[VolumeOperation], disks: Iterable[Disk]) -> Iterator[Found]:
+def _of(state: State, operations: Iterable[VolumeOperation], disks: Iterable[Disk]) -> Iterator[Found]:
     for one in operations:
         about = one.plugin_id, one.namespace, one.volume_id
-        if one.state == LEAKED:
-            remedy = f"remove it at the provider, then run {command_line('volume operation cancel', one.id)}"
+        if one.state == LEAKED and not _is_listed(state, one):
+            dismiss = command_line("volume operation cancel", one.id)
+            remedy = f"look at it at the provider, remove it there if nobody needs it, then run {dismiss}"
             yield STORAGE_LEAKED, f"volume {one.volume_id}: {one.error}; {remedy}", "", *about
-        elif not one.ended and one.failures >= FAILURES and one.code != "ABORTED":
-            text = f"operation {one.id} ({one.kind} of volume {one.volume_id}) failed {one.failures} times: {one.error}"
+        elif not one.ended and (why := _without_progress(state, one)):
+            text = f"operation {one.id} ({one.kind} of volume {one.volume_id}) {why}"
             yield OPERATION_FAILS, text, one.executor, *about
     for disk in disks:
         text = f"the disk of volume {disk.volume_id} has grown, but its file system hasn't: {disk.expand_error}"
         yield OPERATION_FAILS, text, "", disk.plugin_id, disk.namespace, disk.volume_id
+
+
+def _is_listed(state: State, leak: VolumeOperation) -> bool:
+    """Whether somebody has registered the leaked disk since."""
+    return bool(leak.external_id) and not leak.of_snapshot and clean_ups.is_listed(state, leak, leak.external_id)
+
+
+def _without_progress(state: State, operation: VolumeOperation) -> str:
+    """What holds the operation up; "" if nothing does."""
+    if operation.failures >= (PENDING if operation.code == "ABORTED" else FAILURES):
+        return f"failed {operation.failures} times: {operation.error}"
+    waited = state.log_time - (full_operation(operation).progress_at or state.log_time)
+    if waited >= RAN and (operation.state == ASSIGNED or operation.snapshot_id) and operation.attempt:
+        return f"has had no result for {waited // (60 * SECOND)} minutes"
+    has_lost_home = bool(operation.home) and state.node(operation.home) is None
+    if operation.state == ASSIGNED or operation.not_before == NEVER or not (has_lost_home or waited >= WAITED):
+        return ""
+    if placement.choose(state, operation, executors(state, operation.plugin_id, *placement.abilities(operation))):
+        return ""
+    cancel = command_line("volume operation cancel", operation.id)
+    return (
+        f"finds no controller of plugin {operation.plugin_id} that can know its disk: bring one back, or run {cancel}"
+    )

@@ -1,13 +1,16 @@
-"""The commands of node agents about operations: results, leases and grown file systems; and questions to them."""
+"""The commands of node agents about operations: results, leases and grown file systems; questions to them, and what
+is learnt of a disk."""
 
 from __future__ import annotations
 
 from msgspec import field
+from msgspec.structs import replace
 
 from volstore.core.acl.callers import Rights, is_node_of_all
-from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.commands import Command, Declaration, in_namespace, management_only
 from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import expanding, operations, outcomes, questions
+from volstore.core.lifecycle import expanding, lives, operations, outcomes, questions
+from volstore.core.lifecycle.rights import may_change_disk
 from volstore.core.lifecycle.rows import SECOND, CallResult, Question, VolumeOperation
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -157,6 +160,51 @@ Declaration(
     cost=None,
     quota=None,
     names=lambda command: [command.id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+class NoteDisk(Command, frozen=True, tag="note-disk"):
+    """Record what a driver or a user has told of a volume's disk: its present `capacity`, and its `home`, the only node
+    whose controller knows it. Empty values say nothing. `born` and `doubtful_size` are the disk's at the time of the
+    question: an answer says nothing about a later life, or a later expansion."""
+
+    namespace: str
+    id: str
+    external_id: str
+    born: int
+    doubtful_size: int = 0
+    capacity: int = 0
+    home: str = ""
+
+
+def _note_disk(state: State, command: NoteDisk) -> Refusal | None:
+    volume = state.volume(command.namespace, command.id)
+    if volume is None or not volume.external_id or volume.external_id != command.external_id:
+        return None
+    if lives.born(state, volume.plugin_id, volume.external_id) != command.born:
+        return None
+    disk = lives.pin(state, volume)
+    if command.capacity and disk.doubtful_size == command.doubtful_size and disk.expands_until <= state.log_time:
+        disk = replace(disk, doubtful_size=0)
+    state.lifecycle.put_disk(replace(disk, home=disk.home or command.home))
+    if command.capacity > volume.capacity:
+        expanding.take_capacity(state, volume.plugin_id, volume.external_id, command.capacity)
+    return None
+
+
+Declaration(
+    NoteDisk,
+    apply=_note_disk,
+    level=lives.LEVEL,
+    may=lambda state, rights, command: (
+        not command.home and may_change_disk(state, rights, command.namespace, command.id)
+    ),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [in_namespace(command.namespace, command.id)],
     fresh_time=None,
     fall_back=None,
 )

@@ -7,16 +7,29 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from itertools import pairwise
 
 from msgspec import field
 from msgspec.structs import replace
 
-from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights, is_node_of_all
+from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all
 from volstore.core.classes.use import node_may_delete
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import creating, deleting, expanding, operations, outcomes, placement, snapshots
-from volstore.core.lifecycle.rows import CANCELLED, CLEAN_UP, CREATE, DELETE, DONE, LEAKED, QUEUED, VolumeOperation
+from volstore.core.lifecycle import creating, deleting, expanding, lives, operations, outcomes, placement, snapshots
+from volstore.core.lifecycle.rights import may_change_disk, owner_allows
+from volstore.core.lifecycle.rights import may_write as may_write
+from volstore.core.lifecycle.rows import (
+    CANCELLED,
+    CLEAN_UP,
+    CREATE,
+    DELETE,
+    DONE,
+    LEAKED,
+    QUEUED,
+    VolumeOperation,
+    full_operation,
+)
 from volstore.core.nodes.executors import CREATE_DELETE, EXPAND, advertises
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, quoted, short
@@ -43,10 +56,6 @@ def operations_in(outcome: Outcome) -> list[str]:
 def _assign(state: State, plugin_ids: Iterable[str]) -> None:
     for plugin_id in sorted(set(plugin_ids)):
         operations.assign(state, plugin_id)
-
-
-def may_write(rights: Rights, namespace: str) -> bool:
-    return rights.acl.allows(WRITE_VOLUME, namespace) and rights.acl.allows_area("plugin", "read")
 
 
 # Creating, and expanding by a create or register.
@@ -132,7 +141,7 @@ def _plan_known(state: State, command: CreateVolumes, existing: Volume, given: V
     sources = ((given.snapshot_id, existing.snapshot_id), (given.clone_id, existing.clone_id))
     if disk is None or disk.class_name != class_name or any(new and new != old for new, old in sources):
         return Refusal(409, f"volume {given.id} already exists, and wasn't made so from class {short(class_name)}")
-    if not expanding.grows(existing, given.requested_capacity_min, existing.requested_capacity_max):
+    if not expanding.grows(state, existing, given.requested_capacity_min, existing.requested_capacity_max):
         return None
     return Refusal(409, f"volume {given.id} already exists, and is smaller: expand it")
 
@@ -144,6 +153,10 @@ def _together_refusal(state: State, plans: Sequence[VolumeOperation]) -> Refusal
         other = named.setdefault((one.plugin_id, one.namespace, one.name), one.volume_id)
         if other != one.volume_id and not one.class_name:
             return creating.name_refusal(one, other)
+    directories = sorted((one.plugin_id, f"{one.directory}/") for one in map(full_operation, new) if one.directory)
+    for (plugin_id, above), (other_plugin_id, below) in pairwise(directories):
+        if plugin_id == other_plugin_id and below.startswith(above):
+            return Refusal(409, f"validation: parameters would put two volumes into the directory {quoted(above)}")
     counts = Counter(one.namespace for one in new)
     return next(filter(None, (operations.crowd_refusal(state, *each) for each in counts.items())), None)
 
@@ -167,7 +180,7 @@ def _asks_for_more(state: State, given: Volume) -> bool:
     return (
         existing is not None
         and stated_capacity(state, existing, given) < given.requested_capacity_min
-        and expanding.grows(existing, *_bounds(given))
+        and expanding.grows(state, existing, *_bounds(given))
     )
 
 
@@ -199,7 +212,8 @@ def _update_refusal(
         if (volume.plugin_id, volume.external_id) in disks:
             return Refusal(400, f"validation: volume {volume.id} and another of this request would expand one disk")
         disks.add((volume.plugin_id, volume.external_id))
-        if refusal := expanding.expansion_refusal(state, volume, *_bounds(given), waits=waits):
+        stated = stated_capacity(state, volume, given)
+        if refusal := expanding.expansion_refusal(state, volume, *_bounds(given), waits=waits, stated=stated):
             return refusal
     return None
 
@@ -219,7 +233,7 @@ def _update(state: State, command: RegisterVolumesV4, growing: Sequence[Volume])
 
 
 def _register_and_expand(state: State, command: RegisterAndExpand) -> Refusal | None:
-    growing = [given for given in command.volumes if _asks_for_more(state, given) and _expands(state, given)]
+    growing = grown_by_register(state, command)
     if refusal := _update_refusal(state, command, growing, waits=True):
         return (
             refusal if merge_refusal(state, command) else Refusal(refusal[0], f"unable to update volume: {refusal[1]}")
@@ -229,10 +243,55 @@ def _register_and_expand(state: State, command: RegisterAndExpand) -> Refusal | 
     return _begun(ids)
 
 
-def _expands(state: State, given: Volume) -> bool:
+def grown_by_register(state: State, command: RegisterVolumesV4) -> list[Volume]:
+    """The given volumes whose disks RegisterAndExpand would grow."""
+    if not lives.in_force(state):
+        return [given for given in command.volumes if _asks_for_more(state, given) and can_expand(state, given)]
+    raised = (given for given in command.volumes if raises_minimum(state, given) and can_expand(state, given))
+    return [given for given in raised if _was_made_here(state, given) or not growth_refusal(state, given)]
+
+
+def growth_refusal(state: State, given: Volume) -> Refusal | None:
+    """Why a register can't grow the volume now. Only for a disk that was made here is the register refused then: other
+    registers worked before volstore could grow disks."""
+    volume = _stored(state, given)
+    stated = stated_capacity(state, volume, given)
+    return expanding.expansion_refusal(state, volume, *_bounds(given), waits=True, stated=stated)
+
+
+def _was_made_here(state: State, given: Volume) -> bool:
+    disk = state.lifecycle.disk_of(_stored(state, given))
+    return disk is not None and bool(disk.csi_name)
+
+
+def raises_minimum(state: State, given: Volume) -> bool:
+    existing = state.volume(given.namespace, given.id)
+    stated = stated_capacity(state, existing, given) if existing is not None else 0
+    return existing is not None and expanding.is_raised(state, existing, given.requested_capacity_min, stated)
+
+
+def _may_grow(state: State, rights: Rights, growing: Iterable[Volume]) -> bool:
+    return all(owner_allows(state, rights.acl, given.namespace, given.id) for given in growing)
+
+
+def _may_register_and_expand(state: State, rights: Rights, command: RegisterAndExpand) -> bool:
+    return _REGISTER.may(state, rights, command) and _may_grow(state, rights, grown_by_register(state, command))
+
+
+def _create_quota(state: State, command: CreateVolumes, most_bytes: int) -> Refusal | None:
+    """Creates that still wait count like the volumes that they will be."""
+    for given in command.volumes:
+        held = state.volume_sizes.of(given.namespace) + state.lifecycle.waiting_sizes.of(given.namespace)
+        is_new = not (state.volume(given.namespace, given.id) or state.lifecycle.creating(given.namespace, given.id))
+        if is_new and held >= most_bytes:
+            return namespace_full(given.namespace, "volumes", most_bytes)
+    return _REGISTER.quota and _REGISTER.quota(state, command, most_bytes)
+
+
+def can_expand(state: State, given: Volume) -> bool:
     """Otherwise a register only notes the requested capacity."""
     volume = _stored(state, given)
-    if (disk := state.lifecycle.disk_of(volume)) is not None and disk.csi_name:
+    if _was_made_here(state, given):
         return True
     plugin_id = volume.plugin_id
     return bool(volume.external_id) and placement.is_served(state, plugin_id) and advertises(state, plugin_id, EXPAND)
@@ -241,7 +300,16 @@ def _expands(state: State, given: Volume) -> bool:
 def _may_create(state: State, rights: Rights, command: CreateVolumes) -> bool:
     """A node may create at first use: from a class, and where it may mount."""
     if not rights.node_secret_hash:
-        return _REGISTER.may(state, rights, command) and all(_may_copy(state, rights, one) for one in command.volumes)
+        growing = (
+            given
+            for given in command.volumes
+            if not command.if_missing and _asks_for_more(state, replace(given, capacity=0))
+        )
+        return (
+            _REGISTER.may(state, rights, command)
+            and all(_may_copy(state, rights, given) for given in command.volumes)
+            and _may_grow(state, rights, growing)
+        )
     node_id = state.access.node_of(rights.node_secret_hash)
     if not command.if_missing or command.node_id not in ("", node_id) or not is_node_of_all(state, rights, {node_id}):
         return False
@@ -265,6 +333,8 @@ def _may_copy(state: State, rights: Rights, given: Volume) -> bool:
         snapshot = state.lifecycle.snapshot(plugin_id, given.snapshot_id)
         if given.plugin_id in ("", plugin_id):
             owners |= {row.namespace for row in (*sources, snapshot) if row is not None}
+            if given.clone_id and lives.in_force(state):
+                owners |= {lives.owner(state, *disk)} - {""}
     return all(rights.acl.allows(MOUNT, namespace) for namespace in owners - {given.namespace})
 
 
@@ -275,7 +345,7 @@ Declaration(
     may=_may_create,
     cause=REQUEST,
     cost=_REGISTER.cost,
-    quota=_REGISTER.quota,
+    quota=_create_quota,
     names=_REGISTER.names,
     fresh_time=None,
     fall_back=None,
@@ -284,7 +354,7 @@ Declaration(
     RegisterAndExpand,
     apply=_register_and_expand,
     level=9,
-    may=_REGISTER.may,
+    may=_may_register_and_expand,
     cause=REQUEST,
     cost=_REGISTER.cost,
     quota=_REGISTER.quota,
@@ -311,7 +381,7 @@ def _expand(state: State, command: ExpandVolume) -> Refusal | None:
         return Refusal(404, f"volume not found: {short(command.id)}")
     if refusal := expanding.bounds_refusal(volume, command.low, command.high):
         return refusal
-    if command.low <= volume.capacity:
+    if command.low <= (lives.known_size(state, volume) if lives.in_force(state) else volume.capacity):
         return None
     if refusal := expanding.expansion_refusal(state, volume, command.low, command.high):
         return refusal
@@ -347,7 +417,8 @@ def _delete(state: State, command: DeleteVolume) -> Refusal | None:
 
 
 def _may_delete(state: State, rights: Rights, command: DeleteVolume) -> bool:
-    return may_write(rights, command.namespace) or node_may_delete(state, rights, command.namespace, command.id)
+    key = command.namespace, command.id
+    return may_change_disk(state, rights, *key) or node_may_delete(state, rights, *key)
 
 
 def _deleted_already(state: State, command: DeleteVolume) -> Refusal | None:
@@ -361,7 +432,7 @@ Declaration(
     ExpandVolume,
     apply=_expand,
     level=9,
-    may=lambda state, rights, command: may_write(rights, command.namespace),
+    may=lambda state, rights, command: may_change_disk(state, rights, command.namespace, command.id),
     cause=REQUEST,
     cost=None,
     quota=None,
@@ -432,8 +503,16 @@ def _take(state: State, command: TakeSnapshots) -> Refusal | None:
     return _begun(id for id in begun if isinstance(id, str))
 
 
+def _may_take(state: State, rights: Rights, command: TakeSnapshots) -> bool:
+    return may_write(rights, command.namespace) and all(
+        owner_allows(state, rights.acl, command.namespace, wanted.volume_id) for wanted in command.wanted
+    )
+
+
 def _snapshot_quota(state: State, command: TakeSnapshots, most_bytes: int) -> Refusal | None:
-    is_full = state.lifecycle.snapshot_sizes.of(command.namespace) >= most_bytes
+    """Operations that still wait count, too."""
+    lifecycle, namespace = state.lifecycle, command.namespace
+    is_full = lifecycle.snapshot_sizes.of(namespace) + lifecycle.waiting_sizes.of(namespace) >= most_bytes
     return namespace_full(command.namespace, "snapshots", most_bytes) if is_full else None
 
 
@@ -461,7 +540,20 @@ def _drop(state: State, command: DeleteSnapshot) -> Refusal | None:
     return id if isinstance(id, Refusal) else _begun([id])
 
 
-def _may_drop(state: State, rights: Rights, command: DeleteSnapshot) -> bool:
+class ForgetSnapshot(Command, frozen=True, tag="forget-snapshot"):
+    """Remove a snapshot from the registry, and leave it at its plugin, which may be gone for good."""
+
+    namespace: str
+    plugin_id: str
+    id: str
+
+
+def _forget(state: State, command: ForgetSnapshot) -> Refusal | None:
+    row = state.lifecycle.snapshot(command.plugin_id, command.id)
+    return Refusal(404, f"snapshot not found: {short(command.id)}") if row is None else snapshots.forget(state, row)
+
+
+def _may_drop(state: State, rights: Rights, command: DeleteSnapshot | ForgetSnapshot) -> bool:
     return may_write(rights, (state.lifecycle.snapshot(command.plugin_id, command.id) or command).namespace)
 
 
@@ -469,7 +561,7 @@ Declaration(
     TakeSnapshots,
     apply=_take,
     level=9,
-    may=lambda state, rights, command: may_write(rights, command.namespace),
+    may=_may_take,
     cause=REQUEST,
     cost=None,
     quota=_snapshot_quota,
@@ -481,6 +573,18 @@ Declaration(
     DeleteSnapshot,
     apply=_drop,
     level=9,
+    may=_may_drop,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [f"{command.plugin_id}/{command.id}"],
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    ForgetSnapshot,
+    apply=_forget,
+    level=lives.LEVEL,
     may=_may_drop,
     cause=REQUEST,
     cost=None,

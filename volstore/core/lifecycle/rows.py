@@ -25,7 +25,7 @@ VALIDATE, LIST_VOLUMES, LIST_SNAPSHOTS = "ValidateVolumeCapabilities", "ListVolu
 
 SECOND = 10**9
 NEVER = 2**62
-"""The `not_before` of a create that waits for a clean-up."""
+"""The `not_before` of a create or snapshot that waits for a clean-up."""
 
 
 class Root(Frozen, frozen=True):
@@ -119,6 +119,11 @@ class VolumeSnapshot(Frozen, frozen=True, kw_only=True):
     def key(self) -> str:
         return snapshot_key(self.plugin_id, self.id)
 
+    @property
+    def position(self) -> str:
+        """Its place in lists, oldest first."""
+        return f"{self.create_index:020}.{self.key}"
+
 
 class FullSnapshot(VolumeSnapshot, frozen=True, kw_only=True):
     """A snapshot as of level 10. These fields describe its source at the time when the snapshot was begun."""
@@ -196,9 +201,10 @@ class VolumeOperation(Frozen, frozen=True, kw_only=True):
     """It ends with its present attempt."""
 
     rounds: int = 0
-    """A clean-up's finished rounds, a create's abandoned copies, or how often a snapshot wasn't ready."""
+    """A clean-up's finished rounds, abandoned copies, and how often a snapshot wasn't ready."""
     partner: str = ""
-    """The clean-up that it began; of a clean-up, the create that waits for it."""
+    """The clean-up that it began, or the expansion of a copy that came out too small. Of a clean-up: the create or
+    snapshot that waits for it."""
     with_source: bool = True
     """CreateVolume names the source. A clean-up first tries without it: that copies nothing."""
     looked_at: int = 0
@@ -248,12 +254,14 @@ class FullOperation(VolumeOperation, frozen=True, kw_only=True):
     """The source's file system is still smaller than its disk."""
     offered: tuple[Topology, ...] = ()
     """Of a create that requires no topology: those of the plugin's nodes, so that some node can reach the disk."""
-    exhausted: tuple[str, ...] = ()
-    """Of a create: the nodes whose controllers had no room for the disk."""
+    exhausted: tuple[Topology, ...] = ()
+    """Of a create: the places whose controllers had no room for the disk."""
+    source_first: bool = False
+    """Of a copy's clean-up: it repeats the very call that may have made the copy, before it tries others."""
     directory: str = ""
     """As in FullDisk."""
     progress_at: int = 0
-    """The log time at which the operation was begun, or a call of it last succeeded."""
+    """The log time at which the operation was begun, or a clean-up last finished a round."""
     facts: dict[str, str] = field(default_factory=dict)
     """Of a create: the facts that its volume was given with."""
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from volstore.common.text import command_line
+from volstore.core.classes.use import snapshot_parameters
 from volstore.core.history.changes import SNAPSHOT_NAME
-from volstore.core.lifecycle import clean_ups, guards, lives, operations, placement, texts
+from volstore.core.lifecycle import clean_ups, guards, lives, names, operations, placement, sizes, texts
 from volstore.core.lifecycle.creating import cancellation
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
@@ -43,8 +45,13 @@ def take_refusal(state: State, volume: Volume, name: str) -> Refusal | None:
     row = lifecycle.snapshot_named(plugin_id, volume.namespace, name)
     one = lifecycle.taking(plugin_id, volume.namespace, name)
     known = row or one
-    if known is not None and known.external_id != volume.external_id:
-        return Refusal(409, texts.OTHER_SOURCE.format(name=quoted(name), disk=quoted(volume.external_id)))
+    is_of_the_past = row is not None and lives.in_force(state) and not lives.has_source(state, row)
+    if known is not None and (known.external_id != volume.external_id or is_of_the_past):
+        text = texts.OTHER_SOURCE.format(name=quoted(name), disk=quoted(volume.external_id))
+        if lives.in_force(state):
+            whose = "an earlier disk of this volume" if known.volume_id == volume.id else f"volume {known.volume_id}"
+            text += f": it is of {whose}, and a name stands for one snapshot in a namespace; choose another name"
+        return Refusal(409, text)
     if row is not None and (drop := lifecycle.dropping(plugin_id, row.id, state.log_time)):
         return Refusal(409, f"snapshot {quoted(name)} is deleted by operation {drop.id}")
     if one is not None:
@@ -68,7 +75,7 @@ def take(
     scheduled: bool = False,
 ) -> str | Refusal:
     """Begin a snapshot, or join its operation. Returns the operation's ID; "" if the snapshot is there already.
-    `secrets` override the volume's."""
+    `secrets` override the volume's, and `parameters` those of its class."""
     if refusal := take_refusal(state, volume, name):
         return refusal
     lifecycle, plugin_id = state.lifecycle, volume.plugin_id
@@ -88,7 +95,7 @@ def take(
         csi_name=row.csi_name if row else name,
         external_id=volume.external_id,
         snapshot_id=row.id if row else "",
-        parameters=row.parameters if row else parameters,
+        parameters=row.parameters if row else snapshot_parameters(state, volume) | parameters,
         secrets=volume.secrets | secrets,
         root=disk.root if disk else None,
         scheduled=scheduled,
@@ -96,15 +103,15 @@ def take(
         home=disk.home if disk else "",
     )
     held = lifecycle.naming(plugin_id, name, state.log_time, snapshot=True)
-    if row is None and (held or lifecycle.has_csi_name(plugin_id, name)):
-        one = replace(one, csi_name=operations.unique_name(state, one))
+    if row is None and (lives.in_force(state) or held or lifecycle.has_csi_name(plugin_id, name)):
+        one = replace(one, csi_name=names.generated(state, one))
     if lives.in_force(state):
         source = lives.pin(state, volume)
         one = replace(
             full_operation(one),
             class_name=source.class_name,
             source_born=source.born,
-            source_size=lives.known_size(state, volume),
+            source_size=sizes.for_a_copy_of(state, volume),
             must_grow=bool(source.expand_to),
         )
     id = operations.begin(state, one)
@@ -142,7 +149,7 @@ def cut(state: State, one: VolumeOperation, result: CallResult) -> None:
 
 
 def _new(state: State, one: VolumeOperation, result: CallResult) -> VolumeSnapshot:
-    source = _source(state, one.namespace, one.volume_id, one.plugin_id, one.external_id)
+    source = _source(state, one)
     row = VolumeSnapshot(
         plugin_id=one.plugin_id,
         id=result.id,
@@ -174,13 +181,37 @@ def _new(state: State, one: VolumeOperation, result: CallResult) -> VolumeSnapsh
 
 def _record(state: State, row: VolumeSnapshot, old: str, new: str) -> None:
     """Scheduled ones would push all else out of their volume's history."""
-    if not row.scheduled and _source(state, row.namespace, row.volume_id, row.plugin_id, row.external_id):
+    if not row.scheduled and _source(state, row):
         state.recorder.note(state, (row.namespace, row.volume_id), SNAPSHOT_NAME, old, new)
 
 
-def _source(state: State, namespace: str, id: str, plugin_id: str, external_id: str) -> Volume | None:
-    volume = state.volume(namespace, id)
-    return volume if volume and (volume.plugin_id, volume.external_id) == (plugin_id, external_id) else None
+def _source(state: State, of: VolumeSnapshot | VolumeOperation) -> Volume | None:
+    """The volume of which a snapshot is or was taken, if that is still registered."""
+    if isinstance(of, VolumeSnapshot) and lives.in_force(state) and not lives.has_source(state, of):
+        return None
+    volume = state.volume(of.namespace, of.volume_id)
+    return volume if volume and (volume.plugin_id, volume.external_id) == (of.plugin_id, of.external_id) else None
+
+
+def gives_way(state: State, operation: VolumeOperation) -> bool:
+    """Whether the operation is a scheduled snapshot that isn't cut yet. Nobody waits for it, and one that keeps failing
+    is followed by the next, so it must not stand in the way of its volume's delete."""
+    return lives.in_force(state) and operation.kind == SNAPSHOT and operation.scheduled and not operation.snapshot_id
+
+
+def make_way(state: State, volume: Volume) -> None:
+    """Cancel the snapshots of the volume's disk that give way."""
+    for operation in state.lifecycle.on_disk(volume.plugin_id, volume.external_id):
+        if gives_way(state, operation):
+            _stop(state, operation)
+
+
+def _stop(state: State, taking: VolumeOperation) -> None:
+    """Whatever follows on the same disk waits for a call that is running."""
+    if taking.state == ASSIGNED:
+        operations.store(state, replace(taking, cancelled=True))
+    else:
+        abandon(state, taking, CANCELLED, cancellation(taking))
 
 
 def abandon(state: State, one: VolumeOperation, how: str, refusal: Refusal) -> None:
@@ -207,6 +238,8 @@ def drop(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NOTHING) -
     for one in lifecycle.restoring(plugin_id, row.id):
         text = texts.SNAPSHOT_IN_USE.format(snapshot=quoted(row.id))
         return Refusal(409, f"{text}: operation {one.id} makes a volume from it")
+    if refusal := _disk_refusal(state, row):
+        return refusal
     earlier = lifecycle.dropping(plugin_id, row.id, state.log_time)
     if earlier is not None and not earlier.ended:
         if earlier.kind != DELETE_SNAPSHOT or earlier.cancelled or earlier.namespace != row.namespace:
@@ -214,18 +247,19 @@ def drop(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NOTHING) -
         lifecycle.store_quietly(replace(earlier, secrets=earlier.secrets | secrets))
         return earlier.id
     refusal = placement.plugin_refusal(state, plugin_id, (able.SNAPSHOT,), "plugin does not support snapshot")
+    if refusal is not None and row.name and lives.in_force(state):
+        remedy = f"if the plugin is gone for good, run {command_line('volume snapshot forget', row.name)}"
+        return refusal._replace(text=f"{refusal.text}; {remedy}")
     if refusal := refusal or operations.crowd_refusal(state, row.namespace):
         return refusal
     taking = lifecycle.taking(plugin_id, row.namespace, row.name)
     is_asked = taking is not None and taking.state == ASSIGNED
-    if taking is not None and is_asked:  # the delete is on the same disk, so it waits for this call
-        operations.store(state, replace(taking, cancelled=True))
-    elif taking is not None:
-        abandon(state, taking, CANCELLED, cancellation(taking))
+    if taking is not None:
+        _stop(state, taking)
     stored = lifecycle.snapshot(plugin_id, row.id)
     if stored is not None and (stored.late_until > state.log_time or is_asked):
         lifecycle.put_snapshot(replace(stored, may_return=True, modify_index=state.index))
-    source = _source(state, row.namespace, row.volume_id, plugin_id, row.external_id)
+    source = _source(state, row)
     one = VolumeOperation(
         kind=DELETE_SNAPSHOT,
         call=REMOVE_SNAPSHOT,
@@ -244,6 +278,37 @@ def drop(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NOTHING) -
     id = operations.begin(state, one)
     operations.assign(state, plugin_id)
     return id
+
+
+def _disk_refusal(state: State, row: VolumeSnapshot) -> Refusal | None:
+    """Some drivers keep disks and snapshots in one directory, and delete whatever has the name. A generated name is
+    safe from that; a snapshot that wasn't taken here, or that has its user's name, is not."""
+    if not lives.in_force(state):
+        return None
+    plugin = state.plugin_row(row.plugin_id)
+    if not row.csi_name and lives.born(state, row.plugin_id, row.id):
+        return Refusal(409, f"validation: {quoted(row.id)} is the ID of a disk, and no snapshot of that ID is listed")
+    if plugin is None or plugin.provider not in names.ONE_DIRECTORY or not row.csi_name:
+        return None
+    if state.lifecycle.disk_named(row.plugin_id, row.csi_name.partition("#")[0]) is None:
+        return None
+    text = f"plugin {row.plugin_id} keeps snapshot {quoted(row.name)} in the directory of a disk, and would delete both"
+    remedy = f"remove its archive by hand, then run {command_line('volume snapshot forget', row.name)}"
+    return Refusal(409, f"validation: {text}: {remedy}")
+
+
+def forget(state: State, row: VolumeSnapshot) -> Refusal | None:
+    """Remove the snapshot's row without a call."""
+    lifecycle = state.lifecycle
+    dropping = lifecycle.dropping(row.plugin_id, row.id, state.log_time)
+    taking = lifecycle.taking(row.plugin_id, row.namespace, row.name)
+    for operation in (*lifecycle.restoring(row.plugin_id, row.id), dropping, taking):
+        if operation is not None and not operation.ended:
+            text = f"snapshot {quoted(row.name)} has a pending operation: wait for {operation.id}, or cancel it"
+            return Refusal(409, text)
+    lifecycle.remove_snapshot(row, state.index)
+    _record(state, row, row.name, "")
+    return None
 
 
 def dropped(state: State, one: VolumeOperation) -> None:

@@ -36,6 +36,8 @@ from volstore.core.store.tombstones import Tombstones
 from volstore.core.volumes.rows import Volume
 
 Row = TypeVar("Row")
+_DEEPEST = 32
+"""The most parents of a disk's directory that are indexed."""
 
 
 class _Index(Generic[Row]):
@@ -65,6 +67,35 @@ class _Index(Generic[Row]):
     def count(self, *key: object) -> int:
         return len(self._rows.get(key, ()))
 
+    def around(self, plugin_id: str, directory: str) -> list[Row]:
+        """The rows in this directory, above it and below it."""
+        above = (row for path in (*_parents(directory), directory) for row in self("directory", plugin_id, path))
+        return [*above, *self("below", plugin_id, directory)]
+
+
+class _Unfinished(Sizes):
+    """The bytes of the operations that haven't ended."""
+
+    def add(self, row: Any, size: int) -> None:
+        if not row.ended:
+            super().add(row, size)
+
+
+def yields(operation: VolumeOperation) -> bool:
+    """Whether the operation lets those go first for which somebody waits: a schedule's do, since level 10."""
+    return operation.scheduled and isinstance(operation, FullOperation)
+
+
+def _parents(directory: str) -> list[str]:
+    steps = directory.split("/", _DEEPEST)
+    return ["/".join(steps[:count]) for count in range(1, len(steps))]
+
+
+def _directory_keys(plugin_id: str, directory: str) -> Iterator[Hashable]:
+    if directory:
+        yield "directory", plugin_id, directory
+        yield from (("below", plugin_id, parent) for parent in _parents(directory))
+
 
 def _operation_keys(one: VolumeOperation) -> Iterator[Hashable]:
     plugin = one.plugin_id
@@ -84,11 +115,15 @@ def _operation_keys(one: VolumeOperation) -> Iterator[Hashable]:
     yield "volume", one.namespace, one.volume_id
     if one.kind == CREATE and one.class_name:
         yield "class", one.class_name
+    if one.kind == CREATE and isinstance(one, FullOperation):
+        yield from _directory_keys(plugin, one.directory)
     if one.kind == SNAPSHOT:
         yield "snapshot", plugin, one.namespace, one.name
     if one.state == ASSIGNED:
         yield "node", one.executor
         yield "running", plugin
+        if yields(one):
+            yield "yielding", plugin
         if one.external_id:
             yield "running", plugin, one.external_id
     if one.kind == DELETE_SNAPSHOT or (one.kind == CLEAN_UP and one.rounds):
@@ -108,6 +143,8 @@ def _disk_keys(disk: Disk) -> Iterator[Hashable]:
         yield "class", disk.class_name
     if disk.expand_error:
         yield ("failing",)
+    if isinstance(disk, FullDisk):
+        yield from _directory_keys(disk.plugin_id, disk.directory)
 
 
 def _snapshot_keys(row: VolumeSnapshot) -> Iterator[Hashable]:
@@ -129,7 +166,7 @@ class Lifecycle:
     """Each table is absent from the state's bytes while it is empty. Lists of operations are oldest first."""
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
-        self.operation_sizes = Sizes()
+        self.waiting_sizes = _Unfinished()
         self.operations = Rows(
             OPERATION,
             "volume-ops",
@@ -138,7 +175,7 @@ class Lifecycle:
             tombstones,
             note,
             grown(VolumeOperation, FullOperation),
-            self.operation_sizes,
+            self.waiting_sizes,
         )
         self.snapshot_sizes = Sizes()
         self.snapshots = Rows(
@@ -158,7 +195,8 @@ class Lifecycle:
         self._operations: _Index[VolumeOperation] = _Index(_operation_keys, attrgetter("create_index", "id"))
         self._disks: _Index[Disk] = _Index(_disk_keys, attrgetter("plugin_id", "external_id"))
         self._snapshots: _Index[VolumeSnapshot] = _Index(_snapshot_keys, attrgetter("create_index", "key"))
-        self._ready: dict[str, SortedList[tuple[int, str]]] = {}
+        self._pages: dict[str, SortedList[str]] = {}
+        self._ready: dict[str, SortedList[tuple[bool, int, str]]] = {}
         self._timers: SortedList[tuple[int, str]] = SortedList()
         self._ended: SortedList[tuple[int, int, str]] = SortedList()
 
@@ -166,6 +204,9 @@ class Lifecycle:
 
     def unfinished(self) -> list[VolumeOperation]:
         return self._operations("unfinished")
+
+    def has_unfinished(self) -> bool:
+        return bool(self._operations.count("unfinished"))
 
     def leaked(self) -> list[VolumeOperation]:
         return self._operations("leaked")
@@ -188,6 +229,9 @@ class Lifecycle:
 
     def creates_of_class(self, name: str) -> list[VolumeOperation]:
         return self._operations("class", name)
+
+    def creates_around(self, plugin_id: str, directory: str) -> list[VolumeOperation]:
+        return self._operations.around(plugin_id, directory)
 
     def taking(self, plugin_id: str, namespace: str, name: str) -> VolumeOperation | None:
         """The unfinished operation that takes the snapshot of this name."""
@@ -213,6 +257,9 @@ class Lifecycle:
     def naming(self, plugin_id: str, csi_name: str, now: int, *, snapshot: bool) -> VolumeOperation | None:
         return _holding(self._operations("name", plugin_id, snapshot, csi_name), now)
 
+    def holding_disk_name(self, plugin_id: str, csi_name: str, now: int) -> list[VolumeOperation]:
+        return [one for one in self._operations("name", plugin_id, False, csi_name) if one.holds(now)]
+
     def assigned_to(self, node_id: str) -> list[VolumeOperation]:
         return self._operations("node", node_id)
 
@@ -220,9 +267,12 @@ class Lifecycle:
         """The number of the plugin's assigned operations, or of those on one disk."""
         return self._operations.count("running", plugin_id, *external_id)
 
+    def running_for_schedules(self, plugin_id: str) -> int:
+        return self._operations.count("yielding", plugin_id)
+
     def ready(self, plugin_id: str) -> Iterator[VolumeOperation]:
-        """The queued operations that needn't rest. Change none while you read them."""
-        return (self.operations.rows[id] for _, id in self._ready.get(plugin_id, ()))
+        """The queued operations that needn't rest, those of schedules last. Change none while you read them."""
+        return (self.operations.rows[id] for _, _, id in self._ready.get(plugin_id, ()))
 
     def next_due(self) -> int | None:
         """The log time of the next retry, end of a lease, or removal."""
@@ -257,7 +307,7 @@ class Lifecycle:
             if one.forget_at:
                 change(self._ended, (one.forget_at, one.modify_index, one.id))
             if one.state == QUEUED and not one.not_before:
-                change(self._ready.setdefault(one.plugin_id, SortedList()), (one.create_index, one.id))
+                change(self._ready.setdefault(one.plugin_id, SortedList()), (yields(one), one.create_index, one.id))
                 if not self._ready[one.plugin_id]:
                     del self._ready[one.plugin_id]
 
@@ -272,6 +322,9 @@ class Lifecycle:
     def disks_of_class(self, name: str) -> list[Disk]:
         """Also those whose volume is deregistered."""
         return self._disks("class", name)
+
+    def disks_around(self, plugin_id: str, directory: str) -> list[Disk]:
+        return self._disks.around(plugin_id, directory)
 
     def failing_expansions(self) -> list[Disk]:
         return self._disks("failing")
@@ -304,17 +357,32 @@ class Lifecycle:
     def snapshots_in(self, namespace: str) -> int:
         return self._snapshots.count("namespace", namespace)
 
+    def snapshots_from(self, namespace: str, position: str, *, reverse: bool) -> Iterator[VolumeSnapshot]:
+        """The namespace's snapshots in the order of their `position`, from this one on; "" stands for the first."""
+        bounds = (None, position or None) if reverse else (position or None, None)
+        found = self._pages.get(namespace, SortedList()).irange(*bounds, reverse=reverse)
+        return (self.snapshots.rows[position.partition(".")[2]] for position in found)
+
+    def _follow_snapshot(self, old: VolumeSnapshot | None, new: VolumeSnapshot | None) -> None:
+        self._snapshots.follow(old, new)
+        if old is not None:
+            self._pages[old.namespace].remove(old.position)
+            if not self._pages[old.namespace]:
+                del self._pages[old.namespace]
+        if new is not None:
+            self._pages.setdefault(new.namespace, SortedList()).add(new.position)
+
     def put_snapshot(self, row: VolumeSnapshot) -> None:
-        self._snapshots.follow(self.snapshots.store(row), row)
+        self._follow_snapshot(self.snapshots.store(row), row)
 
     def remove_snapshot(self, row: VolumeSnapshot, index: int) -> None:
-        self._snapshots.follow(self.snapshots.delete(row.key, index), None)
+        self._follow_snapshot(self.snapshots.delete(row.key, index), None)
 
     def stored(self) -> Iterator[Stored]:
         operations, disks, snapshots = self.operations, self.disks, self.snapshots
         yield Stored(operations, lambda row: self._follow(None, operations.load(row)), bool(operations))
         yield Stored(disks, lambda row: self._disks.follow(None, disks.load(row)), bool(disks))
-        yield Stored(snapshots, lambda row: self._snapshots.follow(None, snapshots.load(row)), bool(snapshots))
+        yield Stored(snapshots, lambda row: self._follow_snapshot(None, snapshots.load(row)), bool(snapshots))
         yield Stored(self.questions, self.questions.load, bool(self.questions))
 
 

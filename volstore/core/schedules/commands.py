@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from volstore.core.acl.callers import WRITE_VOLUME, Rights
+from volstore.core.acl.callers import Rights
 from volstore.core.classes.rows import Schedule
 from volstore.core.classes.rules import schedule_fault
 from volstore.core.commands import Command, Declaration, in_namespace, management_only
 from volstore.core.history.changes import REQUEST, SNAPSHOT_SCHEDULE
+from volstore.core.lifecycle import snapshots
 from volstore.core.lifecycle.placement import plugin_refusal
+from volstore.core.lifecycle.rights import may_change_disk
 from volstore.core.nodes.executors import SNAPSHOT
 from volstore.core.rules import Refusal, short
 from volstore.core.schedules import giving, running
@@ -43,6 +45,8 @@ def _set_schedule(state: State, command: SetSchedule) -> Refusal | None:
         return refusal
     _record(state, command)
     giving.give(state, volume, schedule)
+    if schedule == OFF:
+        snapshots.make_way(state, volume)
     return None
 
 
@@ -55,7 +59,7 @@ def _record(state: State, command: SetSchedule) -> None:
 
 def _may_set(state: State, rights: Rights, command: SetSchedule) -> bool:
     """As to take a snapshot."""
-    return rights.acl.allows(WRITE_VOLUME, command.namespace) and rights.acl.allows_area("plugin", "read")
+    return may_change_disk(state, rights, command.namespace, command.volume_id)
 
 
 Declaration(

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from volstore.core.lifecycle import snapshots
+from volstore.core.lifecycle import lives, snapshots
 from volstore.core.lifecycle.rows import DONE, SECOND, VolumeOperation, VolumeSnapshot
 from volstore.core.rules import Refusal, short
 from volstore.core.schedules.giving import store
@@ -66,6 +66,8 @@ def expired(state: State, volume: Volume, keep: int) -> list[VolumeSnapshot]:
         for one in state.lifecycle.snapshots_of(volume.namespace, volume.id)
         if one.scheduled and (one.plugin_id, one.external_id) == (volume.plugin_id, volume.external_id)
     ]
+    if lives.in_force(state):  # those of a deleted volume with the same ID are the only way back to it
+        own = [snapshot for snapshot in own if lives.has_source(state, snapshot)]
     # One that is being deleted is no reason to delete another.
     good = [one for one in own if one.ready and not state.lifecycle.dropping(one.plugin_id, one.id, state.log_time)]
     if len(good) < NEWEST_KEPT:

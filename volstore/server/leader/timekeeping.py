@@ -90,7 +90,8 @@ def is_due(state: State, elapsed: int, down_for: int) -> bool:
     waited_for = [expiry for expiry in expiries if expiry is not None]
     if waited_for and state.log_time + elapsed >= min(waited_for):
         return True
-    return elapsed >= TICK_EVERY and (bool(waited_for) or _waits_for_a_node(state, down_for))
+    is_timed = bool(waited_for) or state.lifecycle.has_unfinished()  # health says how long an operation has waited
+    return elapsed >= TICK_EVERY and (is_timed or _waits_for_a_node(state, down_for))
 
 
 def _waits_for_a_node(state: State, down_for: int) -> bool:
