@@ -7,7 +7,7 @@ import { icon } from '../icons.js'
 import { failure, head, linkButton, nothing, section, stateOf } from '../parts/pieces.js'
 import { access } from '../parts/session.js'
 import { local } from '../parts/time_ago.js'
-import { adjust } from '../shell.js'
+import { adjust } from '../showing.js'
 import { short } from '../words.js'
 
 /** @typedef {import('../address.js').Address} Address */
@@ -34,7 +34,7 @@ const ASKED = [
 ]
 const MOST = 200
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const accessPage = { title: 'Access', load, draw }
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */

@@ -55,7 +55,7 @@ export const allocations = listing({
   ],
 })
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const allocation = { title: 'Allocation', load, draw }
 
 /** @param {import('../address.js').Address} at @param {AbortSignal} signal */

@@ -43,7 +43,7 @@ export const classes = listing({
   ],
 })
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const volumeClass = { title: ({ path }) => path[1] ?? '', load, draw }
 
 /** @param {import('../address.js').Address} at @param {AbortSignal} signal */

@@ -3,7 +3,7 @@
 import { to, volumeAddress } from '../address.js'
 import { ask } from '../api.js'
 import { confirm } from '../parts/action.js'
-import { draw } from '../shell.js'
+import { draw } from '../showing.js'
 import { counted } from '../words.js'
 
 /** @typedef {Record<string, any>} Draft */

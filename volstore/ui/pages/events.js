@@ -8,7 +8,7 @@ import { chip, chips, failure, head, nothing } from '../parts/pieces.js'
 import { searchField } from '../parts/listing.js'
 import { signedOutBy } from '../parts/session.js'
 import { clock } from '../parts/time_ago.js'
-import { adjust, draw as redraw, show } from '../shell.js'
+import { adjust, draw as redraw, show } from '../showing.js'
 import { counted, scheduleInWords, short } from '../words.js'
 
 /** @typedef {{Topic: string, Type: string, Key: string, Namespace: string, Summary: string, Index: number, Time: string,
@@ -128,7 +128,7 @@ let held = null
 let numbered = 0
 let drawing = 0
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const events = { title: 'Events', load, draw }
 
 /** @param {unknown} _ @param {AbortSignal} signal */

@@ -23,7 +23,7 @@ const LATEST = 20
 /** Fences. */
 const PAGE = 50
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const failover = { title: 'Failover', load, draw }
 
 /** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */

@@ -9,7 +9,7 @@ import { to, volumeAddress } from '../address.js'
 import { get } from '../api.js'
 import { h, s } from '../dom.js'
 import { head, nothing } from '../parts/pieces.js'
-import { draw as redraw } from '../shell.js'
+import { draw as redraw } from '../showing.js'
 import { counted, short, used } from '../words.js'
 
 /** @typedef {import('../answers.js').FoundVolume} FoundVolume */
@@ -25,7 +25,7 @@ const LABEL = 190
 /** The shared volume that somebody points at: a line joins its marks. */
 let pointed = ''
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const holders = { title: 'Who holds what', load, draw }
 
 /** @param {import('../address.js').Address} at @param {AbortSignal} signal @returns {Promise<Found>} */

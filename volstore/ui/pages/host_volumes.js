@@ -94,7 +94,7 @@ export const hostVolumesCard = (rows) =>
     ),
   )
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const hostVolume = { title: 'Host volume', load, draw }
 
 /** @param {import('../address.js').Address} at @param {AbortSignal} signal @returns {Promise<HostVolume>} */

@@ -92,7 +92,7 @@ export const nodes = listing({
   empty: ['No nodes yet', 'Start ', h('code', {}, 'volstore node run'), ' on each machine that mounts volumes.'],
 })
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const node = { title: 'Node', load, draw }
 
 /** @typedef {{found: Node, host: HostStatus | undefined, held: Found | undefined, denied: Record<string, string>,

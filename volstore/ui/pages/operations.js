@@ -19,7 +19,7 @@ const MOST = 100
 const LATEST = 20
 /** Of those that have ended. */
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const operations = { title: 'Operations', load, draw }
 
 /** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */

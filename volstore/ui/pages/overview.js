@@ -32,7 +32,7 @@ const RECENT = 1000
 const COUNTED = 1000
 /** The most nodes and host volumes that are fetched to be counted. */
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const overview = { title: 'Overview', load, draw, fades: true }
 
 /** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */

@@ -62,7 +62,7 @@ export const plugins = listing({
   ],
 })
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const plugin = { title: ({ path }) => path[1] ?? '', load, draw }
 
 const PAGE = 50

@@ -10,7 +10,7 @@ import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
 import { head } from '../parts/pieces.js'
 import { denials } from '../rights.js'
-import { draw as redraw, show } from '../shell.js'
+import { draw as redraw, show } from '../showing.js'
 import { ACCESS_MODES, counted, modeInWords } from '../words.js'
 import { begin, faults, MAPS, settable, submit, writing } from './draft.js'
 import { WRITE } from './volume_actions.js'
@@ -20,9 +20,9 @@ import { WRITE } from './volume_actions.js'
 /** @typedef {Record<string, any>} Draft */
 /** @typedef {{plugins: PluginItem[], namespaces: string[], denied: Record<string, string>}} Data */
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const register = { title: 'Register a volume', load, draw }
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const change = { title: ({ path }) => `Change ${path[2]}`, load, draw }
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */

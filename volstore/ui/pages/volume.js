@@ -23,7 +23,7 @@ import { claimActions, LIFECYCLE, MOUNT, volumeActions, WRITE } from './volume_a
 /** @typedef {import('../answers.js').Claim} Claim */
 /** @typedef {import('../address.js').Address} Address */
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fades: true }
 
 /** @typedef {import('../answers.js').Change} Change */

@@ -24,7 +24,7 @@ import {
 import { columns, pager, table } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
 import { lifecycleDenialInAll } from '../rights.js'
-import { adjust } from '../shell.js'
+import { adjust } from '../showing.js'
 import { ACCESS_MODES, bytes, counted, grouped, modeInWords, short, volumeState } from '../words.js'
 import { create } from './lifecycle_actions.js'
 
@@ -42,7 +42,7 @@ const PAGE = 30
  */
 let offered = { at: '', namespaces: /** @type {string[]} */ ([]), plugins: /** @type {string[]} */ ([]) }
 
-/** @type {import('../shell.js').Page} */
+/** @type {import('../showing.js').Page} */
 export const volumes = { title: 'Volumes', load, draw }
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */

@@ -13,7 +13,7 @@
 
 import { h, patch } from '../dom.js'
 import { icon } from '../icons.js'
-import { show } from '../shell.js'
+import { show } from '../showing.js'
 
 /** @param {string} label @param {string} why Empty if it may be done. @param {() => void} act @param {string} [kind] */
 export function action(label, why, act, kind = '') {

@@ -20,13 +20,13 @@ import { to } from '../address.js'
 import { ask } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
-import { adjust } from '../shell.js'
+import { adjust } from '../showing.js'
 import { chip, chips, head, nothing } from './pieces.js'
 import { table } from './table.js'
 
 const PAGE = 100
 
-/** @template Row @param {List<Row>} list @returns {import('../shell.js').Page} */
+/** @template Row @param {List<Row>} list @returns {import('../showing.js').Page} */
 export function listing(list) {
   const { title, path, answer, key, columns, search = [], query: always = {}, states = {}, empty, hint, actions } = list
   return { title, load, draw }

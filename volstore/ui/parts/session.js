@@ -3,7 +3,7 @@
 import { ask, get, Refused, signedIn, signIn, signOut } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
-import { draw, show } from '../shell.js'
+import { draw, show } from '../showing.js'
 import { cameBack, chooseSigner, exchangeSigned, isSigned, learnMethods, providers } from './login.js'
 
 /**

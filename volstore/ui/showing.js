@@ -1,0 +1,134 @@
+/**
+ * The life of the page that is shown: it is loaded, drawn, and loaded again after changes. Pages and their parts call
+ * this module, and the frame (shell.js) is made of such parts. So this module must not import the frame, and is handed
+ * what it needs from there by `begin`.
+ *
+ * @typedef {import('./address.js').Address} Address
+ * @typedef {{title: string | ((at: Address) => string),
+ *   load: (at: Address, signal: AbortSignal) => Promise<any>, draw: (data: any, at: Address) =>
+ *   import('./dom.js').Child, fades?: boolean}} Page `load` fetches the data, and `draw` makes the page from them.
+ *   `fades`: some of it changes without the state.
+ * @typedef {{name: string, icon: string, title: string, page: Page, one?: Page}} Place
+ *   `page` is at `#/name`, `one` at anything below it. Without an icon it isn't in the navigation.
+ * @typedef {{draw: () => void, failed: (error: unknown) => void}} Frame
+ *   `draw` draws the frame with the page in it, and `failed` hears of each load that has failed.
+ */
+
+import { read } from './address.js'
+import { Refused } from './api.js'
+
+const REST = 10
+/**
+ * A page waits this many times as long as its last load took before it is loaded again. This limits the cost of an open
+ * page.
+ */
+const SHORTEST_REST = 200
+const LONGEST_REST = 10_000
+/** Milliseconds. */
+const FADED = 5000
+/** Milliseconds after which a page that fades is loaded again. */
+
+/** @type {Frame} */
+let frame
+/** @type {Place[]} */
+export let places = []
+/** The address that is shown. The browser's changes a moment earlier, while `shown` still has the last page's data. */
+export let at = read(location.hash)
+let running = new AbortController()
+/**
+ * The page's present data; `of` identifies the view that they belong to.
+ * @type {{of: string, data?: any, error?: Error}}
+ */
+export let shown = { of: '' }
+let loading = false
+/** Whether something has changed since the page was loaded. */
+let stale = false
+/** When the last load ended, and how long it took, in milliseconds. */
+let loaded = { at: 0, took: 0 }
+let resting = 0
+
+/** @param {Place[]} givenPlaces @param {Frame} givenFrame */
+export function begin(givenPlaces, givenFrame) {
+  places = givenPlaces
+  frame = givenFrame
+}
+
+/**
+ * Called when a volume has changed, and after each request for the cluster's state.
+ * @param {{changed: boolean, reworded: boolean}} seen
+ */
+export function follow({ changed, reworded }) {
+  const age = performance.now() - loaded.at
+  const faded = presentPage()?.fades && age > FADED
+  stale ||= changed || faded || (shown.error !== undefined && !final(shown.error))
+  refresh()
+  if (reworded) draw()
+}
+
+/** Load a stale page once it has rested. */
+function refresh() {
+  clearTimeout(resting)
+  if (!stale || loading || document.hidden) return
+  const due = loaded.at + Math.min(SHORTEST_REST + REST * loaded.took, LONGEST_REST)
+  resting = setTimeout(() => load(running.signal), due - performance.now())
+}
+
+/**
+ * Go to an address that differs only in details, without a new entry in the browser's history.
+ * @param {string} address
+ */
+export function adjust(address) {
+  history.replaceState(null, '', address)
+  return show()
+}
+
+/** Load the page of the present address, and abort other loads. The old content stays until the new data have come. */
+export function show() {
+  running.abort()
+  running = new AbortController()
+  loading = false
+  at = read(location.hash)
+  const of = at.path.join('/')
+  if (shown.of !== of) shown = { of }
+  const loads = load(running.signal) // first, so that the server works while the page is drawn
+  draw()
+  return loads
+}
+
+/** @param {AbortSignal} signal */
+async function load(signal) {
+  const page = presentPage()
+  if (!page) return
+  clearTimeout(resting)
+  loading = true
+  stale = false
+  const begun = performance.now()
+  const of = at.path.join('/')
+  try {
+    const data = await page.load(at, signal)
+    if (!signal.aborted) shown = { of, data }
+  } catch (error) {
+    if (!signal.aborted) frame.failed(error)
+    // Keep the old content after an error, unless the object is gone or may not be seen.
+    const last = final(error) ? undefined : shown.data
+    if (!signal.aborted) shown = { of, data: last, error: /** @type {Error} */ (error) }
+  }
+  if (signal.aborted) return
+  loading = false
+  loaded = { at: performance.now(), took: shown.error ? 0 : performance.now() - begun }
+  refresh()
+  draw()
+}
+
+/** Whether another attempt would fail in the same way. @param {unknown} error */
+const final = (error) => error instanceof Refused && !error.passes
+
+export function presentPage() {
+  const place = places.find((one) => one.name === (at.path[0] ?? ''))
+  return at.path.length > 1 ? place?.one : place?.page
+}
+
+/** Draw the page again from its present data. */
+export function draw() {
+  frame.draw()
+}
