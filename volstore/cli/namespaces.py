@@ -5,8 +5,8 @@ from __future__ import annotations
 import click
 
 from volstore.cli.common.arguments import Group, connected, output_options, reading
-from volstore.cli.common.output import Form, complain, describe, echo, failing, print_json, read_form, table
-from volstore.cli.common.paging import Paging, list_options
+from volstore.cli.common.output import Form, describe, echo, failing, print_json, read_form
+from volstore.cli.common.verbs import add_delete, add_list
 from volstore.client import SyncClient, segment
 
 
@@ -18,20 +18,15 @@ def namespace() -> None:
 _NAME = click.argument("name", metavar="NAME")
 
 
-@namespace.command("list", examples=["volstore namespace list"])
-@list_options
-@output_options
-@reading
-def list_namespaces(client: SyncClient, paging: Paging, form: Form) -> None:
-    """List the namespaces in which the token has a right."""
-    with failing("retrieving namespaces"):
-        found = paging.fetch(client, "/v1/namespaces")
-    if form.prints(found):
-        return
-    if found:
-        table(["Name", "Description"], [[item["Name"], item["Description"]] for item in found])
-    else:
-        complain("No namespaces found")
+add_list(
+    namespace,
+    help="List the namespaces in which the token has a right.",
+    example="volstore namespace list",
+    route="/v1/namespaces",
+    doing="retrieving namespaces",
+    columns={"Name": "Name", "Description": "Description"},
+    empty="No namespaces found",
+)
 
 
 @namespace.command(examples=["volstore namespace status prod"])
@@ -72,11 +67,11 @@ def apply(client: SyncClient, name: str, description: str | None) -> None:
     echo(f'Successfully applied namespace "{name}"!')
 
 
-@namespace.command(examples=["volstore namespace delete prod"])
-@_NAME
-@connected
-def delete(client: SyncClient, name: str) -> None:
-    """Remove a namespace that holds neither volumes nor allocations."""
-    with failing("deleting namespace"):
-        client.delete(f"/v1/namespace/{segment(name)}")
-    echo(f'Successfully deleted namespace "{name}"!')
+add_delete(
+    namespace,
+    help="Remove a namespace that holds neither volumes nor allocations.",
+    example="volstore namespace delete prod",
+    route="/v1/namespace",
+    doing="deleting namespace",
+    done='Successfully deleted namespace "{}"!',
+)

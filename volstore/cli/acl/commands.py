@@ -14,8 +14,8 @@ import click
 
 from volstore.cli.common.arguments import Group, connected, output_options, read_file, read_parsed, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, print_json, table
-from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.common.short_ids import find_token, only_one, with_whole_id
+from volstore.cli.common.verbs import add_delete, add_list
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.private_files import create_private
 from volstore.common.text import printable
@@ -41,21 +41,15 @@ SECRET_FILE = click.option(
 )
 
 
-@token.command("list", examples=["volstore acl token list"])
-@list_options
-@output_options
-@reading
-def list_tokens(client: SyncClient, paging: Paging, form: Form) -> None:
-    """List tokens, without their secrets."""
-    with failing("listing ACL tokens"):
-        found = paging.fetch(client, "/v1/acl/tokens")
-    if form.prints(found):
-        return
-    if found:
-        rows = [[item["Name"], item["Type"], item["Global"], item["AccessorID"]] for item in found]
-        table(["Name", "Type", "Global", "Accessor ID"], rows)
-    else:
-        complain("No tokens found")
+add_list(
+    token,
+    help="List tokens, without their secrets.",
+    example="volstore acl token list",
+    route="/v1/acl/tokens",
+    doing="listing ACL tokens",
+    columns={"Name": "Name", "Type": "Type", "Global": "Global", "Accessor ID": "AccessorID"},
+    empty="No tokens found",
+)
 
 
 @token.command("info", examples=["volstore acl token info b49b5a0d"])
@@ -249,21 +243,19 @@ def role() -> None:
 _ROLE = click.argument("name", metavar="NAME|ID")
 
 
-@role.command("list", examples=["volstore acl role list"])
-@list_options
-@output_options
-@reading
-def list_roles(client: SyncClient, paging: Paging, form: Form) -> None:
-    """List all roles with a management token, otherwise those of the token."""
-    with failing("listing ACL roles"):
-        found = paging.fetch(client, "/v1/acl/roles")
-    if form.prints(found):
-        return
-    if found:
-        rows = [[item["Name"], item["Description"], _listed(item), item["ID"]] for item in found]
-        table(["Name", "Description", "Policies", "ID"], rows)
-    else:
-        complain("No roles found")
+def _listed(role: dict[str, Any]) -> str:
+    return ", ".join(policy["Name"] for policy in role["Policies"])
+
+
+add_list(
+    role,
+    help="List all roles with a management token, otherwise those of the token.",
+    example="volstore acl role list",
+    route="/v1/acl/roles",
+    doing="listing ACL roles",
+    columns={"Name": "Name", "Description": "Description", "Policies": _listed, "ID": "ID"},
+    empty="No roles found",
+)
 
 
 @role.command("info", examples=["volstore acl role info readers"])
@@ -338,10 +330,6 @@ def _named(client: SyncClient, given: str) -> Any:
         return listed[id]
 
 
-def _listed(role: dict[str, Any]) -> str:
-    return ", ".join(policy["Name"] for policy in role["Policies"])
-
-
 def _show(found: dict[str, Any], form: Form) -> None:
     if form.prints(found):
         return
@@ -366,20 +354,15 @@ def auth_method() -> None:
 _NAME = click.argument("name", metavar="NAME")
 
 
-@auth_method.command("list", examples=["volstore acl auth-method list"])
-@list_options
-@output_options
-@reading
-def list_methods(client: SyncClient, paging: Paging, form: Form) -> None:
-    """List the ways to log in. This needs no token."""
-    with failing("listing ACL auth methods"):
-        found = paging.fetch(client, "/v1/acl/auth-methods")
-    if form.prints(found):
-        return
-    if found:
-        table(["Name", "Type", "Default"], [[item["Name"], item["Type"], item["Default"]] for item in found])
-    else:
-        complain("No ACL auth methods found")
+add_list(
+    auth_method,
+    help="List the ways to log in. This needs no token.",
+    example="volstore acl auth-method list",
+    route="/v1/acl/auth-methods",
+    doing="listing ACL auth methods",
+    columns={"Name": "Name", "Type": "Type", "Default": "Default"},
+    empty="No ACL auth methods found",
+)
 
 
 @auth_method.command("info", examples=["volstore acl auth-method info sso"])
@@ -408,14 +391,14 @@ def apply_method(client: SyncClient, file: str) -> None:
     echo(f'Successfully wrote "{made["Name"]}" ACL auth method!')
 
 
-@auth_method.command("delete", examples=["volstore acl auth-method delete sso"])
-@_NAME
-@connected
-def delete_method(client: SyncClient, name: str) -> None:
-    """Remove an auth method and its binding rules. Tokens that it gave last until they expire."""
-    with failing("deleting ACL auth method"):
-        client.delete(f"/v1/acl/auth-method/{segment(name)}")
-    echo(f"Successfully deleted {name} ACL auth method!")
+add_delete(
+    auth_method,
+    help="Remove an auth method and its binding rules. Tokens that it gave last until they expire.",
+    example="volstore acl auth-method delete sso",
+    route="/v1/acl/auth-method",
+    doing="deleting ACL auth method",
+    done="Successfully deleted {} ACL auth method!",
+)
 
 
 @click.group(name="binding-rule", cls=Group)
@@ -423,21 +406,21 @@ def binding_rule() -> None:
     """Manage binding rules: the roles and policies that users get by a login."""
 
 
-@binding_rule.command("list", examples=["volstore acl binding-rule list"])
-@list_options
-@output_options
-@reading
-def list_rules(client: SyncClient, paging: Paging, form: Form) -> None:
-    """List all binding rules."""
-    with failing("listing ACL binding rules"):
-        found = paging.fetch(client, "/v1/acl/binding-rules")
-    if form.prints(found):
-        return
-    columns = {"Auth Method": "AuthMethod", "Selector": "Selector", "Bind Type": "BindType", "Bind Name": "BindName"}
-    if found:
-        table([*columns, "ID"], [[*(item[name] for name in columns.values()), item["ID"]] for item in found])
-    else:
-        complain("No ACL binding rules found")
+add_list(
+    binding_rule,
+    help="List all binding rules.",
+    example="volstore acl binding-rule list",
+    route="/v1/acl/binding-rules",
+    doing="listing ACL binding rules",
+    columns={
+        "Auth Method": "AuthMethod",
+        "Selector": "Selector",
+        "Bind Type": "BindType",
+        "Bind Name": "BindName",
+        "ID": "ID",
+    },
+    empty="No ACL binding rules found",
+)
 
 
 @binding_rule.command(
@@ -473,14 +456,15 @@ def create_rule(
         echo(f"Successfully created ACL binding rule {made['ID']}!")
 
 
-@binding_rule.command("delete", examples=["volstore acl binding-rule delete 7b1f3c2a"])
-@click.argument("id", metavar="ID")
-@connected
-def delete_rule(client: SyncClient, id: str) -> None:
-    """Remove a binding rule. Tokens keep the rights that it gave them until they expire."""
-    with failing("deleting ACL binding rule"):
-        client.delete(f"/v1/acl/binding-rule/{segment(id)}")
-    echo(f"Successfully deleted ACL binding rule {id}!")
+add_delete(
+    binding_rule,
+    help="Remove a binding rule. Tokens keep the rights that it gave them until they expire.",
+    example="volstore acl binding-rule delete 7b1f3c2a",
+    route="/v1/acl/binding-rule",
+    doing="deleting ACL binding rule",
+    done="Successfully deleted ACL binding rule {}!",
+    metavar="ID",
+)
 
 
 def _object(file: str) -> dict[str, Any]:
@@ -563,20 +547,15 @@ def policy() -> None:
     """Manage policies."""
 
 
-@policy.command("list", examples=["volstore acl policy list"])
-@list_options
-@output_options
-@reading
-def list_policies(client: SyncClient, paging: Paging, form: Form) -> None:
-    """List all policies with a management token, otherwise those of the token."""
-    with failing("listing ACL policies"):
-        found = paging.fetch(client, "/v1/acl/policies")
-    if form.prints(found):
-        return
-    if found:
-        table(["Name", "Description"], [[item["Name"], item["Description"]] for item in found])
-    else:
-        complain("No policies found")
+add_list(
+    policy,
+    help="List all policies with a management token, otherwise those of the token.",
+    example="volstore acl policy list",
+    route="/v1/acl/policies",
+    doing="listing ACL policies",
+    columns={"Name": "Name", "Description": "Description"},
+    empty="No policies found",
+)
 
 
 @policy.command("info", examples=["volstore acl policy info readers"])
@@ -610,14 +589,14 @@ def apply_policy(client: SyncClient, name: str, file: str, description: str) -> 
     echo(f'Successfully wrote "{name}" ACL policy!')
 
 
-@policy.command("delete", examples=["volstore acl policy delete readers"])
-@_NAME
-@connected
-def delete_policy(client: SyncClient, name: str) -> None:
-    """Remove a policy. Tokens keep its name, which then grants nothing."""
-    with failing("deleting ACL policy"):
-        client.delete(f"/v1/acl/policy/{segment(name)}")
-    echo(f"Successfully deleted {name} policy!")
+add_delete(
+    policy,
+    help="Remove a policy. Tokens keep its name, which then grants nothing.",
+    example="volstore acl policy delete readers",
+    route="/v1/acl/policy",
+    doing="deleting ACL policy",
+    done="Successfully deleted {} policy!",
+)
 
 
 for group in (token, role, auth_method, binding_rule):

@@ -1,0 +1,56 @@
+"""The verbs `list` and `delete` of simple resources, which differ only in route, columns and words."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import click
+
+from volstore.cli.common.arguments import connected, output_options, reading
+from volstore.cli.common.output import Form, complain, echo, failing, table
+from volstore.cli.common.paging import Paging, list_options
+from volstore.client import SyncClient, segment
+
+Column = str | Callable[[Any], object]
+"""The name of a field of the API's item, or a function that makes the cell from the item."""
+
+
+def add_list(
+    group: click.Group, *, help: str, example: str, route: str, doing: str, columns: Mapping[str, Column], empty: str
+) -> None:
+    """`columns` is by heading. `doing` completes "Error ..." if the request fails, and `empty` replaces a table that
+    would have no rows."""
+
+    @group.command("list", help=help, examples=[example])
+    @list_options
+    @output_options
+    @reading
+    def list_items(client: SyncClient, paging: Paging, form: Form) -> None:
+        with failing(doing):
+            items = paging.fetch(client, route)
+        if form.prints(items):
+            return
+        if items:
+            table(list(columns), [[_cell(item, column) for column in columns.values()] for item in items])
+        else:
+            complain(empty)
+
+
+def _cell(item: Any, column: Column) -> object:
+    return item[column] if isinstance(column, str) else column(item)
+
+
+def add_delete(
+    group: click.Group, *, help: str, example: str, route: str, doing: str, done: str, metavar: str = "NAME"
+) -> None:
+    """The name is appended to `route`, and stands for {} in the message `done`."""
+
+    @group.command("delete", help=help, examples=[example])
+    @click.argument(metavar.lower(), metavar=metavar)
+    @connected
+    def delete_item(client: SyncClient, **given: str) -> None:
+        name = given[metavar.lower()]
+        with failing(doing):
+            client.delete(f"{route}/{segment(name)}")
+        echo(done.format(name))
