@@ -79,8 +79,8 @@ class Election:
         self._deadline = engine.now + engine.timing.election_min + span * engine.draw()
 
     def stepped_down(self) -> None:
-        """Leadership ended. Others can be elected before this member stands again: it waits a full time-out (hole
-        21)."""
+        """Leadership has ended. This member waits a full time-out before it stands again, so that another member has
+        the chance to be elected first."""
         self.restart_timer()
 
     def due_now(self) -> None:

@@ -232,9 +232,8 @@ def _nothing_to_release(command: ReleaseClaim) -> Refusal:
 
 
 def foreseen_refusal(state: State, command: Command) -> Refusal | None:
-    """The refusal of a claim or release that the rules of level 2 would certainly refuse. Checked when the request
-    arrives, since a member of level 1 would accept it.
-    """
+    """The refusal of a claim or release that the applier would certainly refuse. It is checked when the request
+    arrives, so that such a request costs no entry in the log."""
     if not isinstance(command, ClaimVolumeV3 | ReleaseClaim):
         return None
     volume = state.volume(command.namespace, command.id)

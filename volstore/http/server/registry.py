@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 
@@ -12,8 +12,10 @@ from volstore.core.acl.rows import Caller
 from volstore.core.commands import Command
 from volstore.core.state import State
 from volstore.core.store.outcomes import Idempotency, Outcome
-from volstore.core.usage.board import Board
 from volstore.http.watch.waiters import Watch
+
+if TYPE_CHECKING:  # Only the endpoints use the board; this package knows no resource.
+    from volstore.core.usage.board import Board
 
 
 class Contact(Struct, frozen=True):

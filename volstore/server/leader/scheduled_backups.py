@@ -89,8 +89,8 @@ class ScheduledBackups:
             _log.warning("backups_not_listed", to=self._to, reason=str(error))
 
     async def _save(self) -> None:
-        """Save a backup now. Raises PlaceError, ApiError, NoLeader. Older ones that can't be removed are a fault, too,
-        but no reason to save another one soon."""
+        """Save a backup now. Raises DestinationError, ApiError, NoLeader. Older backups that can't be removed are a
+        fault too, but no reason to save another one soon."""
         stay = (await self._deposit(await self._make())).get("stay")
         self._last = time.time()
         self._saved()
@@ -100,7 +100,7 @@ class ScheduledBackups:
             _log.error("backups_not_removed", to=self._to, reason=stay)
 
     async def _deposit(self, content: bytes = b"") -> dict[str, Any]:
-        """Run `volstore.backup.deposit`, log what it removed and found, and return what it said. Raises PlaceError."""
+        """Run `volstore.backup.deposit`, log what it removed and found, and return that. Raises DestinationError."""
         self._looked = asyncio.get_running_loop().time()
         said: dict[str, Any] = {}
         for line in (await self._run(content)).splitlines():
