@@ -30,7 +30,7 @@ async def test_a_created_volume_follows_its_class_unless_it_has_its_own_setting(
             for path, body in (
                 ("/v1/volume/csi/new/create?if_missing=true", first_use),
                 ("/v1/volume/csi/plain/failover", {"Failover": "automatic"}),
-                ("/v1/node/n1/fence-device", {"Program": "fence_dummy"}),
+                ("/v1/node/n1/fence-device", {"Program": "fence_apc"}),
                 ("/v1/operator/failover", {"Paused": True}),
             ):
                 assert (await agent.admin("PUT", path, body, NODE_SECRET))[0] == 403, path

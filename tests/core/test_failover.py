@@ -325,6 +325,7 @@ def test_health_names_the_brake_twins_and_a_lone_controller():
     machine = fleet(attaches=True)
     machine.done(PutFenceDevice("c", "fence_ipmilan", {"ip": "bmc-a", "password": PASSWORD}))
     assert "has the same one" in problems(machine)
+    machine.done(DeleteFenceDevice("c"))
     for id in "ac":
         machine.done(SetNodeStatus(id, "down"))
     assert "2 of 3 hosts are silent" in problems(machine)

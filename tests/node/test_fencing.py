@@ -87,13 +87,13 @@ def test_a_host_that_dies_with_the_leader_is_fenced_once_its_device_works(waitin
     fleet.servers = [server for server in fleet.servers if server is not leader]
     try:
         until(lambda: fence(fleet).get("Error"), "an attempt has failed")
-        assert "off exited with 1: login with *** failed" in fence(fleet)["Error"]
+        assert "status exited with 1: login with *** failed" in fence(fleet)["Error"]
         assert [row["Kind"] for row in fleet.ask("GET", "/v1/operations")["Operations"]] == ["fence"]
         assert fleet.shown()["WriteClaims"]
 
         (fleet.root / "h1.power.broken").unlink()
         until(lambda: fence(fleet).get("State") == "off", two.text)
-        assert (fleet.root / "h1.power.asked").read_text().split()[-2:] == ["off", "status"]
+        assert (fleet.root / "h1.power.asked").read_text().split()[-3:] == ["status", "off", "status"]
         assert (standby.wait(100), (tmp_path / "read by h2").read_text()) == (0, "precious")
     finally:
         leader.kill()

@@ -11,8 +11,11 @@ from collections.abc import Mapping
 
 ATTRIBUTE = "volstore.fence_dir"
 """The node attribute by which an agent says that it runs fence programs."""
+GROUPS_ATTRIBUTE = "volstore.fence_groups"
+"""The one by which it says that it runs groups of devices, and knows that a suspended guest isn't off."""
 OFF_SECONDS, STATUS_SECONDS = 60, 20
-"""The time limits of a program's two actions."""
+"""The default time limits of a program's actions. `on` has that of `off`."""
+LONGEST_SECONDS = 600
 MOST_OPTIONS, LONGEST_VALUE = 32, 4096
 
 _PROGRAM = re.compile(r"fence_[a-z0-9_]{1,58}")
@@ -20,7 +23,7 @@ _NO_PROOF = re.compile(
     "fence_(ack_manual|brocade|cisco_mds|compute|evacuate|heuristics_ping|ifmib|kdump|mpath|ovh|rcd_serial|sanbox2|sbd"
     "|scsi)"
 )
-"""They cut one way to the storage, or can't say whether the power is off."""
+"""What the released command of level 9 refuses, so it never changes. fence_agents.py has the whole list."""
 _NAME = re.compile(r"[a-zA-Z][a-zA-Z0-9_-]{0,63}")
 _FORBIDDEN = (
     (re.compile("action|option|mode|method|help|version"), "volstore chooses the action"),

@@ -23,6 +23,8 @@ import volstore.core.classes.commands
 import volstore.core.cluster_commands
 import volstore.core.facts.commands
 import volstore.core.failover.commands
+import volstore.core.failover.device_commands
+import volstore.core.failover.host_commands
 import volstore.core.history.commands
 import volstore.core.host_volumes.commands
 import volstore.core.joining.commands

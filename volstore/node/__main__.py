@@ -13,6 +13,7 @@ import structlog
 
 from volstore.common.settings import ConfigError
 from volstore.common.text import printable, with_commas
+from volstore.node import lifeline
 from volstore.node.daemon import CannotRun, run
 from volstore.node.settings import load
 
@@ -20,23 +21,36 @@ from volstore.node.settings import load
 def main() -> int:
     """`sys.argv[1]` holds the flags, the configuration's file and the log's format. The exit code."""
     flags, config_file, log_format = json.loads(sys.argv[1])
+    _log_to_stderr(log_format)
     try:
         settings = load(flags, os.environ, config_file)
     except ConfigError as error:
         return _refuse(str(error), 2)
     if os.geteuid() != 0:
         return _refuse("the node agent mounts file systems: run it as root", 1)
-    _log_to_stderr(log_format)
     try:
         asyncio.run(run(settings))
     except CannotRun as error:
         return _refuse(str(error), 1)
+    except Exception as error:
+        _keep_host_alive(f"it has crashed ({type(error).__name__}): see journalctl -u volstore-node", 0)
+        raise
     return 0
 
 
 def _refuse(why: str, code: int) -> int:
     sys.stderr.write(f"Error: {printable(why)}\n")
+    _keep_host_alive(why, lifeline.LINGER_SECONDS)
     return code
+
+
+def _keep_host_alive(problem: str, seconds: float) -> None:
+    """A host with a fence device would be switched off for its node agent's silence."""
+    if (way := lifeline.last_way()) is not None:
+        try:
+            asyncio.run(lifeline.linger(way, problem, seconds))
+        except (OSError, ValueError) as error:
+            sys.stderr.write(f"Error: the servers can't be told of that: {printable(str(error))}\n")
 
 
 def _log_to_stderr(log_format: str) -> None:

@@ -8,19 +8,19 @@ import ctypes
 import fcntl
 import os
 import signal
-import ssl
 from pathlib import Path
 from typing import Any
 
 import structlog
 
 from volstore.common.descriptors import raise_descriptor_limit
-from volstore.common.fence_devices import ATTRIBUTE
+from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.common.libraries import UnfitLibrary, check_node_agent
 from volstore.common.tasks import first_failure
 from volstore.csi.sockets import make_room
 from volstore.linux import mountinfo, syscalls, systemd
 from volstore.linux.children import pidfd_open
+from volstore.node import lifeline
 from volstore.node.fencing import FenceWork
 from volstore.node.frontends.claiming import Allocations, Claiming
 from volstore.node.frontends.control import Control
@@ -54,7 +54,6 @@ from volstore.node.refresh import Refresh
 from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
 from volstore.node.settings import NodeSettings
-from volstore.tls.trust import trusting
 
 _PR_SET_DUMPABLE = 4
 
@@ -81,8 +80,11 @@ async def run(settings: NodeSettings) -> None:
         identity = load_identity(settings.state_dir)
         locks.append(_lock(settings.state_dir, "state_dir"))
         store = RecordStore(settings.state_dir / "volumes")
-        tls = _tls(settings)
-        registry = Registry(settings.servers, identity, tls=tls, token_file=settings.token_file)
+        way, earlier = lifeline.way_of(settings, identity), lifeline.last_way()
+        tls = way.tls()
+        # Begin with the server that answered last: one that is off would cost seconds of the host's time-out.
+        servers = sorted(settings.servers, key=lambda server: earlier is None or server != earlier.servers[0])
+        registry = Registry(tuple(servers), identity, tls=tls, token_file=settings.token_file)
         for_engines = open_socket(settings.engine_socket)
     except (UnfitLibrary, WrongStateDir, IdentityError, RecordStoreError, ValueError, OSError) as error:
         raise CannotRun(str(error)) from None
@@ -121,6 +123,7 @@ async def run(settings: NodeSettings) -> None:
                 **host_volumes.attributes(),
                 **refresh.attributes(),
                 ATTRIBUTE: str(settings.fence_dir),
+                GROUPS_ATTRIBUTE: "true",
             },
             "HostVolumes": host_volumes.report(),
         }
@@ -140,6 +143,9 @@ async def run(settings: NodeSettings) -> None:
     except (RecordStoreError, OSError) as error:
         raise CannotRun(str(error)) from None
     fencing.got_device = registration.heartbeats.hurry
+    if earlier is not None:
+        registration.heartbeats.hurry()
+    stand_in = lifeline.StandIn(way, registry, tls, lambda: fencing.has_device, changed)
     reconciler.is_expected = mounting.is_expected
     expansions = Expansions(reconciler, registry.expansion)
     mounting.is_growing = expansions.is_growing
@@ -187,6 +193,7 @@ async def run(settings: NodeSettings) -> None:
             usages.run(),
             expansions.run(),
             fencing.run(),
+            stand_in.run(),
             mounting.run(),
             holds.run(),
             standbys.run(),
@@ -207,6 +214,8 @@ async def run(settings: NodeSettings) -> None:
         for task in (*tasks, stopping):
             task.cancel()
         await asyncio.gather(*tasks, stopping, return_exceptions=True)
+        if not ended:
+            await lifeline.say_goodbye(registry)
     for lock in locks:
         os.close(lock)
     for task in ended:
@@ -268,15 +277,6 @@ def _raise(error: BaseException | None) -> None:
         raise CannotRun(str(error)) from None
     if error is not None:
         raise error
-
-
-def _tls(settings: NodeSettings) -> ssl.SSLContext | None:
-    if not any(server.startswith("https://") for server in settings.servers):
-        return None
-    context = trusting(settings.ca_file) if settings.ca_file else trusting()
-    if settings.cert_file is not None:
-        context.load_cert_chain(settings.cert_file, settings.key_file)
-    return context
 
 
 def _keep_out_of_core_dumps() -> None:

@@ -11,13 +11,16 @@ import structlog
 
 from volstore.client import segment
 from volstore.common.retry import Backoff, until_done
-from volstore.node.plugins.fence_programs import FAILED, ON, FencePrograms, Found
+from volstore.node import power
+from volstore.node.plugins.fence_programs import FAILED, OFF, ON, Found
 from volstore.node.registry import Refused, Registry
-from volstore.node.work import FenceAttempt, FenceDevice, Fencing, RegistryUnavailable, Work
+from volstore.node.work import FenceAttempt, FenceDevice, Fencing, RegistryUnavailable, Switch, Work
 
 CHECK_EVERY = 3600.0
 CHECK_AGAIN = Backoff(30, 900)
 """After a check that didn't find the host on. The first pause is longer than a dead host needs to be marked down."""
+CHECK_WATCHED = 10.0
+"""While the host's node agent is stopped, only a check can find that the host has died."""
 _RETRY = Backoff(0.2, 2)
 _ANSWER_SECONDS = 3.0
 """The time limit for each member to take a result: services wait for it."""
@@ -33,13 +36,17 @@ def _since_boot() -> float:
 class FenceWork:
     """A WorkSource decorator that handles the fencing in the work. `clock` is monotonic, in seconds."""
 
-    def __init__(self, registry: Registry, programs: FencePrograms, clock: Callable[[], float] = _since_boot) -> None:
+    def __init__(self, registry: Registry, programs: power.Programs, clock: Callable[[], float] = _since_boot) -> None:
         self._registry = registry
         self._programs = programs
         self._clock = clock
         self.got_device: Callable[[], None] = lambda: None
         """Called when this node itself has got a fence device."""
+        self.has_device: bool | None = None
+        """Whether this node itself has one; None before the first answer."""
         self._wanted = Fencing()
+        self._proved_by: dict[str, list[Switch]] = {}
+        """The group that last switched each host off."""
         self._answered_at = 0.0
         """A moment of `clock` that isn't later than the registry's answer."""
         self._inherited: set[tuple[str, int]] = set()
@@ -53,15 +60,17 @@ class FenceWork:
         if wanted.has_device and not self._wanted.has_device:
             self.got_device()
         if not index:
-            self._inherited = {(one.id, one.attempt) for one in wanted.attempts}
+            self._inherited = {(attempt.id, attempt.attempt) for attempt in wanted.attempts}
         self._wanted, self._answered_at = wanted, sent_at + work.held_ns / 1e9
+        self.has_device = wanted.has_device
         self._news.set()
         return work
 
     async def run(self) -> None:
         """Run until cancelled. An attempt runs once, and to its end."""
         begun: dict[str, int] = {}
-        checking: dict[tuple[str, int], asyncio.Task[None]] = {}
+        switched_on: set[str] = set()
+        checking: dict[tuple[str, int, bool], asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as tasks:
             while True:
                 await self._news.wait()
@@ -70,7 +79,11 @@ class FenceWork:
                     if begun.get(attempt.id) != attempt.attempt:
                         begun[attempt.id] = attempt.attempt
                         tasks.create_task(self._attempt(attempt, self._answered_at + attempt.lease_ns / 1e9))
-                devices = {(device.node_id, device.revision): device for device in self._wanted.checks}
+                for attempt in self._wanted.power_on:
+                    if attempt.id not in switched_on:
+                        switched_on.add(attempt.id)
+                        tasks.create_task(self._switch_on(attempt))
+                devices = {(device.node_id, device.revision, device.watched): device for device in self._wanted.checks}
                 for key in checking.keys() - devices.keys():
                     checking.pop(key).cancel()
                 for key in devices.keys() - checking.keys():
@@ -80,25 +93,55 @@ class FenceWork:
         about = {"fence": attempt.id, "attempt": attempt.attempt, "node": attempt.device.node_id}
         if (attempt.id, attempt.attempt) in self._inherited:
             found = Found(FAILED, "this node's agent was started again, and may have run it before", unanswered=True)
-        elif (left := lease_ends - self._clock()) <= 0:
+        elif lease_ends <= self._clock():
             found = Found(FAILED, "its lease was over before it could begin")
         else:
             log.warning("host_is_switched_off", program=attempt.device.program, **about)
-            found = await self._programs.switch_off(attempt.device, left)
+            cut = power.PowerCut(
+                self._programs, attempt.device, lambda: lease_ends - self._clock(), was_cut=attempt.was_cut
+            )
+            found = await cut.run()
+            self._proved_by[attempt.device.node_id] = cut.tried[-1]
         log.info("fence_attempt_ended", result=found.result, reason=found.message, **about)
+        await self._report(attempt, found)
+
+    async def _switch_on(self, attempt: FenceAttempt) -> None:
+        device = attempt.device
+        groups, group = device.in_groups, self._proved_by.get(device.node_id)
+        found = await power.switch_on(self._programs, device, groups[groups.index(group) if group in groups else 0])
+        log.info("host_switched_on", node=device.node_id, result=found.result, reason=found.message)
+        await self._report(attempt, found)
+
+    async def _report(self, attempt: FenceAttempt, found: Found) -> None:
         body = {"Attempt": attempt.attempt, "Result": found.result, "Message": found.message}
         await self._tell(f"/v1/fence/{segment(attempt.id)}/outcome", {**body, "Unanswered": found.unanswered})
 
     async def _check(self, device: FenceDevice) -> None:
         path, last, misses = f"/v1/node/{segment(self._registry.identity.id)}/fence-check", "", 0
         while True:
-            found = await self._programs.status(device)
+            found = await power.check(self._programs, device)
             if found.result != last:
                 log.info("fence_device_checked", node=device.node_id, result=found.result, reason=found.message)
             body = {"NodeID": device.node_id, "Revision": device.revision, "Message": found.message}
-            await self._tell(path, {**body, "Result": found.result, "Again": found.result == last})
+            body |= {"Result": found.result, "Again": found.result == last}
+            is_news = found.result == OFF or found.result != last or not device.watched
+            if is_news and not await self._tell_now(path, body):
+                # The result isn't repeated, as the host may have booted by the time that a server answers.
+                await asyncio.sleep(CHECK_WATCHED)
+                continue
             last, misses = found.result, 0 if found.result == ON else misses + 1
-            await asyncio.sleep(CHECK_AGAIN.after(misses) if misses else CHECK_EVERY)
+            pause = CHECK_AGAIN.after(misses) if misses else CHECK_EVERY
+            await asyncio.sleep(CHECK_WATCHED if device.watched and found.result != OFF else pause)
+
+    async def _tell_now(self, path: str, body: dict[str, Any]) -> bool:
+        """Whether the registry has taken or refused it."""
+        try:
+            await self._registry.done("PUT", path, body, seconds=_ANSWER_SECONDS)
+        except RegistryUnavailable:
+            return False
+        except Refused as error:
+            log.info("fence_result_dropped", reason=str(error))
+        return True
 
     async def _tell(self, path: str, body: dict[str, Any]) -> None:
         """Until the registry has taken or refused it."""

@@ -96,6 +96,7 @@ class Registry:
         self._transport = OverAiohttp(tls, resolver=_ResolverInChild())
         # Without patience: the node agent's loops have their own pauses, and say meanwhile why they wait.
         self._members = Members(Connection(",".join(servers)), self._transport, patience=0)
+        self._given = self._known = servers
         self._answering = servers[0]
         self._poll_limit: asyncio.Timeout | None = None
         self.known, self.unknown = asyncio.Event(), asyncio.Event()
@@ -141,6 +142,12 @@ class Registry:
     def also_ask(self, servers: tuple[str, ...]) -> None:
         """Use these servers besides those of the settings."""
         self._members.also_ask(servers)
+        self._known = (*self._given, *servers)
+
+    @property
+    def servers(self) -> tuple[str, ...]:
+        """All known servers, beginning with the one that answered last."""
+        return tuple(dict.fromkeys((self._answering, *self._known)))
 
     def _follow(self, server: str) -> None:
         """End the poll when another member answers: it can't tell a silent member from one without news."""

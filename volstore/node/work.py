@@ -10,6 +10,8 @@ from typing import Any, Protocol
 
 import msgspec
 
+from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
+
 ATTACHING, ATTACHED, LEAVING, DETACHING = "attaching", "attached", "leaving", "detaching"
 FILE_SYSTEM, BLOCK_DEVICE = "file-system", "block-device"
 READ, WRITE = "read", "write"
@@ -163,33 +165,56 @@ class Standby(_Shape, frozen=True, kw_only=True):
     obstacle: str = ""
 
 
+class Switch(_Shape, frozen=True, kw_only=True):
+    """One fence device. `never_suspended`: its "off" always means that the machine has no power."""
+
+    program: str
+    options: dict[str, str] = {}
+    never_suspended: bool = False
+    off_seconds: float = OFF_SECONDS
+    status_seconds: float = STATUS_SECONDS
+
+    def __repr__(self) -> str:
+        return f"Switch({self.program})"
+
+
 class FenceDevice(_Shape, frozen=True, kw_only=True):
-    """How another node's host is powered off. `revision` changes with the program and its options."""
+    """How another node's host is powered off. `revision` changes with the programs and their options. Servers of 0.2.0
+    send no `groups`. `watched`: it is to be checked often."""
 
     node_id: str
     program: str
     options: dict[str, str] = {}
     revision: int = 0
+    groups: list[list[Switch]] = []
+    watched: bool = False
 
     def __repr__(self) -> str:
         return f"FenceDevice({self.node_id}, {self.program})"
 
+    @property
+    def in_groups(self) -> list[list[Switch]]:
+        return self.groups or [[Switch(program=self.program, options=self.options)]]
+
 
 class FenceAttempt(_Shape, frozen=True, kw_only=True):
-    """Power a host off, within `lease_ns`, which counts as an operation's."""
+    """Power a host off, within `lease_ns`, which counts as an operation's. `was_cut`: an earlier attempt has."""
 
     id: str
     attempt: int
     device: FenceDevice
     lease_ns: int
+    was_cut: bool = False
 
 
 class Fencing(_Shape, frozen=True, kw_only=True):
-    """`has_device`: this node itself can be fenced. `checks`: the devices to check regularly."""
+    """`has_device`: this node itself can be fenced. `checks`: the devices to check regularly. `power_on`: the attempts
+    whose proof was accepted, and whose hosts are to be switched on again."""
 
     has_device: bool = False
     attempts: list[FenceAttempt] = []
     checks: list[FenceDevice] = []
+    power_on: list[FenceAttempt] = []
 
 
 class Work(_Shape, frozen=True, kw_only=True):

@@ -31,6 +31,7 @@ from volstore.server.config.config import AgentConfig
 from volstore.server.config.safeguards import safeguards_of, why_not_join
 from volstore.server.config.tls import Tls
 from volstore.server.leader.autopilot import follow_moves, remove_the_dead
+from volstore.server.leader.quorum import ANSWERS_WITHIN, machine_of
 from volstore.server.leader.scheduled_backups import ScheduledBackups
 from volstore.server.retention import Retention
 
@@ -491,4 +492,6 @@ def _server_view(status: MemberStatus, leader: str | None) -> ServerView:
         leader=member.name == leader,
         voter=member.voter,
         status="alive" if status.connected else "failed",
+        machine=machine_of(member.name, member.meta),
+        answers=status.connected and (member.name == leader or (status.last_contact or 0) < ANSWERS_WITHIN),
     )

@@ -394,6 +394,7 @@ export interface Fence {
   State: string
   Attempt: number
   BegunAt: string | null
+  Cause: string
   Proof: string
   Error: string
   Ending: string
@@ -404,5 +405,7 @@ export interface FenceDevice {
   NodeName: string
   Program: string
   Problem: string
+  Usable: boolean
+  Devices: { Group: number; Program: string }[]
   Checks: { Result: string }[]
 }

@@ -23,6 +23,8 @@ from volstore.core.claims.commands import SweepClaims, SweepClaimsV2
 from volstore.core.classes.commands import DeleteClass, PutClass, PutClassV2
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.failover.commands import AssignCheckers, BeginFence, DeleteFenceDevice, PutFenceDevice, ReviewFence
+from volstore.core.failover.device_commands import DistrustDevice, SetFenceDevice
+from volstore.core.failover.host_commands import AwaitBoot, NoteQuorumBrake, RequestPowerOff
 from volstore.core.history.commands import BoundHistory
 from volstore.core.joining.commands import PutJoinToken, PutJoinTokenV2
 from volstore.core.legacy.commands import (
@@ -93,6 +95,11 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         DeleteFenceDevice,
         PutFenceDevice,
         ReviewFence,
+        SetFenceDevice,
+        DistrustDevice,
+        RequestPowerOff,
+        NoteQuorumBrake,
+        AwaitBoot,
         PutNodePool,
         DeleteNodePool,
     )

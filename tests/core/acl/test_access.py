@@ -72,6 +72,9 @@ from volstore.core.failover.commands import (
     ReviewFence,
     SetFailover,
 )
+from volstore.core.failover.device_commands import DistrustDevice, SetFenceDevice
+from volstore.core.failover.host_commands import AwaitBoot, NoteQuorumBrake, ReportAgent, RequestPowerOff
+from volstore.core.failover.rows import Switch
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
@@ -347,6 +350,12 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (DeleteNodePool("gpu"), set()),
     (PutFenceDevice("n1", "fence_dummy"), set()),
     (DeleteFenceDevice("n1"), set()),
+    (SetFenceDevice("n1", Switch(program="fence_apc")), set()),
+    (DistrustDevice("n1", 1), set()),
+    (RequestPowerOff("n1"), set()),
+    (NoteQuorumBrake("n1", ""), set()),
+    (AwaitBoot(("n1",)), set()),
+    (ReportAgent("n2", "stopped"), {"n2"}),
     (AssignCheckers("n1", ("n2",)), set()),
     (ReportCheck("n2", "n1", 1, "on"), {"n2"}),
     (BeginFence("n1", 1, "n2"), set()),

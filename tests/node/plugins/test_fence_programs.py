@@ -9,46 +9,57 @@ import pytest
 
 from tests.process.agents import until
 from volstore.node.plugins.fence_programs import FencePrograms, Found
-from volstore.node.work import FenceDevice
+from volstore.node.power import PowerCut
+from volstore.node.work import FenceDevice, Switch
 
-DEVICE = FenceDevice(node_id="n", program="fence_test", options={"ip": "10.0.9.1", "password": "a 'b' $c"})
+OPTIONS = {"ip": "10.0.9.1", "password": "a 'b' $c"}
+DEVICE = FenceDevice(node_id="n", program="fence_test", options=OPTIONS)
+
+
+async def switch_off(programs, device=DEVICE, seconds=90):
+    return await PowerCut(programs, device, lambda: seconds).run()
+
+
+async def status(programs):
+    return await programs.run(Switch(program="fence_test", options=OPTIONS), "status", 20)
 
 
 @pytest.fixture
 def program(tmp_path):
-    def write(off="exit 0", status="exit 2", **limits):
+    def write(off="exit 0", status="exit 2"):
         file = tmp_path / "fence_test"
         cases = f'case "$given" in\n*action=off) {off} ;;\n*) {status} ;;\nesac\n'
         file.write_text(f"#!/bin/sh\necho $$ > {tmp_path}/pid\ngiven=$(tee -a {tmp_path}/asked)\n{cases}")
         for path in (file, tmp_path):
             path.chmod(0o755)
-        return FencePrograms(tmp_path, **limits)
+        return FencePrograms(tmp_path)
 
     return write
 
 
 async def test_options_go_to_standard_input_with_the_action_last(program, tmp_path):
-    assert await program(off="[ $# = 0 ] && ! env | grep -q 10.0.9.1").switch_off(DEVICE, 90) == Found("off")
+    found = await switch_off(program(off="[ $# = 0 ] && ! env | grep -q 10.0.9.1"))
+    assert found == Found("off", "fence_test found it off already")
     options = "ip=10.0.9.1\npassword=a 'b' $c\n"
-    assert (tmp_path / "asked").read_text() == f"{options}action=off\n{options}action=status\n"
+    assert (tmp_path / "asked").read_text() == f"{options}action=status\n{options}action=off\n{options}action=status\n"
 
 
 @pytest.mark.parametrize(
     ("off", "status", "found"),
     [
-        ("exit 0", "exit 0", Found("on")),
+        ("exit 0", "exit 0", Found("on", 'it says "on" after it has switched the host off')),
         ("exit 2", "exit 2", Found("failed", "off exited with 2")),
         ("exit 0", "exit 1", Found("failed", "status exited with 1")),
         ("kill -9 $$", "exit 2", Found("failed", "off was ended by signal 9", unanswered=True)),
-        ('echo "$given" >&2; exit 3', "", Found("failed", "off exited with 3: ip=*** password=*** action=off")),
+        ('echo "$given" >&2; exit 3', "exit 0", Found("failed", "off exited with 3: ip=*** password=*** action=off")),
     ],
 )
 async def test_nothing_else_is_off(program, off, status, found):
-    assert await program(off, status).switch_off(DEVICE, 90) == found
+    assert await switch_off(program(off, status)) == found
 
 
 async def test_a_program_that_hangs_ends_with_its_lease(program, tmp_path):
-    found = await program(off="sleep 100").switch_off(DEVICE, 1)
+    found = await switch_off(program(off="sleep 100"), seconds=1)
     assert (found.result, found.unanswered, "hasn't ended" in found.message) == ("failed", True, True)
     await until(lambda: not Path("/proc", (tmp_path / "pid").read_text().strip()).exists())
 
@@ -57,11 +68,11 @@ async def test_a_program_that_others_could_change_is_not_run(program, tmp_path):
     programs = program()
     for path in (tmp_path / "fence_test", tmp_path):
         path.chmod(0o775)
-        assert f"{path} must belong to root" in (await programs.status(DEVICE)).message
+        assert f"{path} must belong to root" in (await status(programs)).message
         path.chmod(0o755)
     if os.geteuid() == 0:
         os.chown(tmp_path / "fence_test", 1234, 0)
-        assert "must belong to root" in (await programs.status(DEVICE)).message
+        assert "must belong to root" in (await status(programs)).message
     assert not (tmp_path / "asked").exists()
 
 
@@ -69,7 +80,8 @@ async def test_the_agent_does_not_trust_the_registry_with_a_device(program, tmp_
     for device, why in (
         (FenceDevice(node_id="n", program="../fence_test"), "without a directory"),
         (FenceDevice(node_id="n", program="fence_test", options={"action": "reboot"}), "chooses the action"),
+        (FenceDevice(node_id="n", program="fence_crosslink"), "switches nothing off"),
         (FenceDevice(node_id="n", program="fence_other"), "No such file"),
     ):
-        assert why in (await program().switch_off(device, 90)).message
+        assert why in (await switch_off(program(), device)).message
     assert not (tmp_path / "asked").exists()

@@ -6,10 +6,11 @@ import contextlib
 from unittest import mock
 
 from volstore.core.attachments import fences
-from volstore.core.failover import demand, fencing, rules
+from volstore.core.failover import brakes, demand, devices, fencing, rules
 from volstore.core.failover.rows import Fence
 from volstore.core.failover.tables import Failover
-from volstore.node.plugins.fence_programs import OFF, FencePrograms
+from volstore.node.plugins.fence_programs import OFF
+from volstore.node.power import PowerCut
 from volstore.server.leader import fencing as planning
 from volstore.server.leader import heartbeats
 from volstore.server.leader.heartbeats import Heartbeats
@@ -19,8 +20,13 @@ def _returning(owner, name, value):
     return owner, name, lambda *_, **__: value
 
 
-async def _without_status(self, device, seconds):
-    return await self._run(device, "off", {0: OFF}, min(60, seconds))
+async def _without_status(self, group):
+    for switch in group:
+        await self._ask(switch, OFF)
+
+
+async def _only_the_first(self, group, _switch_off=PowerCut._switch_off):
+    return await _switch_off(self, group[:1])
 
 
 _BY_FORCE = fences, "fence", lambda *given, _fence=fences.fence, **named: _fence(*given, **{**named, "force": True})
@@ -30,7 +36,14 @@ _NO_BRAKE = _returning(planning, "too_many_silent", "")
 
 BREACHES = {
     "a failed program frees": ("no proof", (fencing, "_fail", lambda state, it, *_, **__: fencing._confirm(state, it))),
-    "off needs no status": ("no proof", (FencePrograms, "switch_off", _without_status)),
+    "off needs no status": ("no proof", (PowerCut, "_switch_off", _without_status)),
+    "a suspended guest is off": ("no proof", _returning(PowerCut, "_doubts", False)),
+    "one power supply is enough": ("no proof", (PowerCut, "_switch_off", _only_the_first)),
+    "a twin is used": ("off after its fence", _returning(devices, "unusable", "")),
+    "the quorum doesn't count": ("quorum", _returning(planning, "quorum_brake", "")),
+    "any number in a row": ("in a row", _returning(brakes, "many_switched_off", "")),
+    "no time to boot": ("booting", _returning(brakes, "may_be_booting", "")),
+    "a stopped agent is a dead host": ("stopped in order", _returning(fencing, "is_spared", False)),
     "a late answer counts": ("late answer", _returning(fencing, "outdated", ""), _BY_FORCE),
     "a host gets work during its fence": ("work during a fence", _returning(Failover, "under_way", False)),
     "a fence ends while a program may run": ("off after its fence", (Fence, "open_until", property(lambda fence: 0))),

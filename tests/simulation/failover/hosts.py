@@ -14,18 +14,19 @@ from tests.core.machine import allocation
 from tests.simulation.failover.servers import SETTINGS, Server
 from tests.simulation.loop import NodeLoop
 from volstore.api.attachments.endpoints import ReadWork
-from volstore.common.fence_devices import ATTRIBUTE
+from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.core.attachments.commands import ReportAttachmentsV2, ReportOutcomeV5
 from volstore.core.attachments.rows import TargetState, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocationsV4
 from volstore.core.claims.commands import ClaimVolumeV4, ReleaseClaim
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import ReportCheck, ReportFence
+from volstore.core.failover.host_commands import ReportAgent
 from volstore.core.standbys.commands import JoinQueue
 from volstore.core.store.errors import NoLeader
 from volstore.node.fencing import FenceWork
 from volstore.node.heartbeats import Heartbeats
-from volstore.node.plugins.fence_programs import FAILED, FencePrograms, Found
+from volstore.node.plugins.fence_programs import FAILED, OFF, ON, STATUS, Found
 from volstore.node.registry import Refused
 from volstore.node.work import RegistryUnavailable, Work
 from volstore.server.leader.duties import hear
@@ -42,13 +43,18 @@ class Host:
         self.wants, self.mounted = [], {}
         self.powered, self.linked, self.frozen = False, True, False
         self.boots, self.device = 0, WORKS
+        self.suspended = self.stopped_in_order = self.booting = False
+        self.is_guest = False
+        """Its hypervisor calls it "off" while it is suspended."""
+        self.outlets = {name: True}
+        """Whether each of its power supplies has power."""
         self.agent = self.server = None
         self.troubled_at = 0.0
         """When it last had a fault of its own."""
 
     @property
     def boot_id(self):
-        return f"boot-{self.boots}"
+        return f"{self.name}-boot-{self.boots}"
 
     @property
     def healthy(self):
@@ -62,17 +68,32 @@ class Host:
         self.world.say(f"{self.name} {what}")
         self.world.elect()
 
-    def power_on(self):
+    def power_on(self, boot_seconds=0):
         if not self.powered:
-            self.powered, self.boots = True, self.boots + 1
+            self.powered, self.booting, self.boots = True, True, self.boots + 1
+            self.outlets = dict.fromkeys(self.outlets, True)
+            self.world.later(boot_seconds, self._booted, self.boots) if boot_seconds else self._booted(self.boots)
+
+    def _booted(self, boot):
+        if self.powered and self.boots == boot:
+            self.booting = False
             self.server = Server(self.world, self) if self.serves else None
+            if self.server is not None and self.frozen:
+                self.server.loop.pause(freeze=False)
             self.start_agent()
 
     def power_off(self):
         for process in filter(None, (self.agent, self.server)):
             process.end()
         self.powered, self.frozen, self.mounted, self.agent, self.server = False, False, {}, None, None
+        self.suspended = self.booting = False
+        self.outlets = dict.fromkeys(self.outlets, False)
         self._changed("is off")
+
+    def suspend(self, suspended):
+        """It keeps its mounts, and writes again when it is resumed."""
+        self.freeze(suspended)
+        self.suspended = self.frozen and self.is_guest
 
     def link(self, up):
         self.linked = up
@@ -80,6 +101,7 @@ class Host:
 
     def freeze(self, frozen):
         self.frozen = frozen and self.powered
+        self.suspended = self.suspended and self.frozen
         for loop in self._loops():
             loop.pause(freeze=False) if frozen else loop.resume()
         self._changed("is frozen" if frozen else "thaws")
@@ -90,37 +112,47 @@ class Host:
             self.agent = None
             self._changed("has lost its agent")
 
+    def stop_agent_in_order(self):
+        if self.healthy:
+            self.stop_agent()
+            self.stopped_in_order = self.world.operator(ReportAgent(self.name, "stopped"))
+
     def start_agent(self):
-        if self.powered and self.agent is None:
+        if self.powered and not self.booting and self.agent is None:
+            self.stopped_in_order = False
             self.agent = Agent(self)
             if self.frozen:
                 self.agent.loop.pause(freeze=False)
             self._changed(f"starts its agent in {self.boot_id}")
 
 
-class Programs(FencePrograms):
-    """The real order of `off` and `status`, over simulated devices. A device goes on when its caller is gone."""
+class Programs:
+    """Simulated devices. The option `plug` names an outlet, whose name begins with that of its host. A device goes on
+    when its caller is gone."""
 
     def __init__(self, caller):
-        super().__init__(None)
         self._caller = caller
 
-    async def _run(self, device, action, results, seconds):
-        world, host = self._caller.world, self._caller.world.hosts[device.node_id]
+    async def run(self, switch, action, seconds):
+        world, outlet = self._caller.world, switch.options["plug"]
+        host = world.hosts[outlet.partition("/")[0]]
         mood = host.device if self._caller.linked else FAILS
-        if mood == FAILS:
+        if mood == FAILS or "dead" in switch.options:
             await asyncio.sleep(0.5)
             return Found(FAILED, "no answer")
-        if action == "off" and mood != IDLE:
-            world.switch_off(host, world.random.uniform(0, seconds) if mood == HANGS else 0.1)
-        if mood == HANGS:
+        already = action == OFF and host.suspended
+        if action == OFF and mood != IDLE and not already:
+            world.switch_off(host, world.random.uniform(0, seconds) if mood == HANGS else 0.1, outlet)
+        if action == ON:
+            host.suspend(False) if host.suspended else host.power_on(boot_seconds=3)
+        if mood == HANGS and (action != STATUS or world.random.random() < 0.2):
             await asyncio.sleep(seconds)
             return Found(FAILED, "it hangs", unanswered=True)
         await asyncio.sleep(0.2)
-        code = 0 if action == "off" or host.powered else 2
+        status = ON if host.outlets[outlet] and not host.suspended else OFF
         if mood == LATE:
             await asyncio.sleep(world.random.uniform(0.5, 0.95) * seconds)
-        return Found(results[code])
+        return Found(status if action == STATUS else action, already=already)
 
 
 class Agent:
@@ -217,7 +249,7 @@ class Agent:
 
     async def _run(self):
         report = managed(self.host.name, attaches=self.world.attaches)
-        node = msgspec.structs.replace(report.node, attributes={ATTRIBUTE: "/usr/sbin"})
+        node = msgspec.structs.replace(report.node, attributes={ATTRIBUTE: "/usr/sbin", GROUPS_ATTRIBUTE: "true"})
         while True:
             with contextlib.suppress(RegistryUnavailable):
                 await self._commit(msgspec.structs.replace(report, node=node))
@@ -234,7 +266,7 @@ class Agent:
                 await asyncio.sleep(min(failures, 1))
 
     async def _follow(self, work):
-        host, own = self.host, f"{self.host.name}-{self.host.boot_id}"
+        host, own = self.host, self.host.boot_id
         for gone in work.revoked:
             host.mounted.pop(gone.external_id.removeprefix("ext-"), None)
         for one in work.attachments:

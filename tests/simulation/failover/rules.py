@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from volstore.core.attachments.commands import FenceNodeV3, ReportAttachmentsV2
+from volstore.core.backups.commands import RestoreBackupV2
 from volstore.core.failover.commands import BeginFence, PauseFailover, ReportFence, ReviewFence
+from volstore.core.failover.host_commands import RequestPowerOff
 from volstore.core.nodes.commands import ReportNodeV2, SetNodeStatus
 
 RECOVERS_IN = 9.0
@@ -30,6 +32,12 @@ class Rules:
         self._shut = {name: [] for name in world.hosts}
         """The ranges of indexes in which each host was to get no work."""
         self._switching = {}
+        self._requested = set()
+        """The hosts that an operator wanted off, until their fences end."""
+        self._in_a_row = set()
+        """The hosts that were switched off unasked, and aren't back."""
+        self._cold = {}
+        """The hosts that haven't been heard since a cold start, with the boots that they had before."""
 
     def _demand(self, condition, text):
         if not condition:
@@ -37,6 +45,19 @@ class Rules:
 
     def heard(self, host):
         self._heard[host.name] = self.world.now
+        self._cold.pop(host.name, None)
+
+    def cold_start(self):
+        """Only a host that the cluster knew to be well can be expected to boot."""
+        world = self.world
+        if all(host.healthy for host in world.hosts.values()) and not world.state.failover.present():
+            self._cold = {host.name: host.boots for host in world.hosts.values()}
+
+    def cold_start_is_over(self):
+        self._cold.clear()
+
+    def an_hour_has_passed(self):
+        self._in_a_row.clear()
 
     def mounts(self, host, volume, work_index):
         self.world.say(f"{host.name} mounts {volume}")
@@ -62,18 +83,25 @@ class Rules:
     def applied(self, command, had):
         """A command was accepted; `had`: the `holders` before it."""
         state = self.world.state
-        for volume, name in sorted(had - self.holders()):
+        for volume, name in sorted(had - self.holders()) if not isinstance(command, RestoreBackupV2) else ():
             self._left(command, volume, self.world.hosts[name])
         match command:
             case PauseFailover():
                 self.paused = command.paused
+                self._in_a_row.clear()
+            case RestoreBackupV2():
+                self.paused = True
+            case RequestPowerOff(on=True):
+                self._requested.add(command.node_id)
             case BeginFence():
                 self._begun(self.world.hosts[command.node_id])
             case SetNodeStatus(status="ready"):
                 self._back[command.id] = state.index
             case ReportNodeV2():
                 self._back[command.node.id] = state.index
-            case ReportFence() if (fence := state.failover.fences.get(command.id)).state == "off":
+            case ReportFence(result="off") if (fence := state.failover.fences.get(command.id)).state == "off":
+                if fence.node_id not in self._requested:
+                    self._in_a_row.add(fence.node_id)
                 back = self._back.get(fence.node_id, 0) > self._attempts[fence.node_id]
                 self._demand(not back, f"late answer: it counts although {fence.node_id} has come back")
                 self._off[fence.node_id] = state.attachments.host(fence.node_id).boot_id
@@ -94,6 +122,16 @@ class Rules:
         if not self._shut[host.name] or self._shut[host.name][-1][1] <= state.index:
             self._shut[host.name].append([state.index, float("inf")])
         self._demand(not self.paused, f"paused: {host.name} is fenced")
+        voters = [member for member in world.members if member.server is not None and member.server.answers]
+        keeps_quorum = host not in voters or 2 * (len(voters) - 1) > len(world.members)
+        self._demand(keeps_quorum or world.now - host.troubled_at < 0.5, f"quorum: it needs {host.name}")
+        if host.name in self._requested:
+            return
+        self._demand(host.name not in self._cold, f"booting: {host.name} is fenced after a cold start")
+        runs = host.stopped_in_order and host.powered and not host.frozen
+        self._demand(not runs, f"stopped in order: {host.name} is fenced")
+        too_many = 3 * (len(self._in_a_row) + 1) > len(world.hosts) + 1
+        self._demand(not too_many, f"in a row: {host.name} is fenced after {self._in_a_row}")
         automatic = {row.volume_id for row in state.attachments.on_node(host.name)} & world.automatic
         self._demand(automatic, f"no automatic volume: {host.name} is fenced")
         waiting = [row for row in state.standbys.rows if row.volume_id in automatic and row.node_id != host.name]
@@ -103,6 +141,7 @@ class Rules:
         if self._heard[host.name] > world.now - 0.5:
             return  # after the leader's decision, so nothing tells when it fell silent
         counted = [name for name in world.hosts if not state.attachments.host(name).fenced]
+        counted = [name for name in counted if not state.failover.notes_of(name).agent]
         since = max(self._heard[host.name] + BEATS, world.now - 21)
         silent = [name for name in counted if self._heard[name] <= since]
         self._demand(len(silent) <= 1 or 3 * len(silent) <= len(counted), f"many are silent: {silent} of {counted}")
@@ -110,6 +149,9 @@ class Rules:
     def _ended(self, host):
         state = self.world.state
         self._shut[host.name][-1][1] = state.index
+        self._in_a_row.discard(host.name)
+        if not state.failover.notes_of(host.name).request:
+            self._requested.discard(host.name)
         if host.name in self._off:
             new = state.attachments.host(host.name).boot_id != self._off.pop(host.name)
             self._demand(new and not host.mounted, f"lifted early: {host.name} has reported no new, empty boot")

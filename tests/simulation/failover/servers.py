@@ -63,7 +63,16 @@ class Server:
         return self.clock.now(self.state)
 
     def cluster(self):
-        return SimpleNamespace(name=self.host.name, servers=())
+        servers = [
+            SimpleNamespace(
+                name=f"server-{host.name}",
+                voter=True,
+                machine=frozenset({host.boot_id}),
+                answers=host.server is not None and host.server.answers,
+            )
+            for host in self.world.members
+        ]
+        return SimpleNamespace(name=self.host.name, servers=servers)
 
     async def barrier(self, *, stale=False, deadline):
         await asyncio.sleep(0.002)

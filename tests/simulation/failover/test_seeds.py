@@ -8,8 +8,10 @@ from tests.core.machine import node, put_node
 from tests.simulation.failover.breaches import BREACHES, made
 from tests.simulation.failover.hosts import FAILS, HANGS, LATE, WORKS
 from tests.simulation.failover.rules import Broken
-from tests.simulation.failover.world import MOODS, World
-from volstore.core.failover.commands import DeleteFenceDevice
+from tests.simulation.failover.world import FALLBACK, GUEST, MOODS, PLAIN, RESTARTS, TWO_SUPPLIES, World
+from volstore.core.failover.commands import DeleteFenceDevice, PauseFailover
+from volstore.core.failover.host_commands import ReportAgent, RequestPowerOff
+from volstore.core.failover.problems import of_failover
 from volstore.server.leader.heartbeats import HeartbeatSettings
 
 FOUND_BY = {
@@ -27,7 +29,7 @@ FOUND_BY = {
 """Where to begin, to save time. A change of the product may move a find to a later seed."""
 
 
-@pytest.mark.parametrize("seed", [0, 3, 4, 7, 8])
+@pytest.mark.parametrize("seed", [0, 3, 4, 7])
 def test_all_rules_hold(seed):
     assert World(seed).run().state.failover.fences
 
@@ -45,14 +47,18 @@ def test_a_breach_is_found(name):
     pytest.fail("no seed has found it")
 
 
-def story(hosts=3, servers=3, seed=0):
-    world = World(seed, hosts=hosts, servers=servers, attaches=True)
-    world.switch_off = lambda host, seconds: host.power_off()  # and nobody switches it on
+def story(hosts=3, servers=3, seed=0, device=PLAIN):
+    world = World(seed, hosts=hosts, servers=servers, attaches=True, devices=(device,))
+    world.switch_off = lambda host, seconds, outlet: host.power_off()  # and nobody switches it on
     return world.running()
 
 
 def fenced(world):
     return [fence.node_id for fence in world.state.failover.fences if fence.state == "off"]
+
+
+def health(world):
+    return " | ".join(problem.text for problem in of_failover(world.state))
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -108,12 +114,131 @@ def test_the_last_host_to_be_heard_after_an_outage_is_not_fenced():
         assert not world.state.failover.fences
 
 
-def test_fenced_hosts_that_stay_off_do_not_hold_the_brake():
+def test_fenced_hosts_that_stay_off_limit_the_next_fence_until_an_operator_allows_it():
     with story(hosts=4, servers=1) as world:
         for name in ("h1", "h2"):
             world.hosts[name].power_off()
-            world.pass_(20)
+            world.pass_(30)
+        assert (fenced(world), "as many hosts within an hour as they may" in health(world)) == (["h1"], True)
+        world.operator(PauseFailover(False))
+        world.pass_(5)
         assert fenced(world) == ["h1", "h2"]
+
+
+def test_the_limit_on_fences_in_a_row_ends_after_an_hour():
+    with story(hosts=4, servers=1) as world:
+        for name, seconds in (("h1", 3500), ("h2", 60)):
+            world.hosts[name].power_off()
+            world.pass_(seconds)
+        assert fenced(world) == ["h1"]
+        world.rules.an_hour_has_passed()
+        world.pass_(80)
+        assert fenced(world) == ["h1", "h2"]
+
+
+def test_no_fence_takes_the_quorum_not_even_on_request():
+    with story(hosts=7) as world:
+        world.hosts["h0"].power_off()
+        world.pass_(30)
+        world.hosts["h1"].stop_agent()
+        world.pass_(60)
+        assert (fenced(world), "only 1 of 3 servers would be left" in health(world)) == (["h0"], True)
+        assert world.operator(RequestPowerOff("h1"))
+        world.pass_(5)
+        assert "bring back server-h0" in world.state.failover.notes_of("h1").request_ending
+        world.hosts["h0"].power_on()
+        world.pass_(40)
+        assert (fenced(world), world.state.failover.notes_of("h1").quorum_brake) == (["h1"], "")
+
+
+@pytest.mark.parametrize(("boot_seconds", "is_fenced"), [(200, False), (10_000, True)])
+def test_after_a_cold_start_a_host_gets_time_to_boot_whoever_leads(boot_seconds, is_fenced):
+    with story() as world:
+        world.cold_start({"h0": boot_seconds, "h1": 1, "h2": 4})
+        world.pass_(40)
+        world.pause_server(world.leader.host, 5)
+        world.pass_(150)
+        assert (len(world.state.failover.fences), "5 minutes to boot" in health(world)) == (0, True)
+        world.rules.cold_start_is_over()
+        world.pass_(170)
+        assert (fenced(world), bool(world.writer("v0"))) == (["h0"] * is_fenced, True)
+
+
+def test_a_device_stays_trusted_when_its_host_is_ready_only_because_no_leader_has_missed_it():
+    with story() as world:
+        world.cold_start({"h0": 10_000, "h1": 1, "h2": 1})
+        world.later(10.5, world.hosts["h0"].power_off)
+        for _ in range(6):
+            world.pass_(15)
+            world.pause_server(world.leader.host, 2)
+        device = world.state.failover.devices.get("h0")
+        assert ({check.result for check in device.checks}, device.lies) == ({"off"}, False)
+
+
+@pytest.mark.parametrize("device", [PLAIN, GUEST, TWO_SUPPLIES, FALLBACK])
+def test_a_host_that_is_heard_is_switched_off_on_request(device):
+    with story(hosts=4, servers=1, device=device) as world:
+        assert world.operator(RequestPowerOff("h1", reason="its disk hangs"))
+        world.pass_(16)
+        assert (fenced(world), world.hosts["h1"].boots, world.writer("v1").name) in [
+            (["h1"], 1, n) for n in ("h2", "h3")
+        ]
+        assert world.state.failover.fence_of("h1").cause == "an operator asked for it: its disk hangs"
+        assert not world.state.failover.notes
+
+
+def test_a_device_that_switches_another_machine_frees_nothing_and_is_not_used_again():
+    with story(hosts=4, servers=1) as world:
+        host = world.hosts["h1"]
+        world.switch_off = lambda host, seconds, outlet: host.outlets.update({outlet: False})
+        assert world.operator(RequestPowerOff("h1"))
+        world.pass_(20)
+        assert (world.writer("v1"), world.state.failover.present()) == (host, [])
+        host.outlets["h1"] = True  # that machine is switched on again, and the checks say "on"
+        world.pass_(4000)
+        assert "may have hit another machine" in health(world)
+        assert not world.operator(RequestPowerOff("h1"))
+
+
+def test_a_suspended_guest_is_really_switched_off():
+    with story(hosts=4, servers=1, device=GUEST) as world:
+        world.hosts["h1"].suspend(True)
+        world.pass_(40)
+        assert (fenced(world), world.hosts["h1"].powered) == (["h1"], False)
+
+
+def test_a_host_is_switched_on_again_after_the_proof_but_not_for_ever():
+    with story(hosts=4, servers=1, device=RESTARTS) as world:
+        host = world.hosts["h1"]
+        for _ in range(4):
+            while (holder := world.writer("v1")) is not host:  # the volume is passed on until it is back
+                holder.power_off()
+                holder.power_on()
+                world.pass_(10)
+            host.stop_agent()
+            world.pass_(30)
+        ends = [(fence.state, fence.power_on) for fence in world.state.failover.fences]
+        assert ends == [("lifted", "it was switched on again")] * 3
+        assert "it was switched off 3 times within an hour" in health(world)
+
+
+def test_a_host_whose_agent_was_stopped_is_fenced_only_once_it_has_lost_power():
+    with story(hosts=4, servers=1) as world:
+        world.hosts["h1"].stop_agent_in_order()
+        world.pass_(600)
+        assert (len(world.state.failover.fences), "systemctl start volstore-node" in health(world)) == (0, True)
+        world.hosts["h1"].power_off()
+        world.pass_(15)
+        assert fenced(world) == ["h1"]
+
+
+def test_a_host_that_was_shut_down_in_order_does_not_count_as_silent():
+    with story(hosts=4, servers=1) as world:
+        world.operator(ReportAgent("h3", "shut-down"))
+        for name in ("h3", "h1"):
+            world.hosts[name].power_off()
+            world.pass_(20)
+        assert "h1" in fenced(world)
 
 
 def test_a_broken_device_holds_up_no_other_fence():

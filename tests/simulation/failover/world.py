@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import random
+from hashlib import sha256
 
 import structlog
 
@@ -14,21 +15,40 @@ from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS, Hos
 from tests.simulation.failover.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.core.attachments.commands import FenceNodeV3, ReportAttachmentsV2
+from volstore.core.backups.commands import BeginRestore, RestoreBackupV2, RestorePiece
 from volstore.core.failover.commands import PauseFailover, PutFenceDevice, SetFailover
+from volstore.core.failover.device_commands import SetFenceDevice
+from volstore.core.failover.host_commands import RequestPowerOff
+from volstore.core.failover.rows import Switch
 from volstore.core.nodes.commands import SetNodeStatus
 
-SETTLING, FAULTY, QUIET = 15.0, 400.0, 150.0
+SETTLING, FAULTY, QUIET = 15.0, 400.0, 250.0
 """Seconds before, with and after the faults."""
 MOODS = (WORKS, WORKS, WORKS, FAILS, HANGS, LATE, LATE, IDLE)
 """What fence devices do, by how often."""
+PLAIN, GUEST, TWO_SUPPLIES, FALLBACK, RESTARTS = "plain", "guest", "two supplies", "fallback", "switches on again"
+DEVICES = (PLAIN, GUEST, GUEST, TWO_SUPPLIES, FALLBACK, RESTARTS)
+MODES = (
+    "single-node-writer",
+    "single-node-single-writer",
+    "single-node-multi-writer",
+    "multi-node-single-writer",
+    "multi-node-multi-writer",
+)
+FAULTS = (
+    *("one", "one", "one", "two", "many", "leader", "quorum", "server", "pause", "word"),
+    *("twin", "restore", "cold start", "rollout", "request"),
+)
 
 
 class World:
     """Hosts h0, h1, …, of which the first `servers` are servers too. Each volume has a service on three hosts; the
     last volume is manual. `show` gets a line for everything that happens."""
 
-    def __init__(self, seed, *, hosts=None, servers=None, attaches=None, moods=MOODS, show=None):
-        self._moods = moods
+    def __init__(
+        self, seed, *, hosts=None, servers=None, attaches=None, moods=MOODS, devices=DEVICES, faults=FAULTS, show=None
+    ):
+        self._moods, self._faults, self._backup = moods, faults, None
         self.random, self.scheduler, self._show = random.Random(seed), Scheduler(), show
         self.broken = None
         self._loop = NodeLoop(self.scheduler, failed=self.crashed)
@@ -42,12 +62,33 @@ class World:
         self.automatic = set(self.volumes[:-1])
         for name in self.hosts:
             self.machine.done(managed(name, attaches=self.attaches))
-            self.machine.done(PutFenceDevice(name, "fence_simulated"))
+        self._devices = {name: self._equip(host, self.random.choice(devices)) for name, host in self.hosts.items()}
+        for commands in self._devices.values():
+            for command in commands:
+                self.machine.done(command)
         for number, id in enumerate(self.volumes):
-            self.machine.register(volume(id, access_mode="single-node-writer"))
+            self.machine.register(volume(id, access_mode=self.random.choice(MODES)))
             self.machine.done(SetFailover("default", id, "automatic" if id in self.automatic else "manual"))
             self.hosts[f"h{number}"].wants.append(id)
         self._loop.call_soon(self._begin)
+
+    def _equip(self, host, kind):
+        """The commands that set its devices. Those with several steps get short limits, so that runs stay short."""
+        limits = {} if kind == PLAIN else {"off_seconds": 20, "status_seconds": 8}
+
+        def switch(outlet, program="fence_apc", **options):
+            return Switch(program=program, options={"plug": outlet, **options}, **limits)
+
+        name = host.name
+        if kind == GUEST:
+            host.is_guest = True
+            return [SetFenceDevice(name, switch(name, "fence_vmware_rest"))]
+        if kind == TWO_SUPPLIES:
+            host.outlets[f"{name}/2"] = True
+            return [SetFenceDevice(name, switch(name)), SetFenceDevice(name, switch(f"{name}/2"), 1)]
+        if kind == FALLBACK:
+            return [SetFenceDevice(name, switch(name, dead="1")), SetFenceDevice(name, switch(name), 2)]
+        return [SetFenceDevice(name, switch(name), power_on=kind == RESTARTS)]
 
     def _begin(self):
         for host in self.hosts.values():
@@ -122,20 +163,22 @@ class World:
         for host in self.hosts.values():
             if host.server is not None:
                 host.server.applied(events)
-            if host.agent is not None and self.state.attachments.host(host.name).work_index == outcome.index:
+            if host.agent is not None and self.state.attachments.host(host.name).work_index >= outcome.index:
                 host.agent.wake()
         return outcome
 
     def operator(self, command):
         return self.leads and self.apply(command).status == 200
 
-    def switch_off(self, host, seconds):
+    def switch_off(self, host, seconds, outlet):
         """A fence device does so. Somebody switches the host on again, sometimes at once."""
 
         def switch():
             self.rules.loses_power(host)
-            host.power_off()
-            self.later(self.random.choice((1, 5, 40)), host.power_on)
+            host.outlets[outlet] = False
+            if not any(host.outlets.values()):
+                host.power_off()
+                self.later(self.random.choice((1, 5, 40, 40, 100)), host.power_on)
 
         self.rules.switches(host, seconds)
         self.later(seconds, switch)
@@ -149,7 +192,9 @@ class World:
                 (host.power_off, host.power_on),
                 (lambda: host.link(False), lambda: host.link(True)),
                 (lambda: host.freeze(True), lambda: host.freeze(False)),
+                (lambda: host.suspend(True), lambda: host.suspend(False)),
                 (host.stop_agent, host.start_agent),
+                (host.stop_agent_in_order, host.start_agent),
             )
         )
         begin()
@@ -158,7 +203,7 @@ class World:
     def _draw_fault(self):
         draw, hosts = self.random, list(self.hosts.values())
         seconds = draw.choice((3, 10, 14, 16, 20, 25, 30, 40, 90)) * draw.uniform(0.9, 1.1)
-        kind = draw.choice(("one", "one", "one", "two", "many", "leader", "quorum", "server", "pause", "word"))
+        kind = draw.choice(self._faults)
         self.say(f"fault: {kind}, for {seconds:.0f} s")
         for host in hosts:
             host.device = draw.choice(self._moods)
@@ -177,8 +222,55 @@ class World:
             self.later(seconds, self._insist, PauseFailover(False))
         elif kind == "word":
             self._operators_word(draw.choice(hosts))
+        elif kind == "twin":
+            self._paste_device(*draw.sample(hosts, 2), seconds)
+        elif kind == "restore":
+            self._restore()
+        elif kind == "cold start":
+            self.cold_start({host.name: draw.choice((1, 5, 10, 60)) for host in hosts})
+        elif kind == "rollout":
+            for number, host in enumerate(draw.sample(hosts, 3)):
+                self.later(25 * number, host.stop_agent)
+                self.later(100, host.start_agent)
+        elif kind == "request":
+            self.operator(RequestPowerOff(draw.choice(hosts).name))
+        if draw.random() < 0.2:
+            self._backup = b"".join(self.machine.fsm.capture().chunks())
         if self.now < SETTLING + FAULTY - 100:
             self.later(draw.uniform(5, 45), self._draw_fault)
+
+    def _paste_device(self, host, other, seconds):
+        """The command of 0.2.0 takes another host's device. The host then fails."""
+        switch = self._devices[other.name][-1].switch
+        if self.operator(PutFenceDevice(host.name, switch.program, switch.options)):
+            self._strike(host, seconds)
+            self.later(seconds, self._set_devices, host.name)
+
+    def _set_devices(self, *names):
+        """All at once, with no twin in the way."""
+        if not self.leads:
+            self.later(5, self._set_devices, *names)
+            return
+        for name in names:
+            self.apply(PutFenceDevice(name, "fence_apc", {"plug": name, "dead": "1"}))
+        for name in names:
+            for command in self._devices[name]:
+                self.apply(command)
+
+    def _restore(self):
+        """The operator checks the devices afterwards, and resumes failover."""
+        if (data := self._backup) is not None and self.operator(BeginRestore("r", len(data), sha256(data).digest())):
+            self.apply(RestorePiece("r", 1, data))
+            if self.operator(RestoreBackupV2("r")):
+                self._set_devices(*self.hosts)
+                self.later(10, self._insist, PauseFailover(False))
+
+    def cold_start(self, boot_seconds):
+        """All hosts lose power together, and need different times to boot."""
+        self.rules.cold_start()
+        for host in self.hosts.values():
+            host.power_off()
+            self.later(10, host.power_on, boot_seconds[host.name])
 
     def pause_server(self, host, seconds):
         """Its host is healthy, and its node agent goes on."""
@@ -207,6 +299,7 @@ class World:
     def _mend(self):
         for host in self.hosts.values():
             host.device = WORKS
+        self._set_devices(*self.hosts)
 
     # Runs.
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import structlog
 
-from volstore.api.failover.endpoints import EVENT_TYPES, step_words
+from volstore.api.failover.endpoints import step_type, step_words
 from volstore.core.failover.rows import Fence
 from volstore.http.auth.audit import AuditEntry, AuditLog
 
@@ -22,7 +22,7 @@ def record(fence: Fence, audit: AuditLog | None) -> None:
                 time=datetime.now(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z"),
                 request_id=fence.id,
                 address="",
-                action=EVENT_TYPES[fence.state].replace("Fence", "fence"),
+                action=step_type(fence).replace("Fence", "fence"),
                 method="",
                 object=fence.node_id,
                 objects=(words,),

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from operator import attrgetter
+from typing import Annotated
 
-from msgspec import field
+from msgspec import Meta, field
 
 from volstore.api.acl.views import go_time
 from volstore.api.attachments.views import Body, Count, ReportedView, StrictBody
@@ -13,20 +14,21 @@ from volstore.api.common.paging import Order
 from volstore.api.common.resource import Events, Resource, Right, immediate
 from volstore.api.common.views import View, encode
 from volstore.api.nodes.endpoints import READS_NODES
+from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
-from volstore.core.failover import fencing
+from volstore.core.failover import brakes, fencing
 from volstore.core.failover.commands import (
     DeleteFenceDevice,
     PauseFailover,
-    PutFenceDevice,
     ReportCheck,
     ReportFence,
     SetFailover,
-    device_refusal,
 )
-from volstore.core.failover.problems import brake, device_problem
+from volstore.core.failover.device_commands import SetFenceDevice, set_refusal
+from volstore.core.failover.devices import MOST_GROUPS, device_problem, unusable
 from volstore.core.failover.rows import (
     CANCELLED,
+    DUE,
     FENCE,
     FENCE_DEVICE,
     LIFTED,
@@ -36,7 +38,10 @@ from volstore.core.failover.rows import (
     WAITING,
     Fence,
     FenceDevice,
+    Switch,
     VolumeFailover,
+    caused,
+    grouped,
 )
 from volstore.core.failover.rules import failover_of, own_failover, paused
 from volstore.core.state import State
@@ -52,7 +57,7 @@ from volstore.http.server.declaration import NotFound, Query, Read, Write
 _MISSING_NODE, _MISSING_FENCE, _MISSING_VOLUME = "missing node ID", "missing fence ID", "missing volume ID"
 
 
-def _some_node(call: Call, state: State, rights: Rights) -> bool:
+def some_node(call: Call, state: State, rights: Rights) -> bool:
     return bool(rights.node_secret_hash)
 
 
@@ -73,22 +78,57 @@ class CheckView(View):
     time: str | None
 
 
+class SwitchView(View):
+    """One of a host's devices. `Group` counts from 1. The time limits are in seconds."""
+
+    group: int
+    never_suspended: bool
+    off_seconds: int
+    option_names: list[str]
+    program: str
+    status_seconds: int
+
+
 class FenceDeviceView(View):
-    """The options' values are secrets. `Problem`: why it wouldn't work; "" if nothing speaks against it."""
+    """The options' values are secrets. `Program` and `OptionNames` are those of the first of `Devices`. `Problem`: why
+    it wouldn't work; "" if nothing speaks against it. `Usable`: false if it is known to be wrong or no proof."""
 
     checks: list[CheckView]
     create_index: int
+    devices: list[SwitchView]
     modify_index: int
     node_id: str
     node_name: str
     option_names: list[str]
+    power_on: bool
     problem: str
     program: str
+    usable: bool
 
 
-class FenceDeviceBody(StrictBody, frozen=True, kw_only=True):
+class SwitchBody(StrictBody, frozen=True, kw_only=True):
     program: str
     options: dict[str, str] = field(default_factory=dict)
+    never_suspended: bool = False
+    off_seconds: Count = OFF_SECONDS
+    status_seconds: Count = STATUS_SECONDS
+
+    def switch(self) -> Switch:
+        return Switch(
+            program=self.program,
+            options=self.options,
+            never_suspended=self.never_suspended,
+            off_seconds=self.off_seconds,
+            status_seconds=self.status_seconds,
+        )
+
+
+class FenceDeviceBody(SwitchBody, frozen=True, kw_only=True):
+    power_on: bool = False
+
+
+class FurtherDeviceBody(SwitchBody, frozen=True, kw_only=True):
+    group: Annotated[int, Meta(ge=1, le=MOST_GROUPS)]
 
 
 class CheckBody(StrictBody, frozen=True, kw_only=True):
@@ -102,8 +142,8 @@ class CheckBody(StrictBody, frozen=True, kw_only=True):
 def _device_view(state: State, device: FenceDevice) -> FenceDeviceView:
     return FenceDeviceView(
         checks=[
-            CheckView(one.error, one.node_id, node_name(state, one.node_id), one.result, _date(one.date))
-            for one in device.checks
+            CheckView(check.error, check.node_id, node_name(state, check.node_id), check.result, _date(check.date))
+            for check in device.checks
         ],
         create_index=device.create_index,
         modify_index=device.modify_index,
@@ -112,6 +152,20 @@ def _device_view(state: State, device: FenceDevice) -> FenceDeviceView:
         option_names=sorted(device.options),
         problem=for_people(state, device_problem(state, device)),
         program=device.program,
+        devices=[
+            SwitchView(
+                number,
+                switch.never_suspended,
+                switch.off_seconds,
+                sorted(switch.options),
+                switch.program,
+                switch.status_seconds,
+            )
+            for number, group in enumerate(grouped(device).groups, 1)
+            for switch in group
+        ],
+        power_on=grouped(device).power_on,
+        usable=not unusable(state, device),
     )
 
 
@@ -127,13 +181,19 @@ FENCE_DEVICES = Resource[FenceDevice](
     events=Events(topic="FenceDevice", right=READS_NODES),
     search=None,
 )
-_DEVICE, _CHECK = Body(FenceDeviceBody), Body(CheckBody)
+_DEVICE, _FURTHER, _CHECK = Body(FenceDeviceBody), Body(FurtherDeviceBody), Body(CheckBody)
 
 
 async def _put_device(call: Call) -> Reply:
     body = _DEVICE.of(call.body)
-    command = PutFenceDevice(call.path_id(_MISSING_NODE), body.program, body.options)
-    return (await commit(call, command, unless(device_refusal))).reply()
+    command = SetFenceDevice(call.path_id(_MISSING_NODE), body.switch(), power_on=body.power_on)
+    return (await commit(call, command, unless(set_refusal))).reply()
+
+
+async def _add_device(call: Call) -> Reply:
+    body = _FURTHER.of(call.body)
+    command = SetFenceDevice(call.path_id(_MISSING_NODE), body.switch(), body.group)
+    return (await commit(call, command, unless(set_refusal))).reply()
 
 
 async def _delete_device(call: Call) -> Reply:
@@ -176,6 +236,14 @@ PUT_DEVICE = Write(
     body=_DEVICE,
     reply=_put_device,
 )
+ADD_DEVICE = Write(
+    route="PUT /v1/node/{id}/fence-group",
+    name="addFenceDevice",
+    summary="Add a further fence device to one of a node's groups",
+    statuses=(404,),
+    body=_FURTHER,
+    reply=_add_device,
+)
 DELETE_DEVICE = Write(
     route="DELETE /v1/node/{id}/fence-device",
     name="deleteFenceDevice",
@@ -186,7 +254,7 @@ DELETE_DEVICE = Write(
 REPORT_CHECK = Write(
     route="PUT /v1/node/{id}/fence-check",
     name="reportFenceCheck",
-    before_body=_some_node,
+    before_body=some_node,
     denial="the secret of the node",
     summary="Report what another node's fence device says",
     answer=ReportedView,
@@ -208,10 +276,12 @@ EVENT_TYPES = {
 
 class FenceView(View):
     """An automatic fence. `State`: running, waiting (for its next attempt), off, lifted or cancelled. `Executor`: the
-    node of the last attempt. `Error`: why the last failed attempt brought no proof. `Ending`: why it ended."""
+    node of the last attempt. `Error`: why the last failed attempt brought no proof. `Ending`: why it ended.
+    `Cause`: why it began. `PowerOn`: how switching the host on again went, if its device does that."""
 
     attempt: int
     begun_at: str | None
+    cause: str
     create_index: int
     ended_at: str | None
     ending: str
@@ -222,6 +292,7 @@ class FenceView(View):
     node_id: str
     node_name: str
     off_at: str | None
+    power_on: str
     program: str
     proof: str
     state: str
@@ -234,7 +305,7 @@ class FenceOutcomeBody(StrictBody, frozen=True, kw_only=True):
     unanswered: bool = False
 
 
-def _fence_view(fence: Fence) -> FenceView:
+def fence_view(fence: Fence) -> FenceView:
     return FenceView(
         attempt=fence.attempt,
         begun_at=_date(fence.begun_at),
@@ -250,14 +321,23 @@ def _fence_view(fence: Fence) -> FenceView:
         off_at=_date(fence.off_at),
         program=fence.program,
         proof=fence.proof,
+        cause=caused(fence).cause,
+        power_on="it is being switched on again" if caused(fence).power_on == DUE else caused(fence).power_on,
         state=fence.state,
     )
+
+
+def step_type(fence: Fence) -> str:
+    return "FenceUpserted" if fence.state == WAITING and not fence.error else EVENT_TYPES[fence.state]
 
 
 def step_words(fence: Fence) -> str:
     """The fence's last step."""
     running = f"node {fence.executor} runs {fence.program} (attempt {fence.attempt})"
-    return {RUNNING: running, WAITING: fence.error, OFF: fence.proof}.get(fence.state, fence.ending)
+    if cause := caused(fence).cause:
+        running += f": {cause}"
+    waiting = fence.error or "the power was cut, and the host must now fall silent"
+    return {RUNNING: running, WAITING: waiting, OFF: fence.proof}.get(fence.state, fence.ending)
 
 
 FENCES = Resource[Fence](
@@ -265,7 +345,7 @@ FENCES = Resource[Fence](
     rows=lambda state: state.failover.fences,
     id=attrgetter("id"),
     right=READS_NODES,
-    view=lambda state, fence: _fence_view(fence),
+    view=lambda state, fence: fence_view(fence),
     schema=schema_of(FenceView, "structs.Fence"),
     order=Order(lambda fence: f"{fence.create_index:020}", sort=True),
     missing_id=_MISSING_FENCE,
@@ -285,7 +365,7 @@ _OUTCOME = Body(FenceOutcomeBody)
 def _event_type(event: RowChanged[Fence]) -> str:
     if event.new is None:
         return "FenceDeleted"
-    return EVENT_TYPES[event.new.state] if event.new.is_step_after(event.old) else "FenceUpserted"
+    return step_type(event.new) if event.new.is_step_after(event.old) else "FenceUpserted"
 
 
 async def _report_outcome(call: Call) -> Reply:
@@ -318,7 +398,7 @@ READ_FENCE = Read(
 REPORT_OUTCOME = Write(
     route="PUT /v1/fence/{id}/outcome",
     name="reportFenceOutcome",
-    before_body=_some_node,
+    before_body=some_node,
     denial="the secret of the node",
     summary="Report the result of a fence's attempt",
     answer=ReportedView,
@@ -346,7 +426,8 @@ _PAUSE = Body(PauseBody)
 
 
 def _failover_view(state: State) -> FailoverView:
-    return FailoverView(brake=brake(state), paused=bool(paused(state)), reason=paused(state))
+    brake = brakes.many_silent(state) or brakes.many_switched_off(state, state.log_time)
+    return FailoverView(brake=brake, paused=bool(paused(state)), reason=paused(state))
 
 
 async def _pause(call: Call) -> Reply:

@@ -2,36 +2,57 @@
 
 from __future__ import annotations
 
+from msgspec.structs import asdict
+
 from volstore.api.common.views import View
-from volstore.core.failover import fencing
-from volstore.core.failover.rows import RUNNING, FenceDevice
-from volstore.core.failover.rules import can_execute, paused
+from volstore.common.fence_agents import no_proof
+from volstore.core.failover import devices, fencing
+from volstore.core.failover.rows import DUE, OFF, RUNNING, Fence, FenceDevice, caused, grouped
+from volstore.core.failover.rules import paused
 from volstore.core.state import State
+
+_POWER_ON_WITHIN = 300 * fencing.SECOND
+"""Later than this after the proof, somebody may be working on the host."""
+
+
+class SwitchWorkView(View):
+    never_suspended: bool
+    off_seconds: int
+    options: dict[str, str]
+    program: str
+    status_seconds: int
 
 
 class DeviceWorkView(View):
-    """Another node's fence device, with its secrets."""
+    """Another node's fence devices, with their secrets. `Program` and `Options` repeat the first, for node agents of
+    0.2.0. `Watched`: check them often, as that node's agent has stopped, and only they can tell if its host dies."""
 
+    groups: list[list[SwitchWorkView]]
     node_id: str
     options: dict[str, str]
     program: str
     revision: int
+    watched: bool
 
 
 class AttemptView(View):
+    """`WasCut`: an earlier attempt has cut the power, so "off" is a proof from any program."""
+
     attempt: int
     device: DeviceWorkView
     id: str
     lease_ns: int
+    was_cut: bool
 
 
 class FencingView(View):
     """`Attempts`: hosts to power off. `Checks`: devices whose status to report. `HasDevice`: the node itself has
-    one."""
+    one. `PowerOn`: hosts to switch on again after their proof."""
 
     attempts: list[AttemptView]
     checks: list[DeviceWorkView]
     has_device: bool
+    power_on: list[AttemptView]
 
 
 def fencing_view(state: State, node_id: str, log_now: int) -> FencingView | None:
@@ -39,25 +60,58 @@ def fencing_view(state: State, node_id: str, log_now: int) -> FencingView | None
     failover = state.failover
     if not failover.devices:
         return None
-    attempts = [
-        AttemptView(
-            attempt=fence.attempt,
-            device=_device(failover.devices.rows[fence.node_id]),
-            id=fence.id,
-            lease_ns=max(0, fence.lease_until - fencing.MARGIN - log_now),
-        )
-        for fence in failover.present()
-        if (fence.state, fence.executor) == (RUNNING, node_id) and not (fencing.outdated(state, fence) or paused(state))
+    own = [
+        fence for fence in failover.present() if fence.executor == node_id and fence.node_id in failover.devices.rows
     ]
-    checks = failover.checked_by(node_id) if can_execute(state, node_id) else []
-    return FencingView(attempts, list(map(_device, checks)), node_id in failover.devices.rows)
+    attempts = [
+        fence for fence in own if fence.state == RUNNING and not (fencing.outdated(state, fence) or paused(state))
+    ]
+    power_on = [
+        fence
+        for fence in map(caused, own)
+        if (fence.state, fence.power_on) == (OFF, DUE) and log_now < fence.off_time + _POWER_ON_WITHIN
+    ]
+    checks = [
+        device
+        for device in failover.checked_by(node_id)
+        if devices.can_run(state, node_id, device) and not any(no_proof(switch.program) for switch in device.switches)
+    ]
+    return FencingView(
+        attempts=[_attempt(state, fence, log_now) for fence in attempts],
+        checks=[_device(state, device) for device in checks],
+        has_device=node_id in failover.devices.rows,
+        power_on=[_attempt(state, fence, log_now) for fence in power_on],
+    )
 
 
-def _device(device: FenceDevice) -> DeviceWorkView:
-    return DeviceWorkView(device.node_id, device.options, device.program, device.revision)
+def _attempt(state: State, fence: Fence, log_now: int) -> AttemptView:
+    return AttemptView(
+        attempt=fence.attempt,
+        device=_device(state, state.failover.devices.rows[fence.node_id]),
+        id=fence.id,
+        lease_ns=max(0, fence.lease_until - fencing.MARGIN - log_now),
+        was_cut=fencing.has_cut(state, fence.node_id),
+    )
+
+
+def _device(state: State, device: FenceDevice) -> DeviceWorkView:
+    return DeviceWorkView(
+        groups=[[SwitchWorkView(**asdict(switch)) for switch in group] for group in grouped(device).groups],
+        node_id=device.node_id,
+        options=device.options,
+        program=device.program,
+        revision=device.revision,
+        watched=fencing.is_spared(state, device.node_id),
+    )
 
 
 def secrets_in(view: FencingView | None) -> set[str]:
     """The names, for the audit log, of the devices whose options it shows."""
-    devices = [*view.checks, *(attempt.device for attempt in view.attempts)] if view is not None else []
-    return {f"fence device of {device.node_id}" for device in devices if device.options}
+    if view is None:
+        return set()
+    shown = [*view.checks, *(attempt.device for attempt in (*view.attempts, *view.power_on))]
+    return {
+        f"fence device of {device.node_id}"
+        for device in shown
+        if any(switch.options for group in device.groups for switch in group)
+    }

@@ -26,6 +26,7 @@ from volstore.cli.common.arguments import (
 from volstore.cli.common.output import Failed, Form, complain, echo, table
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.nodes.drain import whole_node_id
+from volstore.cli.nodes.fences import fence
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.client import ClientError, SyncClient, segment
 from volstore.common.text_files import parse_json
@@ -81,36 +82,6 @@ def run(config_file: str | None, log_format: str, **flags: Any) -> None:
 def handed_over(config_file: str | None, log_format: str, **flags: Any) -> str:
     """The argument of `python -m volstore.node`."""
     return json.dumps([{name: value for name, value in flags.items() if value}, config_file, log_format])
-
-
-@click.command(
-    "fence",
-    cls=SingleDash,
-    examples=["volstore node fence d5000001 --reason 'power supply burnt'", "volstore node fence --off d5000001"],
-)
-@click.argument("node_id", metavar="NODE")
-@click.option("--reason", default="", help="Why; it is kept and shown.")
-@click.option("--force", is_flag=True, help="Also while its agent is heard.")
-@click.option("--off", is_flag=True, help="Let it have volumes again.")
-@connected
-def fence(client: SyncClient, node_id: str, reason: str, force: bool, off: bool) -> None:
-    """Declare that a node's machine is OFF: others may have its volumes at once.
-
-    If it isn't off, two nodes write to one disk. Cut its power, or its way to the storage, first. When it comes back,
-    its agent gives up the fenced volumes. After that, --off lets it have volumes again.
-
-    NODE is a name, an ID, or the beginning of an ID.
-    """
-    try:
-        id = whole_node_id(client, node_id)
-        if off:
-            client.request("DELETE", f"/v1/node/{segment(id)}/fence", {})
-        else:
-            client.put(f"/v1/node/{segment(id)}/fence", {"Reason": reason, "Force": force})
-    except ClientError as error:
-        raise Failed(f"Error fencing node: {error}") from None
-    node = id if id.startswith(node_id) else f"{node_id} ({id})"
-    echo(f"Node {node} may have volumes again" if off else f"Node {node} is fenced: its volumes are free for others")
 
 
 @click.command("volumes", cls=SingleDash, examples=["volstore node volumes d5000001"])

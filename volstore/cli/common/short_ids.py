@@ -47,15 +47,11 @@ def find_allocation(client: SyncClient, given: str) -> str | None:
     return only_one("allocations", given, (row["ID"] for row in client.get("/v1/allocations", prefix=given)))
 
 
-def _node_named(client: SyncClient, name: str, others: Iterable[dict[str, Any]]) -> dict[str, Any] | None:
-    """The node with this name; None if there is none. `others`: nodes whose IDs begin with it.
-
-    Raises Failed if `name` could mean several nodes, and HttpError.
-    """
+def _node_named(client: SyncClient, name: str) -> dict[str, Any] | None:
+    """The node with this name; None if there is none. Raises Failed if several have it, and HttpError."""
     named: list[dict[str, Any]] = [item for item in client.get("/v1/nodes") if item["Name"] == name]
-    meant = {item["ID"]: item for item in (*named, *others)}
-    if named and len(meant) > 1:
-        each = ", ".join(f"{id} ({item['Name']}, {item['Status']})" for id, item in sorted(meant.items()))
+    if len(named) > 1:
+        each = ", ".join(sorted(f"{item['ID']} ({item['Name']}, {item['Status']})" for item in named))
         raise Failed(f'"{name}" matches multiple nodes: {each}; give the whole ID')
     return named[0] if named else None
 
@@ -68,7 +64,7 @@ def matching_nodes(client: SyncClient, given: str) -> list[dict[str, Any]]:
     matches: list[dict[str, Any]] = client.get("/v1/nodes", prefix=given)
     if exact := [item for item in matches if item["ID"] == given]:
         return exact
-    named = _node_named(client, given, matches) if given and client.of_volstore else None
+    named = _node_named(client, given) if given and client.of_volstore else None
     return matches if named is None else [named]
 
 

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import math
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Group, connected, output_options, read_file, reading
+from volstore.cli.common.arguments import Duration, Group, connected, output_options, read_file, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, table
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.nodes.drain import whole_node_id
 from volstore.client import SyncClient, segment
+from volstore.common.fence_agents import is_own, stops_guests
+from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
 
 
 @click.group("fence-device", cls=Group)
@@ -28,34 +31,116 @@ _UNCLEAR = {
 }
 
 
-def _path(client: SyncClient, node: str) -> str:
-    return f"/v1/node/{segment(whole_node_id(client, node))}/fence-device"
+def _path(client: SyncClient, node: str, what: str = "fence-device") -> str:
+    return f"/v1/node/{segment(whole_node_id(client, node))}/{what}"
+
+
+def _device_options(function: Callable[..., Any]) -> Callable[..., Any]:
+    """What `set` and `add` share. `_body` takes their values."""
+    shared = (
+        _NODE,
+        click.argument("program", metavar="PROGRAM"),
+        click.argument("options", metavar="[NAME=VALUE]...", nargs=-1),
+        click.option(
+            "--options-file", metavar="FILE", help='More options, one on each line ("-" is stdin): for passwords.'
+        ),
+        click.option(
+            "--never-suspended",
+            is_flag=True,
+            help='The machine is never suspended or saved: take "off" as a proof, without switching it on first.',
+        ),
+        click.option(
+            "--off-timeout",
+            type=Duration(),
+            metavar="DURATION",
+            help=f"Limit of off and on.  [default: {OFF_SECONDS}s]",
+        ),
+        click.option(
+            "--status-timeout",
+            type=Duration(),
+            metavar="DURATION",
+            help=f"Limit of status.  [default: {STATUS_SECONDS}s]",
+        ),
+    )
+    for decorate in reversed(shared):
+        function = decorate(function)
+    return function
+
+
+def _body(
+    program: str,
+    options: tuple[str, ...],
+    options_file: str | None,
+    never_suspended: bool,
+    off_timeout: float | None,
+    status_timeout: float | None,
+) -> dict[str, Any]:
+    """It has only the fields that are given, so that a server of 0.2.0 takes a plain device."""
+    given = [(f"argument {number}", text) for number, text in enumerate(options, 3)]
+    if options_file is not None:
+        given += _lines(*read_file(options_file))
+    body: dict[str, Any] = {"Program": program, "Options": _options(given)}
+    if never_suspended:
+        body["NeverSuspended"] = True
+    for field, seconds in (("OffSeconds", off_timeout), ("StatusSeconds", status_timeout)):
+        if seconds is not None:
+            body[field] = math.ceil(seconds)
+    return body
+
+
+def _warn(client: SyncClient, body: dict[str, Any]) -> None:
+    program = body["Program"]
+    if is_own(program):
+        complain(
+            f'Warning: volstore doesn\'t know {program}. Its status must say "off" (exit code 2) only when the host '
+            "has no power, so that this boot can never write again: not when the host is suspended, cut off or "
+            "unreachable, and not after an error. Otherwise two hosts will write to one disk."
+        )
+    elif stops_guests(program) and "NeverSuspended" not in body:
+        complain(
+            f'Note: {program} may call a suspended guest "off". So a guest that is off already when it must be fenced '
+            "is switched on, and then off. --never-suspended leaves that out."
+        )
+    if (failover := client.get("/v1/operator/failover"))["Paused"]:
+        complain(f"Warning: failover is paused ({failover['Reason']}): volstore operator failover resume")
 
 
 @fence_device.command(
     "set",
     examples=["volstore node fence-device set db-a fence_ipmilan ip=10.0.9.1 lanplus=1 --options-file bmc-login.txt"],
 )
-@_NODE
-@click.argument("program", metavar="PROGRAM")
-@click.argument("options", metavar="[NAME=VALUE]...", nargs=-1)
-@click.option("--options-file", metavar="FILE", help='More options, one on each line ("-" is stdin): for passwords.')
+@_device_options
+@click.option("--power-on", is_flag=True, help="Switch the host on again after the proof.")
 @connected
-def set_device(client: SyncClient, node: str, program: str, options: tuple[str, ...], options_file: str | None) -> None:
-    """Set the fence program that powers NODE's host off, with all its options.
+def set_device(client: SyncClient, node: str, power_on: bool, **device: Any) -> None:
+    """Set the fence program that powers NODE's host off, with all its options. It replaces all NODE's devices.
 
     Other hosts run it, from their agents' fence_dir. They check it at once; `status` shows the result.
     """
-    given = [(f"argument {number}", text) for number, text in enumerate(options, 3)]
-    if options_file is not None:
-        given += _lines(*read_file(options_file))
-    body = {"Program": program, "Options": _options(given)}
+    body = _body(**device) | ({"PowerOn": True} if power_on else {})
     with failing("setting fence device"):
         client.put(_path(client, node), body)
-        failover = client.get("/v1/operator/failover")
-    echo(f"Node {node} is powered off by {program} when it must be fenced")
-    if failover["Paused"]:
-        complain(f"Warning: failover is paused ({failover['Reason']}): volstore operator failover resume")
+        echo(f"Node {node} is powered off by {body['Program']} when it must be fenced")
+        _warn(client, body)
+
+
+@fence_device.command(
+    examples=["volstore node fence-device add --group 2 db-a fence_apc ip=10.0.9.21 plug=4 --options-file pdu.txt"]
+)
+@_device_options
+@click.option("--group", type=click.IntRange(1), required=True, metavar="NUMBER", help="The device's group.")
+@connected
+def add(client: SyncClient, node: str, group: int, **device: Any) -> None:
+    """Give NODE a further fence device.
+
+    All devices of a group must confirm "off", as for a host with two power supplies. The groups are tried in order, so
+    a later one is the way out when an earlier one fails. The device of `set` is in group 1.
+    """
+    body = _body(**device) | {"Group": group}
+    with failing("adding fence device"):
+        client.put(_path(client, node, "fence-group"), body)
+        echo(f"Node {node} has {body['Program']} in group {group}")
+        _warn(client, body)
 
 
 def _lines(text: str, source: str) -> list[tuple[str, str]]:
@@ -99,14 +184,23 @@ def list_devices(client: SyncClient, paging: Paging, form: Form) -> None:
     if form.prints(found):
         return
     if found:
-        table(["Node", "Program", "Health"], [[one["NodeName"], one["Program"], _health(one)] for one in found])
+        table(["Node", "Program", "Health"], [[row["NodeName"], _programs(row), _health(row)] for row in found])
     else:
         echo("No fence devices")
 
 
+def _programs(device: dict[str, Any]) -> str:
+    groups: dict[int, list[str]] = {}
+    for switch in device.get("Devices", ()):
+        groups.setdefault(switch["Group"], []).append(switch["Program"])
+    return ", then ".join(" and ".join(programs) for programs in groups.values()) or str(device["Program"])
+
+
 def _health(device: dict[str, Any]) -> str:
-    checked = any(check["Result"] for check in device["Checks"])
-    return str(device["Problem"]) or ("works" if checked else "not checked yet")
+    if device["Problem"]:
+        return f"{'' if device.get('Usable', True) else 'not used: '}{device['Problem']}"
+    results = {check["Result"] for check in device["Checks"]}
+    return "says that the host is off" if "off" in results else "works" if any(results) else "not checked yet"
 
 
 @fence_device.command(examples=["volstore node fence-device status db-a"])
@@ -122,22 +216,34 @@ def status(client: SyncClient, node: str, form: Form) -> None:
     fields(
         [
             ("Node", found["NodeName"]),
-            ("Program", found["Program"]),
+            ("Program", _programs(found)),
             ("Options", ", ".join(found["OptionNames"])),
             ("Health", _health(found)),
+            ("After the Proof", "the host is switched on again" if found.get("PowerOn") else "the host stays off"),
         ]
     )
+    if switches := found.get("Devices"):
+        echo()
+        table(
+            ["Group", "Program", "Options", "Off Within", "Status Within", "Never Suspended"], list(map(_row, switches))
+        )
     if found["Checks"]:
         echo()
         rows = [[one["NodeName"], one["Time"] and f"{one['Time'][:19]}Z", one["Result"]] for one in found["Checks"]]
         table(["Checked By", "Time", "Result"], rows)
 
 
+def _row(switch: dict[str, Any]) -> list[str]:
+    limits = (f"{switch[name]}s" for name in ("OffSeconds", "StatusSeconds"))
+    never = "yes" if switch["NeverSuspended"] else "no"
+    return [str(switch["Group"]), switch["Program"], ", ".join(switch["OptionNames"]), *limits, never]
+
+
 @fence_device.command(examples=["volstore node fence-device delete db-a"])
 @_NODE
 @connected
 def delete(client: SyncClient, node: str) -> None:
-    """Remove a node's fence device. It keeps the automatic volumes that it has, and gets no others."""
+    """Remove all a node's fence devices. It keeps the automatic volumes that it has, and gets no others."""
     with failing("deleting fence device"):
         client.delete(_path(client, node))
     echo(f"Node {node} has no fence device")

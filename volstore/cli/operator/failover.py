@@ -32,7 +32,10 @@ def pause(client: SyncClient, reason: str) -> None:
 @failover.command(examples=["volstore operator failover resume"])
 @connected
 def resume(client: SyncClient) -> None:
-    """Power hosts off again that are down while a standby waits."""
+    """Power hosts off again that are down while a standby waits.
+
+    This also lifts the limit on fences in a row for those so far, and ends the time to boot after a cold start.
+    """
     with failing("resuming failover"):
         client.put(_PATH, {"Paused": False})
     echo("Failover is active")
@@ -60,4 +63,6 @@ def status(client: SyncClient, paging: Paging, form: Form) -> None:
 
 
 def _words(fence: dict[str, Any]) -> str:
-    return "; ".join(filter(None, (fence["Proof"] or fence["Error"], fence["Ending"])))
+    return "; ".join(
+        filter(None, (fence.get("Cause"), fence["Proof"] or fence["Error"], fence.get("PowerOn"), fence["Ending"]))
+    )

@@ -92,16 +92,19 @@ def keep(before: State, after: State) -> None:
             forget(after, host)
     for was in before.attachments.hosts:
         if was.fenced and attachments.host(was.id) is not None:
-            fence(after, was.id, on=True, reason=was.reason, force=True)
-            host = attachments.hosts.rows[was.id]
-            known = {(note.plugin_id, note.external_id) for note in host.revoked}
-            # The host must also give up volumes that the backup doesn't know, before the fence can end.
-            others = tuple(
-                replace(note, index=after.index)
-                for note in was.revoked
-                if (note.plugin_id, note.external_id) not in known
-            )
-            attachments.put_host(replace(host, revoked=(*host.revoked, *others)))
+            fence_again(after, was)
+
+
+def fence_again(state: State, was: Host) -> None:
+    """Bring back a fence from an earlier row of its host. The host must also give up the volumes that were taken from
+    it then, which the state may not know, before the fence can end."""
+    fence(state, was.id, on=True, reason=was.reason, force=True)
+    host = state.attachments.hosts.rows[was.id]
+    known = {(note.plugin_id, note.external_id) for note in host.revoked}
+    others = tuple(
+        replace(note, index=state.index) for note in was.revoked if (note.plugin_id, note.external_id) not in known
+    )
+    state.attachments.put_host(replace(host, revoked=(*host.revoked, *others)))
 
 
 def drain(state: State, node_id: str, *, on: bool) -> Refusal | None:

@@ -13,7 +13,7 @@ from volstore.core.classes.rows import FAILOVERS
 from volstore.core.commands import Command, Declaration, in_namespace, management_only
 from volstore.core.failover import fencing
 from volstore.core.failover.rows import FAILED, OFF, ON, RESULTS, Check, FenceDevice, Pause
-from volstore.core.failover.rules import can_execute
+from volstore.core.failover.rules import FENCES_IN_GROUPS, can_execute
 from volstore.core.failover.settings import set_failover
 from volstore.core.history.changes import POWERED_OFF, REQUEST
 from volstore.core.rules import Refusal, quoted, short
@@ -58,11 +58,11 @@ def _put_device(state: State, command: PutFenceDevice) -> Refusal | None:
         modify_index=state.index,
     )
     state.failover.put_device(device)
-    _wake(state, device)
+    wake(state, device)
     return None
 
 
-def _wake(state: State, device: FenceDevice) -> None:
+def wake(state: State, device: FenceDevice) -> None:
     """The device is in its own node's work, and in that of its checkers."""
     for node_id in (device.node_id, *(check.node_id for check in device.checks)):
         state.attachments.touch(node_id, state.index)
@@ -89,11 +89,14 @@ class DeleteFenceDevice(Command, frozen=True, tag="delete-fence-device"):
 
 
 def _delete_device(state: State, command: DeleteFenceDevice) -> Refusal | None:
-    device = state.failover.devices.get(command.node_id)
+    device, notes = state.failover.devices.get(command.node_id), state.failover.notes_of(command.node_id)
+    if device is None and notes.kept_device is not None:
+        state.failover.put_notes(replace(notes, kept_device=None))
+        return None
     if device is None:
         return Refusal(404, "fence device not found")
     state.failover.remove_device(device.node_id, state.index)
-    _wake(state, device)
+    wake(state, device)
     return None
 
 
@@ -166,6 +169,9 @@ def _take_check(state: State, command: ReportCheck) -> Refusal | None:
     if device is None or node is None or last is None or device.revision != command.revision:
         return Refusal(409, f"node {short(command.checker)} doesn't check this fence device: drop the result")
     still_off = command.again and command.result == last.result == OFF and last.node_index == node.modify_index
+    # A node may be "ready" only because no leader has missed it yet. So from level 10 on the leader judges, by the
+    # heartbeats that it hears (DistrustDevice).
+    caught = still_off and node.status == "ready" and state.level < FENCES_IN_GROUPS
     check = Check(
         node_id=command.checker,
         result=command.result,
@@ -176,8 +182,8 @@ def _take_check(state: State, command: ReportCheck) -> Refusal | None:
     state.failover.put_device(
         replace(
             device,
-            checks=tuple(check if one is last else one for one in device.checks),
-            lies=command.result != ON and (device.lies or (still_off and node.status == "ready")),
+            checks=tuple(check if other is last else other for other in device.checks),
+            lies=command.result != ON and (device.lies or caught),
             modify_index=state.index,
         )
     )
@@ -230,7 +236,7 @@ Declaration(
 
 class ReportFence(Command, frozen=True, tag="report-fence"):
     """An attempt's result: what `status` said after a successful `off`, or that either failed. `unanswered`: a program
-    was cut short."""
+    was cut short. After a proof: the result of switching the host on again, if that is due."""
 
     id: str
     attempt: int

@@ -4,14 +4,32 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from volstore.common.fence_agents import doubts_off
 from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.core.attachments import fences, operations
 from volstore.core.attachments.rows import Host
 from volstore.core.backups import unlisted
 from volstore.core.events import HostChanged
-from volstore.core.failover.demand import is_wanted
-from volstore.core.failover.rows import CANCELLED, LIFTED, OFF, ON, RUNNING, WAITING, Fence
-from volstore.core.failover.rules import can_execute, paused
+from volstore.core.failover import demand, devices
+from volstore.core.failover.rows import (
+    BROKEN,
+    CANCELLED,
+    DUE,
+    LIFTED,
+    OFF,
+    ON,
+    RUNNING,
+    STOPPED,
+    WAITING,
+    CausedFence,
+    Fence,
+    FenceDevice,
+    caused,
+    grouped,
+    is_ours,
+    reason_of,
+)
+from volstore.core.failover.rules import FENCES_IN_GROUPS, can_execute, paused
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.wording import node_name
@@ -23,6 +41,57 @@ LEASE = (OFF_SECONDS + STATUS_SECONDS + 10) * SECOND + MARGIN
 LONGEST_PAUSE = 30
 """Seconds between two attempts. The first pause is a second, and each is twice the one before."""
 LONGEST_ERROR = 1024
+MOST_RESTARTS, AFTER_RESTARTS = 3, 600
+"""After a host was so often on again right after `off`, something else restarts it. Each further attempt would only
+crash it once more, so the pause is then so many seconds."""
+REQUEST_ATTEMPTS = 3
+"""An operator's request ends after so many attempts: it must not switch a host off long after they have given up."""
+SILENT = "it was silent, and something waited for its automatic volume"
+
+
+def lease_of(device: FenceDevice) -> int:
+    """The nanoseconds in which every program of an attempt can use its whole time limit."""
+    seconds = 10
+    for switch in device.switches:
+        rounds = 2 if doubts_off(switch.program) and not switch.never_suspended else 1
+        seconds += switch.status_seconds + rounds * (switch.off_seconds + switch.status_seconds)
+    return seconds * SECOND + MARGIN
+
+
+def has_cut(state: State, node_id: str) -> bool:
+    """Whether the node's present devices have cut its power during its fence, which has no proof yet."""
+    fence, device = state.failover.fence_of(node_id), state.failover.devices.get(node_id)
+    if not isinstance(fence, CausedFence) or device is None:
+        return False
+    return fence.under_way and fence.cut_revision == device.revision
+
+
+def cause_while_heard(state: State, node_id: str) -> str:
+    """Why the host is to be switched off whether it is heard or not; "" if nobody wants that."""
+    if state.level < FENCES_IN_GROUPS:
+        return ""
+    return state.failover.notes_of(node_id).request or demand.sickness(state, node_id)
+
+
+def request_obstacle(state: State, node_id: str) -> str:
+    """Why an operator's request to switch the host off can't be met; "" if it can."""
+    host, device = state.attachments.host(node_id), state.failover.devices.get(node_id)
+    if host is None or device is None:
+        return "it has no fence device"
+    if host.fenced:
+        return "it is fenced already"
+    if why := devices.unusable(state, device):
+        return f"its fence device isn't used: {why}"
+    if why := paused(state):
+        return f"failover is paused ({why}): volstore operator failover resume"
+    return "" if devices.has_runner(state, device) else devices.NO_RUNNER
+
+
+def end_request(state: State, node_id: str, why: str) -> None:
+    """`why`: the reason if the host wasn't switched off."""
+    notes = state.failover.notes_of(node_id)
+    if notes.request:
+        state.failover.put_notes(replace(notes, request="", request_boot="", request_ending=why))
 
 
 def obstacle(state: State, node_id: str) -> str:
@@ -35,14 +104,19 @@ def own_obstacle(state: State, node_id: str) -> str:
     is "off"."""
     node, host = state.node(node_id), state.attachments.host(node_id)
     device = state.failover.devices.get(node_id)
-    if node is None or host is None or node.status != "down" or host.fenced:
+    insisted, cut = cause_while_heard(state, node_id), has_cut(state, node_id)
+    if node is None or host is None or host.fenced or (node.status != "down" and (cut or not insisted)):
         return "it isn't down, or is fenced already"
-    if not is_wanted(state, node_id):
+    if not (insisted or cut or demand.is_wanted(state, node_id)):
         return "no standby waits for an automatic volume of it"
     if device is None:
         return "it has no fence device"
     if device.lies:
         return "its fence device has called it off while it ran"
+    if state.level >= FENCES_IN_GROUPS and (why := devices.unusable(state, device)):
+        return f"its fence device isn't used: {why}"
+    if not (insisted or cut) and is_spared(state, node_id) and not devices.says_off(state, device):
+        return "only its node agent has stopped, and its services may still run"
     if why := paused(state):
         return f"failover is paused ({why})"
     fence = state.failover.fence_of(node_id)
@@ -51,6 +125,11 @@ def own_obstacle(state: State, node_id: str) -> str:
     if fence is not None and fence.state == RUNNING and can_execute(state, fence.executor):
         return f"node {fence.executor} runs its fence program"
     return ""
+
+
+def is_spared(state: State, node_id: str) -> bool:
+    """Whether the host's silence is explained by its node agent, so that only its device can tell that it has died."""
+    return state.failover.notes_of(node_id).agent in (STOPPED, BROKEN)
 
 
 def others_turn(state: State, node_id: str) -> str:
@@ -77,6 +156,9 @@ def begin(state: State, node_id: str, node_index: int, executor: str) -> Refusal
         begun_at=state.stamp,
         create_index=state.index,
     )
+    lease = LEASE
+    if state.level >= FENCES_IN_GROUPS:
+        fence, lease = _with_cause(state, caused(fence), heard=node.status != "down"), lease_of(device)
     _put(
         state,
         replace(
@@ -88,12 +170,23 @@ def begin(state: State, node_id: str, node_index: int, executor: str) -> Refusal
             revision=device.revision,
             attempt_index=state.index,
             node_index=node_index,
-            lease_until=state.log_time + LEASE,
+            lease_until=state.log_time + lease,
             doubt_until=fence.open_until,
             not_before=0,
         ),
     )
     return None
+
+
+def _with_cause(state: State, fence: CausedFence, *, heard: bool) -> CausedFence:
+    cut = has_cut(state, fence.node_id)
+    return replace(
+        fence,
+        cause=cause_while_heard(state, fence.node_id) or (fence.cause if cut else SILENT),
+        requested=bool(state.failover.notes_of(fence.node_id).request) or (cut and fence.requested),
+        heard=heard,
+        boot_id=state.attachments.hosts.rows[fence.node_id].boot_id,
+    )
 
 
 def outdated(state: State, fence: Fence) -> str:
@@ -105,47 +198,71 @@ def outdated(state: State, fence: Fence) -> str:
         return "the state was restored or recovered meanwhile"
     if node is None or host is None or host.fenced:
         return "an operator has fenced or removed the node meanwhile"
-    if node.modify_index != fence.node_index or host.reported_index >= fence.attempt_index:
+    if caused(fence).heard:
+        if host.boot_id != fence.boot_id or not cause_while_heard(state, node.id):
+            return "the host has restarted or recovered meanwhile"
+    elif node.modify_index != fence.node_index or host.reported_index >= fence.attempt_index:
         return "the node was heard or changed meanwhile"
     if device is None or device.revision != fence.revision or device.lies:
         return "its fence device has changed meanwhile"
+    if state.level >= FENCES_IN_GROUPS and (why := devices.unusable(state, device)):
+        return why
     return ""
 
 
 def take_result(state: State, id: str, attempt: int, result: str, message: str, *, unanswered: bool) -> Refusal | None:
     """`unanswered`: a program was cut short, so the device may still execute its "off"."""
     fence = state.failover.fences.get(id)
+    if isinstance(fence, CausedFence) and (fence.attempt, fence.power_on) == (attempt, DUE) and result != OFF:
+        words = "it was switched on again" if result == ON else f"it couldn't be switched on again: {message}"
+        _put(state, replace(fence, power_on=words[:LONGEST_ERROR]))
+        return None
     if fence is None or fence.state != RUNNING or fence.attempt != attempt:
         return Refusal(409, f"attempt {attempt} of {short(id)} is over, or never was: drop its outcome")
+    if isinstance(fence, CausedFence) and result == OFF:
+        fence = replace(fence, cut_revision=fence.revision)
+        if unanswered:  # an earlier group may still switch the host off
+            fence = replace(fence, doubt_until=fence.open_until)
+        if fence.heard:  # only silence shows that the device has switched this very host off
+            _put(state, replace(fence, state=WAITING, lease_until=0, error=""))
+            return None
     if result == OFF and not (why := outdated(state, fence)):
-        _confirm(state, fence)
+        _confirm(state, fence, message)
         return None
     if result == OFF:
         message = f'its "off" doesn\'t count, as {why}'
     elif result == ON:
         message = 'it says "on" after it has switched the host off'
+        if isinstance(fence, CausedFence):
+            fence = replace(fence, restarts=fence.restarts + 1)
     _fail(state, fence, message, unanswered=unanswered)
     return None
 
 
-def _confirm(state: State, fence: Fence) -> None:
+def _confirm(state: State, fence: Fence, how: str = "") -> None:
+    """`how`: the executor's words for what the programs did, if they did more or less than switch the host off."""
     host = state.attachments.hosts.rows[fence.node_id]
     by = node_name(state, fence.executor)
     proof = f"{fence.program} on node {by} switched it off, and its status was off (attempt {fence.attempt})"
+    if isinstance(fence, CausedFence):
+        power_on = DUE if grouped(state.failover.devices.rows[host.id]).power_on else ""
+        fence = replace(fence, off_time=max(1, state.log_time), power_on=power_on)
+        proof = f"on node {by}, {how}, and its status was off (attempt {fence.attempt})" if how else proof
+        end_request(state, host.id, "")
     state.recorder.prove(state, f"node {node_name(state, host.id)} was fenced by {fence.id}: {proof}")
-    fences.fence(state, host.id, on=True, reason=_reason(fence), force=False)
+    fences.fence(state, host.id, on=True, reason=reason_of(fence), force=False)
     unlisted.revoke(state, host.id)
     operations.end_attempts(state, host.id, powered_off=True)
     _put(state, replace(fence, state=OFF, lease_until=0, boot_id=host.boot_id, proof=proof, off_at=state.stamp))
 
 
-def _reason(fence: Fence) -> str:
-    """The host's row has this while the fence is ours. An operator's fence replaces it, and never lifts itself."""
-    return f"powered off by {fence.id}"
-
-
 def _fail(state: State, fence: Fence, message: str, *, unanswered: bool) -> None:
-    by = node_name(state, fence.executor)
+    error = f"{fence.program} on node {node_name(state, fence.executor)}: {message}"[:LONGEST_ERROR]
+    pause = min(LONGEST_PAUSE, 2 ** min(fence.attempt - 1, 10))
+    if caused(fence).restarts >= MOST_RESTARTS:
+        pause = AFTER_RESTARTS
+    if fence.attempt >= REQUEST_ATTEMPTS and caused(fence).requested:
+        end_request(state, fence.node_id, error)
     _put(
         state,
         replace(
@@ -153,8 +270,8 @@ def _fail(state: State, fence: Fence, message: str, *, unanswered: bool) -> None
             state=WAITING,
             lease_until=0,
             doubt_until=fence.open_until if unanswered else fence.doubt_until,
-            not_before=state.log_time + min(LONGEST_PAUSE, 2 ** min(fence.attempt - 1, 10)) * SECOND,
-            error=f"{fence.program} on node {by}: {message}"[:LONGEST_ERROR],
+            not_before=state.log_time + pause * SECOND,
+            error=error,
         ),
     )
 
@@ -195,7 +312,14 @@ def _ending(state: State, fence: Fence) -> str:
         return "the host reported a new boot with nothing mounted" if _is_clean(state, fence, host) else ""
     if host.fenced:
         return "an operator fenced the node"
-    return "the host is back" if node.status == "ready" else ""
+    if node.status != "ready":
+        return ""
+    if has_cut(state, node.id) and host.boot_id == fence.boot_id:
+        # Either the host falls silent now, or the leader goes on hearing it and distrusts the device.
+        return devices.unusable(state, state.failover.devices.rows[node.id])
+    if cause_while_heard(state, node.id) and not own_obstacle(state, node.id):
+        return ""
+    return "it wasn't switched off" if caused(fence).heard and host.boot_id == fence.boot_id else "the host is back"
 
 
 def _is_clean(state: State, fence: Fence, host: Host) -> bool:
@@ -203,11 +327,6 @@ def _is_clean(state: State, fence: Fence, host: Host) -> bool:
     if not is_ours(fence, host) or host.boot_id == fence.boot_id or host.revoked or host.unexpected:
         return False
     return host.reported_index > max(fence.attempt_index, state.attachments.restored_at - 1)
-
-
-def is_ours(fence: Fence, host: Host) -> bool:
-    """Whether the host is fenced by this fence, and not by an operator."""
-    return host.fenced and host.reason == _reason(fence)
 
 
 def _put(state: State, fence: Fence) -> None:

@@ -1,9 +1,12 @@
-"""The rows of automatic failover: fence devices, fences, volumes' own settings, and the pause."""
+"""The rows of automatic failover: fence devices, fences, notes on hosts, volumes' own settings, and the pause."""
 
 from __future__ import annotations
 
 from msgspec import field
+from msgspec.structs import asdict
 
+from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
+from volstore.core.attachments.rows import Host
 from volstore.core.store.frozen import Frozen
 
 FENCE, FENCE_DEVICE, VOLUME_FAILOVER = "fence", "fence_device", "volume_failover"
@@ -12,6 +15,28 @@ RUNNING, WAITING, OFF, LIFTED, CANCELLED = "running", "waiting", "off", "lifted"
 ON, FAILED = "on", "failed"
 RESULTS = (ON, OFF, FAILED)
 """What a run of a fence program found."""
+RUNS, STOPPED, SHUT_DOWN, BROKEN, STALLED = "running", "stopped", "shut-down", "broken", "stalled"
+AGENT_STATES = (RUNS, STOPPED, SHUT_DOWN, BROKEN, STALLED)
+"""What a node agent says of itself. It was stopped while its host goes on, or with its host; it can't start; or it
+hangs, as on a local disk that doesn't answer."""
+
+
+class Switch(Frozen, frozen=True, kw_only=True):
+    """One of a host's fence devices. `never_suspended`: the operator vouches that its "off" always means no power."""
+
+    program: str
+    options: dict[str, str] = field(default_factory=dict)
+    never_suspended: bool = False
+    off_seconds: int = OFF_SECONDS
+    status_seconds: int = STATUS_SECONDS
+
+    def __repr__(self) -> str:
+        """The options are secrets."""
+        return f"Switch({self.program})"
+
+
+Groups = tuple[tuple[Switch, ...], ...]
+"""The groups are tried in order. A group proves that the host is off when all its devices say so."""
 
 
 class Check(Frozen, frozen=True, kw_only=True):
@@ -41,6 +66,27 @@ class FenceDevice(Frozen, frozen=True, kw_only=True):
     def __repr__(self) -> str:
         """The options are secrets."""
         return f"FenceDevice({self.node_id}, {self.program})"
+
+    @property
+    def switches(self) -> list[Switch]:
+        return [switch for group in grouped(self).groups for switch in group]
+
+
+class GroupedDevice(FenceDevice, frozen=True, kw_only=True):
+    """A host's devices as of level 10; `program` and `options` repeat the first of them. `power_on`: the host is
+    switched on again after the proof. `wrong`: what has shown that the devices don't end this host's boot."""
+
+    groups: Groups = ()
+    power_on: bool = False
+    wrong: str = ""
+
+    __repr__ = FenceDevice.__repr__
+
+
+def grouped(device: FenceDevice) -> GroupedDevice:
+    if isinstance(device, GroupedDevice):
+        return device
+    return GroupedDevice(**asdict(device), groups=((Switch(program=device.program, options=device.options),),))
 
 
 class Fence(Frozen, frozen=True, kw_only=True):
@@ -92,6 +138,64 @@ class Fence(Frozen, frozen=True, kw_only=True):
     def open_until(self) -> int:
         """The log time until which a program may switch the host off; 0 if none can."""
         return max(self.lease_until, self.doubt_until)
+
+
+class CausedFence(Fence, frozen=True, kw_only=True):
+    """A fence as of level 10. Its `boot_id` is set when an attempt begins.
+
+    `cause`: why the host is switched off. `requested`: an operator asked for it. `heard`: the host was heard when the
+    last attempt began, so that attempt can only cut the power, and a later one confirms it. `cut_revision`: the
+    revision of the devices that have cut the power in an attempt that didn't count; 0 if none has. `restarts`: how
+    often the host was on again right after `off`. `off_time`: the log time of the proof. `power_on`: DUE while the
+    executor is to switch the host on again, then its result in words.
+    """
+
+    cause: str = ""
+    requested: bool = False
+    heard: bool = False
+    cut_revision: int = 0
+    restarts: int = 0
+    off_time: int = 0
+    power_on: str = ""
+
+
+DUE = "due"
+
+
+def caused(fence: Fence) -> CausedFence:
+    return fence if isinstance(fence, CausedFence) else CausedFence(**asdict(fence))
+
+
+def reason_of(fence: Fence) -> str:
+    """The host's row has this while the fence is ours. An operator's fence replaces it, and never lifts itself."""
+    return f"powered off by {fence.id}"
+
+
+def is_ours(fence: Fence, host: Host) -> bool:
+    """Whether the host is fenced by this fence, and not by an operator."""
+    return host.fenced and host.reason == reason_of(fence)
+
+
+class HostNotes(Frozen, frozen=True, kw_only=True):
+    """What else decides whether a host is switched off. A host of which nothing is noted has no row. Level 10.
+
+    `agent`: one of AGENT_STATES, or "" while the node agent works. `request`: the cause, while an operator wants the
+    boot `request_boot` switched off; `request_ending`: why the last request ended without that. `quorum_brake`: why
+    its fence would cost the servers their majority. `boot_until`: the log time until which it may be booting after a
+    cold start, noted at `awaited_index`. `kept_device` and `kept_fence`: what it had when its node's row was removed.
+    """
+
+    node_id: str
+    agent: str = ""
+    agent_problem: str = ""
+    request: str = ""
+    request_boot: str = ""
+    request_ending: str = ""
+    quorum_brake: str = ""
+    boot_until: int = 0
+    awaited_index: int = 0
+    kept_device: GroupedDevice | None = None
+    kept_fence: Host | None = None
 
 
 class VolumeFailover(Frozen, frozen=True, kw_only=True):

@@ -13,6 +13,8 @@ from volstore.core.nodes.rows import ReportedNode
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
+FENCES_IN_GROUPS = 10
+"""The level since which devices have groups, fences have causes, and hosts have notes."""
 BEING_FENCED = "node {} is being fenced, and gets no work until that has ended: see volstore operator failover status"
 
 
@@ -74,7 +76,7 @@ def knows_fencing(state: State, node_id: str) -> bool:
 def can_execute(state: State, node_id: str) -> bool:
     """Whether the node can run another one's fence program now."""
     node, host = state.node(node_id), state.attachments.host(node_id)
-    if node is None or host is None or node.status != "ready" or host.fenced:
+    if node is None or host is None or node.status != "ready" or host.fenced or state.failover.agent_fails(node_id):
         return False
     if state.level >= 10 and state.access.acl_of_node(node_id).denies_area("node"):
         return False  # Its policy keeps other hosts' fence devices, and so their passwords, from it.
@@ -90,7 +92,7 @@ def paused(state: State) -> str:
 
 
 def counted_hosts(state: State) -> list[str]:
-    """The hosts that count for `too_many_silent`. Of a fenced one it is known why it is silent."""
+    """The hosts that aren't fenced."""
     return [host.id for host in state.attachments.hosts if not host.fenced]
 
 

@@ -6,18 +6,25 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from volstore.common.fence_agents import Target, targets
 from volstore.core.failover.rows import (
+    BROKEN,
     FENCE,
     FENCE_DEVICE,
+    STALLED,
     VOLUME_FAILOVER,
+    CausedFence,
     Fence,
     FenceDevice,
+    GroupedDevice,
+    HostNotes,
     Pause,
+    Switch,
     VolumeFailover,
     setting_id,
 )
 from volstore.core.store.rows import Note, Rows
-from volstore.core.store.tables import Stored, Table
+from volstore.core.store.tables import Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
 
 KEPT = 200
@@ -27,13 +34,23 @@ KEPT = 200
 class Failover:
     """Each table is absent from the state's bytes while it is empty."""
 
-    __slots__ = ("_checked_by", "_present", "devices", "fences", "pauses", "volumes")
+    __slots__ = ("_checked_by", "_present", "_switched_by", "devices", "fences", "notes", "pauses", "volumes")
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
-        self.devices = Rows(FENCE_DEVICE, "fence_devices", FenceDevice, lambda row: row.node_id, tombstones, note)
-        self.fences = Rows(FENCE, "fences", Fence, lambda row: row.id, tombstones, note)
+        self.devices = Rows(
+            FENCE_DEVICE,
+            "fence_devices",
+            FenceDevice,
+            lambda row: row.node_id,
+            tombstones,
+            note,
+            grown(FenceDevice, GroupedDevice),
+        )
+        self.fences = Rows(FENCE, "fences", Fence, lambda row: row.id, tombstones, note, grown(Fence, CausedFence))
         self.volumes = Rows(VOLUME_FAILOVER, "volume_failover", VolumeFailover, lambda row: row.id, tombstones, note)
         self.pauses: Table[str, Pause] = Table("failover_pause", Pause, lambda row: "")
+        self.notes: Table[str, HostNotes] = Table("host_notes", HostNotes, lambda row: row.node_id)
+        self._switched_by: dict[Target, set[str]] = {}
         self._present: dict[str, Fence] = {}
         self._checked_by: dict[str, set[str]] = {}
 
@@ -56,6 +73,19 @@ class Failover:
         fence = self._present.get(node_id)
         return fence is not None and fence.under_way
 
+    def notes_of(self, node_id: str) -> HostNotes:
+        return self.notes.get(node_id) or HostNotes(node_id=node_id)
+
+    def agent_fails(self, node_id: str) -> bool:
+        """Whether the node's agent does no work, although its heartbeats may arrive."""
+        notes = self.notes.get(node_id)
+        return notes is not None and notes.agent in (BROKEN, STALLED)
+
+    def twin_of(self, node_id: str, switch: Switch) -> str:
+        """Another node with a device that switches the same machine or outlet; "" if there is none."""
+        sharing = (self._switched_by.get(target, ()) for target in targets(switch.program, switch.options))
+        return min((id for ids in sharing for id in ids if id != node_id), default="")
+
     def checked_by(self, node_id: str) -> list[FenceDevice]:
         """The devices that this node checks, by node ID."""
         return [self.devices.rows[id] for id in sorted(self._checked_by.get(node_id, ()))]
@@ -68,11 +98,22 @@ class Failover:
     # Changes.
 
     def put_device(self, device: FenceDevice) -> None:
-        self._index_checks(self.devices.store(device), device)
+        self._index_device(self.devices.store(device), device)
 
     def remove_device(self, node_id: str, index: int) -> None:
         if node_id in self.devices.rows:
-            self._index_checks(self.devices.delete(node_id, index), None)
+            self._index_device(self.devices.delete(node_id, index), None)
+
+    def put_notes(self, notes: HostNotes) -> None:
+        if notes != HostNotes(node_id=notes.node_id):
+            self.notes.put(notes)
+        elif notes.node_id in self.notes.rows:
+            self.notes.remove(notes.node_id)
+
+    def forget_node(self, node_id: str, index: int) -> None:
+        """Drop the devices and the fence that were kept for a node, because it can never register again."""
+        self.remove_device(node_id, index)
+        self.put_notes(HostNotes(node_id=node_id))
 
     def put_fence(self, fence: Fence) -> None:
         self.fences.store(fence)
@@ -85,22 +126,37 @@ class Failover:
             self.volumes.delete(id, index)
 
     def keep_fences(self, before: Failover, leap: int) -> None:
-        """A backup replaces the state: its fences are outdated, and those of `before` are what happened. `leap`: by how
-        much log time moves with that."""
+        """A backup replaces the state: its fences and notes are outdated, and those of `before` are what happened.
+        `leap`: by how much log time moves with that."""
         for id in list(self.fences.rows):
             self.fences.remove(id)
         self._present.clear()
         for fence in before.fences:
-            times = {name: getattr(fence, name) for name in ("lease_until", "doubt_until", "not_before")}
+            times = {name: getattr(fence, name, 0) for name in ("lease_until", "doubt_until", "not_before", "off_time")}
             moved = replace(fence, **{name: max(1, time + leap) for name, time in times.items() if time})
             self.fences.put(moved)
             self._index_fence(moved)
+        for id in list(self.notes.rows):
+            self.notes.remove(id)
+        for notes in before.notes:
+            self.notes.put(replace(notes, boot_until=notes.boot_until and max(1, notes.boot_until + leap)))
 
     def _index_fence(self, fence: Fence) -> None:
         if not fence.ended:
             self._present[fence.node_id] = fence
         elif (present := self._present.get(fence.node_id)) is not None and present.id == fence.id:
             del self._present[fence.node_id]
+
+    def _index_device(self, old: FenceDevice | None, new: FenceDevice | None) -> None:
+        self._index_checks(old, new)
+        if old is not None:
+            for target in _targets(old):
+                self._switched_by[target].remove(old.node_id)
+                if not self._switched_by[target]:
+                    del self._switched_by[target]
+        if new is not None:
+            for target in _targets(new):
+                self._switched_by.setdefault(target, set()).add(new.node_id)
 
     def _index_checks(self, old: FenceDevice | None, new: FenceDevice | None) -> None:
         if old is not None:
@@ -115,7 +171,12 @@ class Failover:
     # Snapshots.
 
     def stored(self) -> Iterator[Stored]:
-        yield Stored(self.devices, lambda row: self._index_checks(None, self.devices.load(row)), bool(self.devices))
+        yield Stored(self.devices, lambda row: self._index_device(None, self.devices.load(row)), bool(self.devices))
         yield Stored(self.fences, lambda row: self._index_fence(self.fences.load(row)), bool(self.fences))
         yield Stored(self.volumes, self.volumes.load, bool(self.volumes))
         yield Stored(self.pauses, self.pauses.load, bool(self.pauses))
+        yield Stored(self.notes, self.notes.load, bool(self.notes))
+
+
+def _targets(device: FenceDevice) -> set[Target]:
+    return {target for switch in device.switches for target in targets(switch.program, switch.options)}

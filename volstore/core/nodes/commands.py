@@ -19,6 +19,7 @@ from volstore.core.attachments.rows import Host
 from volstore.core.claims.changes import release_node
 from volstore.core.claims.holders import running_on
 from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.failover.hosts import agent_registered, keep_settings
 from volstore.core.history.changes import NODE_DRAINED, NODE_GONE, REQUEST, SWEPT
 from volstore.core.host_volumes import commands as host_volumes
 from volstore.core.lifecycle import outcomes
@@ -81,6 +82,7 @@ def report_node(
         state.put_pool(NodePool(name=node.node_pool, create_index=state.index, modify_index=state.index))
     if manages:
         manage(state, node.id)
+        agent_registered(state, node.id)
     host_volumes.follow_node(state, node)
     return None
 
@@ -360,6 +362,7 @@ def _delete_node(state: State, command: DeleteNode) -> Refusal | None:
     refusal = check_delete_node(state, command) or removal_refusal(state, command.id)
     if refusal is not None or old is None:
         return refusal
+    keep_settings(state, command.id)
     state.attachments.remove_host(command.id)
     state.remove_node(command.id)
     follow_node(state, old, None)

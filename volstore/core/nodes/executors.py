@@ -40,7 +40,7 @@ def executors(state: State, plugin_id: str, *abilities: str) -> list[Executor]:
 def can_call(state: State, node: Node, plugin_id: str) -> bool:
     """Whether the node is ready, has an agent, isn't fenced, and has a healthy controller of the plugin."""
     host, seen = state.attachments.host(node.id), node.controller_plugins.get(plugin_id)
-    if state.failover.under_way(node.id):
+    if state.failover.under_way(node.id) or state.failover.agent_fails(node.id):
         return False
     return node.status == "ready" and host is not None and not host.fenced and seen is not None and seen.healthy
 

@@ -37,6 +37,8 @@ def obstacle(state: State, row: Standby) -> str:
         return "its node is being fenced"
     if node.status != "ready":
         return f"its node is {node.status}"
+    if state.failover.agent_fails(node.id):
+        return "its node agent doesn't work"
     if host.draining:
         return "its node is drained"
     if mount_refusal(state, volume, node.id):

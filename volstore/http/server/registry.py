@@ -36,7 +36,8 @@ def freshness(index: int, contact: Contact) -> dict[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class ServerView:
-    """A member of the cluster as the API shows it. Addresses are "HOST:PORT"; `status` alive, failed or left."""
+    """A member of the cluster as the API shows it. Addresses are "HOST:PORT"; `status` alive, failed or left.
+    `machine`: marks by which its host is recognised. `answers`: it has just answered; only the leader knows that."""
 
     name: str
     incarnation: str
@@ -46,6 +47,8 @@ class ServerView:
     leader: bool
     voter: bool
     status: str
+    machine: frozenset[str] = frozenset()
+    answers: bool = True
 
 
 @dataclass(frozen=True, slots=True)

@@ -91,7 +91,7 @@ def machine() -> str:
 
 def check(state_dir: Path, here: StateDirOwner, table: MountTable) -> None:
     """Compare the directory with this host, and store the host in it. Call this before an identity is drawn. Raises
-    WrongPlace and OSError."""
+    WrongStateDir and OSError."""
     file = state_dir / "place.json"
     _refuse_newer(file)
     if not (state_dir / NODE_ID).exists():
@@ -110,7 +110,9 @@ def check(state_dir: Path, here: StateDirOwner, table: MountTable) -> None:
             ) from None
         _compare(state_dir, before, here)
     state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
-    replace_private(file, msgspec.json.encode({"version": VERSION, **msgspec.structs.asdict(here)}) + b"\n")
+    content = msgspec.json.encode({"version": VERSION, **msgspec.structs.asdict(here)}) + b"\n"
+    if not file.exists() or file.read_bytes() != content:  # a node agent must also start on a full disk
+        replace_private(file, content)
 
 
 def _refuse_newer(file: Path) -> None:

@@ -1,22 +1,28 @@
 """Runs fence programs: ClusterLabs' fence agents, or others that behave like them.
 
-A program gets `name=value` lines on its standard input, the action last. `off` exits with 0 if it succeeded. `status`
-exits with 0 for "on", and with 2 for "off".
+A program gets `name=value` lines on its standard input, the action last. `off` and `on` exit with 0 if they
+succeeded. `status` exits with 0 for "on", and with 2 for "off". node/power.py decides what their answers prove.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import stat
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS, device_error, is_credential
+from volstore.common.fence_agents import no_proof
+from volstore.common.fence_devices import device_error, is_credential
 from volstore.linux import children
-from volstore.node.work import FenceDevice
+from volstore.node.work import Switch
 
 ON, OFF, FAILED = "on", "off", "failed"
-_STATUS = {0: ON, 2: OFF}
+STATUS = "status"
+_RESULTS = {STATUS: {0: ON, 2: OFF}, OFF: {0: OFF}, ON: {0: ON}}
+_UNKNOWN_OPTION = re.compile(r"Ignoring unknown option '([\w-]+)")
+_NOISE = re.compile(r"^\S+:\d+: \w*Warning: .*\n(?:  .*\n)?|^.*Please use '-h' for usage.*$", re.MULTILINE)
+"""Python's warnings about a program's own code, and advice for its command line."""
 _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG": "C.UTF-8"}
 _SHOWN = 400
 """The most characters of a program's last words."""
@@ -25,37 +31,27 @@ _TELLING = 4
 
 
 class Found(NamedTuple):
-    """`unanswered`: a program was cut short, so the device may still execute what it was asked for."""
+    """`unanswered`: a program was cut short, so the device may still execute what it was asked for.
+    `already`: `off` found nothing to do."""
 
     result: str
     message: str = ""
     unanswered: bool = False
+    already: bool = False
 
 
 class FencePrograms:
     """The programs in `directory`."""
 
-    def __init__(
-        self, directory: Path, *, off_seconds: float = OFF_SECONDS, status_seconds: float = STATUS_SECONDS
-    ) -> None:
+    def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._off_seconds = off_seconds
-        self._status_seconds = status_seconds
 
-    async def status(self, device: FenceDevice) -> Found:
-        return await self._run(device, "status", _STATUS, self._status_seconds)
-
-    async def switch_off(self, device: FenceDevice, seconds: float) -> Found:
-        """OFF only if `off` succeeded and `status` confirms it: Python, too, exits with 2 for some errors. `off` ends
-        within `seconds`."""
-        found = await self._run(device, "off", {0: OFF}, min(self._off_seconds, seconds))
-        return (await self.status(device))._replace(unanswered=False) if found.result == OFF else found
-
-    async def _run(self, device: FenceDevice, action: str, results: dict[int, str], seconds: float) -> Found:
-        if why := device_error(device.program, device.options):
+    async def run(self, switch: Switch, action: str, seconds: float) -> Found:
+        """`action` is STATUS, OFF or ON."""
+        if why := no_proof(switch.program) or device_error(switch.program, switch.options):
             return Found(FAILED, why)
-        path = self._directory / device.program
-        lines = "".join(f"{name}={value}\n" for name, value in (*device.options.items(), ("action", action)))
+        path = self._directory / switch.program
+        lines = "".join(f"{name}={value}\n" for name, value in (*switch.options.items(), ("action", action)))
         try:
             if unsafe := next(filter(_others_may_change, (path.parent, path.resolve().parent, path)), None):
                 return Found(FAILED, f"{unsafe} must belong to root, and be writable by nobody else")
@@ -65,10 +61,13 @@ class FencePrograms:
             return Found(FAILED, f"{action} hasn't ended within {seconds:.0f} s", unanswered=True)
         except OSError as error:
             return Found(FAILED, f"can't run {path}: {error.strerror}")
-        if ended.code in results:
-            return Found(results[ended.code])
+        if unknown := sorted(set(_UNKNOWN_OPTION.findall(ended.err)) & switch.options.keys()):
+            # The program goes on without the option, and may then choose another machine.
+            return Found(FAILED, f"it doesn't know the option {', '.join(unknown)}: see man {switch.program}")
+        if ended.code in _RESULTS[action]:
+            return Found(_RESULTS[action][ended.code], already="Already OFF" in ended.out)
         how = f"exited with {ended.code}" if ended.code >= 0 else f"was ended by signal {-ended.code}"
-        words = " ".join(_without_secrets(ended.err.strip() or ended.out, device).split())[-_SHOWN:]
+        words = " ".join(_without_secrets(_NOISE.sub("", ended.err).strip() or ended.out, switch).split())[-_SHOWN:]
         return Found(FAILED, f"{action} {how}{': ' if words else ''}{words}", unanswered=ended.code < 0)
 
 
@@ -78,9 +77,9 @@ def _others_may_change(path: Path) -> bool:
     return facts.st_uid not in (0, os.geteuid()) or bool(facts.st_mode & (stat.S_IWGRP | stat.S_IWOTH))
 
 
-def _without_secrets(text: str, device: FenceDevice) -> str:
+def _without_secrets(text: str, switch: Switch) -> str:
     """Programs quote their options, for example one that they don't know."""
-    values = (value for name, value in device.options.items() if is_credential(name) or len(value) >= _TELLING)
+    values = (value for name, value in switch.options.items() if is_credential(name) or len(value) >= _TELLING)
     for value in sorted(values, key=len, reverse=True):
         text = text.replace(value, "***")
     return text

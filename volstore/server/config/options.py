@@ -16,6 +16,7 @@ from volstore.http.server.members import MembersClient
 from volstore.http.server.settings import HttpSettings
 from volstore.server.config.config import AgentConfig, Server
 from volstore.server.config.keys import BOOTSTRAP_RESET_FILE, reset_text
+from volstore.server.leader.quorum import this_machine
 
 VERSION = version("volstore")
 
@@ -29,7 +30,7 @@ def log_options(config: AgentConfig, cluster_id: str, keys: Keyring) -> Options:
         bind=config.raft_addr,
         advertise=config.raft_advertise,
         members=tuple(LogMember(server.name, server.address) for server in first),
-        meta={"http": config.http_advertise, "version": VERSION, META: str(LEVEL)},
+        meta={"http": config.http_advertise, "version": VERSION, META: str(LEVEL), **this_machine()},
         timing=Timing(config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max),
         snapshot_entries=config.snapshot_threshold,
         trailing_entries=config.snapshot_trailing_entries,

@@ -90,10 +90,11 @@ def _in_parts(keys: Iterator[ClaimKey | None], command: type[SweepClaims | Sweep
 
 def _nodes_down_for_long(state: State, down_for: int, running: bool) -> Iterator[Command | None]:
     """Removing a node removes its plugin instances and claims too. It is refused if the node reported meanwhile. A
-    node with a fence device stays, or its host would come back without one."""
+    node with a fence or a fence device stays, so that operators go on seeing what they have set."""
     for node in list(state.nodes()):
         yield None
-        if node.id in state.failover.devices.rows:
+        host = state.attachments.host(node.id)
+        if node.id in state.failover.devices.rows or (host is not None and host.fenced):
             continue
         if node.status == "down" and removal_refusal(state, node.id) is None and not may_have_more(state, node.id):
             command = SweepNode(node.id, node.modify_index, down_for, running)
@@ -334,7 +335,9 @@ class Leading:
                 self._going_down.discard(node_id)
 
     async def _fence_regularly(self) -> None:
-        planner, registry = FencePlanner(self._heartbeats), self._registry
+        registry = self._registry
+        planner = FencePlanner(self._heartbeats, lambda: registry.cluster().servers)
+        planner.look_for_outage(registry.state)
         while True:
             await asyncio.sleep(TICK)
             with suppress(NoLeader, Overloaded):  # the next round decides anew

@@ -7,17 +7,21 @@ missed the host itself, for the whole time-out.
 from __future__ import annotations
 
 from bisect import bisect
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 
 from volstore.core.commands import Command
-from volstore.core.failover import fencing
+from volstore.core.failover import brakes, devices, fencing
 from volstore.core.failover.commands import AssignCheckers, BeginFence, ReviewFence
-from volstore.core.failover.rows import FAILED, FenceDevice
-from volstore.core.failover.rules import can_execute, counted_hosts, too_many_silent
+from volstore.core.failover.host_commands import NoteQuorumBrake, RequestPowerOff
+from volstore.core.failover.rows import FAILED, FenceDevice, caused
+from volstore.core.failover.rules import FENCES_IN_GROUPS, can_execute, counted_hosts, too_many_silent
 from volstore.core.nodes.rows import Node
 from volstore.core.state import State
+from volstore.http.server.registry import ServerView
 from volstore.server.leader.heartbeats import FINDING_A_LEADER, Heartbeats
+from volstore.server.leader.quorum import quorum_brake
+from volstore.server.leader.witness import ColdStarts, WrongDevices
 
 CHECKERS = 2
 """The nodes that check each device."""
@@ -28,8 +32,10 @@ EXECUTORS = 3
 class FencePlanner:
     """One for each term."""
 
-    def __init__(self, heartbeats: Heartbeats) -> None:
+    def __init__(self, heartbeats: Heartbeats, servers: Callable[[], Iterable[ServerView]]) -> None:
         self._heartbeats = heartbeats
+        self._servers = servers
+        self._wrong_devices, self._cold_starts = WrongDevices(heartbeats), ColdStarts(heartbeats)
         self._calm_at = 0.0
         """When an outage of many hosts counts as over, by the heartbeats' clock."""
         self._checkers_fit = 0
@@ -37,10 +43,35 @@ class FencePlanner:
 
     def next_command(self, state: State, log_now: int) -> Command | None:
         """`log_now`: log time as this server measures it."""
-        if not state.failover.devices and not state.failover.fences:
+        if not (state.failover.devices or state.failover.fences or state.failover.notes):
             return None
-        reviews = (ReviewFence(one.id) for one in state.failover.present() if fencing.needs_review(state, one))
-        return next(chain(reviews, self._attempts(state, log_now), self._assignments(state)), None)
+        self.look_for_outage(state)
+        reviews = (ReviewFence(fence.id) for fence in state.failover.present() if fencing.needs_review(state, fence))
+        notes = self._notes(state) if state.level >= FENCES_IN_GROUPS else ()
+        return next(chain(reviews, notes, self._attempts(state, log_now), self._assignments(state)), None)
+
+    def look_for_outage(self, state: State) -> None:
+        """When a network is back, its hosts are heard one by one. The last one must not be fenced for being last."""
+        hosts = brakes.expected_hosts(state)
+        if too_many_silent(sum(map(self._heartbeats.is_overdue, hosts)), len(hosts)):
+            self._calm_at = self._heartbeats.now() + FINDING_A_LEADER
+            self._cold_starts.note_outage(state)
+
+    def _notes(self, state: State) -> Iterator[Command]:
+        yield from self._wrong_devices.commands(state)
+        yield from self._cold_starts.commands(state)
+        for notes in state.failover.notes:
+            if notes.request and (why := self._why_request_ends(state, notes.node_id)):
+                yield RequestPowerOff(notes.node_id, on=False, reason=why)
+            if notes.quorum_brake and fencing.own_obstacle(state, notes.node_id):
+                yield NoteQuorumBrake(notes.node_id, "")
+
+    def _why_request_ends(self, state: State, node_id: str) -> str:
+        """A request doesn't wait for a brake: it would switch the host off when nobody expects that any more."""
+        host = state.attachments.host(node_id)
+        if host is not None and host.boot_id != state.failover.notes_of(node_id).request_boot:
+            return "the host has restarted meanwhile"
+        return fencing.request_obstacle(state, node_id) or quorum_brake(state, node_id, self._servers())
 
     def _attempts(self, state: State, log_now: int) -> Iterator[Command]:
         """The host that was tried longest ago comes first, so that a broken device holds up no other."""
@@ -49,53 +80,70 @@ class FencePlanner:
             fence = state.failover.fence_of(node.id)
             return 0 if fence is None else fence.attempt_index
 
-        nodes, hosts = map(state.node, state.failover.devices.rows), state.attachments.hosts.rows
-        down = [node for node in nodes if node and node.status == "down" and not hosts[node.id].fenced]
-        if not down or self._is_after_outage(state):
-            return
-        for node in sorted(down, key=tried):
-            fence = state.failover.fence_of(node.id)
-            if not self._heartbeats.is_lost(node.id) or fencing.own_obstacle(state, node.id):
+        nodes = filter(None, map(state.node, state.failover.devices.rows))
+        for node in sorted((node for node in nodes if self._is_due(state, node, log_now)), key=tried):
+            why = quorum_brake(state, node.id, self._servers())
+            if state.level >= FENCES_IN_GROUPS and why != state.failover.notes_of(node.id).quorum_brake:
+                yield NoteQuorumBrake(node.id, why)
+            if why or (not _is_requested(state, node.id) and self._may_be_innocent(state, node.id, log_now)):
                 continue
-            if fence is not None and log_now < fence.not_before:
-                continue
-            if not self._is_braked(state, node.id) and (executors := self._executors(state, node.id)):
+            if executors := self._executors(state, node.id):
                 if fencing.others_turn(state, node.id):
                     return  # each repeat of a program that hangs would prolong that turn
-                turn = 0 if fence is None else fence.attempt % len(executors)
+                fence = state.failover.fence_of(node.id)
+                turn = 0 if fence is None or fencing.has_cut(state, node.id) else fence.attempt % len(executors)
                 yield BeginFence(node.id, node.modify_index, executors[turn])
 
-    def _is_after_outage(self, state: State) -> bool:
-        """When a network is back, its hosts are heard one by one. The last one must not be fenced for being last."""
-        hosts, now = counted_hosts(state), self._heartbeats.now()
-        if too_many_silent(sum(map(self._heartbeats.is_overdue, hosts)), len(hosts)):
-            self._calm_at = now + FINDING_A_LEADER
-        return now < self._calm_at
+    def _is_due(self, state: State, node: Node, log_now: int) -> bool:
+        """Whether the host's next attempt would begin now if there were no brakes."""
+        insisted = fencing.cause_while_heard(state, node.id)
+        if not (self._heartbeats.is_lost(node.id) if node.status == "down" else insisted):
+            return False
+        fence, device = state.failover.fence_of(node.id), state.failover.devices.rows[node.id]
+        if fencing.own_obstacle(state, node.id) or devices.unusable(state, device):
+            return False
+        if fence is None or log_now >= fence.not_before or fence.revision != device.revision:
+            return True
+        return _is_requested(state, node.id) and not caused(fence).requested
 
-    def _is_braked(self, state: State, lost: str) -> bool:
+    def _may_be_innocent(self, state: State, node_id: str, log_now: int) -> bool:
+        """The brakes that guess whether the fault is really this host's. An operator's request settles that."""
+        if self._heartbeats.now() < self._calm_at or self._is_braked(state, node_id):
+            return True
+        return bool(brakes.of_host(state, node_id, log_now)) and not fencing.has_cut(state, node_id)
+
+    def _is_witness(self, node_id: str, victim: str) -> bool:
+        """Whether the node is known to have lived on after the victim fell silent, if that has."""
+        if self._heartbeats.is_overdue(victim):
+            return self._heartbeats.has_outlived(node_id, victim)
+        return node_id != victim and not self._heartbeats.is_overdue(node_id)
+
+    def _is_braked(self, state: State, victim: str) -> bool:
         """Hosts that died with this one may not be down yet. Such a host must not get the detach, which it would keep
         for its whole lease: the fence waits until each controller is heard or down."""
-        hosts = counted_hosts(state)
-        silent = 0
-        for node in filter(None, map(state.node, hosts)):
+        silent = {victim}
+        for node in filter(None, map(state.node, counted_hosts(state))):
             if node.status == "down":
-                silent += 1
-            elif not self._heartbeats.has_outlived(node.id, lost):
+                silent.add(node.id)
+            elif node.id != victim and not self._is_witness(node.id, victim):
                 if node.controller_plugins:
                     return True
-                silent += 1
-        return bool(too_many_silent(silent, len(hosts)))
+                silent.add(node.id)
+        expected = brakes.expected_hosts(state)
+        return bool(too_many_silent(len(silent.intersection(expected)), len(expected)))
 
-    def _executors(self, state: State, lost: str) -> list[str]:
+    def _executors(self, state: State, victim: str) -> list[str]:
         """Those whose check has passed come first, and those whose check has failed last."""
-        checks = state.failover.devices.rows[lost].checks
-        failed = [check.node_id for check in checks if check.result == FAILED]
-        passed = [check.node_id for check in checks if check.result not in ("", FAILED)]
-        others = (id for id in _after(sorted(state.attachments.hosts.rows), lost) if id not in failed + passed)
+        device = state.failover.devices.rows[victim]
+        failed = [check.node_id for check in device.checks if check.result == FAILED]
+        passed = [check.node_id for check in device.checks if check.result not in ("", FAILED)]
+        others = (id for id in _after(sorted(state.attachments.hosts.rows), victim) if id not in failed + passed)
         able = (
             id
             for id in chain(passed, others, failed)
-            if can_execute(state, id) and self._heartbeats.has_outlived(id, lost)
+            if devices.can_run(state, id, device)
+            and not state.failover.notes_of(id).agent
+            and self._is_witness(id, victim)
         )
         return list(islice(able, EXECUTORS))
 
@@ -110,10 +158,17 @@ class FencePlanner:
         self._checkers_fit = state.index
 
 
+def _is_requested(state: State, node_id: str) -> bool:
+    fence = state.failover.fence_of(node_id)
+    confirms = fence is not None and caused(fence).requested and fencing.has_cut(state, node_id)
+    return confirms or bool(state.failover.notes_of(node_id).request)
+
+
 def _checkers(state: State, device: FenceDevice, able: list[str]) -> tuple[str, ...] | None:
     """The device's new checkers; None if no node can be added."""
-    kept = [check.node_id for check in device.checks if can_execute(state, check.node_id)]
-    more = list(islice((id for id in _after(able, device.node_id) if id not in kept), CHECKERS - len(kept)))
+    kept = [check.node_id for check in device.checks if devices.can_run(state, check.node_id, device)]
+    others = (id for id in _after(able, device.node_id) if id not in kept and devices.can_run(state, id, device))
+    more = list(islice(others, CHECKERS - len(kept)))
     return (*kept, *more) if more else None
 
 

@@ -181,6 +181,10 @@ class Heartbeats:
         """Whether the node was heard after the node `lost` had missed a heartbeat, and hasn't missed one itself."""
         return not self.is_overdue(node_id) and self._expected[lost].due <= self._expected[node_id].since
 
+    def was_heard_after(self, node_id: str, moment: float) -> bool:
+        expected = self._expected.get(node_id)
+        return expected is not None and expected.heard and expected.since > moment
+
     def now(self) -> float:
         return self._clock()
 

@@ -84,24 +84,34 @@ const resume = () =>
     act: () => ask('operator/failover', { method: 'PUT', body: { Paused: false } }),
   })
 
-/** @param {FenceDevice} one @returns {State} */
-export function deviceState({ Problem: why, Checks: checks }) {
-  if (why) return { tone: 'bad', word: 'Wouldn’t work', why }
+/** @param {FenceDevice} device @returns {State} */
+export function deviceState({ Problem: why, Checks: checks, Usable: usable }) {
+  if (why) return { tone: 'bad', word: usable ? 'Wouldn’t work' : 'Not used', why }
+  if (checks.some((check) => check.Result === 'off')) return { tone: 'warn', word: 'Says off' }
   return checks.some((one) => one.Result) ? { tone: 'ok', word: 'Answers' } : { tone: 'wait', word: 'Not checked yet' }
 }
+
+/** All devices of a group must confirm, and the groups are tried in order. @param {FenceDevice} device */
+const programs = ({ Devices: devices }) =>
+  devices
+    .map(({ Group: group, Program: program }, place) =>
+      place ? `${devices[place - 1]?.Group === group ? ' and' : ', then'} ${program}` : program,
+    )
+    .join('')
 
 /** @param {FenceDevice} one */
 const device = (one) =>
   h(
     'li',
     { key: one.NodeID },
-    h('p', {}, nodeLink(one.NodeID, one.NodeName), h('small', { class: 'line' }, one.Program)),
+    h('p', {}, nodeLink(one.NodeID, one.NodeName), h('small', { class: 'line' }, programs(one))),
     stateOf(deviceState(one)),
   )
 
 /** @param {Fence} fence @returns {State} */
-function fenceState({ State: state, Attempt: attempt, Error: error, Proof: proof, Ending: ending }) {
-  if (state === 'running') return { tone: 'wait', word: `Powering off, attempt ${attempt}`, why: error }
+function fenceState({ State: state, Attempt: attempt, Error: error, Proof: proof, Ending: ending, Cause: cause }) {
+  if (state === 'running') return { tone: 'wait', word: `Powering off, attempt ${attempt}`, why: error || cause }
+  if (state === 'waiting' && !error) return { tone: 'wait', word: 'Power cut, waits for silence', why: cause }
   if (state === 'waiting') return { tone: 'bad', word: `Waits for attempt ${attempt + 1}`, why: error }
   if (state === 'off') return { tone: 'warn', word: 'Confirmed off', why: proof }
   return { tone: 'idle', word: capital(state), why: [proof, ending].filter(Boolean).join('; ') }

@@ -299,7 +299,9 @@ function fence(path, name) {
     title: `Is ${name} off for good?`,
     consequence: [
       'Fencing says so to the cluster, and others may have its volumes at once.',
-      h('b', {}, 'If it is not off, two nodes write to one disk, and destroy what is on it.'),
+      h('b', {}, 'The host must be off, or be reset before it reaches the storage again.'),
+      'If it was only cut off, paused or suspended, its kernel sends its waiting writes as soon as it can, ' +
+        'and that destroys the next host’s data.',
     ],
     options: [{ name: 'force', label: 'Force it', skips: 'Skips the check that nothing was heard from it lately.' }],
     does: 'It is off: fence it',

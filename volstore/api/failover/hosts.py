@@ -1,0 +1,112 @@
+"""The endpoints by which an operator has a host switched off, and by which a node agent says that it does no work."""
+
+from __future__ import annotations
+
+from volstore.api.attachments.views import Body, StrictBody
+from volstore.api.common.resource import immediate
+from volstore.api.common.views import View
+from volstore.api.failover.endpoints import FenceView, fence_view, some_node
+from volstore.api.nodes.endpoints import READS_NODES
+from volstore.core.attachments.fences import LONGEST_REASON
+from volstore.core.failover.fencing import LONGEST_ERROR
+from volstore.core.failover.host_commands import ReportAgent, RequestPowerOff
+from volstore.core.state import State
+from volstore.core.wording import for_people
+from volstore.http.json.parameters import READS
+from volstore.http.json.replies import Reply
+from volstore.http.server.call import Call
+from volstore.http.server.commit import commit
+from volstore.http.server.declaration import NotFound, Query, Read, Write
+
+_MISSING = "missing node ID"
+
+
+class PowerOffBody(StrictBody, frozen=True, kw_only=True):
+    reason: str = ""
+
+
+class PowerOffView(View):
+    """`Requested`: the request is still being worked on. `Failure`: why the last one ended without a proof; "" if it
+    didn't. `Fence`: the node's last fence."""
+
+    failure: str
+    fence: FenceView | None
+    requested: bool
+
+
+class AgentStateBody(StrictBody, frozen=True, kw_only=True):
+    """`State`: running, stopped, shut-down, broken or stalled."""
+
+    state: str
+    problem: str = ""
+
+
+_POWER_OFF, _AGENT_STATE = Body(PowerOffBody), Body(AgentStateBody)
+
+
+def _read_request(call: Call) -> Query:
+    node_id = call.path_id(_MISSING)
+
+    def view(state: State) -> PowerOffView:
+        if state.node(node_id) is None:
+            raise NotFound("node not found")
+        notes = state.failover.notes_of(node_id)
+        fences = [fence for fence in state.failover.fences if fence.node_id == node_id]
+        last = max(fences, key=lambda fence: fence.create_index, default=None)
+        failure = for_people(state, notes.request_ending)
+        return PowerOffView(failure=failure, fence=fence_view(last) if last else None, requested=bool(notes.request))
+
+    return immediate(view)
+
+
+async def _request(call: Call) -> Reply:
+    reason = _POWER_OFF.of(call.body or b"{}").reason[:LONGEST_REASON]
+    return (await commit(call, RequestPowerOff(call.path_id(_MISSING), reason=reason))).reply()
+
+
+async def _withdraw(call: Call) -> Reply:
+    return (await commit(call, RequestPowerOff(call.path_id(_MISSING), on=False))).reply()
+
+
+async def _report_agent(call: Call) -> Reply:
+    body = _AGENT_STATE.of(call.body)
+    command = ReportAgent(call.path_id(_MISSING), body.state[:64], body.problem[:LONGEST_ERROR])
+    return (await commit(call, command)).reply()
+
+
+READ_POWER_OFF = Read(
+    route="GET /v1/node/{id}/power-off",
+    name="readPowerOff",
+    need=READS_NODES,
+    summary="How the last request to switch a node's host off is going",
+    answer=PowerOffView,
+    parameters=READS,
+    statuses=(404,),
+    ask=_read_request,
+    blocking=False,
+)
+POWER_OFF = Write(
+    route="PUT /v1/node/{id}/power-off",
+    name="requestPowerOff",
+    summary="Have a node's fence device switch its host off, and free its volumes after the proof",
+    statuses=(404,),
+    body=_POWER_OFF,
+    reply=_request,
+)
+WITHDRAW_POWER_OFF = Write(
+    route="DELETE /v1/node/{id}/power-off",
+    name="withdrawPowerOff",
+    summary="Withdraw that request; a fence program that already runs goes on",
+    statuses=(404,),
+    reply=_withdraw,
+)
+REPORT_AGENT = Write(
+    route="PUT /v1/node/{id}/agent-state",
+    name="reportAgentState",
+    before_body=some_node,
+    denial="the secret of the node",
+    summary="Report that a node agent stops, can't run or hangs",
+    statuses=(404,),
+    body=_AGENT_STATE,
+    reply=_report_agent,
+)

@@ -1,0 +1,101 @@
+"""`volstore node fence`: frees a host's volumes, on an operator's word or after its device has switched it off."""
+
+from __future__ import annotations
+
+import sys
+import time
+
+import click
+
+from volstore.cli.common.arguments import SingleDash, connected
+from volstore.cli.common.output import Failed, complain, echo, failing
+from volstore.cli.nodes.drain import whole_node_id
+from volstore.client import SyncClient, segment
+from volstore.common.text import command_line
+
+_ASK_SECONDS = 0.5
+_MUST_BE_RESET = (
+    "The host must be off, or be reset before it reaches the storage again. If it was only cut off, paused or "
+    "suspended, its kernel sends its waiting writes as soon as it can, and that destroys the next host's data."
+)
+
+
+@click.command(
+    "fence",
+    cls=SingleDash,
+    short_help="Free the volumes of a host that is off, or have it switched off.",
+    examples=[
+        "volstore node fence db-a --reason 'power supply burnt'",
+        "volstore node fence --power-off db-a",
+        "volstore node fence --off db-a",
+    ],
+)
+@click.argument("node_id", metavar="NODE")
+@click.option("--reason", default="", help="Why; it is kept and shown.")
+@click.option("--force", is_flag=True, help="Also while its agent is heard.")
+@click.option("--power-off", is_flag=True, help="Have its fence device switch it off, and wait for the proof.")
+@click.option("--off", is_flag=True, help="End the fence: let it have volumes again.")
+@click.option("--yes", is_flag=True, help="Don't ask on a terminal.")
+@connected
+def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off: bool, off: bool, yes: bool) -> None:
+    """Declare that a node's machine is OFF: others may have its volumes at once.
+
+    The host must be off, or be reset before it reaches the storage again. Pulling a cable or suspending a guest isn't
+    enough: when the host is back, its kernel sends its waiting writes, and that destroys the next host's data. After
+    its next boot, --off lets it have volumes again.
+
+    With --power-off, volstore switches the host off itself, also one that is still heard, and frees its volumes after
+    the proof. That fence ends by itself at the host's next boot.
+
+    NODE is a name, an ID, or the beginning of an ID.
+    """
+    if power_off and (off or force):
+        raise click.UsageError(f"--power-off doesn't go with {'--off' if off else '--force'}")
+    with failing("fencing node"):
+        id = whole_node_id(client, node_id)
+        node, path = id if id.startswith(node_id) else f"{node_id} ({id})", f"/v1/node/{segment(id)}"
+        if off:
+            client.request("DELETE", f"{path}/fence", {})
+            echo(f"Node {node} may have volumes again")
+        elif power_off:
+            _confirm(f"This cuts the power of node {node}, with all that runs on it. Go on?", yes)
+            echo(f"Node {node} is fenced: {_switch_off(client, f'{path}/power-off', reason)}")
+        else:
+            _confirm(f"{_MUST_BE_RESET}\nIs that certain for node {node}?", yes)
+            client.put(f"{path}/fence", {"Reason": reason, "Force": force})
+            echo(f"Node {node} is fenced: its volumes are free for others")
+            complain(f"{_MUST_BE_RESET} After its next boot: {command_line('node fence --off', node_id)}")
+
+
+def _confirm(question: str, yes: bool) -> None:
+    """Scripts aren't asked."""
+    if not yes and sys.stdin.isatty() and sys.stderr.isatty() and not click.confirm(question, err=True):
+        raise Failed("Nothing was changed")
+
+
+def _switch_off(client: SyncClient, path: str, reason: str) -> str:
+    """Returns the proof. Raises Failed and ClientError."""
+    earlier = client.get(path)["Fence"]
+    client.put(path, {"Reason": reason})
+    said = ""
+    try:
+        while (request := client.get(path))["Requested"]:
+            if (step := _step(request["Fence"])) != said:
+                complain(f"waits: {step}")
+                said = step
+            time.sleep(_ASK_SECONDS)
+    except KeyboardInterrupt:
+        client.request("DELETE", path, {})
+        raise Failed("The request is withdrawn; a fence program that already runs goes on") from None
+    found = request["Fence"]
+    if request["Failure"] or found is None or found == earlier or not found["Proof"]:
+        raise Failed(f"Error switching the host off: {request['Failure'] or 'the request has ended without a proof'}")
+    return str(found["Proof"])
+
+
+def _step(fence: dict[str, str] | None) -> str:
+    if fence is not None and fence["State"] == "running":
+        return f"its fence device is being asked (attempt {fence['Attempt']})"
+    if fence is not None and fence["State"] == "waiting":
+        return fence["Error"] or "the device has cut the power; the host's heartbeats must now end"
+    return "its fence is about to begin; only one host is switched off at a time"

@@ -1,0 +1,120 @@
+"""The commands that set a host's fence devices in groups, and that take a wrong device out of use."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.common.text import command_line
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.failover import devices
+from volstore.core.failover.commands import PutFenceDevice, device_refusal, wake
+from volstore.core.failover.rows import Check, GroupedDevice, Groups, Switch, grouped
+from volstore.core.history.changes import REQUEST
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+
+
+class SetFenceDevice(Command, frozen=True, tag="set-fence-device"):
+    """Add a device to the node's group of this number. With the group 0 it replaces all the node's devices, and only
+    then `power_on` counts. The checks begin anew."""
+
+    node_id: str
+    switch: Switch
+    group: int = 0
+    power_on: bool = False
+
+
+def _new_groups(state: State, command: SetFenceDevice) -> Groups | Refusal:
+    switch, old = command.switch, state.failover.devices.get(command.node_id)
+    if error := devices.switch_error(switch):
+        return Refusal(400, f"validation: {error}")
+    refusal = device_refusal(state, PutFenceDevice(command.node_id, switch.program, switch.options))
+    if refusal := refusal or devices.twin_refusal(state, command.node_id, switch):
+        return refusal
+    if not command.group:
+        return ((switch,),)
+    if old is None:
+        return Refusal(
+            404, f"the node has no fence device yet: {command_line('node fence-device set', command.node_id)}"
+        )
+    return devices.with_switch(grouped(old).groups, switch, command.group)
+
+
+def set_refusal(state: State, command: SetFenceDevice) -> Refusal | None:
+    groups = _new_groups(state, command)
+    return groups if isinstance(groups, Refusal) else None
+
+
+def _set_device(state: State, command: SetFenceDevice) -> Refusal | None:
+    groups, old = _new_groups(state, command), state.failover.devices.get(command.node_id)
+    if isinstance(groups, Refusal):
+        return groups
+    kept = grouped(old) if old is not None and command.group else None
+    device = GroupedDevice(
+        node_id=command.node_id,
+        program=groups[0][0].program,
+        options=groups[0][0].options,
+        groups=groups,
+        power_on=command.power_on if kept is None else kept.power_on,
+        wrong="" if kept is None else kept.wrong,
+        revision=state.index,
+        checks=tuple(Check(node_id=check.node_id) for check in (old.checks if old is not None else ())),
+        create_index=old.create_index if old is not None else state.index,
+        modify_index=state.index,
+    )
+    state.failover.put_device(device)
+    wake(state, device)
+    return None
+
+
+def _as_one_device(command: SetFenceDevice) -> PutFenceDevice | None:
+    program, options = command.switch.program, command.switch.options
+    plain = command == SetFenceDevice(command.node_id, Switch(program=program, options=options))
+    return PutFenceDevice(command.node_id, program, options) if plain else None
+
+
+Declaration(
+    SetFenceDevice,
+    apply=_set_device,
+    level=10,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=None,
+    fall_back=_as_one_device,
+)
+
+
+class DistrustDevice(Command, frozen=True, tag="distrust-fence-device"):
+    """The leader has heard a host that its device calls off. Without `wrong`, that was a check, and the device is used
+    again once it says "on". With `wrong`, which says what happened, the host has survived being switched off, and the
+    device must be set again."""
+
+    node_id: str
+    revision: int
+    wrong: str = ""
+
+
+def _distrust(state: State, command: DistrustDevice) -> Refusal | None:
+    device = state.failover.devices.get(command.node_id)
+    if device is None or device.revision != command.revision:
+        return Refusal(409, "the fence device has changed meanwhile")
+    marked = replace(grouped(device), wrong=command.wrong) if command.wrong else replace(device, lies=True)
+    state.failover.put_device(replace(marked, modify_index=state.index))
+    return None
+
+
+Declaration(
+    DistrustDevice,
+    apply=_distrust,
+    level=10,
+    may=management_only,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,54 @@
+"""What follows a node's row when it goes and comes back.
+
+A removed node can register again with its token. If its fence and its devices went with the row, a host that an
+operator has declared off would be trusted again without anybody's word.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.attachments import fences
+from volstore.core.events import HostChanged
+from volstore.core.failover.rows import HostNotes, grouped, is_ours
+from volstore.core.failover.rules import FENCES_IN_GROUPS
+from volstore.core.state import State
+
+
+def keep_settings(state: State, node_id: str) -> None:
+    """Call this before the node's row is removed."""
+    if state.level < FENCES_IN_GROUPS:
+        return
+    host, device = state.attachments.host(node_id), state.failover.devices.get(node_id)
+    fence, earlier = state.failover.fence_of(node_id), state.failover.notes_of(node_id)
+    by_hand = host is not None and host.fenced and not (fence is not None and is_ours(fence, host))
+    state.failover.put_notes(
+        HostNotes(
+            node_id=node_id,
+            kept_device=replace(grouped(device), checks=()) if device is not None else earlier.kept_device,
+            kept_fence=host if by_hand else earlier.kept_fence,
+        )
+    )
+
+
+def agent_registered(state: State, node_id: str) -> None:
+    """A node agent has reported its node. So it runs, and the node gets back what was kept for it."""
+    notes = state.failover.notes.get(node_id)
+    if notes is None:
+        return
+    state.failover.put_notes(replace(notes, agent="", agent_problem="", kept_device=None, kept_fence=None))
+    if notes.agent:
+        wake_checkers(state, node_id)
+    if notes.kept_device is not None and node_id not in state.failover.devices.rows:
+        state.failover.put_device(replace(notes.kept_device, revision=state.index, modify_index=state.index))
+        state.attachments.touch(node_id, state.index)
+    if notes.kept_fence is not None:
+        fences.fence_again(state, notes.kept_fence)
+        state.note(HostChanged(node_id, standing=True))
+
+
+def wake_checkers(state: State, node_id: str) -> None:
+    """How often a device is checked depends on its host's node agent."""
+    device = state.failover.devices.get(node_id)
+    for check in device.checks if device is not None else ():
+        state.attachments.touch(check.node_id, state.index)

@@ -1,0 +1,129 @@
+"""Switches another host off through its fence devices, and decides whether their answers prove that its boot has ended.
+
+The groups are tried in order, and all devices of a group must confirm. Each device is asked for its status first. That
+finds a dead device or a misspelt option before anything is switched, and tells "switched off" from "was off already".
+From some programs the second is no proof, because a suspended guest would write again when it is resumed. Such a
+machine is switched on and then off. Until the proof it still owns its volumes, so it may run for that moment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from volstore.common.fence_agents import doubts_off
+from volstore.node.plugins.fence_programs import FAILED, OFF, ON, STATUS, Found
+from volstore.node.work import FenceDevice, Switch
+
+
+class Programs(Protocol):
+    async def run(self, switch: Switch, action: str, seconds: float) -> Found: ...
+
+
+def _named(device: FenceDevice, switch: Switch, message: str) -> str:
+    """The message with its device, if the host has several."""
+    places = [
+        f"{other.program} (group {number}{f', device {place}' if len(group) > 1 else ''})"
+        for number, group in enumerate(device.in_groups, 1)
+        for place, other in enumerate(group, 1)
+        if other is switch
+    ]
+    return f"{places[0]}: {message}" if sum(map(len, device.in_groups)) > 1 else message
+
+
+async def check(programs: Programs, device: FenceDevice) -> Found:
+    """OFF if any group calls the host off, as that group would give a proof. Otherwise FAILED if a device fails."""
+    failures = []
+    for group in device.in_groups:
+        answers = [await programs.run(switch, STATUS, switch.status_seconds) for switch in group]
+        if all(answer.result == OFF for answer in answers):
+            return Found(OFF)
+        failures += [
+            _named(device, switch, answer.message)
+            for switch, answer in zip(group, answers, strict=True)
+            if answer.result == FAILED
+        ]
+    return Found(FAILED, "; ".join(failures)) if failures else Found(ON)
+
+
+class _NoProof(Exception):
+    """A group has failed. `result` is ON if the host was on after `off`."""
+
+    def __init__(self, switch: Switch, message: str, result: str = FAILED) -> None:
+        super().__init__(message)
+        self.switch, self.result = switch, result
+
+
+class PowerCut:
+    """One attempt. `seconds_left` returns the rest of its lease, after which nothing may be switched. `was_cut`: an
+    earlier attempt has really cut the power."""
+
+    def __init__(
+        self, programs: Programs, device: FenceDevice, seconds_left: Callable[[], float], *, was_cut: bool = False
+    ) -> None:
+        self._programs = programs
+        self._device = device
+        self._seconds_left = seconds_left
+        self._was_cut = was_cut
+        self._unanswered = False
+        self.tried: list[list[Switch]] = []
+        """The groups that were tried; the last one gave the proof, if there is one."""
+
+    async def run(self) -> Found:
+        """With OFF, the message says what the programs did."""
+        failures = []
+        for group in self._device.in_groups:
+            self.tried.append(group)
+            try:
+                return Found(OFF, await self._switch_off(group), self._unanswered)
+            except _NoProof as failure:
+                failures.append(failure)
+        words = "; ".join(_named(self._device, failure.switch, str(failure)) for failure in failures)
+        return Found(ON if all(failure.result == ON for failure in failures) else FAILED, words, self._unanswered)
+
+    async def _switch_off(self, group: list[Switch]) -> str:
+        before = [(await self._ask(switch, STATUS)).result for switch in group]
+        woken = [switch for switch, status in zip(group, before, strict=True) if status == OFF and self._doubts(switch)]
+        for switch in woken:
+            await self._wake(switch)
+        for switch in group:
+            if (await self._ask(switch, OFF)).already and self._doubts(switch):
+                raise _NoProof(switch, 'it said "on", and then found nothing to switch off')
+        # All are asked after the last "off", so that they are known to have been off at the same time.
+        for switch in group:
+            if (await self._ask(switch, STATUS)).result == ON:
+                raise _NoProof(switch, 'it says "on" after it has switched the host off', ON)
+        programs = " and ".join(switch.program for switch in group)
+        if woken:
+            return f"{programs} found it off or suspended, switched it on and then off"
+        return f"{programs} {'switched it off' if ON in before or self._was_cut else 'found it off already'}"
+
+    def _doubts(self, switch: Switch) -> bool:
+        return doubts_off(switch.program) and not switch.never_suspended and not self._was_cut
+
+    async def _wake(self, switch: Switch) -> None:
+        doubt = 'it says "off", which may mean suspended, and the machine can\'t be switched on to end its boot'
+        try:
+            await self._ask(switch, ON)
+            if (await self._ask(switch, STATUS)).result != ON:
+                raise _NoProof(switch, 'it says "off" after "on"')
+        except _NoProof as failure:
+            raise _NoProof(switch, f"{doubt} ({failure})") from None
+
+    async def _ask(self, switch: Switch, action: str) -> Found:
+        """Raises _NoProof if the program fails."""
+        seconds = switch.status_seconds if action == STATUS else min(switch.off_seconds, self._seconds_left())
+        if seconds <= 0:
+            raise _NoProof(switch, "the attempt's time was over")
+        found = await self._programs.run(switch, action, seconds)
+        self._unanswered |= found.unanswered and action == OFF
+        if found.result == FAILED:
+            raise _NoProof(switch, found.message)
+        return found
+
+
+async def switch_on(programs: Programs, device: FenceDevice, group: list[Switch]) -> Found:
+    """ON if all devices of the group have switched on. One that fails doesn't keep the others off."""
+    answers = [(switch, await programs.run(switch, ON, switch.off_seconds)) for switch in group]
+    failures = [_named(device, switch, answer.message) for switch, answer in answers if answer.result != ON]
+    return Found(FAILED, "; ".join(failures)) if failures else Found(ON)
