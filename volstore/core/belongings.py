@@ -164,6 +164,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("conditions"),
     OfCluster("departures"),
     OfCluster("fences"),
+    OfCluster("host_notes"),
     OfCluster("hosts"),
     OfCluster("losses"),
     OfCluster("operations"),

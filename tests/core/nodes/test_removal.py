@@ -59,7 +59,7 @@ def test_only_an_operator_removes_a_fenced_node_and_its_device_goes_with_it():
     machine.done(FenceNodeV3("a", True, force=True))
     assert "only an operator" in machine.do(RemoveNode("a", by_itself=True, shut_out=True)).text
     machine.done(RemoveNode("a", shut_out=True))
-    assert machine.state.failover.devices.get("a") is None
+    assert (machine.state.failover.devices.get("a"), len(machine.state.failover.notes)) == (None, 0)
 
 
 def test_a_node_whose_policy_denies_it_gets_no_fence_passwords():

@@ -49,7 +49,7 @@ def _fence_refusal(state: State, command: RemoveNode) -> Refusal | None:
 def _remove_node(state: State, command: RemoveNode) -> Refusal | None:
     is_listed = state.node(command.id) is not None
     tokens, policy = _tokens_of(state, command.id), NODE_POLICY + command.id
-    if not command.id or not (is_listed or tokens or command.id in state.failover.devices.rows):
+    if not command.id or not (is_listed or tokens or command.id in state.failover.notes.rows):
         return Refusal(404, "node not found")
     if refusal := _fence_refusal(state, command):
         return refusal
@@ -60,8 +60,8 @@ def _remove_node(state: State, command: RemoveNode) -> Refusal | None:
     if policy in state.access.policies.rows:
         state.access.remove_policy(policy, state.index)
     # A node without a row may have a fence that waits for its return. It must not end that fence itself.
-    if command.shut_out and (is_listed or not command.by_itself) and command.id in state.failover.devices.rows:
-        state.failover.remove_device(command.id, state.index)
+    if command.shut_out and (is_listed or not command.by_itself):
+        state.failover.forget_node(command.id, state.index)
     return None
 
 
