@@ -23,6 +23,7 @@ from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import CAPACITY, Idempotency, Outcome, encode_outcome
 from volstore.core.store.snapshot import Captured
+from volstore.core.turns import granting
 
 
 class Fsm:
@@ -100,7 +101,10 @@ def apply(state: State, stamped: Stamped) -> Outcome:
     if state.successor is not None:
         queue.follow_all(state.successor)
         following.follow_restore(state.successor)
+        granting.keep(state, state.successor)
     else:
+        if state.tickets.rows:
+            granting.follow(state)
         if state.standbys.rows.rows:
             queue.follow(state, state.events_from(earlier_events))
         if state.classes.rows or state.schedules.rows:

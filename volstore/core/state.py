@@ -36,6 +36,7 @@ from volstore.core.store.outcomes import Outcomes
 from volstore.core.store.rows import Rows
 from volstore.core.store.tables import Framed, Stored, Table, grown
 from volstore.core.store.tombstones import NAMESPACE, PLUGIN, Tombstones
+from volstore.core.turns.rows import Ticket
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.volumes.tables import ChangedRows, Volumes
@@ -112,6 +113,7 @@ class State:
         self.lifecycle = Lifecycle(self.tombstones, self.note)
         self.schedules = Schedules(self.tombstones, self.note)
         self.refused_uses: Table[str, RefusedUses] = Table("refused-uses", RefusedUses, lambda row: row.node_id)
+        self.tickets: Table[tuple[str, str], Ticket] = Table("tickets", Ticket, lambda row: row.key)
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -140,6 +142,7 @@ class State:
         yield Stored(self.schedules, self.schedules.load, bool(self.schedules))
         yield Stored(self.refused_uses, self.refused_uses.load, bool(self.refused_uses))
         yield Stored(self.facts, self.facts.load, bool(self.facts))
+        yield Stored(self.tickets, self.tickets.load, bool(self.tickets))
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

@@ -17,6 +17,7 @@ from volstore.common.descriptors import raise_descriptor_limit
 from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.common.libraries import UnfitLibrary, check_node_agent
 from volstore.common.tasks import first_failure
+from volstore.common.tickets import ticket_directory
 from volstore.csi.sockets import make_room
 from volstore.linux import mountinfo, syscalls, systemd
 from volstore.linux.children import pidfd_open
@@ -54,6 +55,8 @@ from volstore.node.refresh import Refresh
 from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
 from volstore.node.settings import NodeSettings
+from volstore.node.turns import Turns
+from volstore.tls.trust import trusting
 
 _PR_SET_DUMPABLE = 4
 
@@ -105,7 +108,8 @@ async def run(settings: NodeSettings) -> None:
     making = HostVolumePlugins(settings.host_volumes_dir, settings.host_volume_plugin_dir, identity.id)
     taken = TakenAttempts(settings.state_dir / "attempts.json")
     fencing = FenceWork(registry, FencePrograms(settings.fence_dir))
-    operations = VolumeOperations(fencing, registry, lambda id: reconciler.plugins.get(id), taken)
+    turns = Turns(fencing, registry, identity.id, ticket_directory(settings.socket))
+    operations = VolumeOperations(turns, registry, lambda id: reconciler.plugins.get(id), taken)
     host_volumes = HostVolumes(operations, registry, making, changed)
 
     refresh = Refresh(settings, registry, tls, changed)
@@ -179,6 +183,7 @@ async def run(settings: NodeSettings) -> None:
         },
     )
     control.usage = usages.shown
+    control.take_turn = turns.take
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
@@ -194,6 +199,7 @@ async def run(settings: NodeSettings) -> None:
             expansions.run(),
             fencing.run(),
             stand_in.run(),
+            turns.run(),
             mounting.run(),
             holds.run(),
             standbys.run(),

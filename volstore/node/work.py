@@ -176,6 +176,12 @@ class Switch(_Shape, frozen=True, kw_only=True):
 
     def __repr__(self) -> str:
         return f"Switch({self.program})"
+class Ticket(_Shape, frozen=True, kw_only=True):
+    """This node's request for the turn to change a shared volume group. `obstacle`: why it isn't granted, in words."""
+
+    id: str
+    granted: bool = False
+    obstacle: str = ""
 
 
 class FenceDevice(_Shape, frozen=True, kw_only=True):
@@ -231,6 +237,7 @@ class Work(_Shape, frozen=True, kw_only=True):
     restored_index: int = 0
     fencing: Fencing | None = None
     standbys: list[Standby] = []
+    tickets: list[Ticket] = []
 
 
 class TargetReport(_Shape, frozen=True, kw_only=True):

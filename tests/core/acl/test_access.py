@@ -143,6 +143,7 @@ from volstore.core.refused.rows import RefusedUse
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
+from volstore.core.turns.commands import DrawTicket, ReturnTicket
 from volstore.core.usage.commands import ReportConditions
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV2, RegisterVolumesV3, RegisterVolumesV4
 from volstore.core.volumes.rows import MountOptions
@@ -264,6 +265,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", awaits_failover=True),)), set()),
     (CreateAtFirstUse("other", "new", "n1", "fast", clone="v"), set()),
     (LeaveQueue("default", "v", "n1", "run"), {"n1"}),
+    (DrawTicket("n1", "t", "g", "vg"), set()),
+    (ReturnTicket("n1", "t"), {"n1"}),
     (MoveVolume("default", "v", "n1"), {"write"}),
     (PutNode(REPORT), set(CALLERS)),  # the report itself shows the node's secret
     (PutNode(node("n1")), {"nodes", "n1"}),

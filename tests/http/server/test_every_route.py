@@ -57,6 +57,7 @@ BODIES: dict[str, Any] = {
     "joinQueue": {"VolumeID": "v", "BootID": "b", "RunID": "r"},
     "reportRefusedUses": {"BootID": "b"},
     "createAtFirstUse": {"Class": "none"},
+    "drawTicket": {"ID": "t", "Group": "g", "GroupName": "vg", "InUse": True},
     "moveVolume": {"NodeID": "v"},
     "reportUsage": {"Volumes": [{"PluginID": "p", "ExternalID": "v", "Usage": {"UsedBytes": 1}}]},
     "reportConditions": {"Volumes": [{"PluginID": "p", "ExternalID": "v", "Condition": "worn"}]},
@@ -131,6 +132,7 @@ def path_of(route: Route, endpoint: Endpoint) -> str:
         "deleteSnapshot": "?plugin_id=plugin-id1&snapshot_id=s",
         "detachVolume": "?node=gone",
         "leaveQueue": "?volume_id=v&run_id=r",
+        "returnTicket": "?ticket_id=t",
         "readNodeMeta": "?node_id=v",
     }
     return path + query.get(endpoint.name, "")

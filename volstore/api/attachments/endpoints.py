@@ -37,6 +37,7 @@ from volstore.api.failover.work import fencing_view, secrets_in
 from volstore.api.lifecycle import work as lifecycle
 from volstore.api.lifecycle.operations import OperationView, named_view
 from volstore.api.lifecycle.work import some_node
+from volstore.api.turns import ticket_views
 from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import Rights
 from volstore.core.attachments.commands import CancelOperation, FenceNodeV3, ReportAttachmentsV2, ReportOutcomeV5
@@ -124,6 +125,7 @@ class ReadWork(Struct, frozen=True):
             restored_index=state.attachments.restored_at,
             revoked=[RevokedView(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked],
             standbys=[_standby(state, row) for row in state.standbys.on_node(host.id)],
+            tickets=ticket_views(state, host.id),
         )
         rows = [*attached, *(state.attachments.get(operation.attachment_key) for operation in operations)]
         secrets = [one.secrets for one in view.attachments] + [one.secrets for one in view.operations]

@@ -124,6 +124,14 @@ class StandbyWorkView(_View, frozen=True, kw_only=True):
     volume_id: str
 
 
+class TicketView(_View, frozen=True, kw_only=True):
+    """The node's request for the turn to change a shared volume group. `Obstacle`: why it isn't granted yet."""
+
+    granted: bool
+    id: str
+    obstacle: str
+
+
 class WorkView(_View, frozen=True, kw_only=True):
     """The whole work of a node agent. `HeldNs`: how long the query waited for this answer. `RestoredIndex`: the index
     of the last restore (0: never). The registry may not know earlier volumes.
@@ -138,6 +146,7 @@ class WorkView(_View, frozen=True, kw_only=True):
     restored_index: int
     revoked: list[RevokedView]
     standbys: list[StandbyWorkView]
+    tickets: list[TicketView]
 
 
 class StrictBody(_View, frozen=True, kw_only=True, forbid_unknown_fields=True):

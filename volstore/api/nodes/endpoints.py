@@ -96,6 +96,7 @@ NO_NODES = frozenset(
         "remove",
         "standby",
         "status",
+        "ticket",
         "usage",
         "volumes",
         "work",

@@ -16,6 +16,7 @@ from volstore.core.nodes.rows import Plugin
 from volstore.core.schedules.problems import of_schedules
 from volstore.core.standbys.rows import WAITING
 from volstore.core.state import State
+from volstore.core.turns.problems import of_turns
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import fence_advice, for_people, node_name
 
@@ -67,6 +68,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     yield from (Problem(*found) for found in of_operations.of_all(state))
     yield from (Problem(*found) for found in of_schedules(state, state.schedules))
     yield from _of_hosts(state)
+    yield from (Problem(*found) for found in of_turns(state, now))
     for key in state.standbys.queues():
         yield from _of_queue(state, key)
     for volume in state.host_volumes.all():

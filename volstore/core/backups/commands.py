@@ -15,6 +15,7 @@ from volstore.core.nodes.commands import carry_over
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import snapshot
+from volstore.core.turns.granting import tickets_of
 
 RESTORE_PIECE_BYTES = 128 * 1024
 """Applying one piece takes some 15 ms, as its rows are loaded at once."""
@@ -185,7 +186,9 @@ def _restore_backup(
     refusal = replace_state(state, command.id, keep_access=command.keep_access, foreign=foreign)
     if (after := state.successor) is not None:
         for host in state.attachments.hosts:
-            if after.attachments.host(host.id) is None and unlisted.may_have_any(state, host):
+            if after.attachments.host(host.id) is None and (
+                unlisted.may_have_any(state, host) or tickets_of(state, host.id)
+            ):
                 carry_over(state, after, host.id)
             unlisted.remember(state, after, host)
         recovery.keep(state, after)

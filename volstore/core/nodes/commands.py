@@ -354,6 +354,12 @@ def removal_refusal(state: State, node_id: str) -> Refusal | None:
         )
     if state.attachments.assigned_to(node_id):
         return Refusal(409, f"node {node_id} is making a controller's call: repeat once that has ended")
+    if any(ticket.node_id == node_id and ticket.granted for ticket in state.tickets):
+        return Refusal(
+            409,
+            f"node {node_id} has the turn to change a volume group: let its agent finish, or, if that host is off for "
+            f"good: volstore node fence {node_id}",
+        )
     return None
 
 

@@ -47,6 +47,8 @@ class Control:
         self._status = status
         self.usage: Callable[[str, str], dict[str, Any]] = lambda plugin_id, external_id: {}
         """Returns more fields of a mount."""
+        self.take_turn: Callable[[str, str, str], AsyncGenerator[Step]] | None = None
+        """Gets a plugin the turn to change a volume group (volstore/node/turns.py)."""
 
     async def serve(self, ready: Callable[[], None]) -> None:
         """Serve until cancelled. Raises OSError if the socket can't be made."""
@@ -114,6 +116,9 @@ class Control:
                     force=bool(asked.get("Force")),
                     wait=float(asked.get("Wait", 300)),
                 )
+                await self._tell(steps, reader, writer)
+            case "turn" if self.take_turn is not None:
+                steps = self.take_turn(str(asked["Ticket"]), str(asked["Group"]), str(asked["GroupName"]))
                 await self._tell(steps, reader, writer)
             case "adopt":
                 await self._tell(self._mounting.adopt(), reader, writer)

@@ -1,0 +1,82 @@
+"""The endpoints by which a node agent draws and returns tickets for the turn to change a volume group."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from volstore.api.attachments.views import TicketView
+from volstore.api.common.schemas import IDENTIFIER
+from volstore.api.lifecycle.work import some_node
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.turns.commands import DrawTicket, ReturnTicket
+from volstore.core.turns.granting import tickets_of
+from volstore.core.turns.problems import obstacle
+from volstore.http.json.parameters import Parameter
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Reply
+from volstore.http.json.schema import Boolean, Object
+from volstore.http.server.call import Call
+from volstore.http.server.commit import commit
+from volstore.http.server.declaration import Write
+
+_MISSING_NODE = "missing node ID"
+
+
+def ticket_views(state: State, node_id: str) -> list[TicketView]:
+    """The node's tickets, for its work."""
+    return [
+        TicketView(granted=ticket.granted, id=ticket.id, obstacle=obstacle(state, ticket))
+        for ticket in tickets_of(state, node_id)
+    ]
+
+
+class _Drawing(Struct, frozen=True):
+    id: str = ""
+    group: str = ""
+    group_name: str = ""
+    in_use: bool = False
+
+
+_DRAWING = Object(
+    _Drawing,
+    {
+        "ID": ("id", IDENTIFIER),
+        "Group": ("group", IDENTIFIER),
+        "GroupName": ("group_name", IDENTIFIER),
+        "InUse": ("in_use", Boolean()),
+    },
+)
+
+
+async def _draw(call: Call) -> Reply:
+    body = read_json(call.body, _DRAWING)
+    command = DrawTicket(call.path_id(_MISSING_NODE), body.id, body.group, body.group_name, body.in_use)
+    return (await commit(call, command)).reply()
+
+
+async def _return(call: Call) -> Reply:
+    ticket_id = call.query.text("ticket_id")
+    if not ticket_id:
+        raise ApiError(400, "validation: ticket_id names the ticket that is returned")
+    return (await commit(call, ReturnTicket(call.path_id(_MISSING_NODE), ticket_id))).reply()
+
+
+DRAW = Write(
+    route="PUT /v1/node/{id}/ticket",
+    name="drawTicket",
+    before_body=some_node,
+    denial="the secret of the node, with plugin { policy = \"write\" } in the node's own policy",
+    summary="Ask for the turn to change a shared volume group; the node's work says when it is granted",
+    statuses=(404,),
+    body=_DRAWING,
+    reply=_draw,
+)
+RETURN = Write(
+    route="DELETE /v1/node/{id}/ticket",
+    name="returnTicket",
+    denial="the secret of the node",
+    summary="Declare that no process of a node's host can use a ticket any more",
+    parameters=(Parameter("ticket_id", "The ID with which the node drew the ticket.", required=True),),
+    reply=_return,
+)

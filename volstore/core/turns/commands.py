@@ -1,0 +1,97 @@
+"""The commands by which a node agent asks for the turn to change a volume group, and returns it."""
+
+from __future__ import annotations
+
+from volstore.core.acl.callers import Rights, is_node_of_all, may_control
+from volstore.core.commands import Command, Declaration
+from volstore.core.history.changes import REQUEST
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+from volstore.core.turns import granting
+from volstore.core.turns.rows import Ticket
+
+MOST_ON_NODE = 64
+"""A plugin draws one ticket at a time, so this is far more than a host's groups need."""
+
+
+class DrawTicket(Command, frozen=True, tag="draw-ticket"):
+    """Put a ticket at the end of a group's line. `in_use`: the host has the turn already, by a grant in a part of the
+    log that was lost. The ticket then counts as granted at once, so that no other host gets the turn."""
+
+    node_id: str
+    id: str
+    group: str
+    group_name: str
+    in_use: bool = False
+
+
+def _draw(state: State, command: DrawTicket) -> Refusal | None:
+    node_id, old = command.node_id, state.tickets.get((command.node_id, command.id))
+    if not command.id or not command.group:
+        return Refusal(400, "validation: a ticket needs an ID and a Group")
+    if state.attachments.host(node_id) is None:
+        return Refusal(404, f"node {short(node_id)} is none that manages its volumes: report it so first")
+    if granting.is_fenced(state, node_id):
+        return Refusal(409, f"node {node_id} is fenced")
+    if old is not None and old.group != command.group:
+        return Refusal(409, f"ticket {short(command.id)} is for another group")
+    if old is not None and (old.granted or not command.in_use):
+        return None
+    if not (command.in_use or granting.may_wait(state, node_id)):
+        return Refusal(409, f"node {node_id} isn't ready")
+    if old is None and len(granting.tickets_of(state, node_id)) >= MOST_ON_NODE:
+        return Refusal(413, f"validation: a node may have {MOST_ON_NODE} tickets")
+    ticket = Ticket(
+        id=command.id,
+        node_id=node_id,
+        group=command.group,
+        group_name=command.group_name,
+        granted=command.in_use,
+        since=state.stamp,
+    )
+    granting.put(state, ticket)
+    return None
+
+
+def _may_draw(state: State, rights: Rights, command: DrawTicket) -> bool:
+    """A ticket keeps all other hosts from the group, so it needs the right to run controllers."""
+    return is_node_of_all(state, rights, {command.node_id}) and may_control(state, rights, command.node_id, agent=True)
+
+
+class ReturnTicket(Command, frozen=True, tag="return-ticket"):
+    """The node's word that no process of its host uses the ticket, or ever will."""
+
+    node_id: str
+    id: str
+
+
+def _return(state: State, command: ReturnTicket) -> Refusal | None:
+    if (ticket := state.tickets.get((command.node_id, command.id))) is not None:
+        granting.remove(state, ticket)
+    return None
+
+
+Declaration(
+    DrawTicket,
+    apply=_draw,
+    level=10,
+    may=_may_draw,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.group_name, command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    ReturnTicket,
+    apply=_return,
+    level=10,
+    may=lambda state, rights, command: is_node_of_all(state, rights, {command.node_id}),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.node_id],
+    fresh_time=None,
+    fall_back=None,
+)

@@ -1,0 +1,49 @@
+"""What people are told about turns: whom a ticket waits for, and the turns that are stuck."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from volstore.core.state import State
+from volstore.core.turns import granting
+from volstore.core.turns.rows import Ticket
+from volstore.core.wording import fence_advice, for_people, node_name
+
+TURN_STUCK = "turn-stuck"
+LONG_MINUTES = 2
+"""A turn takes seconds, unless it fills a large volume with zeros."""
+_MINUTE = 60 * 10**9
+
+
+def obstacle(state: State, ticket: Ticket) -> str:
+    """Why a ticket isn't granted yet; "" if it is granted."""
+    if ticket.granted:
+        return ""
+    if holders := granting.holders_of(state, ticket.group):
+        return f"node {node_name(state, holders[0].node_id)} has the turn"
+    return for_people(state, granting.unknown_holder(state))
+
+
+def of_turns(state: State, now: int) -> Iterator[tuple[str, str, str]]:
+    """The kind, the text and the node of each problem. `now` is a date, in nanoseconds since 1970."""
+    for ticket in state.tickets:
+        if ticket.granted and (text := _why_stuck(state, ticket, now)):
+            yield TURN_STUCK, text, ticket.node_id
+
+
+def _why_stuck(state: State, ticket: Ticket, now: int) -> str:
+    node, name = state.node(ticket.node_id), node_name(state, ticket.node_id)
+    effect = "no volume of that group can be created, grown or deleted"
+    if node is None or node.status == "down":
+        return (
+            f"node {name} is down and has the turn to change volume group {ticket.group_name}, so {effect}: let its "
+            f"node agent run again{fence_advice(state, ticket.node_id)}"
+        )
+    minutes = abs(now - ticket.since) // _MINUTE  # a clock that is wrong must not hide the problem
+    if minutes < LONG_MINUTES:
+        return ""
+    return (
+        f"node {name} has had the turn to change volume group {ticket.group_name} for {minutes} minutes, and meanwhile "
+        f"{effect} elsewhere: if blkdiscard runs there, it is erasing a large volume, and the turn ends by itself; "
+        "otherwise restore that host's way to the storage, or reboot the host"
+    )

@@ -1,0 +1,139 @@
+"""Gets the turn to change a shared volume group for a plugin on this host, and returns it when that is safe.
+
+The plugin locks a new file with a random name, and asks for a turn with that name as its ticket. Each program that it
+starts during the turn inherits the lock. A ticket is *alive* while its file is locked, and nobody locks a file a second
+time. So a ticket that is found dead stays dead, and the node agent returns exactly those. This one rule covers a plugin
+that has finished, a plugin that was killed while LVM runs on, a restart of the node agent, and a boot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from pathlib import Path
+from typing import Any, Protocol
+
+import msgspec
+import structlog
+
+from volstore.client import segment
+from volstore.common.private_files import replace_private
+from volstore.common.tasks import wait_for
+from volstore.common.tickets import TICKET_ID
+from volstore.linux.lock_files import remove_if_free
+from volstore.node.frontends.claiming import Failed, Step
+from volstore.node.registry import Refused
+from volstore.node.work import RegistryUnavailable, Ticket, Work, WorkSource
+
+LOOK_SECONDS = 0.05
+"""While this node has tickets, their locks are looked at so often."""
+RETRY_SECONDS = 1.0
+_GRANTED = ".granted"
+"""The suffix of the note beside a ticket's file, which says that the plugin was told to go ahead."""
+
+log = structlog.get_logger()
+
+
+class Requests(Protocol):
+    async def done(self, method: str, path: str, body: Any = None, **options: Any) -> object:
+        """As `Registry.done`. Raises Refused and RegistryUnavailable."""
+
+
+class _Drawing(msgspec.Struct, frozen=True, rename={"id": "ID", "group": "Group", "group_name": "GroupName"}):
+    id: str
+    group: str
+    group_name: str
+
+
+class Turns:
+    """A WorkSource decorator that follows the tickets in the work. `directory` has their lock files."""
+
+    def __init__(self, source: WorkSource, registry: Requests, node_id: str, directory: Path) -> None:
+        self._source = source
+        self._registry = registry
+        self._path = f"/v1/node/{segment(node_id)}/ticket"
+        self._directory = directory
+        self._listed: dict[str, Ticket] = {}
+        self._news = asyncio.Event()
+        """Set, and replaced by a new event, whenever the listed tickets change."""
+
+    async def poll(self, index: int) -> Work:
+        work = await self._source.poll(index)
+        listed = {ticket.id: ticket for ticket in work.tickets}
+        if listed != self._listed:
+            self._listed = listed
+            self._news.set()
+            self._news = asyncio.Event()
+        await self._tell_of_unlisted_turns()
+        return work
+
+    async def _tell_of_unlisted_turns(self) -> None:
+        """A registry that has lost the end of its log may not know that this host has a turn. It grants none until
+        every host has reported on the new work, so it must learn of the turn before that work is passed on. Raises
+        RegistryUnavailable."""
+        for note in sorted(self._directory.glob(f"*{_GRANTED}")):
+            listed = self._listed.get(note.stem)
+            if (listed is not None and listed.granted) or self._is_dead(note.stem):
+                continue
+            drawing = msgspec.json.decode(note.read_bytes(), type=_Drawing)
+            try:
+                await self._registry.done("PUT", self._path, msgspec.to_builtins(drawing) | {"InUse": True})
+            except Refused as error:  # this node is fenced, for example
+                log.error("turn_in_use_is_refused", group=drawing.group_name, reason=str(error))
+
+    async def take(self, ticket_id: str, group: str, group_name: str) -> AsyncGenerator[Step]:
+        """Ends when the ticket is granted. Each step says why it has to wait. Raises Failed."""
+        drawing = _Drawing(ticket_id, group, group_name)
+        while True:
+            if not TICKET_ID.fullmatch(ticket_id) or self._is_dead(ticket_id):
+                raise Failed(f"no process has locked the file of this ticket in {self._directory}")
+            news, listed = self._news, self._listed.get(ticket_id)
+            if listed is not None and listed.granted:
+                break
+            if why := await self._draw(drawing) if listed is None else listed.obstacle:
+                yield Step("waits", why)
+            await wait_for(news, RETRY_SECONDS if listed is None else None)
+        try:
+            replace_private(self._note_of(ticket_id), msgspec.json.encode(drawing))
+        except OSError as error:
+            raise Failed(f"the node agent can't write to {self._directory}: {error.strerror}") from None
+
+    async def _draw(self, drawing: _Drawing) -> str:
+        """Returns why the registry hasn't taken the ticket; "" if it has. Raises Failed if asking again can't help."""
+        try:
+            await self._registry.done("PUT", self._path, drawing)
+        except RegistryUnavailable as error:
+            return str(error)
+        except Refused as error:
+            if error.status != 409:
+                raise Failed(f"the servers refuse this node the turn: {error}") from None
+            return str(error)
+        return ""
+
+    async def run(self) -> None:
+        """Return the tickets that are dead, until cancelled."""
+        while True:
+            news, pause = self._news, LOOK_SECONDS if self._listed else None
+            for ticket_id in filter(self._is_dead, list(self._listed)):
+                pause = RETRY_SECONDS  # the work that lacks the ticket normally ends this pause
+                try:
+                    await self._registry.done("DELETE", self._path, parameters={"ticket_id": ticket_id})
+                except (Refused, RegistryUnavailable) as error:
+                    log.warning("turn_not_returned", reason=str(error))
+            await wait_for(news, pause)
+
+    def _is_dead(self, ticket_id: str) -> bool:
+        """Also removes the files of a dead ticket. A ticket whose file can't be examined counts as alive."""
+        if not TICKET_ID.fullmatch(ticket_id):
+            return True
+        try:
+            if not remove_if_free(self._directory / ticket_id):
+                return False
+            self._note_of(ticket_id).unlink(missing_ok=True)
+        except OSError as error:
+            log.warning("ticket_not_examined", file=error.filename, reason=error.strerror)
+            return False
+        return True
+
+    def _note_of(self, ticket_id: str) -> Path:
+        return self._directory / f"{ticket_id}{_GRANTED}"
