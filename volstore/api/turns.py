@@ -66,7 +66,7 @@ DRAW = Write(
     route="PUT /v1/node/{id}/ticket",
     name="drawTicket",
     before_body=some_node,
-    denial="the secret of the node, with plugin { policy = \"write\" } in the node's own policy",
+    denial='the secret of the node, with plugin { policy = "write" } in the node\'s own policy',
     summary="Ask for the turn to change a shared volume group; the node's work says when it is granted",
     statuses=(404,),
     body=_DRAWING,

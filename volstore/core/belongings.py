@@ -172,6 +172,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("questions"),
     OfCluster("refused-uses"),
     OfCluster("staged"),
+    OfCluster("tickets"),
     OfCluster("timers"),
 )
 _REMOVALS = tuple(entry.remove for entry in TABLES if isinstance(entry, OfVolume) and entry.remove is not None)

@@ -1,8 +1,8 @@
 """Locks that last as long as a process, or any program that it has started, can still act.
 
-A plugin may be killed while one of its LVM commands runs on. A lock of `flock` belongs to the open file, so a child that
-inherits the file keeps the lock, until the kernel has finished the child's last write and has closed its files. Give the
-file to the child as its standard input, because LVM closes every other descriptor when it starts.
+A plugin may be killed while one of its LVM commands runs on. A lock of `flock` belongs to the open file, so a child
+that inherits the file keeps the lock, until the kernel has finished the child's last write and has closed its files.
+Give the file to the child as its standard input, because LVM closes every other descriptor when it starts.
 """
 
 from __future__ import annotations
