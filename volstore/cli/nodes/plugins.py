@@ -25,6 +25,7 @@ from volstore.cli.common.output import (
     table,
 )
 from volstore.cli.common.paging import NOT_PAGED, Paging, list_options
+from volstore.cli.nodes.plugin_lvm import plugin_lvm
 from volstore.cli.volumes.views import show_allocations
 from volstore.client import HttpError, SyncClient, segment
 
@@ -100,6 +101,7 @@ def plugin() -> None:
 
 
 plugin.add_command(plugin_dir)
+plugin.add_command(plugin_lvm)
 
 
 @plugin.command(examples=["volstore plugin status", "volstore plugin status --verbose ebs"])

@@ -1,0 +1,89 @@
+"""The capabilities that the plugin delivers, and how it makes, checks, mounts and grows each file system."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from volstore.csi.dir_plugin.serving import Refusal
+from volstore.csi.lvm_plugin import programs
+from volstore.csi.lvm_plugin.group import BLOCK, LogicalVolume
+
+EXT4, XFS = "ext4", "xfs"
+SMALLEST = {EXT4: 8 * 2**20, XFS: 300 * 2**20, BLOCK: 1}
+"""Bytes. A smaller ext4 gets no journal, and mkfs.xfs refuses a smaller device."""
+_OTHER_MOUNTS = frozenset(("bind", "rbind", "move", "remount", "loop", "offset", "sizelimit", "helper", "uhelper"))
+_OTHER_DEVICES = frozenset(("journal_dev", "journal_path", "logdev", "rtdev"))
+"""These mount flags would mount something other than the volume, or write to another device."""
+_MENDED = (0, 1, 2, 3)
+"""The exit codes of e2fsck after which a file system that isn't mounted can be mounted."""
+
+
+class Unsupported(Refusal):
+    """The capability is well-formed, but the plugin can't deliver it."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__("INVALID_ARGUMENT", text)
+
+
+class Capability(NamedTuple):
+    """`content` is a file system's type, BLOCK, or "" for any file system."""
+
+    content: str
+    flags: tuple[str, ...]
+    read_only: bool
+
+    def check(self, volume: LogicalVolume) -> None:
+        """A volume is formatted once, when it is made. So no later mistake can format its data away. Raises Refusal."""
+        if volume.content != (self.content or volume.content) or (volume.content == BLOCK) != (self.content == BLOCK):
+            has = "a block volume" if volume.content == BLOCK else f"a volume with {volume.content}"
+            raise Unsupported(f"{volume.name} is {has}, and can't be used as {self.content or 'a file system'}")
+
+
+def capability_of(stated: dict[str, Any] | None) -> Capability:
+    """Raises Refusal."""
+    if stated is None:
+        raise Refusal("INVALID_ARGUMENT", "volume_capability is missing")
+    if ("block" in stated) == ("mount" in stated):
+        raise Refusal("INVALID_ARGUMENT", "a capability has either block or mount")
+    mode = str(stated.get("access_mode", {}).get("mode", "UNKNOWN"))
+    if mode == "UNKNOWN":
+        raise Refusal("INVALID_ARGUMENT", "a capability's access_mode is missing")
+    if not mode.startswith("SINGLE_NODE_"):
+        raise Unsupported(f"a logical volume is active on one host at a time, so it can't have the access mode {mode}")
+    mount = stated.get("mount", {})
+    if mount.get("fs_type", "") not in ("", EXT4, XFS):
+        raise Unsupported(f"the file system is {EXT4} or {XFS}, not {mount['fs_type']}")
+    flags = tuple(filter(None, (flag.strip() for listed in mount.get("mount_flags", ()) for flag in listed.split(","))))
+    for name in (flag.partition("=")[0] for flag in flags):
+        if name in _OTHER_MOUNTS | _OTHER_DEVICES or name.lower().startswith(("x-mount.", "verity.")):
+            raise Unsupported(f"the mount flag {name} would reach beyond the volume")
+    content = BLOCK if "block" in stated else mount.get("fs_type", "")
+    return Capability(content, flags, mode.endswith("READER_ONLY") or "ro" in flags)
+
+
+async def make(device: Path, content: str, lock: int) -> None:
+    """It discards nothing, because some storage shows old data in blocks that were discarded."""
+    if content == EXT4:
+        # Without -T, a volume that begins small would keep blocks of 1 KiB however far it grows.
+        options = ("-q", "-F", "-T", "default", "-m", "0", "-e", "remount-ro", "-E", "nodiscard")
+        await programs.run("mkfs.ext4", *options, str(device), lock=lock)
+    elif content == XFS:
+        await programs.run("mkfs.xfs", "-q", "-f", "-K", str(device), lock=lock)
+
+
+async def mount(device: Path, content: str, point: Path, capability: Capability, lock: int) -> None:
+    """Check the file system as a boot would, and mount it."""
+    if content == EXT4:
+        await programs.run("e2fsck", "-p", str(device), lock=lock, good=_MENDED)
+    # A clone has its source's UUID, for which XFS would refuse the second mount.
+    flags = [*capability.flags, "ro" if capability.read_only else "rw", *(["nouuid"] if content == XFS else [])]
+    await programs.run("mount", "-t", content, "-o", ",".join(flags), str(device), str(point), lock=lock)
+
+
+async def grow(device: Path, content: str, point: str, lock: int) -> None:
+    """Let a file system that is mounted for writing at `point` fill its device."""
+    if content == EXT4:
+        await programs.run("resize2fs", str(device), lock=lock)
+    elif content == XFS:
+        await programs.run("xfs_growfs", "-d", point, lock=lock)
