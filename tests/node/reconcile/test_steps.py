@@ -240,3 +240,10 @@ def _plugin(stages: bool, up: bool) -> PluginView:
 def test_a_volume_that_was_leaving_is_unstaged_even_if_the_registry_forgets_it_first() -> None:
     record = rebuilt(Attachment(plugin_id="p", external_id="v", state="leaving", staged=True), Seen(), "boot")
     assert next_step(None, record, Seen(), _plugin(stages=True, up=True)) == Step(UNSTAGE)
+
+
+def test_a_volume_leaves_a_host_whose_plugin_runs_without_its_storage() -> None:
+    leaving = Attachment(plugin_id="p", external_id="v", state="leaving", staged=True)
+    record, down = rebuilt(leaving, Seen(), "boot"), _plugin(stages=True, up=False)
+    assert next_step(leaving, record, Seen(), down) != Step(UNSTAGE)
+    assert next_step(leaving, record, Seen(), PluginView("down", stages=True, lacks_storage=True)) == Step(UNSTAGE)

@@ -173,6 +173,7 @@ class Plugin:
         self.settings = settings
         self.fingerprint: Fingerprint | None = None
         self.why_not = f"plugin {plugin_id} hasn't answered yet"
+        self._lacks_storage = False
         self.driver = Driver(settings.socket)
         self.node_calls = asyncio.Semaphore(MOST_NODE_CALLS)
         self.controller_calls = asyncio.Semaphore(settings.controller_calls)
@@ -188,6 +189,7 @@ class Plugin:
             stages=self.fingerprint is not None and self.fingerprint.stages,
             trusts_read_only=self.settings.trust_read_only,
             verifies=self.settings.verify_mounts,
+            lacks_storage=self._lacks_storage and self.fingerprint is not None,
         )
 
     async def watch(self) -> None:
@@ -200,7 +202,7 @@ class Plugin:
                 )
                 ready = await probe(self.driver)
             except (CallFailed, BadDriver) as error:
-                self._is(f"plugin {self.id} can't be used: {error}")
+                self._is(f"plugin {self.id} can't be used: {error}", error=error)
             else:
                 self._is("" if ready else f"plugin {self.id} is still starting", fingerprint)
                 if ready:
@@ -228,14 +230,17 @@ class Plugin:
                 timed_out = error.code == "DEADLINE_EXCEEDED"
                 if timed_out and missed < MISSED_PROBES:
                     continue
-                self._is(f"plugin {self.id} is unhealthy: {error}")
+                self._is(f"plugin {self.id} is unhealthy: {error}", error=error)
                 if not timed_out and classify("Probe", error.code) in (UNKNOWN, NOT_SENT):
                     return
             else:
                 missed = 0
                 self._is("" if ready else f"plugin {self.id} is starting again")
 
-    def _is(self, why_not: str, fingerprint: Fingerprint | None = None) -> None:
+    def _is(self, why_not: str, fingerprint: Fingerprint | None = None, *, error: Exception | None = None) -> None:
+        """A driver that itself answers a probe with UNAVAILABLE says that it runs, but doesn't reach its storage."""
+        answer = (error.call, error.code) if isinstance(error, CallFailed) and error.answered else None
+        self._lacks_storage = answer == ("Probe", "UNAVAILABLE")
         if fingerprint is None:
             fingerprint = self.fingerprint
         if (why_not, fingerprint) != (self.why_not, self.fingerprint):

@@ -145,10 +145,17 @@ class Seen:
 class PluginView:
     """The facts about a plugin for `steps`. `why_not`: why it can't be called now, or empty.
 
-    `trusts_read_only`: its block devices honour readonly; `verifies`: its mounts show in mountinfo.
+    `trusts_read_only`: its block devices honour readonly; `verifies`: its mounts show in mountinfo. `lacks_storage`:
+    it runs, and is unhealthy only because it doesn't reach its storage.
     """
 
     why_not: str = ""
     stages: bool = False
     trusts_read_only: bool = False
     verifies: bool = True
+    lacks_storage: bool = False
+
+    @property
+    def why_no_unmount(self) -> str:
+        """A volume must be able to leave a host that has lost its storage, or its service could run nowhere."""
+        return "" if self.lacks_storage else self.why_not

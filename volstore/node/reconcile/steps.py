@@ -185,7 +185,7 @@ def _tear_down(target: Target, seen: Seen, plugin: PluginView, *, force: bool, r
         return Step(UNSTACK, item)
     if force:
         return Step(CLEAN_UP, item)
-    return plugin.why_not or Step(UNPUBLISH, item)
+    return plugin.why_no_unmount or Step(UNPUBLISH, item)
 
 
 def _unstage(desired: Attachment | None, record: Record, seen: Seen, plugin: PluginView, *, must: bool) -> Step | str:
@@ -202,9 +202,9 @@ def _unstage(desired: Attachment | None, record: Record, seen: Seen, plugin: Plu
     if left or seen.foreign:
         by_hand = "; no record says for whom, so unmount it and its binds by hand" if seen.foreign else ""
         return f"still published: {', '.join([*left, *seen.foreign][:3])}{by_hand}"
-    if stage.force and (plugin.why_not or stage.owed):
+    if stage.force and (plugin.why_no_unmount or stage.owed):
         return Step(CLEAN_UP)
-    return plugin.why_not or Step(UNSTAGE)
+    return plugin.why_no_unmount or Step(UNSTAGE)
 
 
 def _set_up(

@@ -1,0 +1,17 @@
+import pytest
+
+from tests.csi.lvm.model import Model
+from volstore.csi.lvm_plugin import declaration, devices, programs, storage
+
+
+@pytest.fixture
+def model(tmp_path, monkeypatch):
+    (tmp_path / "mapper").mkdir()
+    (tmp_path / "machine-id").write_text("0123\n")
+    model = Model(tmp_path / "mapper")
+    monkeypatch.setattr(programs, "run", model.run)
+    monkeypatch.setattr(programs, "find", lambda name: name)
+    monkeypatch.setattr(devices, "MAPPER", model.mapper)
+    monkeypatch.setattr(declaration, "_MACHINE_ID", tmp_path / "machine-id")
+    monkeypatch.setattr(storage, "read_from_each", lambda disks: None)
+    return model

@@ -1,0 +1,231 @@
+"""The LVM plugin's controller, on a model of LVM and with a stand-in for the node agent's socket."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import json
+
+import pytest
+
+from tests.csi.lvm.model import EXTENT, Volume, is_locked
+from volstore.common.tickets import ticket_directory
+from volstore.csi.dir_plugin.serving import Refusal
+from volstore.csi.lvm_plugin import group, storage
+from volstore.csi.lvm_plugin.node import pool_warning
+from volstore.csi.lvm_plugin.plugin import answers
+
+MIB = 2**20
+
+
+class Host:
+    """A plugin, and its node agent's answer to each request for the turn."""
+
+    def __init__(self, model, directory):
+        self.model, self.socket = model, directory / "node.sock"
+        self.answer, self.granted, self.server = {"Done": ""}, [], None
+
+    async def start(self, *, shared):
+        self.server = await asyncio.start_unix_server(self._agent, self.socket)
+        if shared:
+            self.model.may_write = lambda: any(map(is_locked, self.granted))
+        opened = storage.Storage("vg", shared=shared, locks=self.socket.parent / "locks", node_socket=self.socket)
+        await asyncio.wait_for(opened.open(), 60)
+        self.calls = answers(opened, "host")
+        return self
+
+    async def _agent(self, reader, writer):
+        ticket = ticket_directory(self.socket) / json.loads(await reader.readline())["Ticket"]
+        self.granted += [ticket] * ("Done" in self.answer)
+        writer.write(json.dumps(self.answer).encode() + b"\n")
+        try:
+            await reader.read()
+        finally:
+            writer.close()
+
+    async def create(self, name="db", size=16 * MIB, **more):
+        request = {"name": name, "capacity_range": {"required_bytes": size}, "volume_capabilities": [mounted()]}
+        return (await self.calls["CreateVolume"](request | more))["volume"]["volume_id"]
+
+    async def expand(self, name, size):
+        request = {"volume_id": name, "capacity_range": {"required_bytes": size}}
+        return (await self.calls["ControllerExpandVolume"](request))["capacity_bytes"]
+
+    async def listed(self):
+        return [entry["volume"]["volume_id"] for entry in (await self.calls["ListVolumes"]({}))["entries"]]
+
+
+@pytest.fixture
+async def host(model, tmp_path_factory):
+    host = Host(model, tmp_path_factory.mktemp("run"))
+    yield host
+    host.server.close()
+    await asyncio.sleep(0.01)
+
+
+def mounted(mode="SINGLE_NODE_WRITER", **mount):
+    return {"mount": mount, "access_mode": {"mode": mode}}
+
+
+async def refusal(call):
+    with pytest.raises(Refusal) as refused:
+        await call
+    return str(refused.value)
+
+
+async def died(model, steps, call):
+    """Whether the call had more than so many commands, and so was cut short."""
+    model.dies_after = steps
+    try:
+        await call
+    except Refusal as refused:
+        assert refused.text == "the host has died"  # noqa: PT017  # the last round has no error
+        return True
+    finally:
+        model.dies_after = None
+    return False
+
+
+@pytest.mark.parametrize("shared", [True, False])
+async def test_after_a_crash_at_any_step_a_volume_is_whole_or_absent_and_a_repetition_makes_one(host, model, shared):
+    await host.start(shared=shared)
+    for steps in itertools.count(1):
+        was_cut = await died(model, steps, host.create(f"db{steps}"))
+        for name in await host.listed():
+            assert model.volumes[name].file_system == "ext4"
+            assert model.content_of(name) == ({"zeros"} if shared else set())
+        assert await host.create(f"db{steps}") == await host.create(f"db{steps}")
+        assert len(await host.listed()) == len(model.volumes.keys() - {group.POOL}) == steps
+        assert not list(model.mapper.iterdir())
+        if not was_cut:
+            break
+    assert steps > 4
+
+
+async def test_a_volume_never_grows_into_old_data_and_never_shrinks(host, model):
+    await host.start(shared=True)
+    name = await host.create()
+    for steps in itertools.count(1):
+        size = 16 * MIB + steps * 2 * EXTENT
+        was_cut = await died(model, steps, host.expand(name, size - 1))
+        assert model.content_of(name) == {"zeros"}
+        assert await host.expand(name, size) == await host.expand(name, 1) == size
+        assert (model.content_of(name), list(model.volumes)) == ({"zeros"}, [name])
+        if not was_cut:
+            break
+    assert "RESOURCE_EXHAUSTED" in await refusal(host.expand(name, 2**40))
+
+
+async def test_a_copy_is_whole_or_absent_and_as_large_as_its_source(host, model):
+    await host.start(shared=False)
+    name = await host.create(size=64 * MIB)
+    snapshot = (await host.calls["CreateSnapshot"]({"name": "db", "source_volume_id": name}))["snapshot"]
+    await host.calls["DeleteVolume"]({"volume_id": name})
+    source = {"volume_content_source": {"snapshot": {"snapshot_id": snapshot["snapshot_id"]}}}
+    for steps in (1, 2, 3):
+        assert await died(model, steps, host.create(f"copy{steps}", 128 * MIB, **source))
+        assert {model.volumes[name].size for name in await host.listed()} <= {128 * MIB}
+    assert model.volumes[await host.create("small", MIB, **source)].size == 64 * MIB
+    assert "OUT_OF_RANGE" in await refusal(host.create("tight", capacity_range={"limit_bytes": 32 * MIB}, **source))
+    assert "ALREADY_EXISTS" in await refusal(host.create("small", MIB))
+
+
+async def test_a_late_delete_spares_a_new_volume_of_the_same_name(host):
+    await host.start(shared=True)
+    first = await host.create()
+    await host.calls["DeleteVolume"]({"volume_id": first})
+    second = await host.create()
+    await host.calls["DeleteVolume"]({"volume_id": first})
+    assert await host.listed() == [second]
+
+
+@pytest.mark.parametrize("name", ["root", "volstore_volume_db_0123", "volstore_unfinished_0123"])
+async def test_a_logical_volume_without_our_tag_is_never_touched(host, model, name):
+    model.volumes[name] = Volume(EXTENT, extents=[0])
+    await host.start(shared=True)
+    stage = {"volume_id": name, "staging_target_path": "/staging", "volume_capability": mounted()}
+    assert "FAILED_PRECONDITION" in await refusal(host.calls["DeleteVolume"]({"volume_id": name}))
+    assert "NOT_FOUND" in await refusal(host.expand(name, 64 * MIB))
+    assert "NOT_FOUND" in await refusal(host.calls["NodeStageVolume"](stage))
+    assert (await host.listed(), model.writes) == ([], ["vgchange"])
+
+
+async def test_without_a_turn_nothing_is_written_and_the_caller_learns_why(host, model, monkeypatch):
+    await host.start(shared=True)
+    model.writes.clear()
+    host.answer = {"Failed": "this node agent can't do 'turn'"}  # as a node agent of 0.2.0 answers
+    assert "FAILED_PRECONDITION" in await refusal(host.create())
+    monkeypatch.setattr(storage, "WAIT_SECONDS", 0.2)
+    host.answer = {"Kind": "waits", "Text": "node b has the turn"}
+    assert "ABORTED" in await refusal(host.create())
+    host.server.close()
+    host.socket.unlink(missing_ok=True)
+    assert "ABORTED" in await refusal(host.create())
+    assert (model.writes, list(ticket_directory(host.socket).iterdir())) == ([], [])
+
+
+async def test_a_change_that_has_begun_outlasts_its_caller(host, model, monkeypatch):
+    await host.start(shared=True)
+    begun, erased = asyncio.Event(), asyncio.Event()
+
+    async def slowly(program, *arguments, **options):
+        if program == "blkdiscard":
+            begun.set()
+            await erased.wait()
+        return await model.run(program, *arguments, **options)
+
+    monkeypatch.setattr("volstore.csi.lvm_plugin.programs.run", slowly)
+    first = asyncio.ensure_future(host.create())
+    await begun.wait()
+    first.cancel()
+    await asyncio.wait([first])
+    assert model.may_write()
+    erased.set()
+    await host.create()
+    assert model.writes.count("lvcreate") == 1
+
+
+async def test_a_group_that_is_away_or_replaced_is_not_taken_for_an_empty_one(host, model):
+    await host.start(shared=True)
+    delete = {"volume_id": await host.create()}
+    model.is_away = True
+    assert "UNAVAILABLE" in await refusal(host.calls["DeleteVolume"](delete))
+    model.is_away, model.uuid, model.volumes = False, "uuid-2", {}
+    assert "another volume group" in await refusal(host.calls["DeleteVolume"](delete))
+
+
+@pytest.mark.parametrize(
+    ("more", "said"),
+    [
+        ({"volume_capabilities": [mounted("MULTI_NODE_MULTI_WRITER")]}, "one host at a time"),
+        ({"volume_capabilities": [mounted(fs_type="btrfs")]}, "ext4 or xfs"),
+        ({"volume_capabilities": [mounted(fs_type="xfs"), mounted(fs_type="ext4")]}, "only one type"),
+        ({"volume_capabilities": [mounted(mount_flags=["noatime,logdev=/dev/sdb"])]}, "beyond the volume"),
+        ({"parameters": {"fsType": "xfs"}}, "no parameters"),
+        ({"volume_content_source": {"volume": {"volume_id": "v"}}}, "no snapshots and no clones"),
+        ({"capacity_range": {"required_bytes": 10**8, "limit_bytes": 10**8}}, "extents of 4 MiB"),
+        ({"capacity_range": {"required_bytes": 2**40}}, "has 4.0 GiB free"),
+        ({"accessibility_requirements": {"requisite": [{"segments": {"zone": "a"}}]}}, "isn't in the topology"),
+    ],
+)
+async def test_a_bad_create_is_refused_and_changes_nothing(host, model, more, said):
+    await host.start(shared=True)
+    assert said in await refusal(host.create(**more))
+    assert model.writes == ["vgchange"]
+
+
+async def test_names_are_text(host):
+    await host.start(shared=True)
+    names = ["--force", "a/b c", "A/B C", "ü" * 128, "x_tmeta", "snapshot"]
+    assert {group.kind_of(await host.create(name)) for name in names} == {group.VOLUME}
+    assert len(await host.listed()) == len(names)
+
+
+async def test_a_pool_that_fills_up_warns_first_and_then_takes_no_more(host, model):
+    await host.start(shared=False)
+    assert pool_warning(await group.read("vg")) == ""
+    model.volumes[group.POOL].percent = 83.2
+    assert "vg/volstore-pool is 80% full" in pool_warning(await group.read("vg"))
+    await host.create()
+    model.volumes[group.POOL].percent = 96
+    assert "nearly full" in await refusal(host.create("more"))

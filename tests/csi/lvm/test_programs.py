@@ -1,0 +1,43 @@
+"""A lock lasts as long as the programs that were started under it, with real processes."""
+
+import asyncio
+import os
+import signal
+import sys
+
+import pytest
+
+from volstore.csi.dir_plugin.serving import Refusal
+from volstore.csi.lvm_plugin import programs
+from volstore.linux.lock_files import locked, remove_if_free
+
+PLUGIN = """
+import asyncio, pathlib, sys
+from volstore.csi.lvm_plugin import programs
+from volstore.linux.lock_files import locked
+async def main(folder):
+    async with locked(folder / "ticket") as lock:
+        await programs.run("sh", "-c", f"cd {folder}; cat go; echo a line; echo done > result", lock=lock)
+asyncio.run(main(pathlib.Path(sys.argv[1])))
+"""
+
+
+@pytest.mark.slow
+async def test_a_program_keeps_the_lock_and_finishes_after_its_plugin_is_killed(tmp_path):
+    os.mkfifo(tmp_path / "go")
+    plugin = await asyncio.create_subprocess_exec(sys.executable, "-c", PLUGIN, tmp_path)
+    with await asyncio.to_thread((tmp_path / "go").open, "w"):
+        plugin.send_signal(signal.SIGKILL)
+        await plugin.wait()
+        assert not remove_if_free(tmp_path / "ticket")
+    async with asyncio.timeout(60), locked(tmp_path / "ticket"):
+        assert (tmp_path / "result").read_text() == "done\n"
+    assert not (tmp_path / "ticket").exists()
+
+
+async def test_a_failure_has_the_words_of_the_program_and_a_missing_one_its_package(monkeypatch):
+    with pytest.raises(Refusal, match="sh failed with exit code 3: no space"):
+        await programs.run("sh", "-c", "echo no space >&2; exit 3")
+    monkeypatch.setattr("shutil.which", lambda name, path: None)
+    with pytest.raises(Refusal, match="install the package xfsprogs"):
+        await programs.run("mkfs.xfs")
