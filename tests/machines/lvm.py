@@ -1,0 +1,68 @@
+"""What the scenarios on LVM have in common."""
+
+import json
+import shlex
+
+from tests.machines.lab import at_once
+
+DISK = "/dev/disk/by-id/virtio-shared"
+BLOCK = {"block": {}, "access_mode": {"mode": "SINGLE_NODE_WRITER"}}
+
+
+def shared_hosts(cluster):
+    """The nodes a and b, with the shared volume group `san`."""
+    first, _ = at_once(lambda: cluster.guest("a"), lambda: cluster.guest("b"))
+    first.sh(f"vgs san || vgcreate san {DISK}0")
+    return cluster.nodes("--lvm san --shared")
+
+
+def calling(group, calls):
+    """The command that makes these calls to the group's plugin."""
+    socket = f"/run/volstore/plugins/lvm-{group}/csi.sock"
+    return f"echo {shlex.quote(json.dumps(calls))} | /opt/volstore/bin/python -m tests.machines.csi_calls {socket}"
+
+
+def create_call(name, size=8 * 2**20):
+    return "CreateVolume", {"name": name, "capacity_range": {"required_bytes": size}, "volume_capabilities": [BLOCK]}
+
+
+def create_directly(guest, group, names):
+    """The IDs of new block volumes, which the registry doesn't know."""
+    answers = json.loads(guest.sh(calling(group, [create_call(name) for name in names])))
+    assert not [answer for answer in answers if "error" in answer]
+    return [answer["volume"]["volume_id"] for answer in answers]
+
+
+def create_from_file(cluster, name, group, size, *, attachment="file-system", fs_type=""):
+    (cluster.lab.work / f"{name}.hcl").write_text(
+        f'id = "{name}"\nname = "{name}"\ntype = "csi"\nplugin_id = "lvm-{group}"\ncapacity_min = "{size}"\n'
+        f'capability {{\n access_mode = "single-node-writer"\n attachment_mode = "{attachment}"\n}}\n'
+        + (f'mount_options {{ fs_type = "{fs_type}" }}\n' if fs_type else "")
+    )
+    cluster.sh(f"volstore volume create {name}.hcl")
+
+
+def logical_volumes(guest, group):
+    return guest.sh(f"lvs --noheadings -o lv_name {group} 2>/dev/null").split()
+
+
+def active(guest, cluster, name):
+    """Whether the volume has a device on this guest."""
+    return cluster.api("GET", f"/v1/volume/csi/{name}")["ExternalID"] in guest.sh("ls /dev/mapper")
+
+
+def problems(cluster, kind):
+    return [problem["Text"] for problem in cluster.api("GET", "/v1/operator/health")["Details"] if problem["Kind"] == kind]
+
+
+def mebibytes(guest, path):
+    """The size of the file system at a path."""
+    return int(guest.sh(f"df -BM --output=size {path}").split()[1].removesuffix("M"))
+
+
+def check_sanity(guest, group):
+    sizes = "--csi.testvolumesize 16777216 --csi.testvolumeexpandsize 33554432"
+    socket = f"/run/volstore/plugins/lvm-{group}/csi.sock"
+    said = guest.sh(f"/opt/drivers/csi-sanity --csi.endpoint {socket} {sizes} --ginkgo.no-color", timeout=3000)
+    assert " 0 Failed" in said
+    print(said[-300:])
