@@ -52,7 +52,9 @@ def active(guest, cluster, name):
 
 
 def problems(cluster, kind):
-    return [problem["Text"] for problem in cluster.api("GET", "/v1/operator/health")["Details"] if problem["Kind"] == kind]
+    return [
+        problem["Text"] for problem in cluster.api("GET", "/v1/operator/health")["Details"] if problem["Kind"] == kind
+    ]
 
 
 def mebibytes(guest, path):

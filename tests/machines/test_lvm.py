@@ -171,7 +171,7 @@ def test_postgresql_comes_back_on_another_host_with_every_committed_row(cluster,
     b.sh("systemctl start lvm-pg")
     until(lambda: len(cluster.api("GET", "/v1/standbys?volume_id=lvm-pg")) == 2, "b is a standby")
     inserts = "seq -f 'insert into rows values (%.0f) returning number;' 1000000"
-    b.sh(f"systemd-run -q --collect -u lvm-rows sh -c \"{inserts} | {sql(a)} >/run/committed\"")
+    b.sh(f'systemd-run -q --collect -u lvm-rows sh -c "{inserts} | {sql(a)} >/run/committed"')
     until(lambda: len(b.sh("cat /run/committed").split()) > 200, "rows are committed")
     stop_within_lvcreate(a, "fenced")  # so the host dies with the turn, too
     a.power_cut()

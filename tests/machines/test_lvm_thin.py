@@ -10,7 +10,9 @@ from tests.machines.cluster import until
 
 @pytest.fixture
 def host(cluster):
-    cluster.guest("a").sh(f"vgs own || {{ pvcreate -y --setphysicalvolumesize 500M {lvm.DISK}1; vgcreate own {lvm.DISK}1; }}")
+    cluster.guest("a").sh(
+        f"vgs own || {{ pvcreate -y --setphysicalvolumesize 500M {lvm.DISK}1; vgcreate own {lvm.DISK}1; }}"
+    )
     return cluster.node("a", "--lvm own")
 
 
@@ -24,7 +26,9 @@ def test_snapshots_and_clones_are_of_one_moment_and_outlast_their_source(cluster
     assert lvm.mebibytes(host, "/srv/clone") > 310
     host.sh("volstore unmount t-source; volstore unmount t-clone")
     cluster.sh("volstore volume create t-back --from-snapshot t-monday")
-    cluster.sh("volstore volume delete t-source; volstore volume delete t-clone; volstore volume snapshot delete t-monday")
+    cluster.sh(
+        "volstore volume delete t-source; volstore volume delete t-clone; volstore volume snapshot delete t-monday"
+    )
     assert host.sh("volstore mount t-back /srv/back >/dev/null 2>&1; cat /srv/back/f") == "first\n"
     host.sh("volstore unmount t-back")
     cluster.sh("volstore volume delete t-back")

@@ -56,7 +56,6 @@ from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
 from volstore.node.settings import NodeSettings
 from volstore.node.turns import Turns
-from volstore.tls.trust import trusting
 
 _PR_SET_DUMPABLE = 4
 

@@ -176,6 +176,8 @@ class Switch(_Shape, frozen=True, kw_only=True):
 
     def __repr__(self) -> str:
         return f"Switch({self.program})"
+
+
 class Ticket(_Shape, frozen=True, kw_only=True):
     """This node's request for the turn to change a shared volume group. `obstacle`: why it isn't granted, in words."""
 
