@@ -25,7 +25,7 @@ async def call(driver, name, request):
 
 async def main(socket, calls):
     driver = Driver(socket)
-    print(json.dumps(await asyncio.gather(*(call(driver, name, request) for name, request in calls))))
+    json.dump(await asyncio.gather(*(call(driver, name, request) for name, request in calls)), sys.stdout)
     driver.close()
 
 

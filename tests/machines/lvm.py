@@ -67,4 +67,4 @@ def check_sanity(guest, group):
     socket = f"/run/volstore/plugins/lvm-{group}/csi.sock"
     said = guest.sh(f"/opt/drivers/csi-sanity --csi.endpoint {socket} {sizes} --ginkgo.no-color", timeout=3000)
     assert " 0 Failed" in said
-    print(said[-300:])
+    return said

@@ -1,15 +1,15 @@
 """A model of one volume group, in place of LVM's programs. It knows what each extent holds, and can die at any command.
 
-Real LVM needs the device mapper, so it runs only in tests/machines. This model is for what that can't afford: a crash at
-every step, and every kind of bad request.
+Real LVM needs the device mapper, so it runs only in tests/machines. This model is for what that can't afford: a crash
+at every step, and every kind of bad request.
 """
 
 from __future__ import annotations
 
 import fcntl
 import json
-import os
 from dataclasses import dataclass, field
+from pathlib import Path
 
 from volstore.csi.dir_plugin.serving import Refusal
 
@@ -107,7 +107,7 @@ class Model:
         (self.mapper / words[1]).unlink()
 
     def _behind(self, device):
-        assert os.path.exists(device)
+        assert Path(device).exists()
         return self.volumes[device.rpartition("/vg-")[2]]
 
     def _blkdiscard(self, options, words):
@@ -122,21 +122,35 @@ class Model:
 
     def _report(self):
         group = {
-            **{"vg_name": "vg", "vg_uuid": self.uuid, "vg_tags": ",".join(self.tags), "vg_missing_pv_count": "0"},
-            **{"vg_extent_size": str(EXTENT), "vg_free": str(len(self.free()) * EXTENT)},
-            **{"vg_systemid": self.system_id, "vg_lock_type": self.lock_type},
+            "vg_name": "vg",
+            "vg_uuid": self.uuid,
+            "vg_tags": ",".join(self.tags),
+            "vg_missing_pv_count": "0",
+            "vg_extent_size": str(EXTENT),
+            "vg_free": str(len(self.free()) * EXTENT),
+            "vg_systemid": self.system_id,
+            "vg_lock_type": self.lock_type,
         }
         volumes = [
             {
-                **{"lv_name": name, "lv_uuid": name, "lv_size": str(volume.size), "lv_tags": ",".join(volume.tags)},
-                **{"lv_time": "1700000000", "lv_device_open": str(int(volume.is_open)), "lv_health_status": ""},
-                **{"data_percent": str(volume.percent), "metadata_percent": ""},
+                "lv_name": name,
+                "lv_uuid": name,
+                "lv_size": str(volume.size),
+                "lv_tags": ",".join(volume.tags),
+                "lv_time": "1700000000",
+                "lv_device_open": str(int(volume.is_open)),
+                "lv_health_status": "",
+                "data_percent": str(volume.percent),
+                "metadata_percent": "",
             }
             for name, volume in self.volumes.items()
         ]
         segments = [
             {
-                **{"lv_uuid": name, "segtype": volume.type, "zero": str(int(volume.zeroes)), "seg_start": "0"},
+                "lv_uuid": name,
+                "segtype": volume.type,
+                "zero": str(int(volume.zeroes)),
+                "seg_start": "0",
                 "seg_pe_ranges": " ".join(f"{self.disk}:{extent}-{extent}" for extent in volume.extents),
             }
             for name, volume in self.volumes.items()
@@ -146,7 +160,7 @@ class Model:
 
 def is_locked(path):
     try:
-        with open(path) as file:
+        with Path(path).open() as file:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         return True

@@ -102,8 +102,10 @@ def _why_not_local(group: Group) -> str:
         if ours in group.tags or group.free < LEAST_FREE:
             return f"has no thin pool {POOL}" + ("" if ours in group.tags else ", and less than 64 MiB free for one")
         return ""
-    if pool.types != {"thin-pool"} or OWN_TAG not in pool.tags:
+    if OWN_TAG not in pool.tags:
         return f"has a logical volume {POOL} that isn't a thin pool with the tag {OWN_TAG}"
+    if pool.types != {"thin-pool"}:
+        return f"has a thin pool that was never finished: remove it with `lvremove {group.path(POOL)}`"
     if not pool.zeroes:
         return f"has a thin pool that would show old data in new volumes: run `lvchange --zero y {group.path(POOL)}`"
     return ""
