@@ -46,6 +46,17 @@ def until(condition, what, seconds=600):
     return found
 
 
+def set_up(guest, command):
+    """The output of a `volstore setup`. On a busy machine its services may need longer than it waits for them, and it
+    then asks to be repeated."""
+    done = guest.run(command)
+    if done.returncode and "runs, but isn't ready after" in done.stdout:
+        until(lambda: guest.run("systemctl is-active volstore-node").returncode == 0, "the node agent has started")
+        return guest.sh(command)
+    assert done.returncode == 0, f"{guest.name}: {command}: {done.stdout}"
+    return done.stdout
+
+
 class Cluster:
     """The server is s1, at HUB. The nodes `a` and `b` both have the empty disks /dev/disk/by-id/virtio-shared0 to 2."""
 
@@ -63,7 +74,8 @@ class Cluster:
     # The server
 
     def _environment(self):
-        return {"PATH": f"{Path(sys.executable).parent}:{PATH}", "HOME": str(self.lab.work)}
+        own = {"HOME": str(self.lab.work), "XDG_CONFIG_HOME": str(self.folder), "PYTHONPATH": str(CHECKOUT)}
+        return {"PATH": f"{Path(sys.executable).parent}:{PATH}", **own}
 
     def run(self, script, **more):
         """A script in the hub, where `volstore` is fast and has a management token. Standard error is in `stdout`."""
@@ -105,7 +117,7 @@ class Cluster:
         """The guest of this name, after `volstore setup node OPTIONS`. The same options aren't given twice."""
         guest = self.guest(name)
         if (name, options) not in self._joined:
-            guest.sh(f"volstore setup node --join {self.join_token} {options}")
+            set_up(guest, f"volstore setup node --join {self.join_token} {options}")
             guest.sh("sync")  # a scenario may cut the power at once
             self._joined |= {(name, options), (name, "")}
         return guest

@@ -18,9 +18,17 @@ import time
 PATIENCE = 900
 """Seconds for a boot or a command. Only a hang takes that long, but a busy machine comes near."""
 
+_UNNEEDED = (
+    "dev-hugepages.mount sys-kernel-debug.mount sys-kernel-tracing.mount systemd-binfmt.service"
+    " systemd-network-generator.service systemd-random-seed.service systemd-update-utmp.service"
+    " systemd-update-utmp-runlevel.service systemd-user-sessions.service"
+)
+# Most of a guest's time goes into translating its code. With random addresses, qemu would translate the same library
+# again for every process.
 _KERNEL_WORDS = (
-    "console=ttyS0 quiet systemd.show_status=1 net.ifnames=0 mitigations=off cryptomgr.notests tsc=reliable"
-    " no_timer_check"
+    "norandmaps nokaslr init_on_alloc=0 audit=0 mitigations=off cryptomgr.notests module_blacklist=cfg80211"
+    " console=ttyS0 quiet systemd.show_status=1 net.ifnames=0 tsc=reliable no_timer_check"
+    + "".join(f" systemd.mask={unit}" for unit in _UNNEEDED.split())
 )
 _BMC = """name "bmc"
 set_working_mc 0x20
