@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from volstore.common.text import command_line, shortened
+from volstore.core.attachments import unreachable
 from volstore.core.attachments.rows import ATTACH, ATTACHING, DETACHING, LEAVING, Attachment, HostClaim, Operation
 from volstore.core.backups.restored import silence, unchecked, waits
 from volstore.core.claims.holders import claims_of
@@ -17,6 +18,7 @@ from volstore.core.schedules.problems import of_schedules
 from volstore.core.standbys.rows import WAITING
 from volstore.core.state import State
 from volstore.core.turns.problems import of_turns
+from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import fence_advice, for_people, node_name
 
@@ -33,7 +35,7 @@ SERVER, NODE_DOWN, NODE_UNCHECKED, NODE_MOUNTS = "server", "node-down", "node-un
 PLUGIN_UNHEALTHY, PLUGIN_FLAPS, OPERATION_FAILS = "plugin-unhealthy", "plugin-flaps", "operation-fails"
 MOUNT_BROKEN, MOUNT_MISSING, UNMOUNT_STUCK = "mount-broken", "mount-missing", "unmount-stuck"
 HOST_VOLUME_UNAVAILABLE = "host-volume-unavailable"
-VOLUME_ABNORMAL = "volume-abnormal"
+VOLUME_ABNORMAL, VOLUME_UNREACHABLE = "volume-abnormal", "volume-unreachable"
 STANDBYS_BLOCKED = "standbys-blocked"
 
 
@@ -61,6 +63,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
             yield _node_down(state, node.id, held)
     for _, plugin in sorted(state.plugin_rows().items()):
         yield from _of_plugin(state, plugin)
+    yield from _unreachable(state, state.volumes(VolumeQuery()))
     for row in attachments.rows:
         yield from _of_attachment(state, row, now)
     for call in attachments.calls:
@@ -85,6 +88,7 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
             yield _node_down(state, id, [key])
     if (plugin := state.plugin_row(volume.plugin_id)) is not None:
         yield from _of_plugin(state, plugin)
+    yield from _unreachable(state, [volume])
     for row in rows:
         yield from _of_attachment(state, row, now, only=key)
         if (call := state.attachments.call(row.operation_id)) is not None:
@@ -118,9 +122,19 @@ def _held_by(state: State, node_id: str) -> list[Key]:
     return sorted(claimed | attached | own)
 
 
+def _some_volumes(keys: Sequence[Key]) -> str:
+    names = ", ".join(map(_label, keys[:_NAMED])) + (", …" if len(keys) > _NAMED else "")
+    return f"volume {names}" if len(keys) == 1 else f"{len(keys)} volumes ({names})"
+
+
+def _unreachable(state: State, volumes: Iterable[Volume]) -> Iterator[Problem]:
+    for plugin_id, keys, why in unreachable.among(state, volumes):
+        about = keys[0] if len(keys) == 1 else ("", "")
+        yield Problem(VOLUME_UNREACHABLE, f"no node can mount {_some_volumes(keys)}: {why}", "", plugin_id, *about)
+
+
 def _node_down(state: State, id: str, held: Sequence[Key]) -> Problem:
-    names = ", ".join(map(_label, held[:_NAMED])) + (", …" if len(held) > _NAMED else "")
-    volumes = f"volume {names}" if len(held) == 1 else f"{len(held)} volumes ({names})"
+    volumes = _some_volumes(held)
     if state.attachments.on_node(id):
         remedy = fence_advice(state, id)
     elif state.volumes_claimed_on(id):

@@ -1,0 +1,83 @@
+"""Finds volumes that no node can reach, although their plugin is healthy.
+
+A volume with a topology can be mounted only on the nodes that report that topology. If those nodes are down or gone,
+the plugin is still healthy on the other nodes, and so the volume still counts as schedulable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from volstore.common.text import printable, shortened
+from volstore.core.state import State
+from volstore.core.volumes.rows import Key, Topology, Volume
+from volstore.core.wording import node_name
+
+_NAMED = 3
+
+
+class Unreachable(NamedTuple):
+    """Volumes of one plugin with one topology. `why` says who would reach them, and what to do."""
+
+    plugin_id: str
+    volumes: list[Key]
+    why: str
+
+
+class _Places:
+    """The nodes of one plugin, indexed by the segments of their topologies: each may have a topology of its own."""
+
+    def __init__(self, state: State, plugin_id: str) -> None:
+        instances = state.instances.nodes(plugin_id, state.node_rows.rows)
+        self.healthy = {id for id, instance in instances if instance.healthy}
+        self._all = {id for id, _ in instances}
+        self._anywhere = {id for id, instance in instances if instance.node_info is None}
+        self._by_segment: dict[tuple[str, str], set[str]] = {}
+        for id, instance in instances:
+            if instance.node_info is not None and instance.node_info.accessible_topology is not None:
+                for segment in _segments(instance.node_info.accessible_topology):
+                    self._by_segment.setdefault(segment, set()).add(id)
+
+    def reaching(self, topologies: tuple[Topology, ...]) -> set[str]:
+        found = set(self._anywhere)
+        for topology in topologies:
+            with_segment = [self._by_segment.get(segment, set()) for segment in _segments(topology)]
+            found |= set.intersection(*with_segment) if with_segment else self._all
+        return found
+
+
+def _segments(topology: Topology) -> tuple[tuple[str, str], ...]:
+    """The keys of a topology ignore case."""
+    return tuple((key.lower(), value) for key, value in (topology.segments or {}).items())
+
+
+def among(state: State, volumes: Iterable[Volume]) -> Iterator[Unreachable]:
+    """Leaves out the volumes of a plugin that is healthy nowhere: that is the plugin's problem."""
+    groups: dict[tuple[object, ...], list[Volume]] = {}
+    spelled: dict[int, object] = {}  # Equal topologies are mostly one object, which is then read only once.
+    for volume in volumes:
+        if topologies := volume.topologies:
+            if id(topologies) not in spelled:
+                spelled[id(topologies)] = tuple(map(_segments, topologies))
+            groups.setdefault((volume.plugin_id, spelled[id(topologies)]), []).append(volume)
+    places: dict[str, _Places] = {}
+    for group in groups.values():
+        first = group[0]
+        if first.plugin_id not in places:
+            places[first.plugin_id] = _Places(state, first.plugin_id)
+        healthy, reaching = places[first.plugin_id].healthy, places[first.plugin_id].reaching(first.topologies)
+        if healthy and healthy.isdisjoint(reaching):
+            keys = [(volume.namespace, volume.id) for volume in group]
+            yield Unreachable(first.plugin_id, keys, _why(state, first, sorted(reaching)))
+
+
+def _why(state: State, volume: Volume, reaching: list[str]) -> str:
+    if reaching:
+        names = ", ".join(node_name(state, id) for id in reaching[:_NAMED]) + (", …" if reaching[_NAMED:] else "")
+        return f"plugin {volume.plugin_id} has that storage only on {names}, where it is down or unhealthy"
+    place = " or ".join(",".join(map("=".join, _segments(topology))) for topology in volume.topologies)
+    return (
+        f"no node's plugin {volume.plugin_id} is at {printable(shortened(place, 200))}; connect the host that has that "
+        "storage, or, if the storage is gone, use volstore volume deregister"
+    )
