@@ -102,3 +102,19 @@ def test_the_volume_plugin_should_have_its_socket_unit_and_its_rights():
         [WARNING],
         [PROBLEM],
     ]
+
+
+def test_selinux_is_named_only_while_it_enforces_and_with_the_boolean_of_a_mounted_file_system(tmp_path):
+    with_nfs = mountinfo.parse(b"9 1 0:42 / /mnt rw - nfs4 nas:/export rw\n")
+    assert list(doctor.selinux(tmp_path, with_nfs)) == []
+    (tmp_path / "enforce").write_text("0")
+    assert list(doctor.selinux(tmp_path, with_nfs)) == []
+
+    (tmp_path / "enforce").write_text("1")
+    (tmp_path / "booleans").mkdir()
+    (tmp_path / "booleans/virt_use_nfs").write_text("0 0")
+    labels, boolean = doctor.selinux(tmp_path, with_nfs)
+    assert (":z" in labels.remedy, boolean.remedy.startswith("setsebool -P virt_use_nfs on")) == (True, True)
+    assert list(doctor.selinux(tmp_path, table(""))) == [labels]
+    (tmp_path / "booleans/virt_use_nfs").write_text("1 1")
+    assert list(doctor.selinux(tmp_path, with_nfs)) == [labels]

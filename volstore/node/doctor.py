@@ -24,6 +24,11 @@ PODMAN_SECONDS = 120
 ENGINE_SOCKET = "/run/docker/plugins/volstore.sock"
 _DOCKER_SOCKET = Path("/run/docker.sock")
 _ASK_SECONDS = 30
+_SELINUX_BOOLEANS = (
+    (mountinfo.NFS_TYPES, "NFS", "virt_use_nfs"),
+    (("cifs", "smb3"), "SMB", "virt_use_samba"),
+    (("ceph",), "CephFS", "container_use_cephfs"),
+)
 _OUR_PODMAN_FILE = "/etc/containers/containers.conf.d/50-volstore.conf"
 
 
@@ -54,6 +59,8 @@ def examine(status: Mapping[str, Any] | str, control_socket: Path) -> Iterator[F
             yield from _or_ok(volume_plugin(engines), "volume plugin", "it is served behind a socket unit")
         if installed and engines:
             yield from _local_volumes(installed, engines)
+    if installed:
+        yield from selinux(Path("/sys/fs/selinux"), mountinfo.read())
     if "podman" in installed:
         yield from _or_ok(podman_settings(_podman_files()), "podman", "it knows the plugin, and waits long enough")
     yield from _or_ok(fstab(Path("/etc/fstab"), Path("/sbin")), "fstab", "no line of type volstore lacks anything")
@@ -67,6 +74,28 @@ def kernel(release: str) -> Finding:
     if tuple(map(int, re.findall(r"\d+", release)[:2])) >= OLDEST_KERNEL:
         return Finding(OK, "kernel", f"Linux {release}")
     return Finding(PROBLEM, "kernel", f"Linux {release} is too old for the node agent", "install Linux 5.3 or later")
+
+
+def selinux(selinuxfs: Path, table: MountTable) -> Iterator[Finding]:
+    """Engines label their local volumes for containers, but not those of a plugin. Says nothing without SELinux."""
+    if not _is_on(selinuxfs / "enforce"):
+        return
+    remedy = "add :z to each, as in -v db1:/data:z"
+    yield Finding(WARNING, "SELinux", "it is enforcing, so containers may be denied their volumes' files", remedy)
+    # These file systems keep no labels, so that :z can't help.
+    mounted = {mount.fs_type for mount in table}
+    for types, name, boolean in _SELINUX_BOOLEANS:
+        if not mounted.isdisjoint(types) and not _is_on(selinuxfs / "booleans" / boolean):
+            remedy = f"setsebool -P {boolean} on, and give volumes there no :z"
+            yield Finding(WARNING, "SELinux", f"it keeps containers from all files on {name}", remedy)
+
+
+def _is_on(switch: Path) -> bool:
+    """A boolean's file has its present value, and then its pending one."""
+    try:
+        return switch.read_text().startswith("1")
+    except FileNotFoundError:
+        return False
 
 
 def agent(status: Mapping[str, Any]) -> Iterator[Finding]:
