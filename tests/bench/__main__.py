@@ -14,7 +14,7 @@ import sys
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from tests.bench import containers, creates, fleet, growth, hosts, large, mounts, peers, report
+from tests.bench import containers, creates, fleet, growth, hosts, large, mounts, peers, report, storage
 from tests.bench.options import Options
 from tests.bench.report import Row
 
@@ -31,6 +31,7 @@ PARTS = {
     "nomad": Part(peers.against_nomad, "Nomad", offline=True),
     "etcd": Part(peers.against_etcd, "etcd"),
     "mounts": Part(mounts.rows, "against"),
+    "storage": Part(storage.rows),
     "creates": Part(creates.rows, "the driver alone"),
     "containers": Part(containers.rows),
     "hosts": Part(hosts.rows),

@@ -86,7 +86,6 @@ async def test_a_missing_volume_is_not_found(csi, call):
         ({"volume_capabilities": [MOUNT, BLOCK]}, "INVALID_ARGUMENT"),
         ({"volume_capabilities": [{"mount": {}}]}, "INVALID_ARGUMENT"),
         ({"volume_capabilities": [{"access_mode": WRITER}]}, "INVALID_ARGUMENT"),
-        ({"volume_capabilities": [with_flags("discard")]}, "INVALID_ARGUMENT"),
         ({"name": "a\x01"}, "INVALID_ARGUMENT"),
         ({"name": "a" * 129}, "INVALID_ARGUMENT"),
         ({"mutable_parameters": {"a": "b"}}, "INVALID_ARGUMENT"),
@@ -134,10 +133,9 @@ async def test_only_capabilities_that_can_be_delivered_are_confirmed(csi):
     await csi.create()
     asked = {"volume_capabilities": [MOUNT, with_flags("noexec")], "parameters": {"a": "b"}}
     assert await csi("ValidateVolumeCapabilities", **asked) == {"confirmed": asked}
-    for capability, why in ((BLOCK, "v is a file system"), (with_flags("ro,pass=word"), "mount flag 2 is none")):
-        answer = await csi("ValidateVolumeCapabilities", volume_capabilities=[MOUNT, capability])
-        assert (list(answer), why in answer["message"], "word" in answer["message"]) == (["message"], True, False)
-        assert await csi.refused("NodePublishVolume", volume_capability=capability) == "INVALID_ARGUMENT"
+    answer = await csi("ValidateVolumeCapabilities", volume_capabilities=[MOUNT, BLOCK])
+    assert answer == {"message": "v is a file system"}
+    assert await csi.refused("NodePublishVolume", volume_capability=BLOCK) == "INVALID_ARGUMENT"
     assert await csi.refused("NodePublishVolume", staging_target_path=None) == "FAILED_PRECONDITION"
     assert await csi.refused("NodePublishVolume", target_path="relative") == "INVALID_ARGUMENT"
 
@@ -152,6 +150,21 @@ async def test_a_list_goes_on_in_pages_while_volumes_come_and_go(csi):
     assert "next_token" not in second
     assert await csi.refused("ListVolumes", starting_token="unknown") == "ABORTED"
     assert await csi.refused("ListVolumes", max_entries=-1) == "INVALID_ARGUMENT"
+
+
+@needs_root
+async def test_flags_that_mean_nothing_to_a_bind_mount_are_ignored_with_a_warning_that_hides_them(csi, caplog):
+    capability = with_flags("noexec", "discard,pass=word")
+    await csi.create(capability=capability)
+    assert "confirmed" in await csi("ValidateVolumeCapabilities", volume_capabilities=[capability])
+    await csi("NodeStageVolume", volume_capability=capability)
+    await csi("NodePublishVolume", volume_capability=capability)
+    assert "noexec" in csi.options()
+    assert [message.split(" means")[0] for message in caplog.messages] == [
+        "Warning: mount flag 2 of v",
+        "Warning: mount flag 3 of v",
+    ]
+    await csi("NodeUnpublishVolume")
 
 
 @needs_root

@@ -35,6 +35,7 @@ from volstore.core.joining.commands import (
     PutJoinTokenV2,
     joins_as,
 )
+from volstore.core.joining.storage_class import AddStorageClass, may_add
 from volstore.core.nodes.rows import Node, ReportedNode
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -305,6 +306,15 @@ def joining_routes(
                 statuses=(409,),
                 reply=join_node,
             ),
+            Write(
+                route="PUT /v1/join/class/{id}",
+                name="addStorageClass",
+                summary="Give one of volstore's own plugins a class of the plugin's name, unless it has a class",
+                before_body=lambda call, state, rights: may_add(rights),
+                denial="a join token for nodes, or a management token",
+                statuses=(409,),
+                reply=_add_class,
+            ),
             Admin(
                 route="PUT /v1/join/refresh",
                 name="refreshNode",
@@ -318,6 +328,10 @@ def joining_routes(
             ),
         )
     )
+
+
+async def _add_class(call: Call) -> Reply:
+    return (await commit(call, AddStorageClass(call.path_id("missing plugin ID")))).reply()
 
 
 def check_name(state: State, node: Node) -> None:

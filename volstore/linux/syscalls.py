@@ -21,6 +21,10 @@ _MNT_DETACH: Final = 2
 _UMOUNT_NOFOLLOW: Final = 8
 _OPEN_TREE: Final = 428
 _OPEN_TREE_CLONE: Final = 1
+_FSCONFIG: Final = 431
+_FSCONFIG_CMD_RECONFIGURE: Final = 7
+_FSPICK: Final = 433
+_FSPICK_CLOEXEC: Final = 1
 _FS_IOC_GETFLAGS: Final = 0x80086601
 _FS_IOC_SETFLAGS: Final = 0x40086602
 _FS_IMMUTABLE_FL: Final = 0x10
@@ -78,6 +82,15 @@ def set_options(point: str, options: frozenset[str]) -> None:
     if not options & {"noatime", "relatime"}:
         flags |= _MS_STRICTATIME
     _mount(None, point, _MS_REMOUNT | _MS_BIND | flags | (_MS_RDONLY if "ro" in options else 0))
+
+
+def reconfigure(point: str) -> None:
+    """Remount a file system with the options that it has. The kernel then forgets the names that it has cached."""
+    context = _checked(_libc.syscall(_FSPICK, _AT_FDCWD, os.fsencode(point), _FSPICK_CLOEXEC), point)
+    try:
+        _checked(_libc.syscall(_FSCONFIG, context, _FSCONFIG_CMD_RECONFIGURE, None, None, 0), point)
+    finally:
+        os.close(context)
 
 
 def unmount(target: str, *, detach: bool = False) -> None:

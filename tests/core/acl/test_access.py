@@ -80,6 +80,7 @@ from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken, PutJoinTokenV2
+from volstore.core.joining.storage_class import AddStorageClass
 from volstore.core.legacy.commands import (
     AdoptRestore,
     ClaimVolume,
@@ -390,6 +391,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (PutJoinTokenV2("id", b"hash", "node", SECOND, ("fencing",)), set()),
     (JoinServer("s4", "id", b"hash"), {"as server"}),
     (JoinNode("h", "new", b"own", "id", b"hash", *[ParsedPolicy("", parse_policy(""))] * 2), {"as node"}),
+    (AddStorageClass("nfs"), {"as node"}),
     (OfferSession("read", b"hash"), {"read"}),
     (OpenSession(b"none", "id", b"hash", 1), set(CALLERS)),
 ]

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import socket
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any
 
 import click
@@ -25,49 +22,10 @@ from volstore.cli.common.output import (
     table,
 )
 from volstore.cli.common.paging import NOT_PAGED, Paging, list_options
+from volstore.cli.nodes.plugin_dir import plugin_dir
 from volstore.cli.nodes.plugin_lvm import plugin_lvm
 from volstore.cli.volumes.views import show_allocations
 from volstore.client import HttpError, SyncClient, segment
-
-# `volstore plugin dir`: runs the small CSI plugin that comes with volstore.
-
-
-@click.command(
-    "dir", cls=SingleDash, examples=["volstore plugin dir /srv/volumes --socket=/run/dir/csi.sock --node-id=host-1"]
-)
-@click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
-@click.option(
-    "--socket",
-    "socket_path",
-    type=click.Path(path_type=Path),
-    default=Path("/run/volstore/plugins/dir/csi.sock"),
-    show_default=True,
-    help="The socket that it listens on.",
-)
-@click.option("--node-id", default=socket.gethostname, show_default="the host's name", help="Its name for this host.")
-@click.option("--shared", is_flag=True, help="All hosts see the same DIRECTORY (a network file system).")
-def plugin_dir(directory: Path, socket_path: Path, node_id: str, shared: bool) -> None:
-    """Run a CSI plugin whose volumes are in DIRECTORY.
-
-    Each directory in it is a volume with a file system, which the plugin bind mounts. Each NAME.img is a block device,
-    which it attaches as a loop device. The name is the volume's external ID. Mounting needs root. It also creates,
-    grows, copies and deletes volumes, and takes snapshots.
-
-    Mount flags are those of a bind mount, such as ro, noexec, nosuid, nodev and noatime; others are refused.
-    """
-    from volstore.csi.dir_plugin.plugin import DirPlugin
-    from volstore.csi.dir_plugin.serving import serve
-
-    if os.geteuid() != 0:
-        complain("Warning: without root it answers questions about itself, but mounts nothing")
-    try:
-        directory.mkdir(mode=0o711, parents=True, exist_ok=True)
-        socket_path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
-        plugin = DirPlugin(directory, node_id, shared=shared)
-        asyncio.run(serve(plugin.answers(), socket_path, ready=lambda: echo(f"Serving {directory} at {socket_path}")))
-    except OSError as error:
-        raise Failed(f"Error: {error.filename or socket_path}: {error.strerror or error}") from None
-
 
 # `volstore plugin status`: the registry's plugins and their health.
 

@@ -45,7 +45,7 @@ def setup() -> None:
     \b
     s1$ volstore setup server      # prints the lines for the other machines
     s2$ volstore setup server --join TOKEN
-    h1$ volstore setup node --join TOKEN --plugin nfs=/run/nfs/csi.sock
+    h1$ volstore setup node --join TOKEN --nfs nas:/export/volumes
 
     A machine may be both. `volstore setup remove` undoes both. Each command is safe to repeat, and never
     overwrites a secret.
@@ -94,9 +94,28 @@ def server(
 
 
 @setup.command(
-    examples=["volstore setup node --join TOKEN --plugin nfs=/run/nfs/csi.sock", "volstore setup node --plugin dir"]
+    examples=[
+        "volstore setup node --join TOKEN --nfs nas:/export/volumes",
+        "volstore setup node --join TOKEN --shared-dir ceph=/mnt/cephfs/volumes",
+        "volstore setup node --join TOKEN --plugin ebs=/run/ebs/csi.sock",
+        "volstore setup node --plugin dir",
+    ]
 )
 @_join
+@click.option(
+    "--nfs",
+    "exports",
+    metavar="[ID=]HOST:/PATH",
+    multiple=True,
+    help="Keep volumes in this NFS export. The plugin and its class are called ID. [ID: nfs]",
+)
+@click.option(
+    "--shared-dir",
+    "shared_directories",
+    metavar="[ID=]PATH",
+    multiple=True,
+    help="Keep volumes in this folder, which you mount on every node (CephFS, GlusterFS). [ID: shared]",
+)
 @click.option(
     "--plugin",
     "plugins",
@@ -107,16 +126,31 @@ def server(
 @_name
 @_directory
 @_dry_run
-def node(join: str | None, plugins: tuple[str, ...], name: str | None, directory: Path | None, dry_run: bool) -> None:
+def node(
+    join: str | None,
+    exports: tuple[str, ...],
+    shared_directories: tuple[str, ...],
+    plugins: tuple[str, ...],
+    name: str | None,
+    directory: Path | None,
+    dry_run: bool,
+) -> None:
     """Start a node agent that mounts the cluster's volumes on this machine.
 
     The node may mount the volumes of the namespace default, and create them from classes. The command line on this
-    machine gets a context that may read. On a node, repeat it without --join to add a plugin.
+    machine gets a context that may read. On a node, repeat it to add a plugin.
+
+    With --nfs or --shared-dir, the sizes of volumes aren't enforced, and a snapshot is a copy of all files. The join
+    token lets the first such node give the cluster a class for that storage.
     """
+    from volstore.cli.setup import shared_storage
     from volstore.cli.setup.machine import Machine
     from volstore.cli.setup.node import NodeSetup
+    from volstore.cli.setup.storage import Storage
 
-    steps = NodeSetup(Machine(directory), _token(join, "node"), name, _own_name(name), plugins)
+    machine = Machine(directory)
+    storages: list[Storage] = [*shared_storage.from_options(machine, exports, shared_directories)]
+    steps = NodeSetup(machine, _token(join, "node"), name, _own_name(name), plugins, storages)
     if dry_run:
         steps.plan()
     else:

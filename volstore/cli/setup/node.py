@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import click
@@ -14,10 +15,12 @@ from volstore.cli.common.output import Failed, complain, echo
 from volstore.cli.setup.joining import check_cluster, context_file, join, keep_context, urls
 from volstore.cli.setup.machine import Machine, secret_in, show_plan, write, write_key, write_once
 from volstore.cli.setup.services import Service, services_of, wait_for
+from volstore.cli.setup.storage import Storage, give_class, topologies_of
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.common.join_token import JoinToken
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import Unreadable, parse_toml, read_text
+from volstore.csi.dir_plugin import identity as dir_identity
 from volstore.formats.toml import toml
 from volstore.linux import mountinfo
 from volstore.node.host import state_dir
@@ -35,7 +38,13 @@ class NodeSetup:
     """Its methods raise Failed. `name` is the given one, if any."""
 
     def __init__(
-        self, machine: Machine, token: JoinToken | None, name: str | None, default_name: str, plugins: Sequence[str]
+        self,
+        machine: Machine,
+        token: JoinToken | None,
+        name: str | None,
+        default_name: str,
+        plugins: Sequence[str],
+        storages: Sequence[Storage] = (),
     ) -> None:
         self._machine, self._token, self._given_name, self._name = machine, token, name, name or default_name
         self._services = services_of(machine)
@@ -46,6 +55,10 @@ class NodeSetup:
         """Not for a socket at the same path: that is the user's own plugin, perhaps on a shared directory."""
         dir_socket = str(machine.run / "plugins/dir/csi.sock")
         self._plugins = _sockets([f"dir={dir_socket}" if one == DIR_PLUGIN else one for one in plugins])
+        self._storages = storages
+        ids = [*self._plugins, *(storage.plugin_id for storage in storages)]
+        if twice := next((id for id in ids if ids.count(id) > 1), None):
+            raise click.UsageError(f"two plugins have the ID {twice}: give each its own, as in ID=…")
         self._agent = Service("volstore-node", ("node", "run", "--config", str(self._settings)))
         self._dir = Service("volstore-dir", ("plugin", "dir", str(machine.lib / "volumes"), "--socket", dir_socket))
 
@@ -59,30 +72,64 @@ class NodeSetup:
             echo(f"Would change the plugins in {self._settings}")
         else:
             show_plan([self._settings])
+        show_plan(file for storage in self._storages for file in storage.files())
         echo(f"Would keep a context in {context_file(self._machine)}")
-        self._services.plan([self._dir, self._agent] if self._runs_dir else [self._agent])
+        self._services.plan(
+            [*[self._dir] * self._runs_dir, *(storage.service for storage in self._storages), self._agent]
+        )
+        for storage in self._storages:
+            echo(f"Would check the storage of plugin {storage.plugin_id}, and give it a class unless it has one")
 
     def run(self) -> None:
         if os.geteuid() != 0:
             raise Failed("Error: a node mounts file systems: run this as root")
         self._services.check(self._agent)
+        if self._storages:
+            self._check()  # this is quicker than asking the storage
+        for storage in self._storages:
+            storage.check()
         with self._machine.changing():
             present = self._check()
             if self._token is not None and (present is None or not self._is_known(present)):
                 self._join(self._token, present)
-            if present is not None and (changed := self._with_plugins(present)) is not None:
+            present = self._load()
+            changed = self._with_plugins(present)
+            restarts = [storage.prepare(topologies_of(self._client(present), storage)) for storage in self._storages]
+            if changed is not None:
                 write(self._settings, changed)
             settings = self._load()
             self._services.install()
             if self._runs_dir:
+                node_id = state_dir.load_identity(self._state).id
+                dir_identity.give(self._machine.lib / "volumes", f"{settings.name}-{node_id[:8]}")
                 self._services.start(self._dir)
+            for storage, again in zip(self._storages, restarts, strict=True):
+                self._services.start(storage.service, again=again)
             # Again, as it may run with older settings. Its volumes stay mounted.
             self._services.start(self._agent, again=True)
             wait_for(self._services, self._agent, lambda: _why_unregistered(settings))
-            servers = read_text(self._state / "servers").strip().split(",")
-            keep_context(self._machine, "node", servers, secret_in(self._secret))
+            keep_context(self._machine, "node", self._servers(), secret_in(self._secret))
+            for storage in self._storages:
+                wait_for(self._services, storage.service, partial(_why_unhealthy, settings, storage.plugin_id))
         echo(f"{settings.name} is a node of the cluster")
         _show_plugins(settings)
+        for storage in self._storages:
+            give_class(self._client(settings), self._class_maker(settings), storage.plugin_id)
+
+    def _servers(self) -> list[str]:
+        return read_text(self._state / "servers").strip().split(",")
+
+    def _client(self, settings: NodeSettings, secret: str | None = None) -> SyncClient:
+        """With the node's own token, unless a `secret` is given."""
+        known = self._servers() if (self._state / "servers").exists() else []
+        servers = ",".join(dict.fromkeys([*known, *settings.servers]))
+        return SyncClient(Connection(servers, secret or secret_in(self._secret), cacert=str(self._machine.ca)))
+
+    def _class_maker(self, settings: NodeSettings) -> SyncClient | None:
+        """With a token that may make a class: that of a server on this machine, or else the join token."""
+        if (admin_token := self._machine.etc / "admin-token").exists():
+            return self._client(settings, secret_in(admin_token))
+        return None if self._token is None else self._client(settings, self._token.secret)
 
     def _check(self) -> NodeSettings | None:
         """The present settings, if there are any."""
@@ -100,6 +147,13 @@ class NodeSetup:
             raise Failed(f"Error: {self._settings} is not from this command, and is left as it is")
         elif self._given_name not in (None, present.name):
             raise Failed(f"Error: this machine is a node already, whose --name is {present.name}")
+        for storage in self._storages:
+            other = present.plugins.get(storage.plugin_id) if present is not None else None
+            if other is not None and other.socket != storage.socket:
+                raise Failed(
+                    f"Error: this node's plugin {storage.plugin_id} is the driver at {other.socket}: give this storage "
+                    "another ID, as in ID=STORAGE"
+                )
         return present
 
     def _load(self) -> NodeSettings:
@@ -155,7 +209,8 @@ class NodeSetup:
     def _with_plugins(self, present: NodeSettings) -> bytes | None:
         """The settings with the given plugins; None if they have them already."""
         sockets = {id: plugin.socket for id, plugin in present.plugins.items()}
-        if self._plugins.items() <= sockets.items():
+        wanted = self._plugins | {storage.plugin_id: storage.socket for storage in self._storages}
+        if wanted.items() <= sockets.items():
             return None
         try:
             text = read_text(self._settings)
@@ -165,7 +220,7 @@ class NodeSetup:
         plain = not any(isinstance(value, dict) for value in settings.values())
         if not plain or toml(_HEADING, settings).decode() != text:  # comments would get lost
             raise Failed(f"Error: {self._settings} was edited: add the plugin there, and restart volstore-node")
-        return toml(_HEADING, settings | {"plugins": _listed(sockets | self._plugins)})
+        return toml(_HEADING, settings | {"plugins": _listed(sockets | wanted)})
 
 
 def _sockets(plugins: Sequence[str]) -> dict[str, str]:
@@ -191,6 +246,10 @@ def _why_unregistered(settings: NodeSettings) -> str:
     return "" if status["Registered"] else str(status["Problem"])
 
 
+def _why_unhealthy(settings: NodeSettings, plugin_id: str) -> str:
+    return next(str(plugin["Description"]) for plugin in _status(settings)["Plugins"] if plugin["ID"] == plugin_id)
+
+
 def _show_plugins(settings: NodeSettings) -> None:
     end = time.monotonic() + _PLUGIN_SECONDS
     while not all(plugin["Healthy"] for plugin in _status(settings)["Plugins"]) and time.monotonic() < end:
@@ -202,4 +261,4 @@ def _show_plugins(settings: NodeSettings) -> None:
         else:
             complain(f"Warning: plugin {plugin['ID']} is used once it is healthy: {plugin['Description']}")
     if not plugins:
-        echo("It has no plugin yet: run `volstore setup node --plugin ID=SOCKET`, or `--plugin dir` without a driver")
+        echo("It has no plugin yet: repeat this command with --nfs, --lvm, --plugin ID=SOCKET or --plugin dir")

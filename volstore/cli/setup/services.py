@@ -263,8 +263,8 @@ def _stop_holds(name: str) -> None:
 
 
 def _sockets_of_own_plugins(run: Path) -> list[Path]:
-    """By the IDs that setup gives its plugins: other plugins may have their sockets beside them."""
-    return [path for name in ("dir", "nfs*", "lvm-*") for path in run.glob(f"plugins/{name}/csi.sock*")]
+    """By the IDs that setup gives them, as others may have sockets beside them. systemd removes a shared folder's."""
+    return [path for name in ("dir", "lvm-*") for path in run.glob(f"plugins/{name}/csi.sock*")]
 
 
 def _has_user() -> bool:

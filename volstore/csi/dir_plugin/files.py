@@ -1,6 +1,10 @@
 """Making, copying and removing files so that a crash leaves each whole or absent.
 
 Work in progress lies beside its place under a hidden name. The next call about that place removes what a crash left.
+
+In a shared folder, that call may come on another host while the first still works. No lock can keep the two apart, as
+a host may stall for any time. So a tree is only ever erased by the call that has renamed it away, and only ever
+published by a rename: of two renames of one tree, the storage lets just one succeed.
 """
 
 from __future__ import annotations
@@ -8,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import logging
 import os
 import secrets
 import shutil
@@ -15,7 +20,12 @@ import stat
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from volstore.linux import mountinfo, syscalls
+
 _PARTIAL, _TRASH = ".partial-", ".deleted-"
+_OF_THE_SYSTEM = frozenset(("/", "/etc", "/home", "/opt", "/run", "/srv", "/usr", "/var", "/var/lib"))
+
+log = logging.getLogger(__name__)
 
 
 async def run(*command: str | Path) -> str:
@@ -35,39 +45,99 @@ async def run(*command: str | Path) -> str:
 
 
 async def copy(source: Path, target: Path) -> None:
-    """With owners, links, attributes and holes. It is on the disk afterwards."""
+    """With owners, links, attributes and holes. It is on the disk afterwards. Raises OSError."""
+    inode = os.lstat(source).st_ino
     await run("cp", "--archive", "--one-file-system", "--reflink=auto", "--no-target-directory", source, target)
     await run("sync", "--file-system", target)
+    # `cp` doesn't miss the files that another host has erased ahead of it.
+    await asyncio.to_thread(forget_cache, source)
+    if os.lstat(source).st_ino != inode:
+        raise OSError(errno.ESTALE, "it was deleted while it was copied", str(source))
 
 
 @contextlib.asynccontextmanager
 async def making(place: Path) -> AsyncIterator[Path]:
-    """A path at which to make something. It moves to `place` unless the block raises."""
+    """A path at which to make something. It moves to `place` unless the block raises, or `place` is taken by then."""
     workshop = place.with_name(_PARTIAL + place.name)
-    await remove(workshop)
+    await asyncio.to_thread(_discard, workshop)
     workshop.mkdir(mode=0o700)
-    # The `cp` of a killed plugin may still run. It must never write into a later copy.
+    # The `cp` of a killed plugin, or of another host, may still run. It must never write into a later copy.
     new = workshop / secrets.token_hex(8)
     try:
         yield new
-        new.rename(place)
-        sync(place.parent)
+        _publish(new, place)
     finally:
-        await asyncio.to_thread(_erase, workshop)
+        await asyncio.to_thread(_clear_away, new)
+
+
+def must_be_free(place: Path) -> None:
+    """Raises FileExistsError if another host has made it meanwhile. The repeated call then finds it."""
+    forget_cache(place.parent)
+    if os.path.lexists(place):
+        raise FileExistsError(errno.EEXIST, "another call has made it meanwhile", str(place))
+
+
+def _publish(new: Path, place: Path) -> None:
+    """A rename would replace a file that another host has published a moment ago, with its data. A link doesn't."""
+    must_be_free(place)
+    if not (new.is_file() and _linked(new, place)):
+        new.rename(place)
+    sync(place.parent)
+
+
+def _linked(file: Path, place: Path) -> bool:
+    """False if the file system has no links."""
+    try:
+        os.link(file, place)
+    except OSError as error:
+        if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS):
+            raise
+        return False
+    return True
+
+
+def _clear_away(new: Path) -> None:
+    trash = _trash_of(new.parent)
+    if os.path.lexists(new):
+        _move(new, trash)
+    _erase(trash)
+    with contextlib.suppress(OSError):  # another host works in it, or has removed it
+        new.parent.rmdir()
+
+
+def _discard(workshop: Path) -> None:
+    """Remove unfinished work. Each piece is renamed by itself: a client of NFS follows a directory that another host
+    has renamed, and could publish a piece from there while it is being erased."""
+    trash = _trash_of(workshop)
+    if workshop.exists():
+        for piece in list(workshop.iterdir()):
+            _move(piece, trash)
+        workshop.rmdir()
+        sync(workshop.parent)
+    _erase(trash)
 
 
 async def remove(path: Path) -> None:
-    """Remove a file or a tree, if it exists. It leaves its place at once, before the first await."""
+    """Remove a file or a tree, if it exists, and unfinished work on it. It leaves its place before the first await."""
     await asyncio.to_thread(_erase, _moved_to_trash(path))
+    await asyncio.to_thread(_discard, path.with_name(_PARTIAL + path.name))
 
 
 def _moved_to_trash(path: Path) -> Path:
-    trash = path.with_name(_TRASH + path.name)
+    trash = _trash_of(path)
     if os.path.lexists(path):
-        trash.mkdir(mode=0o700, exist_ok=True)
-        path.rename(trash / secrets.token_hex(8))
+        _move(path, trash)
         sync(path.parent)
     return trash
+
+
+def _trash_of(path: Path) -> Path:
+    return path.with_name(_TRASH + path.name)
+
+
+def _move(path: Path, trash: Path) -> None:
+    trash.mkdir(mode=0o700, exist_ok=True)
+    path.rename(trash / secrets.token_hex(8))
 
 
 def _erase(path: Path) -> None:
@@ -79,7 +149,7 @@ def _erase(path: Path) -> None:
 
 def write(path: Path, data: bytes) -> None:
     """Replace a small file."""
-    new = path.with_name(f"{path.name}.new")
+    new = path.with_name(f"{path.name}.{secrets.token_hex(4)}")  # another host may write it at the same time
     new.write_bytes(data)
     sync(new)
     new.replace(path)
@@ -92,6 +162,33 @@ def sync(path: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
+
+
+def forget_cache(path: Path) -> None:
+    """Let this host see what other hosts have done in the path's file system. Raises OSError.
+
+    For up to a minute, a client of NFS believes that a name is still missing, or still means the same file. The export
+    stays mounted while a volume is on another host, so a service that came back would miss files that were made there.
+    """
+    holder = mountinfo.read().holding(str(path))
+    if holder is not None and holder.fs_type in mountinfo.NFS_TYPES:
+        syscalls.reconfigure(holder.point)
+
+
+def close_to_others(folder: Path) -> None:
+    """Let only the folder's owner in. Otherwise every user of the host could read the volumes, and run a set-user-ID
+    program that a container has put there."""
+    mode = stat.S_IMODE(folder.stat().st_mode)
+    if not mode & 0o077:
+        return
+    try:
+        if mode & stat.S_ISVTX or str(folder.resolve()) in _OF_THE_SYSTEM:
+            raise OSError(errno.EPERM, "other programs need it; give the plugin a folder of its own")
+        folder.chmod(0o700)
+        if folder.stat().st_mode & 0o077:
+            raise OSError(errno.EPERM, "its file system keeps no modes; mount it below a directory that is closed")
+    except OSError as error:
+        log.warning("Warning: other users can enter %s, which can't be closed: %s", folder, error.strerror)
 
 
 def measure(directory: Path) -> tuple[int, int]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import os
 import tempfile
 from collections.abc import Callable, Iterator
@@ -13,11 +14,14 @@ from typing import Any, NamedTuple, TypeVar
 
 from volstore.csi.dir_plugin import files, volumes
 from volstore.csi.dir_plugin.serving import Answer, Refusal
+from volstore.csi.dir_plugin.shared_folder import SharedFolder
 from volstore.csi.dir_plugin.snapshots import Snapshot, Snapshots, snapshot_id
 from volstore.csi.dir_plugin.volumes import Content, Range, Volumes, is_block, kind_of, size_of
 from volstore.linux import mountinfo, syscalls
 
-# Capabilities: the plugin delivers what CSI's VolumeCapability asks for, or refuses.
+log = logging.getLogger(__name__)
+
+# What CSI's VolumeCapability asks for.
 
 
 _ATIME = frozenset(("noatime", "relatime"))
@@ -36,10 +40,12 @@ a restriction of the directory's own mount, or of another flag."""
 
 
 class Capability(NamedTuple):
-    """`flags`: known mount flags, in order; "ro" is among them if the access mode allows no writer."""
+    """`flags`: known mount flags, in order; "ro" is among them if the access mode allows no writer. `ignored`: the
+    positions of the flags that mean nothing to a bind mount, counted from 1."""
 
     block: bool
     flags: tuple[str, ...]
+    ignored: tuple[int, ...] = ()
 
     def options(self, inherited: frozenset[str]) -> frozenset[str]:
         """The options of a bind mount of something that has the `inherited` ones."""
@@ -69,12 +75,10 @@ def capability_of(stated: dict[str, Any] | None, *, read_only: bool = False) -> 
     if not isinstance(mode, str):
         raise Unsupported(f"access mode {mode} is unknown")
     flags = [flag.strip() for listed in stated.get("mount", {}).get("mount_flags", ()) for flag in listed.split(",")]
-    for number, flag in enumerate(flags, 1):
-        if flag and flag not in _FLAGS:  # It isn't shown: a flag may hold a password.
-            raise Unsupported(f"mount flag {number} is none that a directory can have: {', '.join(sorted(_FLAGS))}")
+    ignored = tuple(number for number, flag in enumerate(flags, 1) if flag and flag not in _FLAGS)
     if read_only or mode.endswith("READER_ONLY"):
         flags.append("ro")
-    return Capability("block" in stated, tuple(filter(None, flags)))
+    return Capability("block" in stated, tuple(flag for flag in flags if flag in _FLAGS), ignored)
 
 
 # The calls.
@@ -82,6 +86,16 @@ def capability_of(stated: dict[str, Any] | None, *, read_only: bool = False) -> 
 
 NAME = "dir.csi.volstore"
 TOPOLOGY_KEY = f"{NAME}/node"
+FOLDER_KEY = f"{NAME}/folder"
+PROBE_SECONDS = 4.0
+"""How long a probe waits for a shared folder. The node agent waits five seconds for a probe."""
+CHECK_SECONDS = 20.0
+"""How long another call waits for a shared folder, before it has changed anything."""
+_IN_THE_FOLDER = (
+    *("CreateVolume", "DeleteVolume", "ValidateVolumeCapabilities", "ListVolumes", "ControllerExpandVolume"),
+    *("CreateSnapshot", "DeleteSnapshot", "ListSnapshots", "NodeStageVolume", "NodeExpandVolume"),
+)
+"""The calls that must see what other hosts have done in a shared folder."""
 _AFTER = "after:"
 """A page's token is this and the last ID, so it stays valid while volumes come and go."""
 _CONFIRMED = ("volume_capabilities", "volume_context", "parameters")
@@ -92,13 +106,18 @@ class DirPlugin:
     """Serves the volumes below `root` on the node `node_id`.
 
     `shared`: the directory is the same on all nodes (a network file system), so that volumes aren't bound to this one.
+    If the shared folder has an ID, volumes are bound to the nodes that have a folder with that ID.
     """
 
-    def __init__(self, root: Path, node_id: str, *, shared: bool = False) -> None:
+    def __init__(self, root: Path, node_id: str, *, shared: bool | SharedFolder = False) -> None:
         self.volumes = Volumes(root)
         self.snapshots = Snapshots(root)
         self.node_id = node_id
-        self.shared = shared
+        self.shared = SharedFolder(root) if shared is True else shared or None
+        self._place = {TOPOLOGY_KEY: node_id} if self.shared is None else {}
+        """The segments of the topology; none for a shared folder without an ID."""
+        if self.shared is not None and self.shared.id:
+            self._place = {FOLDER_KEY: self.shared.id}
         self.stages = True
         """Whether callers must stage a volume first."""
         self._attaching = asyncio.Lock()
@@ -108,7 +127,7 @@ class DirPlugin:
 
     def answers(self) -> dict[str, Answer]:
         """The served calls by name."""
-        return {
+        answers: dict[str, Answer] = {
             "GetPluginInfo": self.get_plugin_info,
             "GetPluginCapabilities": self.get_plugin_capabilities,
             "Probe": self.probe,
@@ -130,6 +149,25 @@ class DirPlugin:
             "NodeExpandVolume": self.node_expand_volume,
             "NodeGetVolumeStats": self.node_get_volume_stats,
         }
+        if self.shared is not None:
+            for name in (*_IN_THE_FOLDER, "NodePublishVolume", "NodeGetVolumeStats"):
+                answers[name] = partial(self._in_shared_folder, answers[name], fresh=name in _IN_THE_FOLDER)
+        return answers
+
+    async def _in_shared_folder(self, answer: Answer, request: dict[str, Any], *, fresh: bool) -> dict[str, Any]:
+        await self._reach_folder(fresh=fresh)
+        return await answer(request)
+
+    async def _reach_folder(self, *, fresh: bool) -> None:
+        """Raises Refusal unless a shared folder is there and answers. `fresh`: also drop what this host has cached."""
+        if self.shared is None:
+            return
+        try:
+            await self.shared.check(CHECK_SECONDS)
+        except TimeoutError as error:
+            raise Refusal("UNAVAILABLE", str(error)) from None
+        if fresh:
+            await asyncio.to_thread(files.forget_cache, self.shared.path)
 
     async def get_plugin_info(self, request: dict[str, Any]) -> dict[str, Any]:
         from importlib.metadata import version  # imported here, as it takes half as long as all other imports
@@ -137,11 +175,20 @@ class DirPlugin:
         return {"name": NAME, "vendor_version": version("volstore")}
 
     async def get_plugin_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
-        services = ["CONTROLLER_SERVICE"] + ([] if self.shared else ["VOLUME_ACCESSIBILITY_CONSTRAINTS"])
+        services = ["CONTROLLER_SERVICE"] + (["VOLUME_ACCESSIBILITY_CONSTRAINTS"] if self._place else [])
         expansion = {"volume_expansion": {"type": "ONLINE"}}
         return {"capabilities": [*({"service": {"type": service}} for service in services), expansion]}
 
     async def probe(self, request: dict[str, Any]) -> dict[str, Any]:
+        try:
+            if self.shared is not None:
+                await self.shared.check(PROBE_SECONDS)
+        except TimeoutError as error:
+            raise Refusal("DEADLINE_EXCEEDED", str(error)) from None
+        except Refusal as refusal:
+            # The node agent gives no volume up while its plugin is unhealthy, and that needs no folder.
+            if self.shared is None or not await self.shared.is_unmounted_for_shutdown():
+                raise Refusal("FAILED_PRECONDITION", refusal.text) from None
         return {"ready": {"value": True}}
 
     async def controller_get_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -154,13 +201,10 @@ class DirPlugin:
         return _rpcs("STAGE_UNSTAGE_VOLUME", "EXPAND_VOLUME", "GET_VOLUME_STATS", "VOLUME_CONDITION")
 
     async def node_get_info(self, request: dict[str, Any]) -> dict[str, Any]:
-        return {"node_id": self.node_id, **({} if self.shared else {"accessible_topology": self._topology()})}
-
-    def _topology(self) -> dict[str, Any]:
-        return {"segments": {TOPOLOGY_KEY: self.node_id}}
+        return {"node_id": self.node_id, **({"accessible_topology": {"segments": self._place}} if self._place else {})}
 
     def _described(self, path: Path) -> dict[str, Any]:
-        reach = {} if self.shared else {"accessible_topology": [self._topology()]}
+        reach = {"accessible_topology": [{"segments": self._place}]} if self._place else {}
         return {"volume_id": path.name, "capacity_bytes": size_of(path), **reach}
 
     async def create_volume(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -172,8 +216,9 @@ class DirPlugin:
             raise Refusal("INVALID_ARGUMENT", "there are no mutable_parameters here")
         block, wanted, source = kinds.pop(), _range(request), request.get("volume_content_source")
         requisite = request.get("accessibility_requirements", {}).get("requisite")
-        if requisite and not self.shared and self.node_id not in map(_node_of, requisite):
-            raise Refusal("RESOURCE_EXHAUSTED", f"volumes are made on {self.node_id} only, which isn't requisite")
+        if requisite and not any(self._place.items() <= _segments(topology).items() for topology in requisite):
+            place = ", ".join(self._place.values())
+            raise Refusal("RESOURCE_EXHAUSTED", f"volumes are made on {place} only, which isn't requisite")
         origin, find = self._source(source) if source is not None else ("", lambda: None)
         with self._changing(*(f"volume {id}" for id in volumes.ids_for(name)), reading=origin):
             path = self.volumes.made(name, block=block, wanted=wanted, source=origin)
@@ -264,6 +309,9 @@ class DirPlugin:
     async def node_unstage_volume(self, request: dict[str, Any]) -> dict[str, Any]:
         volume_id = _volume_id(request)
         _path(request, "staging_target_path")
+        if self.shared is not None and not is_block(Path(volume_id)):
+            return {}  # staging has done nothing for a directory, and the folder may be away
+        await self._reach_folder(fresh=False)
         path = self.volumes.find(volume_id)
         if is_block(path):
             async with self._attaching:
@@ -273,6 +321,8 @@ class DirPlugin:
                 if any(mount.fs_type == "devtmpfs" and mount.root in names for mount in table):
                     raise Refusal("FAILED_PRECONDITION", f"{path.name} is still published")
                 await volumes.detach(path)
+            if self.shared is not None:
+                await asyncio.to_thread(files.sync, path)  # the next host must find all that was written
         return {}
 
     async def node_publish_volume(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -281,6 +331,8 @@ class DirPlugin:
         path = self._fitting(volume_id, capability)
         if self.stages and not request.get("staging_target_path"):
             raise Refusal("FAILED_PRECONDITION", "staging_target_path is missing")
+        for number in capability.ignored:  # The flag isn't shown: it may hold a password.
+            log.warning("Warning: mount flag %d of %s means nothing to a bind mount, and is ignored", number, volume_id)
         if not is_block(path):
             _show(path, target, capability)
             return {}
@@ -292,7 +344,10 @@ class DirPlugin:
 
     async def node_unpublish_volume(self, request: dict[str, Any]) -> dict[str, Any]:
         _volume_id(request)
-        _hide(_path(request, "target_path"))
+        target = _path(request, "target_path")
+        if self.shared is not None:
+            await _write_back(target)
+        _hide(target)
         return {}
 
     async def node_expand_volume(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -315,7 +370,8 @@ class DirPlugin:
         size = size_of(path)
         if is_block(path):
             return {"usage": [{"unit": "BYTES", "total": size}], "volume_condition": {}}
-        (used, inodes), holder = await asyncio.to_thread(files.measure, path), os.statvfs(path)
+        used, inodes = await asyncio.to_thread(files.measure, path)
+        holder = await asyncio.to_thread(os.statvfs, path)
         room = holder.f_bavail * holder.f_frsize
         room = max(0, min(room, size - used)) if size else room
         usage = [
@@ -365,6 +421,17 @@ def _make_point(point: Path, *, block: bool) -> None:
         os.close(os.open(point, os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC, 0o600))
     else:
         point.mkdir(mode=0o755, exist_ok=True)
+
+
+async def _write_back(target: Path) -> None:
+    """Send the server of a network file system all that this host still has to write. Removing a bind mount doesn't,
+    so the pages of a mapped file could arrive after the next host has begun to write."""
+    shown = mountinfo.read().at(str(target))
+    if shown and shown[-1].device.startswith("0:") and shown[-1].fs_type != "devtmpfs":
+        try:
+            await files.run("sync", "--file-system", target)
+        except OSError as error:  # A dead mount can write nothing any more, and must be able to leave.
+            log.warning("Warning: %s", error.strerror)
 
 
 def _hide(target: Path) -> None:
@@ -425,9 +492,9 @@ def _capabilities(request: dict[str, Any]) -> list[Capability]:
     return [capability_of(stated) for stated in request["volume_capabilities"]]
 
 
-def _node_of(topology: dict[str, Any]) -> str | None:
+def _segments(topology: dict[str, Any]) -> dict[str, str]:
     """The keys of a topology ignore case."""
-    return next((value for key, value in topology.get("segments", {}).items() if key.lower() == TOPOLOGY_KEY), None)
+    return {key.lower(): value for key, value in topology.get("segments", {}).items()}
 
 
 def _path(request: dict[str, Any], name: str) -> Path:

@@ -161,6 +161,7 @@ class Volumes:
                 new.mkdir(mode=0o755)
             if block:
                 _resize(new, size)
+            files.must_be_free(path)  # the note may be that of another host's volume by now
             _write_note(path, _Note(0 if block else size, source))
         return path
 

@@ -1,0 +1,50 @@
+"""What the node agent makes of real kernels' mounts: SMB and FUSE with several volumes, and an ext4 that fails."""
+
+import pytest
+
+from tests.machines.cluster import until
+from tests.machines.test_nfs import check_that_only_the_used_volume_stays
+
+_SHARE = "[global]\nmap to guest = Bad User\nload printers = no\n[volumes]\npath = /smb\nwritable = yes\n"
+_SHARE += "guest ok = yes\nforce user = root\n"
+# The node agent's probe, by itself: none of volstore's own plugins mounts a whole LUN.
+_PROBE = """
+import asyncio
+from volstore.linux import mountinfo
+from volstore.node.host import probes
+print(*(fault.text for fault in asyncio.run(probes.faults(mountinfo.read(), ["/mnt/ext4"], [])).values()))
+"""
+
+
+@pytest.mark.parametrize("kind", ["smb", "fuse"])
+def test_volumes_of_one_share_are_told_apart(cluster, kind):
+    a = cluster.node("a")
+    a.sh(f"mkdir -p /{kind} /mnt/{kind}")
+    if kind == "smb":
+        a.write("/etc/samba/smb.conf", _SHARE)
+        a.sh("systemctl start smbd; mount -t cifs -o guest,dir_mode=0700 //127.0.0.1/volumes /mnt/smb")
+    else:
+        a.sh("bindfs /fuse /mnt/fuse")
+    cluster.node("a", f"--shared-dir {kind}=/mnt/{kind}")
+    for name in (f"{kind}1", f"{kind}2"):
+        cluster.sh(f"volstore volume create {name} --class {kind}")
+        a.sh(f"volstore mount {name} /srv/{name}; touch /srv/{name}/of-{name}")
+    assert a.sh(f"ls /srv/{kind}2") == f"of-{kind}2\n"
+    check_that_only_the_used_volume_stays(a, f"{kind}1", f"{kind}2")
+
+
+def test_an_ext4_that_refuses_writes_is_noticed(cluster):
+    a = cluster.guest("a")
+    target = cluster.lab.lun("fails")
+    device = cluster.log_in(a, "fails")
+    a.write("/run/probe.py", _PROBE)
+    a.sh(f"mkfs.ext4 -q {device}; mkdir /mnt/ext4; mount {device} /mnt/ext4")
+    # An error that the file system has got over is no fault.
+    a.sh(f"echo harmless >/sys/fs/ext4/$(basename $(realpath {device}))/trigger_fs_error; touch /mnt/ext4/f; sync")
+    assert a.sh("/opt/volstore/bin/python /run/probe.py") == "\n"
+
+    cluster.lab.tgtadm(f"-m logicalunit -o update -t {target} -l 1 --params readonly=1")
+    until(lambda: "Read-only file system" in a.run("touch /mnt/ext4/$RANDOM; sync").stdout, "ext4 gives up")
+    cluster.lab.tgtadm(f"-m logicalunit -o update -t {target} -l 1 --params readonly=0")
+    assert "has become read-only" in a.sh("/opt/volstore/bin/python /run/probe.py")
+    a.sh("umount /mnt/ext4")

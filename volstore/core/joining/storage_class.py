@@ -1,0 +1,82 @@
+"""The class that `volstore setup node` makes for one of volstore's own plugins.
+
+Only management tokens may write classes, because a class lends its secrets, and lets every node create disks. A machine
+that joins has only a join token for nodes. So that token may ask for one thing: a class with fixed content, for one of
+volstore's own plugins that has no class yet. It can't change a class, or open another driver's storage to the nodes.
+"""
+
+from __future__ import annotations
+
+from volstore.common import refusals
+from volstore.core.acl.callers import Rights
+from volstore.core.classes.commands import MOST_CLASSES
+from volstore.core.classes.rows import GuardedClass
+from volstore.core.classes.rules import class_refusal
+from volstore.core.commands import Command, Declaration
+from volstore.core.history.changes import REQUEST
+from volstore.core.joining.commands import CONTROLLER, NODE_TYPES
+from volstore.core.rules import Refusal, quoted
+from volstore.core.state import State
+from volstore.core.volumes.rows import Capability
+
+_DEFAULT_SIZES = {"dir.csi.volstore": 0, "lvm.csi.volstore": 10 * 2**30}
+"""By provider. A directory needs no size, as none is enforced."""
+_KEEP_DELETED = 24 * 3600 * 10**9
+
+
+class AddStorageClass(Command, frozen=True, tag="add-storage-class"):
+    """Give a plugin a class of the plugin's name, unless it has a class."""
+
+    plugin_id: str
+
+
+def may_add(rights: Rights) -> bool:
+    """A join token for nodes that may not be controllers is for machines that the operator trusts less."""
+    withheld = NODE_TYPES.get(rights.token.type) if rights.token is not None else None
+    return rights.acl.management or (withheld is not None and CONTROLLER not in withheld)
+
+
+def _add(state: State, command: AddStorageClass) -> Refusal | None:
+    plugin_id = command.plugin_id
+    if any(row.plugin_id == plugin_id for row in state.classes):
+        return None
+    plugin = state.plugin_row(plugin_id)
+    if plugin is None or not plugin.present or not plugin.provider:
+        return Refusal(400, f"validation: no node has reported the plugin {quoted(plugin_id)}", refusals.NO_PLUGIN)
+    providers = {instance.provider for _, instance in state.controller_instances(plugin_id)} - {""}
+    if providers != {plugin.provider} or plugin.provider not in _DEFAULT_SIZES:
+        return Refusal(409, f"plugin {plugin_id} is not one of volstore's own: write its class with `class apply`")
+    if state.classes.get(plugin_id) is not None:
+        return Refusal(409, f"the class {plugin_id} belongs to another plugin: write one with `class apply`")
+    if state.classes and plugin_id == "default":
+        return Refusal(409, "a class `default` would take new volumes from the other classes: write it yourself")
+    if len(state.classes) >= MOST_CLASSES:
+        return Refusal(409, f"there are {MOST_CLASSES} classes, and {plugin_id} would be one more")
+    row = GuardedClass(
+        name=plugin_id,
+        description="made by volstore setup",
+        namespaces=("*",),
+        plugin_id=plugin_id,
+        capabilities=(Capability("single-node-writer", "file-system"),),
+        default_size=_DEFAULT_SIZES[plugin.provider],
+        keep_deleted=_KEEP_DELETED,
+        create_index=state.index,
+        modify_index=state.index,
+    )
+    if (refusal := class_refusal(row)) is None:
+        state.classes.store(row)
+    return refusal
+
+
+Declaration(
+    AddStorageClass,
+    apply=_add,
+    level=10,
+    may=lambda state, rights, command: may_add(rights),
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=lambda command: [command.plugin_id],
+    fresh_time=None,
+    fall_back=None,
+)

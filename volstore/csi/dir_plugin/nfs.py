@@ -1,0 +1,57 @@
+"""Mounts an NFS export with the kernel's client.
+
+The plugin does this itself, and not a unit of systemd. A mount unit would fail for good if the server is late at boot,
+and ordering the plugin after it makes a cycle, as network mounts come after volstore-holds.service.
+"""
+
+from __future__ import annotations
+
+import errno
+import ipaddress
+import os
+import posixpath
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+from volstore.linux import syscalls
+
+MOUNT_SECONDS = 60.0
+_OPTIONS = "hard,retry=0"
+"""With a soft mount, writes would be lost when the server is away for long. /etc/nfsmount.conf may add options."""
+_EXPORT = re.compile(r"(?:\[(?P<address>[^\]]+)\]|[A-Za-z0-9_][A-Za-z0-9_.-]*):(?P<path>/[^\x00-\x1f]*)")
+
+
+def parse_export(text: str) -> str:
+    """HOST:/PATH in its plain form. Raises ValueError."""
+    found = _EXPORT.fullmatch(text)
+    if found is None or text.startswith("nfs://"):
+        raise ValueError(f"{text!r} is no NFS export: write it as HOST:/PATH, or as [IPv6]:/PATH")
+    if found["address"]:
+        ipaddress.IPv6Address(found["address"])
+    return text[: found.start("path")] + posixpath.normpath("/" + found["path"].lstrip("/"))
+
+
+def program() -> str:
+    """The path of mount.nfs. Raises OSError."""
+    found = shutil.which("mount.nfs", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
+    if found is None:
+        raise OSError(errno.ENOENT, "there is no mount.nfs: install nfs-common (Debian, Ubuntu) or nfs-utils")
+    return found
+
+
+def mount(export: str, point: Path) -> None:
+    """Raises OSError, whose `strerror` says why."""
+    command = [program(), export, str(point), "-o", _OPTIONS]
+    try:
+        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=MOUNT_SECONDS)
+    except subprocess.TimeoutExpired:
+        raise OSError(errno.ETIMEDOUT, f"its server didn't answer within {MOUNT_SECONDS:g} s") from None
+    if done.returncode:
+        raise OSError(errno.EIO, " ".join(done.stderr.decode(errors="replace").split()) or "mount.nfs failed")
+
+
+def unmount(point: Path) -> None:
+    """Raises OSError."""
+    syscalls.unmount(str(point))
