@@ -45,7 +45,7 @@ async def test_an_empty_mount_point_is_not_taken_for_the_folder(folder):
 
     away = folder.rename(folder.with_name("away"))
     folder.mkdir()
-    assert (await refusal_of(calls["Probe"], {})).code == "FAILED_PRECONDITION"
+    assert (await refusal_of(calls["Probe"], {})).code == "UNAVAILABLE"
     for name in ("CreateVolume", "DeleteVolume", "ListVolumes", "DeleteSnapshot", "NodeStageVolume"):
         refusal = await refusal_of(calls[name], CREATE | {"volume_id": "v", "snapshot_id": "s"})
         assert (refusal.code, "isn't mounted" in refusal.text) == ("UNAVAILABLE", True)

@@ -10,13 +10,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from volstore.csi.dir_plugin import files, volumes
 from volstore.csi.dir_plugin.serving import Answer, Refusal
 from volstore.csi.dir_plugin.shared_folder import SharedFolder
 from volstore.csi.dir_plugin.snapshots import Snapshot, Snapshots, snapshot_id
 from volstore.csi.dir_plugin.volumes import Content, Range, Volumes, is_block, kind_of, size_of
+from volstore.csi.requests import page, path_in, required, rpcs, segments_of, size_range
 from volstore.linux import mountinfo, syscalls
 
 log = logging.getLogger(__name__)
@@ -96,10 +97,7 @@ _IN_THE_FOLDER = (
     *("CreateSnapshot", "DeleteSnapshot", "ListSnapshots", "NodeStageVolume", "NodeExpandVolume"),
 )
 """The calls that must see what other hosts have done in a shared folder."""
-_AFTER = "after:"
-"""A page's token is this and the last ID, so it stays valid while volumes come and go."""
 _CONFIRMED = ("volume_capabilities", "volume_context", "parameters")
-_Item = TypeVar("_Item")
 
 
 class DirPlugin:
@@ -180,25 +178,23 @@ class DirPlugin:
         return {"capabilities": [*({"service": {"type": service}} for service in services), expansion]}
 
     async def probe(self, request: dict[str, Any]) -> dict[str, Any]:
+        """While the folder is missing the answer is UNAVAILABLE, with which the node agent still gives volumes up. It
+        must: at a shutdown, systemd unmounts network file systems before the volumes are released."""
         try:
             if self.shared is not None:
                 await self.shared.check(PROBE_SECONDS)
         except TimeoutError as error:
             raise Refusal("DEADLINE_EXCEEDED", str(error)) from None
-        except Refusal as refusal:
-            # The node agent gives no volume up while its plugin is unhealthy, and that needs no folder.
-            if self.shared is None or not await self.shared.is_unmounted_for_shutdown():
-                raise Refusal("FAILED_PRECONDITION", refusal.text) from None
         return {"ready": {"value": True}}
 
     async def controller_get_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
-        return _rpcs(
+        return rpcs(
             *("CREATE_DELETE_VOLUME", "LIST_VOLUMES", "CLONE_VOLUME", "EXPAND_VOLUME"),
             *("CREATE_DELETE_SNAPSHOT", "LIST_SNAPSHOTS"),
         )
 
     async def node_get_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
-        return _rpcs("STAGE_UNSTAGE_VOLUME", "EXPAND_VOLUME", "GET_VOLUME_STATS", "VOLUME_CONDITION")
+        return rpcs("STAGE_UNSTAGE_VOLUME", "EXPAND_VOLUME", "GET_VOLUME_STATS", "VOLUME_CONDITION")
 
     async def node_get_info(self, request: dict[str, Any]) -> dict[str, Any]:
         return {"node_id": self.node_id, **({"accessible_topology": {"segments": self._place}} if self._place else {})}
@@ -208,7 +204,7 @@ class DirPlugin:
         return {"volume_id": path.name, "capacity_bytes": size_of(path), **reach}
 
     async def create_volume(self, request: dict[str, Any]) -> dict[str, Any]:
-        name = _required(request, "name")
+        name = required(request, "name")
         kinds = {capability.block for capability in _capabilities(request)}
         if len(kinds) > 1:
             raise Refusal("INVALID_ARGUMENT", "a volume is a block device or a file system, not both")
@@ -216,7 +212,7 @@ class DirPlugin:
             raise Refusal("INVALID_ARGUMENT", "there are no mutable_parameters here")
         block, wanted, source = kinds.pop(), _range(request), request.get("volume_content_source")
         requisite = request.get("accessibility_requirements", {}).get("requisite")
-        if requisite and not any(self._place.items() <= _segments(topology).items() for topology in requisite):
+        if requisite and not any(self._place.items() <= segments_of(topology).items() for topology in requisite):
             place = ", ".join(self._place.values())
             raise Refusal("RESOURCE_EXHAUSTED", f"volumes are made on {place} only, which isn't requisite")
         origin, find = self._source(source) if source is not None else ("", lambda: None)
@@ -228,7 +224,7 @@ class DirPlugin:
     def _source(self, source: dict[str, Any]) -> tuple[str, Callable[[], Content | None]]:
         """The source in words, and a way to find it: it may be gone by the time at which a call is repeated."""
         if "snapshot" in source:
-            id = _required(source["snapshot"], "snapshot_id")
+            id = required(source["snapshot"], "snapshot_id")
             return f"snapshot {id}", partial(self.snapshots.content, id)
         id = _volume_id(source.get("volume", {}))
         return _volume(id), partial(self.volumes.content, id)
@@ -264,7 +260,7 @@ class DirPlugin:
         return {"capacity_bytes": size_of(path), "node_expansion_required": is_block(path)}
 
     async def create_snapshot(self, request: dict[str, Any]) -> dict[str, Any]:
-        id, volume_id = snapshot_id(_required(request, "name")), _required(request, "source_volume_id")
+        id, volume_id = snapshot_id(required(request, "name")), required(request, "source_volume_id")
         with self._changing(f"snapshot {id}", reading=_volume(volume_id)):
             made = self.snapshots.get(id) or await self.snapshots.create(id, volume_id, self.volumes.content(volume_id))
         if made.volume_id != volume_id:
@@ -272,7 +268,7 @@ class DirPlugin:
         return _snapshot(made)
 
     async def delete_snapshot(self, request: dict[str, Any]) -> dict[str, Any]:
-        id = _required(request, "snapshot_id")
+        id = required(request, "snapshot_id")
         with self._changing(f"snapshot {id}"):
             await self.snapshots.delete(id)
         return {}
@@ -280,7 +276,7 @@ class DirPlugin:
     async def list_snapshots(self, request: dict[str, Any]) -> dict[str, Any]:
         id, volume_id = request.get("snapshot_id"), request.get("source_volume_id")
         found = [self.snapshots.get(id)] if id else self.snapshots.all()
-        return _page(request, {one.id: one for one in found if one and volume_id in (None, one.volume_id)}, _snapshot)
+        return page(request, {one.id: one for one in found if one and volume_id in (None, one.volume_id)}, _snapshot)
 
     async def validate_volume_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
         volume_id = _volume_id(request)
@@ -294,11 +290,11 @@ class DirPlugin:
 
     async def list_volumes(self, request: dict[str, Any]) -> dict[str, Any]:
         found = {path.name: path for path in self.volumes.all()}
-        return _page(request, found, lambda path: {"volume": self._described(path)})
+        return page(request, found, lambda path: {"volume": self._described(path)})
 
     async def node_stage_volume(self, request: dict[str, Any]) -> dict[str, Any]:
         volume_id = _volume_id(request)
-        _path(request, "staging_target_path")
+        path_in(request, "staging_target_path")
         capability = capability_of(request.get("volume_capability"))
         async with self._attaching:
             path = self._fitting(volume_id, capability)
@@ -308,7 +304,7 @@ class DirPlugin:
 
     async def node_unstage_volume(self, request: dict[str, Any]) -> dict[str, Any]:
         volume_id = _volume_id(request)
-        _path(request, "staging_target_path")
+        path_in(request, "staging_target_path")
         if self.shared is not None and not is_block(Path(volume_id)):
             return {}  # staging has done nothing for a directory, and the folder may be away
         await self._reach_folder(fresh=False)
@@ -326,7 +322,7 @@ class DirPlugin:
         return {}
 
     async def node_publish_volume(self, request: dict[str, Any]) -> dict[str, Any]:
-        volume_id, target = _volume_id(request), _path(request, "target_path")
+        volume_id, target = _volume_id(request), path_in(request, "target_path")
         capability = capability_of(request.get("volume_capability"), read_only=request.get("readonly", False))
         path = self._fitting(volume_id, capability)
         if self.stages and not request.get("staging_target_path"):
@@ -344,14 +340,14 @@ class DirPlugin:
 
     async def node_unpublish_volume(self, request: dict[str, Any]) -> dict[str, Any]:
         _volume_id(request)
-        target = _path(request, "target_path")
+        target = path_in(request, "target_path")
         if self.shared is not None:
             await _write_back(target)
         _hide(target)
         return {}
 
     async def node_expand_volume(self, request: dict[str, Any]) -> dict[str, Any]:
-        volume_id, shown, wanted = _volume_id(request), _required(request, "volume_path"), _range(request)
+        volume_id, shown, wanted = _volume_id(request), required(request, "volume_path"), _range(request)
         path = self.volumes.find(volume_id)
         _must_be_mounted(shown)
         if 0 < size_of(path) < wanted.least:
@@ -362,7 +358,7 @@ class DirPlugin:
 
     async def node_get_volume_stats(self, request: dict[str, Any]) -> dict[str, Any]:
         volume_id = _volume_id(request)
-        _must_be_mounted(_required(request, "volume_path"))
+        _must_be_mounted(required(request, "volume_path"))
         try:
             path = self.volumes.find(volume_id)
         except Refusal:
@@ -459,31 +455,8 @@ def _snapshot(one: Snapshot) -> dict[str, Any]:
     return {"snapshot": described | {"creation_time": {"seconds": seconds, "nanos": nanos}}}
 
 
-def _page(request: dict[str, Any], items: dict[str, _Item], entry: Callable[[_Item], object]) -> dict[str, Any]:
-    """The answer to a list's request. `items` are by ID, in order."""
-    most, token = request.get("max_entries", 0), request.get("starting_token") or _AFTER
-    if most < 0:
-        raise Refusal("INVALID_ARGUMENT", "max_entries is negative")
-    if not token.startswith(_AFTER):
-        raise Refusal("ABORTED", "starting_token is none of this plugin: begin again without one")
-    left = [id for id in items if id > token.removeprefix(_AFTER)]
-    page = left[: most or None]
-    more = {"next_token": _AFTER + page[-1]} if len(page) < len(left) else {}
-    return {"entries": [entry(items[id]) for id in page], **more}
-
-
 def _range(request: dict[str, Any]) -> Range:
-    stated = request.get("capacity_range", {})
-    wanted = Range(stated.get("required_bytes", 0), stated.get("limit_bytes", 0))
-    if min(wanted) < 0:
-        raise Refusal("INVALID_ARGUMENT", "capacity_range is negative")
-    if 0 < wanted.most < wanted.least:
-        raise Refusal("OUT_OF_RANGE", "limit_bytes is less than required_bytes")
-    return wanted
-
-
-def _rpcs(*names: str) -> dict[str, Any]:
-    return {"capabilities": [{"rpc": {"type": name}} for name in names]}
+    return Range(*size_range(request))
 
 
 def _capabilities(request: dict[str, Any]) -> list[Capability]:
@@ -492,24 +465,5 @@ def _capabilities(request: dict[str, Any]) -> list[Capability]:
     return [capability_of(stated) for stated in request["volume_capabilities"]]
 
 
-def _segments(topology: dict[str, Any]) -> dict[str, str]:
-    """The keys of a topology ignore case."""
-    return {key.lower(): value for key, value in topology.get("segments", {}).items()}
-
-
-def _path(request: dict[str, Any], name: str) -> Path:
-    """As mountinfo names it. The path itself isn't looked at: its file system may be dead."""
-    path = Path(_required(request, name))
-    if not path.is_absolute() or "\0" in str(path):
-        raise Refusal("INVALID_ARGUMENT", f"{name} is no absolute path")
-    return path.parent.resolve() / path.name
-
-
 def _volume_id(request: dict[str, Any]) -> str:
-    return _required(request, "volume_id")
-
-
-def _required(request: dict[str, Any], name: str) -> str:
-    if not request.get(name):
-        raise Refusal("INVALID_ARGUMENT", f"{name} is missing")
-    return str(request[name])
+    return required(request, "volume_id")

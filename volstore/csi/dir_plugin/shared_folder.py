@@ -13,7 +13,6 @@ import contextlib
 import os
 import secrets
 import shutil
-import subprocess
 from pathlib import Path
 
 from volstore.csi.dir_plugin import files, nfs
@@ -117,13 +116,6 @@ class SharedFolder:
         self._mount_point = holder.point if holder is not None else "/"
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         return ""
-
-    async def is_unmounted_for_shutdown(self) -> bool:
-        """At a shutdown, systemd unmounts network file systems before the node agent releases its volumes."""
-        if self._export or not shutil.which("systemctl"):  # the plugin mounts an export again
-            return False
-        asked = await asyncio.to_thread(subprocess.run, ["systemctl", "is-system-running"], capture_output=True)
-        return bool(asked.stdout.strip() == b"stopping")
 
     def unmount(self) -> None:
         """Volumes that are mounted stay so. An export stays, too, while a block volume's file is open in it."""
