@@ -83,6 +83,16 @@ def test_not_even_root_writes_to_a_mount_point_until_it_is_given_back(world: Wor
     assert not existed or not (is_sealed(path) or os.listxattr(path))
 
 
+def test_a_path_is_unmounted_although_its_mount_has_got_another_origin(world: World) -> None:
+    directory = world.volume()
+    started(world, at(path := world.user / "db"))
+    directory.rename(directory.with_name("renamed"))
+    directory.mkdir()
+    world.want(at(path, released=True))
+    world.gone()
+    assert not mountinfo.read().at(str(path))
+
+
 def test_the_file_under_a_block_volume_is_sealed(world: World) -> None:
     path, name = world.user / "disk", world.block(world.root.name).name
     started(world, attachment(claim(path=str(path)), external_id=name, attachment_mode="block-device"))

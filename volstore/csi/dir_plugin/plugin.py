@@ -154,7 +154,10 @@ class DirPlugin:
 
     async def _in_shared_folder(self, answer: Answer, request: dict[str, Any], *, fresh: bool) -> dict[str, Any]:
         await self._reach_folder(fresh=fresh)
-        return await answer(request)
+        response = await answer(request)
+        if fresh:  # If the folder was unmounted during the call, a delete would have found nothing to do.
+            await self._reach_folder(fresh=False)
+        return response
 
     async def _reach_folder(self, *, fresh: bool) -> None:
         """Raises Refusal unless a shared folder is there and answers. `fresh`: also drop what this host has cached."""

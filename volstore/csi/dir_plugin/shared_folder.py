@@ -88,11 +88,15 @@ class SharedFolder:
                 self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 self.path.mkdir(exist_ok=True)
                 nfs.mount(self._export, self.path)
-            if why := self._why_wrong():
-                raise Refusal("UNAVAILABLE", why)
-            os.statvfs(self.path)  # no client answers this from its cache
+            why = self._why_wrong()
+            if not why:
+                os.statvfs(self.path)  # no client answers this from its cache
         except OSError as error:
-            raise Refusal("UNAVAILABLE", f"{self._export or self.path} can't be used: {error.strerror}") from None
+            why = f"{self._export or self.path} can't be used: {error.strerror}"
+        if why:
+            # A mount keeps showing the directory that it found, also after the server has mounted its disk over that.
+            self.unmount()
+            raise Refusal("UNAVAILABLE", why)
         # Others can't get to an export, as its mount point lies in a closed directory.
         if not self._is_closed_to_others and not self._export:
             files.close_to_others(self.path)

@@ -295,7 +295,7 @@ class Holds:
         old = self.get(hold.key)
         if old is not None and hold.key.kind == CONTAINER:
             hold = replace(hold, count=old.count + 1)
-        elif old is not None and old.origin != hold.origin and self._paths.shows(old.path, old.origin):
+        elif old and self._paths.shows(old.path, old.origin) and not self._paths.shows(old.path, hold.origin):
             raise Failed(f"{old.path} shows an earlier mount of the volume: unmount it first")
         self._store.write(hold)
         if old is not None:

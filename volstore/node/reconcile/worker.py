@@ -299,6 +299,10 @@ class Worker:
         assert target.bound is not None
         if self.host.table().at(path):
             await user_path.hide(self.host, path, target.bound, detach=force and self.host.may_detach(path))
+        if self.host.table().at(path) and self.host.table().at(source):
+            # A mount's origin changes when its directory is renamed, or when NFS learns another path to it.
+            present = self.host.origin(target.directory(source))
+            await user_path.hide(self.host, path, present, detach=force and self.host.may_detach(path))
         await user_path.hide_copies(self.host, source, path, target.bound)
         if step.kind == UNBIND and not self.stays_sealed(target):
             await user_path.give_back(path, made=target.made)
