@@ -15,12 +15,15 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.bench import processes
+from tests.bench import processes, storage_lvm
 from tests.bench.mounts import Alone, RealHost, registered
 from tests.bench.options import Options
 from tests.bench.report import Row, short
 from tests.csi.fleet import fleet_of
 from tests.csi.world import until
+from tests.machines import image, lvm
+from tests.machines.cluster import Cluster
+from tests.machines.lab import Lab
 from volstore.csi.dir_plugin.shared_folder import give_id
 
 MOST_MIB = 64
@@ -83,7 +86,17 @@ def shared_folder(options: Options) -> Iterator[Row]:
         yield memory_row(f"shared folder: the node agent's peak with {count} mounts", host.agent.pid, host.driver.pid)
 
 
-CASES = [shared_folder]
+def shared_volume_group(options: Options) -> Iterator[Row]:
+    if image.lacking():
+        return
+    with Lab(image.build()) as lab:
+        cluster = Cluster(lab)
+        cluster.guest("a").sh(f"vgcreate san {lvm.DISK}0")
+        times = storage_lvm.measure(cluster, cluster.node("a", "--lvm san --shared"), options.scaled(10))
+    yield mount_row("shared volume group, in an emulated guest: a mount", *times)
+
+
+CASES = [shared_folder, shared_volume_group]
 
 
 def rows(options: Options) -> Iterator[Row]:

@@ -52,6 +52,8 @@ class Model:
             program, arguments = arguments[0], arguments[3:]
         if program == "version":
             return "LVM version: 2.03.16(2)\nDriver version: 4.47.0"
+        if program == "vgs":
+            return "  vg\n"
         if self.is_away:
             raise Refusal("INTERNAL", f'{program} failed with exit code 5: Volume group "vg" not found')
         if program == "fullreport":

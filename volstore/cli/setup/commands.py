@@ -96,6 +96,7 @@ def server(
 @setup.command(
     examples=[
         "volstore setup node --join TOKEN --nfs nas:/export/volumes",
+        "volstore setup node --join TOKEN --lvm san --shared",
         "volstore setup node --join TOKEN --shared-dir ceph=/mnt/cephfs/volumes",
         "volstore setup node --join TOKEN --plugin ebs=/run/ebs/csi.sock",
         "volstore setup node --plugin dir",
@@ -117,6 +118,14 @@ def server(
     help="Keep volumes in this folder, which you mount on every node (CephFS, GlusterFS). [ID: shared]",
 )
 @click.option(
+    "--lvm",
+    "volume_groups",
+    metavar="VG",
+    multiple=True,
+    help="Keep volumes in this LVM volume group. The plugin and its class are called lvm-VG.",
+)
+@click.option("--shared", is_flag=True, help="Several hosts see the group of --lvm, so its volumes can move.")
+@click.option(
     "--plugin",
     "plugins",
     metavar="ID=SOCKET",
@@ -130,6 +139,8 @@ def node(
     join: str | None,
     exports: tuple[str, ...],
     shared_directories: tuple[str, ...],
+    volume_groups: tuple[str, ...],
+    shared: bool,
     plugins: tuple[str, ...],
     name: str | None,
     directory: Path | None,
@@ -142,14 +153,18 @@ def node(
 
     With --nfs or --shared-dir, the sizes of volumes aren't enforced, and a snapshot is a copy of all files. The join
     token lets the first such node give the cluster a class for that storage.
+
+    With --lvm, sizes are enforced, and the node gives the cluster a class in the same way. A group of one host gets a
+    thin pool of 90% of its free space, with snapshots and clones. A group with --shared has neither.
     """
-    from volstore.cli.setup import shared_storage
+    from volstore.cli.setup import lvm, shared_storage
     from volstore.cli.setup.machine import Machine
     from volstore.cli.setup.node import NodeSetup
     from volstore.cli.setup.storage import Storage
 
     machine = Machine(directory)
     storages: list[Storage] = [*shared_storage.from_options(machine, exports, shared_directories)]
+    storages += lvm.from_options(machine, volume_groups, shared=shared)
     steps = NodeSetup(machine, _token(join, "node"), name, _own_name(name), plugins, storages)
     if dry_run:
         steps.plan()

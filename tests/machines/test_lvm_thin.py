@@ -1,0 +1,62 @@
+"""Volumes in the thin pool of one host, set up by `volstore setup node --lvm VG`."""
+
+import os
+
+import pytest
+
+from tests.machines import lvm
+from tests.machines.cluster import until
+
+
+@pytest.fixture
+def host(cluster):
+    cluster.guest("a").sh(
+        f"vgs own || {{ pvcreate -y --setphysicalvolumesize 500M {lvm.DISK}1; vgcreate own {lvm.DISK}1; }}"
+    )
+    return cluster.node("a", "--lvm own")
+
+
+def test_snapshots_and_clones_are_of_one_moment_and_outlast_their_source(cluster, host):
+    lvm.create_from_file(cluster, "t-source", "own", "300MiB", fs_type="xfs")
+    host.sh("volstore mount t-source /srv/source; echo first >/srv/source/f")
+    cluster.sh("volstore volume snapshot create t-source t-monday")
+    host.sh("echo second >>/srv/source/f")
+    cluster.sh("volstore volume create t-clone --clone t-source --size 400MiB")
+    assert host.sh("volstore mount t-clone /srv/clone >/dev/null 2>&1; cat /srv/clone/f") == "first\nsecond\n"
+    assert lvm.mebibytes(host, "/srv/clone") > 310
+    host.sh("volstore unmount t-source; volstore unmount t-clone")
+    cluster.sh("volstore volume create t-back --from-snapshot t-monday")
+    cluster.sh(
+        "volstore volume delete t-source; volstore volume delete t-clone; volstore volume snapshot delete t-monday"
+    )
+    assert host.sh("volstore mount t-back /srv/back >/dev/null 2>&1; cat /srv/back/f") == "first\n"
+    host.sh("volstore unmount t-back")
+    cluster.sh("volstore volume delete t-back")
+    assert lvm.logical_volumes(host, "own") == ["volstore-pool"]
+
+
+def test_health_warns_before_the_pool_is_full_and_a_new_volume_shows_no_old_data(cluster, host):
+    lvm.create_from_file(cluster, "t-full", "own", "400MiB", attachment="block-device")
+    host.sh("volstore mount t-full /srv/full; yes | dd of=/srv/full bs=1M count=370 iflag=fullblock oflag=direct")
+    (warning,) = until(lambda: lvm.problems(cluster, "volume-abnormal"), "health warns")
+    assert "own/volstore-pool is 80% full" in warning
+    host.sh("volstore unmount t-full")
+    cluster.sh("volstore volume delete t-full")
+
+    lvm.create_from_file(cluster, "t-new", "own", "8MiB", attachment="block-device")
+    # A small write takes a whole block of the pool, whose rest had the deleted volume's data.
+    host.sh("volstore mount t-new /srv/new; dd if=/dev/zero of=/srv/new bs=4k count=1 oflag=direct")
+    host.sh("cmp -n 8M /srv/new /dev/zero; volstore unmount t-new")
+    cluster.sh("volstore volume delete t-new")
+
+
+def test_a_second_host_cannot_take_the_group(cluster, host):
+    other = cluster.guest("b")
+    for options, said in {"": "the group of another host", "--shared": "can't be shared"}.items():
+        refused = other.run(f"volstore setup node --join {cluster.join_token} --lvm own {options}")
+        assert (refused.returncode, said in refused.stdout) == (1, True), refused.stdout
+
+
+@pytest.mark.skipif("LAB_DRIVERS" not in os.environ, reason="there is no csi-sanity: name its folder in LAB_DRIVERS")
+def test_the_plugin_of_a_thin_pool_passes_csi_sanity(host):
+    lvm.check_sanity(host, "own")
