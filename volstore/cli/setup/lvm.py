@@ -80,8 +80,8 @@ class LvmStorage:
         for node_id, segments in sorted(topologies.items()):
             if why := self._disagreement(segments):
                 raise Failed(
-                    f"Error: node {node_id[:8]} {why}. If that group is gone, stop {self.service.name} there, and "
-                    "remove the plugin from its node agent; otherwise rename this group with `vgrename`"
+                    f"Error: node {node_id[:8]} {why}. If the group was made anew, restart {self.service.name} "
+                    "there. If these are meant to be two groups, rename one with `vgrename`"
                 )
         text = f"OPTIONS={' '.join(self._options)}\n{MARK}".encode()
         old = self._options_file.read_bytes() if self._options_file.exists() else None
