@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.attachments.test_attachments import managed, report
 from tests.core.machine import Machine
@@ -10,9 +11,13 @@ from tests.core.test_failover import backup, restore
 from volstore.core.attachments.commands import FenceNodeV3
 from volstore.core.attachments.problems import of_registry
 from volstore.core.backups.commands import ConfirmNodes, NoteRecoveryV2
+from volstore.core.lifecycle import operations
+from volstore.core.lifecycle.requests import CancelVolumeOperation
+from volstore.core.lifecycle.rows import DELETE, DELETE_VOLUME, VolumeOperation
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.turns.commands import MOST_ON_NODE, DrawTicket, ReturnTicket
 from volstore.core.turns.problems import TURN_STUCK, obstacle
+from volstore.core.volumes.rows import Topology
 
 MINUTE = 60 * 10**9
 
@@ -131,3 +136,14 @@ def test_bad_tickets_are_refused():
     assert machine.do(DrawTicket("a", "a-g", "other", "san")).status == 409
     statuses = [machine.do(DrawTicket("b", str(number), "g", "san")).status for number in range(MOST_ON_NODE + 1)]
     assert statuses == [200] * MOST_ON_NODE + [413]
+
+
+def test_a_delete_cannot_be_cancelled_while_a_host_may_be_carrying_it_out():
+    machine = fleet()
+    delete = VolumeOperation(kind=DELETE, call=DELETE_VOLUME, plugin_id="p", namespace="default", volume_id="v")
+    operation_id = operations.begin(machine.state, replace(delete, place=(Topology({"group": "g"}),), attempt=1))
+    draw(machine, "a")
+    draw(machine, "b", "other")
+    assert "node a has the turn" in machine.do(CancelVolumeOperation(operation_id)).text
+    machine.done(ReturnTicket("a", "a-g"))
+    machine.done(CancelVolumeOperation(operation_id))

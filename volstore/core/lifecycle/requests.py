@@ -36,6 +36,7 @@ from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.outcomes import Outcome
+from volstore.core.turns.late_deletes import cancel_refusal
 from volstore.core.volumes.commands import RegisterVolumesV4, check_merge, merge_volumes, stated_capacity
 from volstore.core.volumes.rows import Key, Volume
 
@@ -611,7 +612,7 @@ def _may_cancel(state: State, rights: Rights, command: CancelVolumeOperation) ->
 
 Declaration(
     CancelVolumeOperation,
-    apply=lambda state, command: outcomes.cancel(state, command.id),
+    apply=lambda state, command: cancel_refusal(state, command.id) or outcomes.cancel(state, command.id),
     level=9,
     may=_may_cancel,
     cause=REQUEST,
