@@ -251,8 +251,32 @@ async def test_commands_and_ids_are_completed(server: RecordedServer) -> None:
     assert await completed("volstore vol") == ["volume"]
     assert await completed("volstore volume status -wa") == ["-watch"]
     assert await completed("volstore volume ") == [
-        *("apply", "claim", "create", "delete", "deregister", "detach", "expand", "export", "failover", "history"),
-        *("init", "move", "operation", "protect", "register", "release", "restore", "snapshot", "status"),
+        *(
+            "apply",
+            "bin",
+            "claim",
+            "create",
+            "delete",
+            "deregister",
+            "detach",
+            "expand",
+            "export",
+            "failover",
+            "history",
+        ),
+        *(
+            "init",
+            "kept",
+            "move",
+            "operation",
+            "protect",
+            "register",
+            "release",
+            "restore",
+            "revert",
+            "snapshot",
+            "status",
+        ),
         "unprotect",
     ]
     assert await completed("volstore volume status v") == ["v1", "v2"]

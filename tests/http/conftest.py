@@ -99,9 +99,9 @@ def stub(id: str, **fields: Any) -> dict[str, Any]:
     }
 
 
-async def serve(settings: HttpSettings = SETTINGS, max_waiters: int = 50_000) -> AsyncIterator[Api]:
+async def serve(settings: HttpSettings = SETTINGS, max_waiters: int = 50_000, more=()) -> AsyncIterator[Api]:
     registry = InProcessRegistry(max_waiters)
-    server = api_server(registry, settings, draw=lambda: 0.0)
+    server = api_server(registry, settings, more, draw=lambda: 0.0)
     address = await server.start("127.0.0.1", 0)
     session = aiohttp.ClientSession(
         connector=aiohttp.TCPConnector(limit=0), auto_decompress=True, timeout=aiohttp.ClientTimeout(total=60)

@@ -19,7 +19,8 @@ from volstore.api.events.summaries import change_words, shown, who_words
 from volstore.api.volumes.lists import VOLUME
 from volstore.api.volumes.views import nobody, volume_view
 from volstore.api.volumes.watch import VolumeTopic
-from volstore.core.history.changes import DELETED, NODE, RESTORED, TOKEN, Change
+from volstore.core.facts.protection import advice
+from volstore.core.history.changes import BINNED, DELETED, NODE, RESTORED, TOKEN, Change
 from volstore.core.history.reading import AllChanges, Forgotten, as_of, changes_of, end_of, index_at
 from volstore.core.history.table import RESTORES
 from volstore.core.state import State
@@ -150,7 +151,11 @@ def past_moment(text: str) -> Moment:
     return parsed
 
 
-_ENDS = {RESTORED: "it was there until a backup was restored", DELETED: "it was deleted with its disk"}
+_ENDS = {
+    RESTORED: "it was there until a backup was restored",
+    DELETED: "it was deleted with its disk",
+    BINNED: "it was deleted into the bin",
+}
 
 
 def not_found(state: State, namespace: str, id: str) -> str:
@@ -158,9 +163,11 @@ def not_found(state: State, namespace: str, id: str) -> str:
     last = end_of(state, namespace, id)
     if last is None:
         return "volume not found"
+    kept = state.kept.named(namespace, id)
+    way_back = f"; its disk is still there: {advice('volume restore', kept[-1].volume)}" if kept else ""
     did = _ENDS.get(last.cause, "it was deregistered")
     by = f" by {words}" if (words := who_words(last.who)) else ""
-    return f"volume not found: {did} at {go_time(last.date)[:19]}Z{by} (index {last.index})"
+    return f"volume not found: {did} at {go_time(last.date)[:19]}Z{by} (index {last.index}){way_back}"
 
 
 class ReadHistory(Struct, frozen=True):

@@ -24,6 +24,7 @@ from volstore.api.nodes.pools import POOLS
 from volstore.api.schedules import SCHEDULES
 from volstore.api.standbys import STANDBYS
 from volstore.api.volumes.facts import STORED_FACTS
+from volstore.api.volumes.kept import KEPT
 
 RESOURCES: tuple[Resource[Any], ...] = (
     ALLOCATIONS,
@@ -32,6 +33,7 @@ RESOURCES: tuple[Resource[Any], ...] = (
     FENCES,
     GROUP_CLAIMS,
     HOST_VOLUMES,
+    KEPT,
     METHODS,
     NAMESPACES,
     NODES,

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from volstore.client.rows import (
         Allocation,
         Claim,
+        KeptVolume,
         MountOptions,
         Node,
         Operation,
@@ -40,6 +41,7 @@ __all__ = [
     "Connection",
     "Headers",
     "HttpError",
+    "KeptVolume",
     "MountOptions",
     "Node",
     "Operation",

@@ -20,7 +20,7 @@ from volstore.client.members import MEMBERS, addresses
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Operation, Snapshot, Usage, Volume
+    from volstore.client.rows import KeptVolume, Operation, Snapshot, Usage, Volume
 
 T = TypeVar("T")
 
@@ -83,8 +83,26 @@ class SyncClient:
     def expand(self, volume_id: str, size: int, *, namespace: str = "", progress: Progress | None = None) -> Volume:
         return result_of(self._client.expand(volume_id, size, namespace=namespace, progress=progress))
 
-    def destroy(self, volume_id: str, *, namespace: str = "", progress: Progress | None = None) -> None:
-        result_of(self._client.destroy(volume_id, namespace=namespace, progress=progress))
+    def destroy(
+        self, volume_id: str, *, namespace: str = "", progress: Progress | None = None, despite_snapshots: bool = False
+    ) -> None:
+        result_of(
+            self._client.destroy(volume_id, namespace=namespace, progress=progress, despite_snapshots=despite_snapshots)
+        )
+
+    def restore(self, volume_id: str, *, new_id: str = "", external_id: str = "", namespace: str = "") -> Volume:
+        return result_of(self._client.restore(volume_id, new_id=new_id, external_id=external_id, namespace=namespace))
+
+    def revert(self, volume_id: str, snapshot: str, *, namespace: str = "", progress: Progress | None = None) -> Volume:
+        return result_of(self._client.revert(volume_id, snapshot, namespace=namespace, progress=progress))
+
+    def destroy_kept(
+        self, kept: KeptVolume, *, progress: Progress | None = None, despite_snapshots: bool = False
+    ) -> None:
+        result_of(self._client.destroy_kept(kept, progress=progress, despite_snapshots=despite_snapshots))
+
+    def forget_kept(self, kept: KeptVolume) -> None:
+        result_of(self._client.forget_kept(kept))
 
     def facts(self, volume_id: str, *, namespace: str = "") -> dict[str, Any]:
         return result_of(self._client.facts(volume_id, namespace=namespace))

@@ -15,7 +15,7 @@ from volstore.client.members import Members, new_key
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Operation, Row, Snapshot, Usage, Volume
+    from volstore.client.rows import KeptVolume, Operation, Row, Snapshot, Usage, Volume
 
 Kind = TypeVar("Kind", bound="Row")
 Mode = Literal["read", "write"]
@@ -181,9 +181,45 @@ class Client:
         await self._operate("PUT", path, _within(namespace), {"RequestedCapacityMin": size}, progress)
         return await self.read(Volume, volume_id, namespace=namespace)
 
-    async def destroy(self, volume_id: str, *, namespace: str = "", progress: Progress | None = None) -> None:
-        """Delete a volume and its disk. Its snapshots stay."""
-        await self._operate("DELETE", f"/v1/volume/csi/{segment(volume_id)}/delete", _within(namespace), None, progress)
+    async def destroy(
+        self, volume_id: str, *, namespace: str = "", progress: Progress | None = None, despite_snapshots: bool = False
+    ) -> None:
+        """Delete a volume and its disk, by way of the bin if its class has one. Its snapshots stay, unless the plugin
+        destroys them with the disk: if it may, a volume with snapshots needs `despite_snapshots`."""
+        parameters = {**_within(namespace), "despite_snapshots": "true" * despite_snapshots}
+        await self._operate("DELETE", f"/v1/volume/csi/{segment(volume_id)}/delete", parameters, None, progress)
+
+    async def restore(self, volume_id: str, *, new_id: str = "", external_id: str = "", namespace: str = "") -> Volume:
+        """Bring back a volume that was deregistered or is in the bin, and return it. `new_id`: under this ID.
+        `external_id`: which disk, if not the last that had the ID."""
+        from volstore.client.rows import Volume
+
+        parameters = {**_within(namespace), "new_id": new_id, "external_id": external_id}
+        await self.request("PUT", f"/v1/volume/csi/{segment(volume_id)}/restore", parameters)
+        return await self.read(Volume, new_id or volume_id, namespace=namespace)
+
+    async def revert(
+        self, volume_id: str, snapshot: str, *, namespace: str = "", progress: Progress | None = None
+    ) -> Volume:
+        """Take a volume back to the snapshot with this name or ID, and return it. Its former disk goes to the bin."""
+        from volstore.client.rows import Volume
+
+        path = f"/v1/volume/csi/{segment(volume_id)}/revert"
+        await self._operate("PUT", path, _within(namespace), {"Snapshot": snapshot}, progress)
+        return await self.read(Volume, volume_id, namespace=namespace)
+
+    async def destroy_kept(
+        self, kept: KeptVolume, *, progress: Progress | None = None, despite_snapshots: bool = False
+    ) -> None:
+        """Destroy the disk of a volume in the bin now. That of another kept volume is deleted as by `destroy`."""
+        path = f"/v1/volume/csi/{segment(kept.id)}/{'bin' if kept.in_bin else 'kept'}"
+        which = {"namespace": kept.namespace, "external_id": kept.external_id}
+        await self._operate("DELETE", path, which | {"despite_snapshots": "true" * despite_snapshots}, None, progress)
+
+    async def forget_kept(self, kept: KeptVolume) -> None:
+        """Drop a kept volume, and leave its disk at the plugin."""
+        which = {"namespace": kept.namespace, "external_id": kept.external_id}
+        await self.request("PUT", f"/v1/volume/csi/{segment(kept.id)}/forget", which)
 
     async def facts(self, volume_id: str, *, namespace: str = "") -> dict[str, Any]:
         """What is said about a volume besides Nomad's fields, by the API's names: `{"Class": "fast", …}`."""

@@ -210,6 +210,24 @@ class Snapshot(Row, frozen=True, kw_only=True):
     scheduled: bool = False
 
 
+class KeptVolume(Row, frozen=True, kw_only=True):
+    """A volume that isn't registered, and whose disk still exists; volstore's alone. They can be listed, but not read
+    one by one. `why`: deregistered, dropped, deleted or reverted. Times are nanoseconds since 1970, 0 for none."""
+
+    LIST = "/v1/volumes/kept"
+
+    namespace: str = "default"
+    plugin_id: str = ""
+    external_id: str = ""
+    capacity: int = 0
+    why: str = ""
+    in_bin: bool = False
+    protected: bool = False
+    time: int = 0
+    destroy_time: int = 0
+    error: str = ""
+
+
 class Usage(Struct, frozen=True, rename=_in_the_api):
     """What a mounted volume uses; volstore's alone. `measure_time`: nanoseconds since 1970. Of a block device only
     `total_bytes` is known."""

@@ -13,6 +13,7 @@ TOPICS = (
     "Fence",
     "FenceDevice",
     "HostVolume",
+    "KeptVolume",
     "Namespace",
     "Node",
     "NodePool",

@@ -138,6 +138,14 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
         Compared("host volume", lambda state: state.host_volumes.all(), _in_namespace),
         lambda state, name: _some(state.host_volumes.matching("", name), "host volumes", "delete them first"),
     ),
+    # A kept volume outlasts its namespace, as Terraform deregisters volumes and then deletes their namespace.
+    OfNamespace(
+        "kept_volumes",
+        Compared("kept volume", lambda state: (replace(row, destroy_at=0) for row in state.kept), _by_id),
+        lambda state, name: _so_many(
+            sum(row.in_bin and row.namespace == name for row in state.kept), "volumes in the bin", "empty it first"
+        ),
+    ),
     # These claims go with their host volume.
     OfCluster("group_claims", Compared("host volume claim", lambda state: state.host_volumes.claims, _in_namespace)),
     OfCluster("classes", Compared("class", lambda state: state.classes, _by_name)),
@@ -162,6 +170,8 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("acl-keys"),
     OfCluster("acl-one-time"),
     OfCluster("conditions"),
+    OfCluster("deleted_disks"),
+    OfCluster("deleted_snaps"),
     OfCluster("departures"),
     OfCluster("fences"),
     OfCluster("host_notes"),

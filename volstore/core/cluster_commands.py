@@ -6,6 +6,7 @@ from volstore.core.attachments import operations
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.events import LeaderNoted
 from volstore.core.history.changes import REQUEST
+from volstore.core.kept import bin
 from volstore.core.lifecycle import outcomes
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -33,6 +34,7 @@ def _advance_time(state: State, command: AdvanceTime) -> Refusal | None:
     state.upload.forget_expired(state.log_time)
     operations.follow_time(state)
     outcomes.follow_time(state)
+    bin.follow_time(state)
     return None
 
 

@@ -29,6 +29,7 @@ import volstore.core.history.commands
 import volstore.core.host_volumes.commands
 import volstore.core.joining.commands
 import volstore.core.joining.storage_class
+import volstore.core.kept.commands
 import volstore.core.legacy.commands
 import volstore.core.lifecycle.first_use
 import volstore.core.lifecycle.reports

@@ -15,6 +15,8 @@ from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped
 from volstore.core.commands import DECLARATIONS, level_of, may
 from volstore.core.events import Event
+from volstore.core.kept import bin, keeping
+from volstore.core.lifecycle import lives
 from volstore.core.nodes.commands import end_drains
 from volstore.core.rules import Refusal
 from volstore.core.schedules import following
@@ -77,7 +79,9 @@ def apply(state: State, stamped: Stamped) -> Outcome:
     command, declared = stamped.command, DECLARATIONS[type(stamped.command)]
     state.advance(stamped.time if type(command) is not AdvanceTime else 0)
     if state.level < LEVEL and (level := level_of(command)) > state.level:
-        state.level = level
+        was_in_force, state.level = lives.in_force(state), level
+        if lives.in_force(state) and not was_in_force:
+            keeping.keep_orphans(state)
     state.recorder.begin(stamped.caller, declared.cause)
     state.outcomes.forget_expired(state.log_time)
     state.upload.forget_expired(state.log_time)
@@ -105,6 +109,9 @@ def apply(state: State, stamped: Stamped) -> Outcome:
     else:
         if state.tickets.rows:
             granting.follow(state)
+        if state.kept.rows:
+            keeping.follow_registers(state, state.events_from(earlier_events))
+            bin.follow_deletes(state, state.events_from(earlier_events))
         if state.standbys.rows.rows:
             queue.follow(state, state.events_from(earlier_events))
         if state.classes.rows or state.schedules.rows:

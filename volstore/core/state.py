@@ -23,6 +23,7 @@ from volstore.core.facts.rows import VOLUME_FACTS, VolumeFacts
 from volstore.core.failover.tables import Failover
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
+from volstore.core.kept.rows import Deletions, KeptVolumes
 from volstore.core.lifecycle.tables import Lifecycle
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Namespace
 from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, NodePool, Plugin
@@ -109,6 +110,8 @@ class State:
             self.note,
             sizes=self.volume_sizes,
         )
+        self.kept = KeptVolumes(self.tombstones, self.note, self.volume_sizes)
+        self.deletions = Deletions()
         self.failover = Failover(self.tombstones, self.note)
         self.lifecycle = Lifecycle(self.tombstones, self.note)
         self.schedules = Schedules(self.tombstones, self.note)
@@ -143,6 +146,8 @@ class State:
         yield Stored(self.refused_uses, self.refused_uses.load, bool(self.refused_uses))
         yield Stored(self.facts, self.facts.load, bool(self.facts))
         yield Stored(self.tickets, self.tickets.load, bool(self.tickets))
+        yield Stored(self.kept, self.kept.load, bool(self.kept))
+        yield from self.deletions.stored()
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

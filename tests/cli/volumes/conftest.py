@@ -5,15 +5,17 @@ from dataclasses import replace
 import pytest
 
 from tests.api.lifecycle.agent import Agent
+from tests.http.cluster_admin import OneNode
 from tests.http.conftest import SETTINGS, serve
 from tests.http.guarded import MANAGEMENT
+from volstore.api.operator.endpoints import operator_routes
 from volstore.core.cluster_commands import AdoptLevel
 
 
 @pytest.fixture
 async def cluster(monkeypatch):
     """Its class `fast` has a bin, and `plain` has none."""
-    async for api in serve(replace(SETTINGS, acl_enabled=True, deadline=30.0)):
+    async for api in serve(replace(SETTINGS, acl_enabled=True, deadline=30.0), more=operator_routes(OneNode())):
         monkeypatch.setenv("VOLSTORE_ADDR", api.url)
         monkeypatch.setenv("VOLSTORE_TOKEN", MANAGEMENT)
         async with Agent(api).running() as running:

@@ -50,6 +50,12 @@ async def test_an_export_says_all_facts_and_a_register_takes_them(db, run, clust
     assert (await cluster.admin("GET", "/v1/volume/csi/moved/disk"))[1]["Root"]["Subdirectory"] == "data"
 
 
+async def test_a_restore_brings_all_facts_back(db, run, cluster):
+    await run("deregister db")
+    await run("restore db")
+    assert await facts(cluster) == OWN | OF_DISK
+
+
 async def test_a_new_volume_of_the_same_id_inherits_no_fact(db, run, cluster):
     await run("delete db")
     await run("create db --class plain")

@@ -81,6 +81,7 @@ from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolu
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken, PutJoinTokenV2
 from volstore.core.joining.storage_class import AddStorageClass
+from volstore.core.kept.commands import DeleteKept, DeleteVolumeV2, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
 from volstore.core.legacy.commands import (
     AdoptRestore,
     ClaimVolume,
@@ -372,6 +373,12 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (PutClassV2(GuardedClass(name="fast", plugin_id="p")), set()),
     (SetFacts("default", "v", {"protected": "true"}), {"write"}),
     (RegisterWithFacts(CreateVolumes((volume("w"),)), {("default", "w"): {"protected": "true"}}), {"write"}),
+    (DeleteVolumeV2("default", "v"), {"write"}),
+    (RestoreVolume("default", "v"), {"write"}),
+    (RevertVolume("default", "v", "s"), {"write"}),
+    (DeleteKept("default", "v"), {"write"}),
+    (EmptyBin("default", "v"), {"write"}),
+    (ForgetKept("default", "v"), {"write"}),
     (DeleteClass("fast"), set()),
     (SetSchedule("default", "v", None), {"write"}),
     (RunSchedules(), set()),

@@ -114,7 +114,7 @@ class Fleet(Machine):
     def backup(self):
         return b"".join(self.fsm.capture().chunks())
 
-    def restore(self, backup):
+    def restore(self, backup, *, foreign=False):
         self.done(BeginRestore("r", len(backup), sha256(backup).digest()))
         self.done(RestorePiece("r", 1, backup))
-        self.done(RestoreBackupV2("r"))
+        self.done(RestoreBackupV2("r", foreign=foreign, hosts_checked=foreign))

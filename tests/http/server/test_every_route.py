@@ -76,6 +76,7 @@ BODIES: dict[str, Any] = {
     "reportHostVolume": {"ID": HOST_VOLUME, "Path": "/srv/v"},
     "drainNode": {"DrainSpec": {"Deadline": 0}},
     "setNodeEligibility": {"Eligibility": "ineligible"},
+    "revertVolume": {"Snapshot": "monday"},
     "setVolumeFacts": {"Protected": None},
     "putSnapshotSchedule": {"Every": "6h", "Keep": "7d"},
     "putClass": {"PluginID": "p"},

@@ -14,6 +14,8 @@ from volstore.core.events import PluginChanged, VolumeChanged
 from volstore.core.history.changes import (
     ALLOCATION_ENDED,
     ANYBODY,
+    BINNED,
+    BROUGHT_BACK,
     CANCELLED,
     CLUSTER,
     CONDITION,
@@ -31,6 +33,7 @@ from volstore.core.history.changes import (
     POWERED_OFF,
     PROOF,
     RESTORED,
+    REVERTED,
     SNAPSHOT_NAME,
     SWEPT,
     TOKEN,
@@ -156,6 +159,7 @@ CAUSES = {
     POWERED_OFF: "its node was fenced: its fence program confirmed that the host is off",
     NODE_DRAINED: "its node is drained",
     MOVED: "it was moved to a standby",
+    REVERTED: "it was reverted to a snapshot",
     CANCELLED: "an operator took its detach for done",
 }
 _BESIDE = {
@@ -178,9 +182,9 @@ def change_words(change: Change) -> str:
     if change.fields and change.fields[0].name == SNAPSHOT_NAME and (names := values(change.fields[0])):
         return f"snapshot {names[1]} taken" if names[1] else f"snapshot {names[0]} deleted"
     if change.came:
-        return "registered"
+        return "restored" if change.cause == BROUGHT_BACK else "registered"
     if change.gone:
-        return "deleted with its disk" if change.cause == DELETED else "deregistered"
+        return {DELETED: "deleted with its disk", BINNED: "deleted into the bin"}.get(change.cause, "deregistered")
     said = [claim_words(moved.allocation_id, moved.old, moved.new) for moved in change.claims[:SHOWN]]
     if len(change.claims) > SHOWN:
         said.append(f"{len(change.claims) - SHOWN} claims more")

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from volstore.api.common.views import encode
 from volstore.api.lifecycle.asking import ask
 from volstore.api.lifecycle.work import CsiVolume, capabilities_of
+from volstore.core.kept.commands import DeleteVolumeV2
 from volstore.core.lifecycle import deleting, lives, placement
 from volstore.core.lifecycle.reports import NoteDisk
-from volstore.core.lifecycle.requests import DeleteVolume
 from volstore.core.lifecycle.rows import LIST_VOLUMES, VALIDATE, Question, full_disk
 from volstore.core.nodes import executors as able
 from volstore.core.state import State
@@ -98,20 +98,26 @@ def _has_further_places(state: State, plugin_id: str, nodes: Sequence[str]) -> b
     return lives.in_force(state) and any(placement.topology_of(state, node_id, plugin_id) for node_id in nodes)
 
 
-async def located(call: Call, command: DeleteVolume) -> DeleteVolume:
+async def located(call: Call, command: DeleteVolumeV2) -> DeleteVolumeV2:
     """The delete with the home of its disk. Raises ApiError."""
     for volume in await registered(call, [(command.namespace, command.id)]):
         state = call.service.registry.state
         is_begun = state.lifecycle.barring(volume.plugin_id, volume.external_id, state.log_time) is not None
         if is_begun or deleting.in_use(state, volume):
             break
-        try:
-            home = await _home(call, replace(volume, secrets=volume.secrets | command.secrets), may_be_gone=True)
-        except ApiError as error:
-            error.text = f"controller delete volume: {error.text}"
-            raise
-        return replace(command, home=home)
+        return replace(
+            command, home=await home_for_delete(call, replace(volume, secrets=volume.secrets | command.secrets))
+        )
     return command
+
+
+async def home_for_delete(call: Call, volume: Volume) -> str:
+    """The node whose controller must delete the disk; "" if any may. Raises ApiError."""
+    try:
+        return await _home(call, volume, may_be_gone=True)
+    except ApiError as error:
+        error.text = f"controller delete volume: {error.text}"
+        raise
 
 
 async def learn_homes(call: Call, volumes: Iterable[Volume], seconds: float = SECONDS) -> None:

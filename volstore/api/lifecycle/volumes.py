@@ -22,10 +22,13 @@ from volstore.api.lifecycle.work import root_view
 from volstore.api.volumes.body import REGISTER, listed
 from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
 from volstore.api.volumes.facts import FactsByVolume, with_facts
+from volstore.api.volumes.snapshot_survival import snapshots_survive
 from volstore.api.volumes.views import Sees, VolumeView, nobody, volume_view, weight_of_claims, without_claims
 from volstore.core.acl.callers import Rights, sees_allocation
+from volstore.core.kept import bin
+from volstore.core.kept.commands import DeleteVolumeV2
 from volstore.core.lifecycle import expanding, lives, sizes
-from volstore.core.lifecycle.requests import MOST, CreateVolumes, DeleteVolume, ExpandVolume, may_write, operations_in
+from volstore.core.lifecycle.requests import MOST, CreateVolumes, ExpandVolume, may_write, operations_in
 from volstore.core.lifecycle.rows import CREATE, LEAKED
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -42,6 +45,9 @@ from volstore.http.server.declaration import Local, NotFound, Read, Write
 from volstore.http.server.registry import Contact, freshness
 
 WRITES = 'csi-write-volume in {namespace}, and plugin { policy = "read" }'
+DESPITE_SNAPSHOTS = Parameter(
+    "despite_snapshots", "Also if the plugin may destroy the snapshots with the disk.", BOOLEAN
+)
 
 
 class CreatedView(View):
@@ -125,7 +131,7 @@ async def _create(call: Call) -> Reply:
     waiting, (command, facts) = Waiting(call), _create_command(call)
     done = await commit(call, command, with_facts(_before_create, facts))
     keys = [(volume.namespace, volume.id) for volume in command.volumes]
-    return await _finished(call, waiting, operations_in(done.outcome), keys)
+    return await finished(call, waiting, operations_in(done.outcome), keys)
 
 
 async def _before_create(call: Call, command: CreateVolumes) -> CreateVolumes:
@@ -154,7 +160,7 @@ async def _before_growth(call: Call, volume: Volume, low: int) -> None:
     await learning.learn_capacities(call, [volume])
 
 
-async def _finished(call: Call, waiting: Waiting, ids: Sequence[str], keys: Sequence[Key]) -> Reply:
+async def finished(call: Call, waiting: Waiting, ids: Sequence[str], keys: Sequence[Key]) -> Reply:
     await waiting.succeeded(ids)
     warnings = await until_grown(call, waiting, () if call.query.flag("if_missing") else keys)
     state, rights = call.service.registry.state, caller_rights(call)
@@ -225,16 +231,36 @@ async def _expand(call: Call) -> Reply:
         return command
 
     done = await commit(call, ExpandVolume(*key, bounds.low, bounds.high), prepare)
-    return await _finished(call, waiting, operations_in(done.outcome), [key])
+    return await finished(call, waiting, operations_in(done.outcome), [key])
+
+
+async def _completed(call: Call, command: DeleteVolumeV2) -> DeleteVolumeV2:
+    """With what only the server can find out: whether the disk's snapshots survive, and on which host it lies."""
+    await call.barrier()
+    state = call.service.registry.state
+    volume = state.volume(command.namespace, command.id)
+    if volume is not None and snapshots_survive(state, volume):
+        command = replace(command, despite_snapshots=True)
+    # While a member is at level 9, the older command is proposed, whose applier doesn't look at snapshots.
+    is_unchecked = volume is not None and not command.despite_snapshots and not lives.in_force(state)
+    if volume is not None and is_unchecked and (refusal := bin.snapshots_refusal(state, volume)):
+        raise ApiError(*refusal)
+    return await learning.located(call, command)
 
 
 async def _delete(call: Call) -> Reply:
-    waiting = Waiting(call)
-    command = DeleteVolume(call.query.namespace, call.path_id(MISSING_ID), header_secrets(call))
-    done = await commit(call, command, learning.located)
-    ids = operations_in(done.outcome)
+    waiting, query = Waiting(call), call.query
+    command = DeleteVolumeV2(
+        query.namespace,
+        call.path_id(MISSING_ID),
+        header_secrets(call),
+        despite_snapshots=query.flag("despite_snapshots"),
+    )
+    ids = operations_in((await commit(call, command, _completed)).outcome)
     if waiting.detached:
         return answer(call, BegunView(waiting.views(ids)))
+    if not ids:  # it is in the bin
+        return answer(call, None)
     one = await waiting.operation(ids[0], lambda one: False)
     if one.kind != CREATE or one.state == LEAKED:
         await waiting.succeeded(ids)
@@ -328,8 +354,8 @@ DELETE = Write(
     route="DELETE /v1/volume/csi/{id}/delete",
     name="deleteVolume",
     denial=WRITES,
-    summary="Delete a volume's disk through its plugin, and then the volume",
-    parameters=(NAMESPACE, DETACH, WAIT, *READS),
+    summary="Delete a volume's disk through its plugin, and then the volume; or put both into its class's bin",
+    parameters=(NAMESPACE, DESPITE_SNAPSHOTS, DETACH, WAIT, *READS),
     statuses=(404, 501, 502),
     takes_secrets=True,
     reply=_delete,

@@ -14,7 +14,7 @@ from volstore.api.common.resource import immediate
 from volstore.api.common.views import ZERO_TIME, View, encode
 from volstore.api.operator.cluster_admin import ClusterAdmin, NewPeer, PeerView, ServerStatus
 from volstore.api.operator.health import Report, judge, waiting
-from volstore.api.volumes.endpoints import restore_volume
+from volstore.api.volumes.restoring import restore_volume
 from volstore.backup.sealed import BackupKeys
 from volstore.common.quorum import majority
 from volstore.common.text import command_line, host_and_port

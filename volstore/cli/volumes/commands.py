@@ -32,6 +32,7 @@ from volstore.cli.volumes.apply import apply, export
 from volstore.cli.volumes.facts import VERBS as FACT_VERBS
 from volstore.cli.volumes.facts import show_facts
 from volstore.cli.volumes.failover import failover, show_failover
+from volstore.cli.volumes.kept import VERBS as KEPT_VERBS
 from volstore.cli.volumes.lifecycle import create, delete, expand, show_lifecycle
 from volstore.cli.volumes.operations import operation
 from volstore.cli.volumes.samples import HOST_HCL, HOST_JSON, SAMPLE_HCL, SAMPLE_JSON
@@ -54,7 +55,7 @@ _TITLES = {
     "Look": ("status", "history"),
     "At the storage": ("create", "expand", "snapshot", "delete", "operation"),
     "In the registry": ("init", "register", "apply", "export", "deregister"),
-    "A way back": ("protect", "unprotect", "restore"),
+    "A way back": ("protect", "unprotect", "restore", "revert", "bin", "kept"),
     "Who has a volume": ("claim", "release", "detach", "move", "failover"),
     "Host volumes of Nomad's jobs": ("claim list", "claim delete"),
 }
@@ -71,7 +72,7 @@ def volume() -> None:
     """
 
 
-for _command in (create, expand, delete, snapshot, operation, *FACT_VERBS):
+for _command in (create, expand, delete, snapshot, operation, *FACT_VERBS, *KEPT_VERBS):
     volume.add_command(_command)
 for _command in (apply, claim, release, detach, export, failover, history, move, *HOST_VOLUME_COMMANDS):
     volume.add_command(_command)
@@ -272,7 +273,8 @@ def _register(
 @click.option("--yes", is_flag=True, help="Accepted for scripts written for Nomad; volstore never asks.")
 @connected
 def deregister(client: SyncClient, volume_id: str, force: bool, yes: bool) -> None:
-    """Deregister the volume with exactly this ID. Its storage stays.
+    """Deregister the volume with exactly this ID. Its disk stays: `volume kept list` shows it, and `volume restore`
+    brings the volume back.
 
     --force does not ask, because the server never takes a volume from a running workload.
     """
@@ -281,24 +283,6 @@ def deregister(client: SyncClient, volume_id: str, force: bool, yes: bool) -> No
     with failing("deregistering volume"):
         client.delete(f"/v1/volume/csi/{segment(volume_id)}", force="true" if force else "")
     echo(f'Successfully deregistered volume "{volume_id}"!')
-
-
-@volume.command(short_help="Bring back a volume that was deregistered.", examples=["volstore volume restore db1"])
-@click.argument("volume_id", metavar="ID")
-@connected
-def restore(client: SyncClient, volume_id: str) -> None:
-    """Register the volume with exactly this ID again, as it was before it was removed: with its secrets and mount
-    flags, without claims. Nothing else changes. It is refused if the ID is registered again.
-
-    A server's log must reach back to the removal; `volstore operator snapshot list` shows how far each one does.
-    """
-    from volstore.cli.backups import ask_far_back  # imported here, as the other commands read no backups
-
-    if not volume_id:
-        raise click.UsageError("ID is empty")
-    with failing("restoring volume"):
-        answer = ask_far_back(client, lambda patient: patient.put(f"/v1/volume/csi/{segment(volume_id)}/restore", None))
-    echo(f'Restored volume "{volume_id}" as it was at index {answer["FromIndex"]}')
 
 
 @volume.command(

@@ -11,11 +11,14 @@ from volstore.cli.common.arguments import SingleDash, Size, complete_volume, con
 from volstore.cli.common.output import Failed, bytes_text, complain, echo, failing, fields
 from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.host_volumes import create_host_volume, delete_host_volume, host_volume_id, policy_override
+from volstore.cli.volumes.facts import facts_if_known
+from volstore.cli.volumes.kept import asks, confirm, despite_snapshots_option, kept_volumes, tell_of_bin, yes_option
 from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option, wait_for
 from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table
 from volstore.cli.volumes.views import show_volume
 from volstore.client import ClientError, HttpError, OperationFailed, SyncClient, segment
 from volstore.common.text import command_line
+from volstore.common.units import format_duration, parse_duration
 
 _SNAPSHOTS_SHOWN = 5
 _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
@@ -199,28 +202,46 @@ def _wait_for_file_system(client: SyncClient, volume_id: str) -> None:
 @_ID
 @click.option("--type", "kind", type=click.Choice(["host", "csi"]), help="Of which. [whichever has this ID]")
 @click.option("--force", is_flag=True, help="Forget a host volume, too, if its node is down or can't remove it.")
+@despite_snapshots_option
+@yes_option
 @secret_option
 @detach_option
 @connected
 def delete(
-    client: SyncClient, volume_id: str, kind: str | None, force: bool, secrets: dict[str, str], detach: bool
+    client: SyncClient,
+    volume_id: str,
+    kind: str | None,
+    force: bool,
+    despite_snapshots: bool,
+    yes: bool,
+    secrets: dict[str, str],
+    detach: bool,
 ) -> None:
-    """Delete a volume and its disk, for good. It is refused while the volume is in use. Its snapshots stay. To keep the
-    disk, use `deregister`.
+    """Delete a volume and its disk. If its class has keep_deleted, `volume restore` brings it back for so long;
+    otherwise it is gone for good. On a terminal, this asks first. To keep the disk, use `deregister`.
+
+    It is refused while the volume is in use or protected. Its snapshots stay, but some plugins destroy them with the
+    disk: unless the plugin is known to keep them, a volume with snapshots needs --despite-snapshots.
 
     A CSI volume needs its whole ID; for a host volume the beginning will do. A registered host volume keeps its files.
     """
     path = _path(volume_id, "/delete")
     if (kind or _kind_of(client, volume_id)) == "host":
-        if secrets or detach:
-            raise click.UsageError("--secret and --detach are for CSI volumes")
+        if secrets or detach or despite_snapshots:
+            raise click.UsageError("--secret, --detach and --despite-snapshots are for CSI volumes")
+        if asks(yes):
+            confirm(f'Delete the host volume "{volume_id}"?')
         volume_id = delete_host_volume(client, volume_id, force=force)
     elif force:
         forget = command_line("volume deregister --force", volume_id)
         raise click.UsageError(f"--force is for host volumes; to forget a CSI volume and keep its disk: {forget}")
     else:
         with failing("deleting volume"):
-            answer = begin(client, "DELETE", path, {}, secrets=secrets)
+            if asks(yes):
+                _confirm_delete(client, volume_id)
+            answer = begin(client, "DELETE", path, {"despite_snapshots": "true" * despite_snapshots}, secrets=secrets)
+            if answer.get("Operations") == []:
+                tell_of_bin(client, volume_id)
             try:
                 if not follow(client, answer, detach=detach):
                     return
@@ -228,6 +249,17 @@ def delete(
                 if (answer["Operations"][0]["Kind"], error.state) != ("create", "cancelled"):
                     raise  # to delete a volume that is being created is to cancel that
     echo(f'Successfully deleted volume "{volume_id}"!')
+
+
+def _confirm_delete(client: SyncClient, volume_id: str) -> None:
+    """Nothing is asked about a protected volume, whose delete the server refuses."""
+    facts = facts_if_known(client, volume_id) or {}
+    if facts.get("KeepDeleted"):
+        fate = f"It stays in the bin for {format_duration(parse_duration(facts['KeepDeleted']))}."
+    else:
+        fate = "Its disk is destroyed for good."
+    if not facts.get("Protected"):
+        confirm(f'Delete volume "{volume_id}" with its data? {fate}')
 
 
 def _kind_of(client: SyncClient, volume_id: str) -> str:
@@ -239,6 +271,7 @@ def _kind_of(client: SyncClient, volume_id: str) -> str:
             return "host" if not is_csi and len(volume_id) == 36 and volume_id.count("-") == 4 else "csi"
         if hosts and not is_csi:  # to repeat the delete of a CSI volume must not hit a host volume
             is_csi = bool(_if_there(client, "/v1/volumes/operations", volume_id=volume_id))
+            is_csi = is_csi or (client.of_volstore and bool(kept_volumes(client, volume_id)))
     if hosts and is_csi:
         raise click.UsageError(f'"{volume_id}" is a CSI volume, and the beginning of a host volume\'s ID: give --type')
     return "host" if hosts else "csi"

@@ -170,9 +170,11 @@ def replace_state(
         backup = rebuilding.finish() if rebuilding is not None else State.restored(pieces)
     except ValueError as error:
         return Refusal(400, f"validation: the backup can't be restored: {error}")
+    loss = state.attachments.loss
+    knows_all = not foreign and backup.index < state.index and (loss is None or loss.index <= backup.index)
     state.put_on(backup, foreign=foreign)
     if (after := state.successor) is not None:
-        restoring.keep(state, after)
+        restoring.keep(state, after, knows_all=knows_all)
         if keep_fences:
             fences.keep(state, after)
         if keep_access:

@@ -63,6 +63,15 @@ def _in_use(state: State, name: str) -> str:
     return ""
 
 
+def _in_bin(state: State, name: str) -> str:
+    """A volume comes back from the bin with its class."""
+    for disk in state.lifecycle.disks_of_class(name) if state.kept.rows else ():
+        for row in state.kept.on_disk(disk.plugin_id, disk.external_id):
+            if row.in_bin:
+                return f"volume {row.volume.id} of namespace {row.namespace} is in the bin: empty that first"
+    return ""
+
+
 def _conflict(state: State, row: VolumeClass, old: VolumeClass | None) -> Refusal | None:
     if row.mount_options is not None and REDACTED in row.mount_options.mount_flags:
         return Refusal(400, f"validation: {REDACTED} stands for mount flags that reads hide: give the flags themselves")
@@ -131,7 +140,7 @@ def _delete_class(state: State, command: DeleteClass) -> Refusal | None:
         return not_found(command.name)
     if guarded(row).protected:
         return Refusal(409, f"class {row.name} is protected: apply it with protected = false first", PROTECTED)
-    if why := _in_use(state, command.name):
+    if why := _in_use(state, command.name) or _in_bin(state, command.name):
         return Refusal(409, f"class {command.name} is in use: {why}")
     state.classes.delete(command.name, state.index)
     return None

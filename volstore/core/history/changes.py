@@ -42,9 +42,13 @@ MOST_CLAIMS = 32
     FAILOVER_AUTOMATIC,
     FAILOVER_MANUAL,
     DELETED,
-) = range(17)
+    BINNED,
+    BROUGHT_BACK,
+    REVERTED,
+) = range(20)
 """Causes of a change. Some are changes of their own: PLUGIN_LOST and PLUGIN_BACK of a plugin, RESTORED of everything,
-and the two of failover of that setting. DELETED: the volume was removed with its disk."""
+and the two of failover of that setting. DELETED: the volume was removed with its disk. BINNED: it went to the bin.
+BROUGHT_BACK: by `volume restore`."""
 
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 """The kind of caller: without a token, with a token, a node by its secret, or the cluster itself."""

@@ -16,6 +16,7 @@ from volstore.core.acl.tables import Access
 from volstore.core.history import table as bounds
 from volstore.core.history.changes import (
     ANYBODY,
+    BROUGHT_BACK,
     CLUSTER,
     NODE,
     PLUGIN_BACK,
@@ -103,7 +104,7 @@ class Recorder:
         """Record that these volumes were added."""
         if state.level < LEVEL:
             return
-        if self._caller is None and self._cause != SWEPT:
+        if self._caller is None and self._cause not in (SWEPT, BROUGHT_BACK):
             self.table.begin(state.index)
             return  # the rows themselves have all the facts: reading.py takes them from there
         context = self._context_of(state)

@@ -9,6 +9,7 @@ from volstore.core.attachments.claiming import reaches
 from volstore.core.classes.use import filled
 from volstore.core.facts.values import set_facts
 from volstore.core.failover.settings import set_failover
+from volstore.core.kept import reverting, taken_names
 from volstore.core.lifecycle import (
     clean_ups,
     expanding,
@@ -190,16 +191,22 @@ def name_refusal(one: VolumeOperation, other_id: str) -> Refusal:
 
 
 def begin(state: State, one: VolumeOperation) -> str:
+    return operations.begin(state, name_place(state, one) or replace(one, csi_name=names.generated(state, one)))
+
+
+def name_place(state: State, one: VolumeOperation) -> VolumeOperation | None:
+    """The create with the user's name for the driver, at the place where a disk of that name would be; None if it needs
+    a generated name."""
     if not _keeps_name(state, one):
-        return operations.begin(state, replace(one, csi_name=names.generated(state, one)))
+        return None
     kept = state.lifecycle.disk_named(one.plugin_id, one.name) or next(iter(_given_up(state, one)), None)
     if kept is None or not kept.home:
-        return operations.begin(state, replace(one, csi_name=one.name))
+        return replace(one, csi_name=one.name)
     # A deregistered or leaked disk has the name, and only its own host may know it.
     there = placement.topology_of(state, kept.home, one.plugin_id)
     if there is None or (one.place and not reaches(there, one.place)):
-        return operations.begin(state, replace(one, csi_name=names.generated(state, one)))
-    return operations.begin(state, replace(one, csi_name=one.name, home=kept.home, place=(there,)))
+        return None
+    return replace(one, csi_name=one.name, home=kept.home, place=(there,))
 
 
 def _given_up(state: State, create: VolumeOperation) -> list[VolumeOperation]:
@@ -216,7 +223,7 @@ def _keeps_name(state: State, one: VolumeOperation) -> bool:
     That is wrong for a copy and a class's volume, which must be new, and for a disk that may land outside its topology,
     which is then deleted.
     """
-    if one.class_name or one.copies:
+    if one.class_name or one.copies or taken_names.is_in_bin(state, one.plugin_id, one.name):
         return False
     if one.place and not placement.fitting(executors(state, one.plugin_id, *placement.abilities(one)), one.place):
         return False
@@ -239,6 +246,7 @@ def succeeded(state: State, one: VolumeOperation, result: CallResult) -> None:
     disk = state.lifecycle.disks.get((one.plugin_id, result.id))
     other = state.first_on_disk(one.plugin_id, result.id)
     owner = other or disk
+    is_in_bin = any(row.in_bin for row in state.kept.on_disk(one.plugin_id, result.id))
     if lives.in_force(state) and _is_local(one, result):  # only this host can remove or find the disk
         one = replace(one, home=one.executor, place=result.topologies)
     if one.cancelled:
@@ -246,7 +254,7 @@ def succeeded(state: State, one: VolumeOperation, result: CallResult) -> None:
         if disk is not None and lives.in_force(state):
             state.lifecycle.put_disk(replace(disk, late_until=max(disk.late_until, one.late_until)))
         clean_ups.abandon(state, replace(one, doubt=False), CANCELLED, cancellation(one), found)
-    elif owner is not None and owner.namespace != one.namespace and one.csi_name == one.name:
+    elif owner is not None and (owner.namespace != one.namespace or is_in_bin) and one.csi_name == one.name:
         operations.rest(state, replace(one, csi_name=names.generated(state, one), doubt=False, late_until=0))
     elif other is not None or (owner is not None and one.csi_name != one.name):
         text = texts.INCOMPATIBLE.format(name=quoted(one.name))
@@ -259,6 +267,8 @@ def succeeded(state: State, one: VolumeOperation, result: CallResult) -> None:
             operations.end(state, one, FAILED, Refusal(400, text))
         else:
             clean_ups.leak(state, replace(one, external_id=result.id), f"{text}; it may be older, so it isn't deleted")
+    elif refusal := reverting.late_refusal(state, one):
+        clean_ups.abandon(state, one, FAILED, refusal, result.id)
     else:
         _register(state, one, given, result, disk)
 
@@ -293,8 +303,12 @@ def _register(state: State, one: VolumeOperation, given: Volume, result: CallRes
         context=result.context,
         topologies=result.topologies,
     )
-    volume = put_volume(state, given, RegisterVolumesV4((), empty={(given.namespace, given.id): one.empty}))
-    set_failover(state, volume, one.failover)
+    volume: Volume
+    if (reverted := reverting.volume_of(state, one)) is not None:
+        volume = reverting.swap_disk(state, reverted, one, result)
+    else:
+        volume = put_volume(state, given, RegisterVolumesV4((), empty={(given.namespace, given.id): one.empty}))
+        set_failover(state, volume, one.failover)
     made = Disk(
         plugin_id=one.plugin_id,
         external_id=result.id,

@@ -8,8 +8,9 @@ from volstore.core.attachments import claiming
 from volstore.core.backups.restored import silence, silent_host, unchecked
 from volstore.core.belongings import remove_volume
 from volstore.core.claims.holders import holders
-from volstore.core.facts.protection import protection_refusal
 from volstore.core.history.changes import DELETED
+from volstore.core.kept import keeping
+from volstore.core.kept.rows import Deletion, remember
 from volstore.core.lifecycle import clean_ups, lives, operations, parameters, placement, snapshots
 from volstore.core.lifecycle.rows import CLEAN_UP, CREATE_VOLUME, DELETE, DELETE_VOLUME, DONE, Disk, VolumeOperation
 from volstore.core.nodes.executors import CREATE_DELETE
@@ -38,13 +39,23 @@ def in_use(state: State, volume: Volume) -> str:
     return ""
 
 
+def use_refusal(state: State, volume: Volume) -> Refusal | None:
+    """Why the disk can't go to the bin now. The caller cancels the snapshots that give way."""
+    if why := in_use(state, volume):
+        return Refusal(409, f"volume in use: {volume.id}: {why}")
+    for operation in state.lifecycle.on_disk(volume.plugin_id, volume.external_id):
+        if not (operation.kind == CLEAN_UP and operation.of_snapshot) and not snapshots.gives_way(state, operation):
+            return Refusal(
+                409, f"volume in use: {volume.id}: operation {operation.id} ({operation.kind}) isn't finished"
+            )
+    return None
+
+
 def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> str | Refusal:
     """Queue the delete, or join the running one. `secrets` override the volume's. `home` as in DeleteVolume."""
     lifecycle, disk = state.lifecycle, state.lifecycle.disk_of(volume)
     if not volume.external_id:
         return Refusal(400, f"validation: volume {volume.id} has no external ID, so it has no disk: deregister it")
-    if refusal := protection_refusal(state, volume):
-        return refusal
     if why := in_use(state, volume):
         return Refusal(409, f"volume in use: {volume.id}: {why}")
     for one in lifecycle.on_disk(volume.plugin_id, volume.external_id):
@@ -90,16 +101,31 @@ def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> s
     return operations.begin(state, one)
 
 
-def succeeded(state: State, one: VolumeOperation) -> None:
-    volume = state.volume(one.namespace, one.volume_id)
-    assert volume is not None, "a volume can't be deregistered while it is being deleted"
+def victim(state: State, delete: VolumeOperation) -> Volume | None:
+    """The volume, registered or kept, whose disk the operation deletes. The name of a volume in the bin is free, so the
+    registered volume of that name may be another one."""
+    kept = (row.volume for row in state.kept.named(delete.namespace, delete.volume_id))
+    volumes = filter(None, (state.volume(delete.namespace, delete.volume_id), *kept))
+    return next(
+        (found for found in volumes if (found.plugin_id, found.external_id) == (delete.plugin_id, delete.external_id)),
+        None,
+    )
+
+
+def succeeded(state: State, delete: VolumeOperation) -> None:
+    volume = victim(state, delete)
+    assert volume is not None, "a volume can't be deregistered, restored or forgotten while its disk is being deleted"
     if (disk := state.lifecycle.disk_of(volume)) is not None:
         state.lifecycle.remove_disk(disk)
         if disk.may_return:
-            _watch(state, one, volume, disk)
-    state.recorder.begin(one.caller, DELETED)
-    remove_volume(state, volume)
-    operations.end(state, one, DONE)
+            _watch(state, delete, volume, disk)
+    if volume is state.volume(volume.namespace, volume.id):
+        state.recorder.begin(delete.caller, DELETED)
+        remove_volume(state, volume)
+    if lives.in_force(state):
+        keeping.drop_all_on(state, volume.plugin_id, volume.external_id)
+        remember(state.deletions.disks, Deletion(volume.plugin_id, volume.external_id, state.index, state.stamp))
+    operations.end(state, delete, DONE)
 
 
 def _watch(state: State, one: VolumeOperation, volume: Volume, disk: Disk) -> None:

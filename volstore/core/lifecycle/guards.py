@@ -4,7 +4,7 @@ earlier levels keep their effect."""
 from __future__ import annotations
 
 from volstore.core.facts.protection import protection_refusal
-from volstore.core.lifecycle.rows import DELETE, DELETE_VOLUME, LEAKED, VolumeOperation
+from volstore.core.lifecycle.rows import DELETE, DELETE_VOLUME, LEAKED, FullOperation, VolumeOperation
 from volstore.core.nodes.rows import reported
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -30,8 +30,18 @@ def bar_words(one: VolumeOperation) -> str:
 
 def use_refusal(state: State, volume: Volume) -> Refusal | None:
     """The refusal of a claim, a snapshot, a clone or an expansion."""
-    one = barred(state, volume.plugin_id, volume.external_id) if state.lifecycle.operations.rows else None
-    return None if one is None else Refusal(409, f"volume {volume.id} can't be used now: {bar_words(one)}")
+    if not state.lifecycle.operations.rows:
+        return None
+    bar = barred(state, volume.plugin_id, volume.external_id)
+    why = bar_words(bar) if bar is not None else revert_words(state, volume)
+    return Refusal(409, f"volume {volume.id} can't be used now: {why}") if why else None
+
+
+def revert_words(state: State, volume: Volume) -> str:
+    """That the volume is being reverted; "" if it isn't. Whatever were written meanwhile would land in the bin."""
+    create = state.lifecycle.creating(volume.namespace, volume.id)
+    is_revert = isinstance(create, FullOperation) and create.reverts
+    return f"it is being reverted by operation {create.id}" if create is not None and is_revert else ""
 
 
 def root_refusal(state: State, volume: Volume, node_id: str) -> Refusal | None:
@@ -45,6 +55,8 @@ def root_refusal(state: State, volume: Volume, node_id: str) -> Refusal | None:
 
 
 def register_refusal(state: State, given: Volume) -> Refusal | None:
+    if why := revert_words(state, given):
+        return Refusal(409, f"volume {given.id} can't be changed now: {why}")
     if (one := state.lifecycle.creating(given.namespace, given.id)) is not None:
         return Refusal(409, f"volume {given.id} already exists: it is being created by operation {one.id}")
     one = barred(state, given.plugin_id, (state.volume(given.namespace, given.id) or given).external_id)
@@ -58,6 +70,8 @@ def deregister_refusal(state: State, volume: Volume) -> Refusal | None:
     registered again without its protection."""
     if refusal := protection_refusal(state, volume):
         return refusal
+    if why := revert_words(state, volume):
+        return Refusal(409, f"volume in use: {volume.id}: {why}; wait for that, or cancel it")
     one = barred(state, volume.plugin_id, volume.external_id)
     if one is not None and one.kind == DELETE and not one.ended:
         return Refusal(409, f"volume in use: {volume.id}: {bar_words(one)}; wait for that, or cancel it")

@@ -249,6 +249,6 @@ def follow_mounts(state: State, node_id: str) -> None:
     """A node has reported its mounts. The delete of a disk that it has after all must stop."""
     host = state.attachments.host(node_id)
     for one in state.lifecycle.unfinished() if host is not None and host.unexpected else ():
-        volume = state.volume(one.namespace, one.volume_id)
-        if one.kind == DELETE and volume is not None and deleting.in_use(state, volume):
+        volume = deleting.victim(state, one) if one.kind == DELETE else None
+        if volume is not None and deleting.in_use(state, volume):
             cancel(state, one.id)

@@ -142,14 +142,21 @@ def _neighbour(state: State, create: FullOperation) -> str:
     return f"volume {others[0].volume_id}" if others[0].namespace == create.namespace else "another namespace's volume"
 
 
+def _volume_on(state: State, disk: Disk) -> Volume | None:
+    """The disk's volume, be it registered, kept, or in the bin."""
+    kept = state.kept.on_disk(disk.plugin_id, disk.external_id)
+    return state.first_on_disk(disk.plugin_id, disk.external_id) or (kept[-1].volume if kept else None)
+
+
 def _has_the_same(state: State, disk: Disk, create: FullOperation) -> bool:
-    volume = state.first_on_disk(disk.plugin_id, disk.external_id)
+    volume = _volume_on(state, disk)
     return volume is not None and volume.parameters == given_to(create)
 
 
 def _takes_back(state: State, create: FullOperation, disk: Disk) -> bool:
     is_its_own = (disk.namespace, disk.csi_name) == (create.namespace, create.name) and not create.copies
-    return is_its_own and state.first_on_disk(disk.plugin_id, disk.external_id) is None
+    is_in_bin = any(row.in_bin for row in state.kept.on_disk(disk.plugin_id, disk.external_id))
+    return is_its_own and not is_in_bin and state.first_on_disk(disk.plugin_id, disk.external_id) is None
 
 
 def sharing_directory(state: State, volume: Volume) -> Volume | None:
@@ -158,7 +165,7 @@ def sharing_directory(state: State, volume: Volume) -> Volume | None:
     if disk is None or full_disk(disk).directory or not _directory_key(volume.parameters):
         return None
     for other in state.lifecycle.disks_of_class(disk.class_name):
-        neighbour = state.first_on_disk(other.plugin_id, other.external_id)
+        neighbour = _volume_on(state, other)
         if (
             other is not disk
             and not full_disk(other).directory

@@ -26,7 +26,10 @@ Found = tuple[str, str, str, str, str, str]
 
 def of_all(state: State) -> Iterator[Found]:
     lifecycle = state.lifecycle
-    return _of(state, (*lifecycle.leaked(), *lifecycle.unfinished()), lifecycle.failing_expansions())
+    yield from _of(state, (*lifecycle.leaked(), *lifecycle.unfinished()), lifecycle.failing_expansions())
+    for row in state.kept.failing():
+        text = f"the bin can't destroy the disk of volume {row.volume.id}, and tries again later: {row.error}"
+        yield OPERATION_FAILS, text, "", row.volume.plugin_id, row.namespace, row.volume.id
 
 
 def of_one(state: State, volume: Volume) -> Iterator[Found]:

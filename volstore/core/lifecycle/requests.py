@@ -15,8 +15,11 @@ from msgspec.structs import replace
 from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all
 from volstore.core.classes.use import node_may_delete
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
+from volstore.core.facts.protection import advice
 from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import creating, deleting, expanding, lives, operations, outcomes, placement, snapshots
+from volstore.core.kept import bin, taken_names
+from volstore.core.kept.rows import DELETED
+from volstore.core.lifecycle import creating, expanding, lives, operations, outcomes, placement, snapshots
 from volstore.core.lifecycle.rights import may_change_disk, owner_allows
 from volstore.core.lifecycle.rights import may_write as may_write
 from volstore.core.lifecycle.rows import (
@@ -125,7 +128,9 @@ def _plan_new(state: State, command: CreateVolumes, given: Volume) -> VolumeOper
     if running is not None and not (running.state == QUEUED and running.refusals):
         text = f"operation {running.id} creates it in another way: wait for it, or cancel it"
         return Refusal(409, f"volume {given.id} already exists: {text}")
-    return creating.start_refusal(state, one) or one
+    keeps_name = creating.name_place(state, one) is not None
+    taken = taken_names.create_refusal(state, one, at_first_use=command.if_missing, keeps_name=keeps_name)
+    return taken or creating.start_refusal(state, one) or one
 
 
 def _plan_known(state: State, command: CreateVolumes, existing: Volume, given: Volume) -> Volume | Refusal | None:
@@ -392,8 +397,9 @@ def _expand(state: State, command: ExpandVolume) -> Refusal | None:
 
 
 class DeleteVolume(Command, frozen=True, tag="delete-volume"):
-    """Delete a volume's disk, and then the volume. A create of the ID that still runs is cancelled instead. `secrets`
-    override the volume's. `home`: the node whose controller knows the disk, if not all do."""
+    """Delete a volume's disk, and then the volume; or put both into the bin, if the volume's class has one. A create of
+    the ID that still runs is cancelled instead. `secrets` override the volume's. `home`: the node whose controller
+    knows the disk, if not all do."""
 
     namespace: str
     id: str
@@ -404,13 +410,20 @@ class DeleteVolume(Command, frozen=True, tag="delete-volume"):
         return f"DeleteVolume({self.namespace}/{self.id})"
 
 
-def _delete(state: State, command: DeleteVolume) -> Refusal | None:
-    if (making := state.lifecycle.creating(command.namespace, command.id)) is not None:
-        return outcomes.cancel(state, making.id) or _begun([making.id])
+def delete_volume(state: State, command: DeleteVolume, *, despite_snapshots: bool = True) -> Refusal | None:
     volume = state.volume(command.namespace, command.id)
     if volume is None:
+        if (making := state.lifecycle.creating(command.namespace, command.id)) is not None:
+            return outcomes.cancel(state, making.id) or _begun([making.id])
+        if (kept := taken_names.kept_under(state, command.namespace, command.id)) is not None:
+            remedy = (
+                f"it isn't registered, and its disk is kept: {advice('volume kept delete', kept.volume)} deletes that"
+            )
+            return Refusal(404, f"volume not found: {command.id}: {remedy}")
+        if any(row.why == DELETED for row in state.kept.named(command.namespace, command.id)):
+            return _begun([])  # a repeated request
         return _deleted_already(state, command) or Refusal(404, f"volume not found: {short(command.id)}")
-    id = deleting.begin(state, volume, command.secrets, command.home)
+    id = bin.delete_volume(state, volume, command.secrets, command.home, despite_snapshots=despite_snapshots)
     if isinstance(id, Refusal):
         return id
     operations.assign(state, volume.plugin_id)
@@ -443,7 +456,7 @@ Declaration(
 )
 Declaration(
     DeleteVolume,
-    apply=_delete,
+    apply=delete_volume,
     level=9,
     may=_may_delete,
     cause=REQUEST,

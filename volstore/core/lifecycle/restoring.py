@@ -8,23 +8,28 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.attachments.unanswered_attach import LATE
-from volstore.core.lifecycle import clean_ups, operations
+from volstore.core.kept import after_restore, keeping
+from volstore.core.lifecycle import clean_ups, lives, operations
 from volstore.core.lifecycle.rows import ASSIGNED, CLEAN_UP, CREATE, FAILED, SNAPSHOT, VolumeOperation
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 
 
-def keep(before: State, after: State) -> None:
+def keep(before: State, after: State, *, knows_all: bool) -> None:
     """A backup (`after`) replaces the state, but not the plugins' storage: the disks, snapshots and operations that
-    were known stay known."""
+    were known stay known. `knows_all` as in `after_restore.follow_storage`."""
     old, new, shift = before.lifecycle, after.lifecycle, after.log_time - before.log_time
     why = "a backup was restored"
 
     def moved(time: int) -> int:
         return time and max(1, time + shift)
 
-    for disk in old.disks:
-        new.put_disk(replace(disk, late_until=moved(disk.late_until)))
+    in_force = lives.in_force(before)
+    if in_force:
+        after_restore.follow_storage(before, after, knows_all=knows_all)
+    for key, disk in old.disks.rows.items():
+        if not (in_force and after_restore.is_better_known(new.disks.get(key), disk)):
+            new.put_disk(replace(disk, late_until=moved(disk.late_until)))
     for row in old.snapshots:
         if after.namespace(row.namespace) is not None:
             row = replace(row, taken_at=row.taken_at + shift)
@@ -39,6 +44,8 @@ def keep(before: State, after: State) -> None:
         else:
             _stop(after, one, why, may_have_run=one.state == ASSIGNED)
     _forget_questions(after)
+    if in_force:
+        keeping.keep_orphans(after)
 
 
 def stop_all(state: State) -> None:
@@ -46,6 +53,7 @@ def stop_all(state: State) -> None:
     for one in state.lifecycle.unfinished():
         _stop(state, one, "the cluster was recovered", may_have_run=True)
     _forget_questions(state)
+    after_restore.stop_bin(state)
 
 
 def _stop(state: State, one: VolumeOperation, why: str, *, may_have_run: bool) -> None:

@@ -264,6 +264,10 @@ class FullOperation(VolumeOperation, frozen=True, kw_only=True):
     """The log time at which the operation was begun, or a clean-up last finished a round."""
     facts: dict[str, str] = field(default_factory=dict)
     """Of a create: the facts that its volume was given with."""
+    reverts: bool = False
+    """Of a create: its volume exists, and gets the new disk in place of its own (kept/reverting.py)."""
+    snapshots_survive: bool = False
+    """Of a revert: the former disk may be destroyed although it has snapshots."""
 
 
 def full_operation(operation: VolumeOperation) -> FullOperation:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from volstore.common.text import command_line
 from volstore.core.classes.use import snapshot_parameters
 from volstore.core.history.changes import SNAPSHOT_NAME
+from volstore.core.kept.rows import Deletion, remember
 from volstore.core.lifecycle import clean_ups, guards, lives, names, operations, placement, sizes, texts
 from volstore.core.lifecycle.creating import cancellation
 from volstore.core.lifecycle.rows import (
@@ -314,6 +315,8 @@ def forget(state: State, row: VolumeSnapshot) -> Refusal | None:
 def dropped(state: State, one: VolumeOperation) -> None:
     if (row := state.lifecycle.snapshot(one.plugin_id, one.snapshot_id)) is not None:
         state.lifecycle.remove_snapshot(row, state.index)
+        if lives.in_force(state):
+            remember(state.deletions.snapshots, Deletion(row.plugin_id, row.id, state.index, state.stamp))
         _record(state, row, row.name, "")
         if row.may_return:
             again = replace(one, call=CUT_SNAPSHOT, parameters=row.parameters, late_until=row.late_until)

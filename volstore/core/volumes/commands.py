@@ -27,6 +27,7 @@ from volstore.core.claims.holders import claims, holders, is_alive
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.failover.settings import set_failover
 from volstore.core.history.changes import REQUEST
+from volstore.core.kept.keeping import keep_deregistered
 from volstore.core.lifecycle import guards
 from volstore.core.nodes.rows import Plugin
 from volstore.core.quota import LEAST_REWRITTEN, any_grows, namespace_full, volume_cost
@@ -703,6 +704,7 @@ def _deregister_volume(state: State, command: DeregisterVolume) -> Refusal | Non
     refusal = check_deregister(state, command) or _attached_refusal(state, volume)
     if refusal is not None or volume is None:
         return refusal
+    keep_deregistered(state, volume)
     remove_volume(state, volume)
     return None
 

@@ -85,6 +85,7 @@ def is_due(state: State, elapsed: int, down_for: int) -> bool:
         state.attachments.next_due(),
         state.lifecycle.next_due(),
         state.schedules.next_due(),
+        state.kept.next_due(),
         state.failover.next_due(),
     )
     waited_for = [expiry for expiry in expiries if expiry is not None]

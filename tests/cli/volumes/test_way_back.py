@@ -1,0 +1,108 @@
+"""The bin, kept volumes and reverts, by the command line and the Python client."""
+
+import asyncio
+import json
+
+import pytest
+
+from tests.http.conftest import quiet_log
+from volstore.client import HttpError, KeptVolume, SyncClient
+
+__all__ = ["quiet_log"]
+
+
+async def history(cluster):
+    return [change["Summary"] for change in (await cluster.admin("GET", "/v1/volume/csi/db/history"))[1]]
+
+
+async def test_a_delete_is_undone_from_the_bin_until_that_is_emptied(run, cli, cluster):
+    await run("create db --class fast")
+    deleted = await cli("volume", "delete", "db")
+    assert deleted.stdout == 'Successfully deleted volume "db"!\n'
+    assert "volstore volume restore -- db" in deleted.stderr
+    assert "volstore volume restore -- db" in (await cluster.admin("GET", "/v1/volume/csi/db"))[1]
+    assert "stays until" in await run("bin list")
+    assert "hush" not in await run("bin list --json")
+    await run("restore db")
+    assert (await history(cluster))[-2:] == ["deleted into the bin", "restored"]
+    assert (await cluster.admin("DELETE", "/v1/volume/csi/db/delete"))[0] == 200  # as Nomad's clients do
+    assert "it has no volume other" in await run("bin empty db other", code=1)
+    assert await run("bin empty") == 'Destroyed disk pid-1 of volume "db"\n'
+    assert (cluster.driver.disks, json.loads(await run("bin list --json"))) == ({}, [])
+    assert "only a snapshot of it" in await run("restore db", code=1)
+
+
+async def test_a_kept_volume_is_listed_restored_deleted_or_forgotten(run, cluster):
+    for id in ("a", "b", "c"):
+        await run(f"create {id} --class plain")
+        await run(f"deregister {id}")
+    assert "volstore volume restore -- a" in await run("create a --class plain", code=1)
+    assert [line.split()[0] for line in (await run("kept list")).splitlines()] == ["ID", "a", "b", "c"]
+    assert 'under the ID "z"' in await run("restore a --as z")
+    await run("kept delete b")
+    await run("kept forget c")
+    assert (sorted(cluster.driver.disks), await run("kept list")) == (["pid-1", "pid-3"], "")
+
+
+async def test_a_revert_is_in_the_history(run, cluster):
+    await run("create db --class plain")
+    cluster.driver.disks["pid-1"].data = "monday's"
+    await run("snapshot create db monday")
+    assert 'has no snapshot "sunday"' in await run("revert db sunday", code=1)
+    await run("revert db monday")
+    assert (await history(cluster))[-1] == 'updated: external_id "pid-1" → "pid-3" (it was reverted to a snapshot)'
+    assert (cluster.driver.disks["pid-3"].data, "reverted" in await run("bin list")) == ("monday's", True)
+
+
+async def test_snapshots_of_an_unknown_plugin_need_a_word(run, cluster):
+    for seen in (cluster.nodes["p"], cluster.controllers["p"]):
+        seen["Provider"] = "org.democratic-csi.nfs"
+    await cluster.report()
+    await run("create db --class plain")
+    await run("snapshot create db monday")
+    assert "--despite-snapshots" in await run("delete db", code=1)
+    await run("delete db --despite-snapshots")
+
+
+@pytest.mark.parametrize(("more", "answer", "code"), [("", "n\n", 1), ("", "", 1), ("", "y\n", 0), ("--yes", "", 0)])
+async def test_a_delete_asks_on_a_terminal(run, cluster, monkeypatch, more, answer, code):
+    await run("create db --class plain")
+    monkeypatch.setattr("volstore.cli.volumes.kept._has_terminal", lambda: True)
+    said = await run(f"delete db {more}", stdin=answer, code=code)
+    assert (len(cluster.driver.disks), "destroyed for good" in said) == (code, code == 1)
+
+
+async def test_the_python_client_knows_the_way_back(cluster):
+    def use():
+        client = SyncClient()
+        client.create({"ID": "db", "Class": "fast"})
+        client.create_snapshot("db", "monday")
+        assert client.revert("db", "monday").external_id == "pid-3"
+        client.protect_volume("db")
+        with pytest.raises(HttpError) as refused:
+            client.destroy("db")
+        client.protect_volume("db", protected=False)
+        client.destroy("db")
+        assert client.restore("db").external_id == "pid-3"
+        (former,) = client.find(KeptVolume)
+        client.destroy_kept(former)
+        return refused.value.reason, former.why, client.find(KeptVolume)
+
+    assert await asyncio.to_thread(use) == ("protected", "reverted", [])
+
+
+async def test_what_a_deleted_namespace_has_left_is_for_management_alone(run, cluster):
+    await cluster.admin("PUT", "/v1/class/plain", {"PluginID": "p", "DefaultSize": 1, "Secrets": {}})
+    await cluster.admin("PUT", "/v1/namespace/lab", {"Name": "lab"})
+    await run("create db --class plain --namespace lab")
+    await run("deregister db --namespace lab")
+    rules = 'namespace "lab" { policy = "write" }\nplugin { policy = "read" }'
+    await cluster.admin("PUT", "/v1/acl/policy/lab", {"Name": "lab", "Rules": rules})
+    secret = (await cluster.admin("PUT", "/v1/acl/token", {"Type": "client", "Policies": ["lab"]}))[1]["SecretID"]
+    assert len((await cluster.admin("GET", "/v1/volumes/kept?namespace=lab", secret=secret))[1]) == 1
+    assert (await cluster.admin("DELETE", "/v1/namespace/lab"))[0] == 200
+    await cluster.admin("PUT", "/v1/namespace/lab", {"Name": "lab"})
+    assert (await cluster.admin("GET", "/v1/volumes/kept?namespace=lab", secret=secret))[1] == []
+    for method, act in (("PUT", "restore"), ("PUT", "forget"), ("DELETE", "kept")):
+        assert (await cluster.admin(method, f"/v1/volume/csi/db/{act}?namespace=lab", secret=secret))[0] == 403
+    await run("restore db --namespace lab")

@@ -1,0 +1,168 @@
+"""A restore of the registry doesn't change what is known of the storage."""
+
+import pytest
+
+from tests.core.kept.conftest import HOUR, Site
+from tests.core.lifecycle.fleet import wanted
+from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.claims.rows import READY_TO_FREE
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.facts.commands import SetFacts
+from volstore.core.kept.commands import DeleteKept, DeleteVolumeV2, RestoreVolume, RevertVolume
+from volstore.core.lifecycle.requests import DeleteSnapshot, DeleteVolume, ExpandVolume
+from volstore.core.namespaces.commands import PutNamespaceV2
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV4
+
+DB = "default", "db"
+DELETE = DeleteVolumeV2(*DB, despite_snapshots=True)
+
+
+def while_mounted(site):
+    """A backup in which `db` is claimed and attached."""
+    assert site.take("db").status == 200
+    backup = site.backup()
+    site.done(ReleaseClaim(*DB, "a1", READY_TO_FREE))
+    site.hosts_report()
+    return backup
+
+
+@pytest.mark.parametrize("foreign", [False, True])
+def test_a_deleted_volume_stays_deleted_and_never_gets_anothers_disk(site, foreign):
+    site.done(PutNamespaceV2("lab"))
+    site.create("tmp", name="data", namespace="lab")
+    backup = site.backup()
+    site.ask(DeleteVolumeV2("lab", "tmp"))
+    site.create("prod", name="data")
+    site.write("prod's", "prod")
+    site.back_to(backup, foreign=foreign)
+    assert (site.state.volume_count(), site.kept()) == (0, [("prod", "dropped")])
+    site.ask(DeleteVolumeV2("lab", "tmp"))
+    site.done(RestoreVolume("default", "prod"))
+    assert site.read("prod") == "prod's"
+
+
+def test_what_release_0_2_deleted_stays_deleted_too():
+    site = Site(level=9, ids_are_names=True)
+    site.create("gone")
+    site.create("tmp", name="data")
+    backup = site.backup()
+    for id in ("gone", "tmp"):
+        site.ask(DeleteVolume("default", id))
+    site.create("prod", name="data")
+    site.done(AdoptLevel(10))
+    site.back_to(backup)
+    assert (site.state.volume_count(), ("prod", "dropped") in site.kept()) == (0, True)
+
+
+@pytest.mark.parametrize("foreign", [False, True])
+def test_a_deleted_snapshot_stays_deleted(site, foreign):
+    site.made("rows")
+    site.snapshot("safety")
+    backup = site.backup()
+    site.ask(DeleteSnapshot("default", "p", *site.driver.snapshots))
+    site.snapshot("later")
+    site.back_to(backup, foreign=foreign)
+    assert [snapshot.name for snapshot in site.state.lifecycle.snapshots] == ["later"]
+
+
+def test_what_was_created_since_holds_its_name_and_comes_back(site):
+    backup = site.backup()
+    site.done(PutNamespaceV2("lab"))
+    site.made("rows", namespace="lab")
+    site.done(SetFacts("lab", "db", {"protected": "true"}))
+    site.back_to(backup)
+    assert "dropped when a backup was restored" in site.first_use(namespace="lab").text
+    assert "is protected" in site.do(DeleteKept("lab", "db")).text
+    site.done(RestoreVolume("lab", "db"))
+    assert site.read(namespace="lab") == "rows"
+
+
+def test_a_newer_backup_brings_back_what_an_older_one_dropped(site):
+    older = site.backup()
+    site.made("rows")
+    newer = site.backup()
+    site.back_to(older)
+    site.back_to(newer)
+    assert (site.read(), site.kept()) == ("rows", [])
+
+
+@pytest.mark.parametrize("seconds", [0, 2 * HOUR])
+def test_a_backup_from_before_a_delete_into_the_bin_changes_nothing_of_that(site, seconds):
+    site.made("rows")
+    backup = while_mounted(site)
+    site.done(DELETE)
+    site.wait(seconds)
+    kept = site.kept()
+    site.back_to(backup)
+    assert (site.state.volume_count(), site.kept(), len(site.state.attachments.rows)) == (0, kept, 0)
+    site.wait(HOUR + 1)
+    assert site.data_at_the_driver() == []
+
+
+@pytest.mark.parametrize("is_rebuilt", [False, True])
+def test_a_backups_bin_never_destroys_a_disk_that_was_restored_since(site, is_rebuilt):
+    site.made("rows")
+    site.done(DELETE)
+    backup = site.backup()
+    site.done(RestoreVolume(*DB))
+    site = site.rebuilt() if is_rebuilt else site
+    site.back_to(backup, foreign=is_rebuilt)
+    site.wait(2 * HOUR)
+    assert site.first_use().status == 409
+    site.done(RestoreVolume(*DB))
+    assert site.read() == "rows"
+
+
+def test_a_backup_from_before_the_bins_end_lists_nothing_in_it(site):
+    site.made("rows")
+    site.done(DELETE)
+    backup = site.backup()
+    site.wait(2 * HOUR)
+    site.back_to(backup)
+    assert site.kept() == []
+
+
+@pytest.mark.parametrize("seconds", [0, 2 * HOUR])
+def test_a_reverted_volume_keeps_its_new_disk(site, seconds):
+    site.made("monday's")
+    site.snapshot("monday")
+    backup = while_mounted(site)
+    site.ask(RevertVolume(*DB, "monday", snapshots_survive=True))
+    site.write("since the revert")
+    site.wait(seconds)
+    for _ in range(2):
+        site.back_to(backup)
+        assert (site.read(), site.volume("db").in_use) == ("since the revert", False)
+    site.wait(2 * HOUR)
+    assert site.data_at_the_driver() == ["since the revert"]
+
+
+def test_a_newer_backup_gives_a_rebuilt_cluster_the_disk_of_a_revert(site):
+    site.made("monday's")
+    site.snapshot("monday")
+    older = site.backup()
+    site.ask(RevertVolume(*DB, "monday"))
+    site.write("since the revert")
+    rebuilt = site.rebuilt()
+    for backup in (older, site.backup()):
+        rebuilt.back_to(backup, foreign=True)
+    assert rebuilt.read() == "since the revert"
+
+
+def test_a_deregistered_volume_comes_back_with_the_size_that_it_has_now(site):
+    site.made("rows")
+    backup = site.backup()
+    site.ask(ExpandVolume(*DB, 30))
+    site.done(DeregisterVolume(*DB))
+    site.back_to(backup)
+    assert (site.read(), site.volume("db").capacity, site.kept()) == ("rows", 30, [])
+
+
+def test_a_disk_that_has_moved_to_another_namespace_is_not_served_in_the_old_one(site):
+    disk = site.made("rows").external_id
+    site.done(PutNamespaceV2("lab"))
+    backup = site.backup()
+    site.done(DeregisterVolume(*DB))
+    site.done(RegisterVolumesV4((wanted("moved", namespace="lab", external_id=disk),)))
+    site.back_to(backup)
+    assert (site.state.volume_count(), [id for id, _ in site.kept()]) == (0, ["db", "moved"])

@@ -1,0 +1,237 @@
+"""The endpoints of kept volumes and of the bin, and the one that reverts a volume."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from operator import attrgetter
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from volstore.api.common.filters import schema_of
+from volstore.api.common.resource import Events, Resource, Right
+from volstore.api.common.schemas import NAME
+from volstore.api.common.views import View
+from volstore.api.lifecycle import learning
+from volstore.api.lifecycle.asking import header_secrets
+from volstore.api.lifecycle.operations import DETACH, Waiting
+from volstore.api.lifecycle.volumes import (
+    DESPITE_SNAPSHOTS,
+    WRITES,
+    BegunView,
+    CreatedView,
+    answer,
+    finished,
+    may_change,
+)
+from volstore.api.volumes.endpoints import MISSING_ID
+from volstore.api.volumes.restoring import EXTERNAL_ID
+from volstore.api.volumes.snapshot_survival import snapshots_survive
+from volstore.core.acl.callers import WRITE_VOLUME
+from volstore.core.facts.protection import protects
+from volstore.core.kept import bin
+from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RevertVolume, meant_by
+from volstore.core.kept.keeping import in_remade_namespace
+from volstore.core.kept.rows import KEPT_VOLUME, KeptVolume
+from volstore.core.lifecycle import deleting
+from volstore.core.lifecycle.requests import operations_in
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.http.auth.rights import READ_VOLUME
+from volstore.http.json.parameters import BLOCKING, LISTING, NAMESPACE, READS, WAIT, Parameter
+from volstore.http.json.reader import read_json
+from volstore.http.json.replies import Reply
+from volstore.http.json.schema import REQUESTS, Object
+from volstore.http.server.call import Call
+from volstore.http.server.commit import commit
+from volstore.http.server.declaration import Query, Read, Write
+
+_READS = Right((*READ_VOLUME, WRITE_VOLUME))
+
+
+class KeptVolumeView(View):
+    """A volume that isn't registered, and whose disk still exists. `Why`: deregistered, dropped (by the restore of a
+    backup), deleted or reverted; the last two are `InBin`. `Time`: when it left, and `DestroyTime`: when its time in
+    the bin ends, both in nanoseconds since 1970, and 0 if there is none. `Error`: why its disk wasn't destroyed at the
+    last try. `OperationID`: the operation that destroys its disk now."""
+
+    capacity: int
+    class_: str
+    destroy_time: int
+    error: str
+    external_id: str
+    id: str
+    in_bin: bool
+    modify_index: int
+    namespace: str
+    operation_id: str
+    plugin_id: str
+    protected: bool
+    time: int
+    why: str
+
+
+def _view(state: State, row: KeptVolume) -> KeptVolumeView:
+    disk, destruction = state.lifecycle.disks.get(row.disk), bin.destruction_of(state, *row.disk)
+    return KeptVolumeView(
+        capacity=row.volume.capacity,
+        class_=disk.class_name if disk is not None else "",
+        destroy_time=row.destroy_date if row.destroy_at or destruction else 0,
+        error=row.error,
+        external_id=row.volume.external_id,
+        id=row.volume.id,
+        in_bin=row.in_bin,
+        modify_index=row.modify_index,
+        namespace=row.namespace,
+        operation_id=destruction.id if destruction is not None else "",
+        plugin_id=row.volume.plugin_id,
+        protected=protects(state, row.volume, row.facts),
+        time=row.date,
+        why=row.why,
+    )
+
+
+KEPT = Resource[KeptVolume](
+    kind=KEPT_VOLUME,
+    rows=lambda state: state.kept,
+    id=attrgetter("id"),
+    namespace=attrgetter("namespace"),
+    right=_READS,
+    view=_view,
+    schema=schema_of(KeptVolumeView, "KeptVolume"),
+    missing_id=MISSING_ID,
+    not_found="volume not found",
+    events=Events(
+        topic="KeptVolume",
+        right=_READS,
+        keys=lambda row: (row.volume.id,),
+        summary=lambda event: "gone" if event.new is None else "in the bin" if event.new.in_bin else "kept",
+    ),
+    search=None,
+)
+
+
+def _list(call: Call) -> Query:
+    volume_id = call.query.text("volume_id")
+
+    def visible(state: State) -> Iterator[KeptVolume]:
+        """What a deleted namespace has left is for management alone."""
+        sees_all = call.caller.rights(state).acl.management
+        return iter([row for row in state.kept if sees_all or not in_remade_namespace(state, row)])
+
+    return KEPT.list_where(call, (lambda row: row.volume.id == volume_id) if volume_id else None, visible)
+
+
+async def _completed(call: Call, command: DeleteKept) -> DeleteKept:
+    """With what only the server can find out: on which host the disk lies, and whether its snapshots survive."""
+    await call.barrier()
+    state = call.service.registry.state
+    row = meant_by(state, command)
+    if not isinstance(row, KeptVolume) or deleting.in_use(state, row.volume) or bin.destruction_of(state, *row.disk):
+        return command
+    volume = replace(row.volume, secrets=row.volume.secrets | row.secrets | command.secrets)
+    return replace(
+        command,
+        external_id=volume.external_id,
+        home=row.home or await learning.home_for_delete(call, volume),
+        despite_snapshots=command.despite_snapshots or snapshots_survive(state, volume),
+    )
+
+
+async def _destroy(call: Call, kind: type[DeleteKept]) -> Reply:
+    waiting, query = Waiting(call), call.query
+    command = kind(
+        query.namespace,
+        call.path_id(MISSING_ID),
+        query.text("external_id"),
+        header_secrets(call),
+        despite_snapshots=query.flag("despite_snapshots"),
+    )
+    ids = operations_in((await commit(call, command, _completed)).outcome)
+    await waiting.succeeded(ids)
+    return answer(call, BegunView(waiting.views(ids)))
+
+
+async def _forget(call: Call) -> Reply:
+    command = ForgetKept(call.query.namespace, call.path_id(MISSING_ID), call.query.text("external_id"))
+    return (await commit(call, command)).reply()
+
+
+class _Revert(Struct, frozen=True):
+    snapshot: str = ""
+
+
+_REVERT: Object[_Revert] = Object(_Revert, {"Snapshot": ("snapshot", NAME)}, passed=REQUESTS)
+
+
+async def _knowing_the_plugin(call: Call, command: RevertVolume) -> RevertVolume:
+    await call.barrier()
+    state = call.service.registry.state
+    volume = state.volume(command.namespace, command.id)
+    return replace(command, snapshots_survive=volume is not None and snapshots_survive(state, volume))
+
+
+async def _revert(call: Call) -> Reply:
+    waiting, snapshot = Waiting(call), read_json(call.body, _REVERT).snapshot
+    if not snapshot:
+        raise ApiError(400, "validation: missing Snapshot: the name or ID of the snapshot to go back to")
+    key = call.query.namespace, call.path_id(MISSING_ID)
+    done = await commit(call, RevertVolume(*key, snapshot), _knowing_the_plugin)
+    return await finished(call, waiting, operations_in(done.outcome), [key])
+
+
+LIST = Read(
+    route="GET /v1/volumes/kept",
+    name="listKeptVolumes",
+    need=_READS,
+    summary="List the volumes that aren't registered and whose disks still exist, those in the bin too",
+    answer=list[KeptVolumeView],
+    parameters=(NAMESPACE, Parameter("volume_id", "Only those that had this ID."), *LISTING, *BLOCKING),
+    ask=_list,
+)
+DELETE = Write(
+    route="DELETE /v1/volume/csi/{id}/kept",
+    name="deleteKeptVolume",
+    before_body=may_change,
+    denial=WRITES,
+    summary="Delete the disk of a kept volume, by way of the bin if its class has one",
+    answer=BegunView,
+    parameters=(NAMESPACE, EXTERNAL_ID, DESPITE_SNAPSHOTS, DETACH, WAIT, *READS),
+    statuses=(404, 501, 502),
+    takes_secrets=True,
+    reply=lambda call: _destroy(call, DeleteKept),
+)
+EMPTY_BIN = Write(
+    route="DELETE /v1/volume/csi/{id}/bin",
+    name="emptyBin",
+    before_body=may_change,
+    denial=WRITES,
+    summary="Destroy the disk of a volume in the bin now",
+    answer=BegunView,
+    parameters=(NAMESPACE, EXTERNAL_ID, DESPITE_SNAPSHOTS, DETACH, WAIT, *READS),
+    statuses=(404, 501, 502),
+    takes_secrets=True,
+    reply=lambda call: _destroy(call, EmptyBin),
+)
+FORGET = Write(
+    route="PUT /v1/volume/csi/{id}/forget",
+    name="forgetKeptVolume",
+    before_body=may_change,
+    denial=WRITES,
+    summary="Drop a kept volume, or one in the bin, and leave its disk at the plugin",
+    parameters=(NAMESPACE, EXTERNAL_ID),
+    statuses=(404,),
+    reply=_forget,
+)
+REVERT = Write(
+    route="PUT /v1/volume/csi/{id}/revert",
+    name="revertVolume",
+    before_body=may_change,
+    denial=WRITES,
+    summary="Give a volume a copy of one of its snapshots as its disk; the former disk goes to the bin",
+    answer=CreatedView,
+    parameters=(NAMESPACE, DETACH, WAIT),
+    statuses=(404, 501, 502),
+    body=_REVERT,
+    reply=_revert,
+)

@@ -1,0 +1,224 @@
+"""`volume restore`: registers a removed volume again as it last was.
+
+A kept volume, also one in the bin, is in the state. Any other is taken from the state before its removal, which the log
+gives: a volume's history has no secrets.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from msgspec.structs import astuple, replace
+
+from volstore.api.common.views import View, encode
+from volstore.api.lifecycle import registering
+from volstore.api.operator.cluster_admin import ClusterAdmin
+from volstore.api.volumes.endpoints import MISSING_ID
+from volstore.common.volume_facts import FAILOVER, SCHEDULE
+from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
+from volstore.core.facts.commands import RegisterWithFacts
+from volstore.core.facts.values import own_facts
+from volstore.core.history.changes import BINNED, DELETED
+from volstore.core.history.reading import own_changes
+from volstore.core.history.table import RESTORES
+from volstore.core.kept.commands import RestoreVolume, meant_by
+from volstore.core.kept.rows import KeptVolume
+from volstore.core.lifecycle import lives
+from volstore.core.rules import Refusal
+from volstore.core.schedules.commands import SetSchedule
+from volstore.core.schedules.wording import schedule_of_words
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.store.frozen import NOTHING
+from volstore.core.volumes.commands import (
+    RegisterVolumesV4,
+)
+from volstore.core.volumes.rows import Volume, dates, given_empty, is_top_level, registered_modes
+from volstore.http.auth.caller import permission_denied
+from volstore.http.json.parameters import (
+    NAMESPACE,
+    Parameter,
+)
+from volstore.http.json.replies import Json, Reply
+from volstore.http.server.call import Call
+from volstore.http.server.commit import Refused, commit, further
+from volstore.http.server.declaration import Admin
+
+EXTERNAL_ID = Parameter("external_id", "Which disk is meant, if several have had the volume's ID.")
+_EXISTS = 412
+
+
+class RestoredVolumeView(View):
+    """The volume is as it was at `FromIndex`, without its claims."""
+
+    from_index: int
+    id: str
+    index: int
+    namespace: str
+
+
+def _may_register(call: Call, state: State, rights: Rights) -> bool:
+    return rights.acl.allows(WRITE_VOLUME, call.query.namespace) and rights.acl.allows_area("plugin", "read")
+
+
+def restore_volume(admin: ClusterAdmin) -> Admin:
+    async def reply(call: Call) -> Reply:
+        query = call.query
+        command = RestoreVolume(
+            query.namespace, call.path_id(MISSING_ID), query.text("external_id"), query.text("new_id")
+        )
+        call.audited.concerns((f"{command.namespace}/{command.id}",))
+        await call.barrier()
+        kept = meant_by(call.service.registry.state, command)
+        is_chosen = bool(command.external_id or command.new_id)
+        if isinstance(kept, Refusal) and is_chosen:
+            raise ApiError(*kept)
+        if isinstance(kept, Refusal):
+            view = await _from_the_log(call, admin, command)
+        elif kept.is_whole or is_chosen:
+            view = await _from_the_state(call, command, kept)
+        else:
+            try:
+                view = await _from_the_log(call, admin, command, kept.volume.external_id)
+            except ApiError as error:
+                if error.status not in (404, 410):
+                    raise
+                view = await _from_the_state(call, command, kept)
+        return Reply(json=Json(encode(view)), headers={"X-Nomad-Index": str(view.index)})
+
+    return Admin(
+        route="PUT /v1/volume/csi/{id}/restore",
+        name="restoreVolume",
+        need=_may_register,
+        denial=(
+            'csi-write-volume in {namespace} with plugin { policy = "read" }, and csi-mount-volume if '
+            "it had secrets or mount flags"
+        ),
+        summary="Register a removed volume again, also from the bin, with its secrets and its facts",
+        answer=RestoredVolumeView,
+        parameters=(NAMESPACE, EXTERNAL_ID, Parameter("new_id", "Register a kept volume under this ID.")),
+        statuses=(404, 409, 410, 413, 503),
+        reply=reply,
+    )
+
+
+async def _from_the_state(call: Call, command: RestoreVolume, kept: KeptVolume) -> RestoredVolumeView:
+    if call.caller.restricted:
+        _check_caller(call, kept.volume)
+    id = command.new_id or command.id
+    if call.service.registry.state.volume(command.namespace, id) is None:
+        await _ask_for_the_disk(call, _registering(replace(kept.volume, id=id)))
+    done = await commit(further(call), replace(command, external_id=kept.volume.external_id))
+    state = call.service.registry.state
+    disk = state.lifecycle.disks.get(kept.disk)
+    if disk is not None and disk.class_name and state.classes.get(disk.class_name) is None:
+        call.remarks.append(f"its class {disk.class_name} doesn't exist: apply it again, for its schedule and its bin")
+    if not kept.is_whole:
+        call.remarks.append(
+            "an older version removed it, so it may lack secrets and settings: compare it with its file"
+        )
+    return RestoredVolumeView(kept.create_index - 1, id, done.index, command.namespace)
+
+
+async def _ask_for_the_disk(call: Call, register: RegisterVolumesV4) -> None:
+    """Somebody may have deleted the disk at the storage. Raises ApiError if the driver says so."""
+    if registering.asks_plugins(call.service.registry.state, register):
+        call.remarks.extend(text for _, text in await registering.validate(call, register))
+
+
+async def _from_the_log(
+    call: Call, admin: ClusterAdmin, asked: RestoreVolume, external_id: str = ""
+) -> RestoredVolumeView:
+    """`external_id`: the disk that the volume must have had."""
+    key, state = (asked.namespace, asked.id), call.service.registry.state
+    row, facts, index = await _last_row(admin, state, *key, external_id)
+    if call.caller.restricted:
+        _check_caller(call, row)
+    if (deletion := state.deletions.disks.get((row.plugin_id, row.external_id))) and deletion.index > index:
+        raise _deleted(asked.id)
+    failover = facts.pop(FAILOVER.name, "")
+    register = replace(_registering(row), failover={key: failover} if failover else {})
+    await _ask_for_the_disk(call, register)
+    is_one_step = bool(facts) and lives.in_force(state)
+    try:
+        done = await commit(further(call), RegisterWithFacts(register, {key: facts}) if is_one_step else register)
+    except Refused as refused:
+        if refused.status == _EXISTS:
+            raise _exists(asked.id) from None
+        raise
+    if not is_one_step and SCHEDULE.name in facts:  # the only other fact that a cluster of level 9 has
+        await commit(further(call), SetSchedule(*key, schedule_of_words(facts[SCHEDULE.name])))
+    return RestoredVolumeView(index, asked.id, done.index, asked.namespace)
+
+
+def _deleted(id: str) -> ApiError:
+    return ApiError(409, f"volume {id} was deleted with its disk: only a snapshot of it brings its data back")
+
+
+def _exists(id: str) -> ApiError:
+    return ApiError(409, f"volume exists: {id} is registered, and a restore never changes a registered volume")
+
+
+async def _last_row(
+    admin: ClusterAdmin, state: State, namespace: str, id: str, external_id: str
+) -> tuple[Volume, dict[str, str], int]:
+    """The volume before it was last removed, its facts, and that state's index. Raises ApiError.
+
+    The history doesn't say which volumes a restore removed, so the states before later restores are looked at first.
+    """
+    if state.volume(namespace, id) is not None:
+        raise _exists(id)
+    gone = [change for change in own_changes(state, (namespace, id)) if change.gone][-1:]
+    later = [one for one in state.recorder.table.changes(RESTORES) if not gone or one.index > gone[0].index]
+    if gone and not later and gone[0].cause == DELETED and not external_id:
+        raise _deleted(id)
+    if gone and not later and gone[0].cause == BINNED and not external_id:
+        raise ApiError(
+            409, f"volume {id} was deleted, and has left the bin: only a snapshot of it brings its data back"
+        )
+    for removal in (*reversed(later), *gone):
+        try:
+            past = await admin.as_of(removal.index - 1, None)
+        except ApiError as error:
+            if error.status != 410 or gone:
+                raise
+            raise ApiError(
+                410, f"the history knows no such volume, and a restore may have removed it: {error.text}"
+            ) from None
+        earlier = await asyncio.to_thread(State.restored, [past.state])
+        row = earlier.volume(namespace, id)
+        # A history that came with another cluster's backup has that cluster's indexes.
+        is_meant = row is not None and external_id in ("", row.external_id)
+        if row is not None and is_meant and (removal.row is None or dates(removal.row) == dates(row)):
+            return row, own_facts(earlier, row), past.index
+    raise ApiError(404, "volume not found: this cluster's history has no removed volume with this ID in this namespace")
+
+
+def _registering(row: Volume) -> RegisterVolumesV4:
+    """The register that gives this row, in the form in which it was given."""
+    given = replace(
+        Volume(*astuple(row)[: len(Volume.__struct_fields__)]),
+        access_mode="",
+        attachment_mode="",
+        read_claims=NOTHING,
+        write_claims=NOTHING,
+        past_claims=NOTHING,
+    )
+    modes = registered_modes(row)
+    # Modes that aren't the first capability are the only ones in which the volume is used.
+    first, *others = row.requested_capabilities
+    if is_top_level(row) and not (others and modes == (first.access_mode, first.attachment_mode)):
+        access_mode, attachment_mode = modes
+        given = replace(given, access_mode=access_mode, attachment_mode=attachment_mode, requested_capabilities=())
+    return RegisterVolumesV4((given,), if_exists=_EXISTS, empty={(row.namespace, row.id): given_empty(row)})
+
+
+def _check_caller(call: Call, row: Volume) -> None:
+    """Raises ApiError. The caller may never have known the secrets and mount flags, so it needs the right to use them.
+    A namespace that was made again may be somebody else's."""
+    state = call.service.registry.state
+    acl, namespace = call.caller.rights(state).acl, state.namespace(row.namespace)
+    if (row.secrets or (row.mount_options and row.mount_options.mount_flags)) and not acl.allows(MOUNT, row.namespace):
+        raise permission_denied()
+    if namespace is not None and namespace.create_index > row.create_index and not acl.management:
+        raise ApiError(403, "Permission denied: the namespace was made again since, so this needs a management token")

@@ -1,0 +1,327 @@
+"""The commands of the way back: a delete that minds snapshots, restore, revert, and the end of kept volumes."""
+
+from __future__ import annotations
+
+from msgspec import field
+from msgspec.structs import replace
+
+from volstore.core.acl.callers import MOUNT, Rights
+from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
+from volstore.core.facts.protection import advice, protection_refusal
+from volstore.core.history.changes import BROUGHT_BACK, REQUEST
+from volstore.core.kept import bin, keeping
+from volstore.core.kept.rows import KeptVolume
+from volstore.core.lifecycle import creating, deleting, guards, lives, operations, placement, snapshots
+from volstore.core.lifecycle.requests import DeleteVolume, delete_volume, may_write
+from volstore.core.lifecycle.rights import may_change_disk
+from volstore.core.lifecycle.rows import SECOND, Root, full_operation
+from volstore.core.quota import namespace_full
+from volstore.core.rules import Refusal, quoted, short
+from volstore.core.state import State
+from volstore.core.volumes.commands import merge_form_refusal, modes_and_capabilities
+from volstore.core.volumes.rows import Volume
+
+_DELETE = DECLARATIONS[DeleteVolume]
+
+
+def _begins_a_period(command: Command, lag: int) -> bool:
+    """The time in the bin counts from log time."""
+    return lag > SECOND
+
+
+class DeleteVolumeV2(DeleteVolume, frozen=True, tag="delete-volume-v2"):
+    """As DeleteVolume, but a volume with snapshots is refused unless `despite_snapshots`. The server sets that for the
+    user, and for plugins whose snapshots are known to survive. Which those are may change, so no applier decides it."""
+
+    despite_snapshots: bool = False
+
+
+Declaration(
+    DeleteVolumeV2,
+    apply=lambda state, command: delete_volume(state, command, despite_snapshots=command.despite_snapshots),
+    level=10,
+    may=_DELETE.may,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=_DELETE.names,
+    fresh_time=_begins_a_period,
+    fall_back=lambda command: DeleteVolume(command.namespace, command.id, command.secrets, command.home),
+)
+
+# Kept volumes.
+
+
+class AboutKept(Command, frozen=True):
+    """The base of the commands for one kept volume. `external_id` says which, if several have had this ID."""
+
+    namespace: str
+    id: str
+    external_id: str = ""
+
+    def __repr__(self) -> str:
+        """Some of these commands hold secrets."""
+        return f"{type(self).__name__}({self.namespace}/{self.id})"
+
+
+class RestoreVolume(AboutKept, frozen=True, tag="restore-volume"):
+    """Register a kept volume again, also from the bin; of several, the one that left last. `new_id`: under this ID."""
+
+    new_id: str = ""
+
+
+class DeleteKept(AboutKept, frozen=True, tag="delete-kept"):
+    """Delete a kept volume's disk, by way of the bin if its class has one. The other fields are as in
+    DeleteVolumeV2."""
+
+    secrets: dict[str, str] = field(default_factory=dict)
+    home: str = ""
+    despite_snapshots: bool = False
+
+
+class EmptyBin(DeleteKept, frozen=True, tag="empty-bin"):
+    """Destroy the disk of one volume in the bin now."""
+
+
+class ForgetKept(AboutKept, frozen=True, tag="forget-kept"):
+    """Drop a kept volume, also from the bin, and leave its disk at the plugin."""
+
+
+def meant_by(state: State, command: AboutKept) -> KeptVolume | Refusal:
+    rows = state.kept.named(command.namespace, command.id)
+    rows = [row for row in rows if command.external_id in ("", row.volume.external_id)]
+    where = "kept or in the bin"
+    if isinstance(command, DeleteKept):
+        in_bin = isinstance(command, EmptyBin)
+        rows, where = [row for row in rows if row.in_bin == in_bin], "in the bin" if in_bin else "kept"
+    if not rows:
+        disk = f" with the disk {quoted(command.external_id)}" if command.external_id else ""
+        return Refusal(404, f"volume not found: no volume {short(command.id)}{disk} is {where}")
+    if len(rows) > 1 and not isinstance(command, RestoreVolume):
+        disks = ", ".join(quoted(row.volume.external_id) for row in rows[:10])
+        return Refusal(409, f"validation: several disks of volume {command.id} are {where}: name one of {disks}")
+    return rows[-1]
+
+
+def _may_change(state: State, rights: Rights, command: AboutKept) -> bool:
+    """The rights follow the disk: they are also needed in the namespace that it belongs to."""
+    row = meant_by(state, command)
+    if isinstance(row, Refusal):
+        return may_write(rights, command.namespace)
+    namespaces = {row.namespace, *filter(state.namespace, [lives.owner(state, *row.disk)])}
+    return not keeping.in_remade_namespace(state, row) and all(may_write(rights, name) for name in namespaces)
+
+
+def _may_restore(state: State, rights: Rights, command: RestoreVolume) -> bool:
+    """The caller may never have known the secrets and mount flags, so it needs the right to use them."""
+    row = meant_by(state, command)
+    volume = None if isinstance(row, Refusal) else row.volume
+    has_secrets = volume is not None and bool(
+        volume.secrets or (volume.mount_options and volume.mount_options.mount_flags)
+    )
+    return _may_change(state, rights, command) and (not has_secrets or rights.acl.allows(MOUNT, command.namespace))
+
+
+def _restore(state: State, command: RestoreVolume) -> Refusal | None:
+    row = meant_by(state, command)
+    if isinstance(row, Refusal):
+        return row
+    volume = replace(row.volume, id=command.new_id or command.id)
+    if command.new_id and (form := merge_form_refusal(volume)):
+        return Refusal(400, form)
+    if refusal := _place_refusal(state, row, volume):
+        return refusal
+    state.kept.delete(row.id, state.index)
+    keeping.register_again(state, volume, row.facts)
+    return None
+
+
+def _place_refusal(state: State, row: KeptVolume, volume: Volume) -> Refusal | None:
+    if state.namespace(volume.namespace) is None:
+        return Refusal(
+            409, f"the namespace {volume.namespace} of volume {row.volume.id} was deleted: make it again first"
+        )
+    if state.volume(volume.namespace, volume.id) or state.lifecycle.creating(volume.namespace, volume.id):
+        beside = advice("volume restore --as NEW-ID", row.volume)
+        text = f"volume exists: {volume.id} is registered, and a restore never changes a registered volume"
+        return Refusal(409, f"{text}; to get the former one beside it, run {beside}")
+    if (other := state.first_on_disk(*row.disk)) is not None:
+        which = f"volume {other.id}" if other.namespace == volume.namespace else "a volume of another namespace"
+        return Refusal(409, f"the disk of volume {row.volume.id} is that of {which} now")
+    if (bar := guards.barred(state, *row.disk)) is not None:
+        return Refusal(409, f"volume {row.volume.id} can't be restored now: {guards.bar_words(bar)}")
+    return None
+
+
+def _delete_kept(state: State, command: DeleteKept) -> Refusal | None:
+    row = meant_by(state, command)
+    if isinstance(row, Refusal):
+        return row
+    row = replace(
+        row,
+        secrets=row.secrets | command.secrets,
+        home=command.home or row.home,
+        despite_snapshots=row.despite_snapshots or command.despite_snapshots,
+    )
+    begun = bin.destroy(state, row) if row.in_bin else bin.delete_kept(state, row)
+    return begun if isinstance(begun, Refusal) else Refusal(200, begun)
+
+
+def _forget(state: State, command: ForgetKept) -> Refusal | None:
+    row = meant_by(state, command)
+    if isinstance(row, Refusal):
+        return row
+    if refusal := bin.kept_protection_refusal(state, row):
+        return refusal
+    if (running := bin.destruction_of(state, *row.disk)) is not None:
+        return Refusal(409, f"volume in use: {command.id}: {guards.bar_words(running)}; wait for that, or cancel it")
+    state.kept.delete(row.id, state.index)
+    disk = state.lifecycle.disks.get(row.disk)
+    if disk is not None and state.first_on_disk(*row.disk) is None and not state.kept.on_disk(*row.disk):
+        # The row stays: should the disk be registered again, it says where the files are and whose they are.
+        state.lifecycle.put_disk(replace(disk, volume_id=""))
+    return None
+
+
+def _names(command: AboutKept) -> list[str]:
+    return [in_namespace(command.namespace, command.id)]
+
+
+Declaration(
+    RestoreVolume,
+    apply=_restore,
+    level=10,
+    may=_may_restore,
+    cause=BROUGHT_BACK,
+    cost=None,
+    quota=None,  # a kept volume counts already
+    names=lambda command: [*_names(command), in_namespace(command.namespace, command.new_id)],
+    fresh_time=None,
+    fall_back=None,
+)
+for _kind in (DeleteKept, EmptyBin):
+    Declaration(
+        _kind,
+        apply=_delete_kept,
+        level=10,
+        may=_may_change,
+        cause=REQUEST,
+        cost=None,
+        quota=None,
+        names=_names,
+        fresh_time=_begins_a_period,
+        fall_back=None,
+    )
+Declaration(
+    ForgetKept,
+    apply=_forget,
+    level=10,
+    may=_may_change,
+    cause=REQUEST,
+    cost=None,
+    quota=None,
+    names=_names,
+    fresh_time=None,
+    fall_back=None,
+)
+
+# Reverting.
+
+
+class RevertVolume(Command, frozen=True, tag="revert-volume"):
+    """Begin to give a volume a copy of one of its snapshots as its disk (reverting.py), or join that. `snapshot`: a
+    name or the plugin's ID. `snapshots_survive`: the former disk may be destroyed although it has snapshots."""
+
+    namespace: str
+    id: str
+    snapshot: str
+    snapshots_survive: bool = False
+
+
+def _snapshot_id(state: State, volume: Volume, wanted: str) -> str | Refusal:
+    """Those of the volume's former disks count too, so that it can go forth again after a revert. If a name was used
+    for several of its disks, the newest snapshot is meant."""
+    by_id = state.lifecycle.snapshots_of(volume.namespace, volume.id)
+    for snapshot in reversed((*by_id, *lives.snapshots_of(state, volume))):
+        if (snapshot.namespace, snapshot.plugin_id) == (volume.namespace, volume.plugin_id) and wanted in (
+            snapshot.name,
+            snapshot.id,
+        ):
+            return snapshot.id
+    return Refusal(404, f"volume {volume.id} has no snapshot {quoted(wanted)}: see volstore volume snapshot list")
+
+
+def _revert(state: State, command: RevertVolume) -> Refusal | None:
+    volume = state.volume(command.namespace, command.id)
+    if volume is None:
+        return Refusal(404, f"volume not found: {short(command.id)}")
+    snapshot_id = _snapshot_id(state, volume, command.snapshot)
+    if isinstance(snapshot_id, Refusal):
+        return snapshot_id
+    running = state.lifecycle.creating(volume.namespace, volume.id)
+    if running is not None and running.volume and running.volume.snapshot_id == snapshot_id and not running.cancelled:
+        return Refusal(200, running.id)
+    if (
+        refusal := protection_refusal(state, volume)
+        or guards.use_refusal(state, volume)
+        or deleting.use_refusal(state, volume)
+    ):
+        return refusal
+    plan = creating.planned(state, _copy_of(state, volume, snapshot_id), "", (), "")
+    if isinstance(plan, Refusal):
+        return plan
+    needs = placement.abilities(plan)
+    refusal = creating.plugin_refusal(state, volume.plugin_id, needs, " from a snapshot")
+    if refusal := refusal or operations.crowd_refusal(state, volume.namespace):
+        return refusal
+    snapshots.make_way(state, volume)
+    disk = lives.pin(state, volume)
+    root = replace(disk.root or Root(), subdirectory=(plan.root or Root()).subdirectory)
+    plan = replace(
+        full_operation(plan),
+        class_name=disk.class_name,
+        root=root if root != Root() else None,
+        reverts=True,
+        snapshots_survive=command.snapshots_survive,
+    )
+    id = creating.begin(state, plan)
+    operations.assign(state, volume.plugin_id)
+    return Refusal(200, id)
+
+
+def _copy_of(state: State, volume: Volume, snapshot_id: str) -> Volume:
+    """The definition of the new disk. It is as large as the volume is now, as volumes never shrink."""
+    size = max(lives.known_size(state, volume), volume.requested_capacity_min)
+    return Volume(
+        volume.id,
+        namespace=volume.namespace,
+        name=volume.name or volume.id,
+        plugin_id=volume.plugin_id,
+        mount_options=volume.mount_options,
+        secrets=volume.secrets,
+        parameters=volume.parameters,
+        requested_capabilities=modes_and_capabilities(volume)[2],
+        requested_capacity_min=size,
+        requested_capacity_max=volume.requested_capacity_max and max(size, volume.requested_capacity_max),
+        snapshot_id=snapshot_id,
+        requested_topologies=volume.requested_topologies,
+    )
+
+
+def _revert_quota(state: State, command: RevertVolume, most_bytes: int) -> Refusal | None:
+    is_full = state.volume_sizes.of(command.namespace) >= most_bytes
+    return namespace_full(command.namespace, "volumes", most_bytes) if is_full else None
+
+
+Declaration(
+    RevertVolume,
+    apply=_revert,
+    level=10,
+    may=lambda state, rights, command: may_change_disk(state, rights, command.namespace, command.id),
+    cause=REQUEST,
+    cost=None,
+    quota=_revert_quota,
+    names=lambda command: [in_namespace(command.namespace, command.id)],
+    fresh_time=None,
+    fall_back=None,
+)

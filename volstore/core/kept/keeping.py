@@ -1,0 +1,147 @@
+"""Stores a volume that leaves without its disk, and takes it back."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from volstore.common.volume_facts import PROTECTED
+from volstore.core.events import Event, VolumeChanged
+from volstore.core.facts.values import own_facts, set_facts
+from volstore.core.kept.rows import DEREGISTERED, KeptVolume
+from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.rows import Disk
+from volstore.core.nodes.plugins import put_plugin
+from volstore.core.nodes.rows import Plugin
+from volstore.core.state import State
+from volstore.core.store.frozen import NOTHING
+from volstore.core.volumes.rows import Capability, StatedVolume, Volume, is_top_level, registered_modes, stated
+
+
+def manages_disks(state: State) -> bool:
+    """A cluster that never had node agents, classes or disks only lists what others manage. It can neither make an
+    empty disk nor delete a kept one, and its deregistered volumes would only pile up."""
+    return state.attachments.used or bool(state.classes.rows or state.lifecycle.disks.rows)
+
+
+def is_tracked(state: State, volume: Volume) -> bool:
+    """Whether the volume is kept when it leaves."""
+    return lives.in_force(state) and bool(volume.external_id) and manages_disks(state)
+
+
+def without_claims(volume: Volume) -> StatedVolume:
+    """The volume in the newest form of its row."""
+    if not isinstance(volume, StatedVolume):
+        own_modes = Capability(*registered_modes(volume)) if is_top_level(volume) else None
+        if own_modes is not None and not volume.requested_capabilities:
+            volume = replace(volume, requested_capabilities=(own_modes,))
+        is_first = own_modes is not None and own_modes == volume.requested_capabilities[0]
+        volume = stated(volume, own_modes is not None, None if is_first else own_modes, ())
+    return replace(volume, read_claims=NOTHING, write_claims=NOTHING, past_claims=NOTHING)
+
+
+def as_kept(state: State, volume: Volume, why: str) -> KeptVolume:
+    """The row for a volume that is still registered. Its disk's life is written down, to outlast it."""
+    disk = lives.pin(state, volume)
+    if not disk.volume_id:  # it was forgotten once, and registered again
+        state.lifecycle.put_disk(replace(disk, volume_id=volume.id))
+    return KeptVolume(
+        volume=without_claims(volume),
+        facts=own_facts(state, volume),
+        why=why,
+        date=state.stamp,
+        create_index=state.index,
+    )
+
+
+def store(state: State, row: KeptVolume) -> None:
+    state.kept.store(replace(row, modify_index=state.index))
+
+
+def keep_deregistered(state: State, volume: Volume) -> None:
+    """Call this before the volume is removed. A disk that the namespace still has under another ID isn't kept."""
+    if not is_tracked(state, volume):
+        return
+    if all(other.namespace != volume.namespace for other in state.sharing_disk(volume, state.volume_count())):
+        store(state, as_kept(state, volume, DEREGISTERED))
+
+
+def drop_all_on(state: State, plugin_id: str, external_id: str) -> None:
+    for row in state.kept.on_disk(plugin_id, external_id):
+        state.kept.delete(row.id, state.index)
+
+
+def register_again(state: State, volume: StatedVolume, facts: dict[str, str]) -> None:
+    """Its ID must be free. It counts as registered now, as lists and histories go by the order of registration."""
+    if state.plugin_row(volume.plugin_id) is None:
+        put_plugin(state, Plugin(id=volume.plugin_id, modify_index=state.index, touch_index=state.index))
+    index, date = state.index, state.stamp
+    volume = replace(
+        volume, create_index=index, modify_index=index, touch_index=index, create_time=date, modify_time=date
+    )
+    state.put_volume(volume)
+    set_facts(state, volume, facts)
+    disk = state.lifecycle.disk_of(volume)
+    if disk is not None and disk.namespace == volume.namespace:
+        state.lifecycle.put_disk(replace(disk, volume_id=volume.id))
+
+
+def follow_registers(state: State, events: Iterable[Event]) -> None:
+    """A kept disk that its namespace registers again, in whatever way, is no longer kept. Under its old ID it is the
+    same volume, and gets back the facts that it wasn't given anew. Under another ID only its protection follows it."""
+    for event in events:
+        if not isinstance(event, VolumeChanged) or event.old is not None or (volume := event.new) is None:
+            continue
+        for row in state.kept.on_disk(volume.plugin_id, volume.external_id):
+            if row.namespace == volume.namespace:
+                state.kept.delete(row.id, state.index)
+                is_same = row.volume.id == volume.id and not in_remade_namespace(state, row)
+                facts = {name: value for name, value in row.facts.items() if is_same or name == PROTECTED.name}
+                set_facts(state, volume, facts | own_facts(state, volume))
+
+
+def in_remade_namespace(state: State, row: KeptVolume) -> bool:
+    """Whether the volume's namespace was deleted since. One that was made again may be somebody else's."""
+    namespace = state.namespace(row.namespace)
+    return namespace is None or 0 < row.volume.create_index < namespace.create_index
+
+
+def keep_orphans(state: State) -> None:
+    """Before level 10 a deregister left only the disk's row. Give each such disk a kept volume."""
+    for disk in list(state.lifecycle.disks):
+        key = disk.plugin_id, disk.external_id
+        if disk.volume_id and state.first_on_disk(*key) is None and not state.kept.on_disk(*key):
+            volume, date = _last_known(state, disk)
+            row = KeptVolume(volume=volume, why=DEREGISTERED, is_whole=False, date=date, create_index=state.index)
+            store(state, row)
+
+
+def _last_known(state: State, disk: Disk) -> tuple[StatedVolume, int]:
+    """The disk's volume as far as its history and its class tell, and the date of its removal, if that is known."""
+    volume_class = state.classes.get(disk.class_name)
+    if volume_class is not None and volume_class.plugin_id != disk.plugin_id:
+        volume_class = None
+    secrets = volume_class.secrets if volume_class is not None else NOTHING
+    for change in reversed(state.recorder.table.changes((disk.namespace, disk.volume_id))):
+        if change.row is not None and (change.row.plugin_id, change.row.external_id) == (
+            disk.plugin_id,
+            disk.external_id,
+        ):
+            return without_claims(replace(change.row, secrets=secrets)), change.date
+    capabilities = volume_class.capabilities if volume_class else (Capability("single-node-writer", "file-system"),)
+    volume = StatedVolume(
+        disk.volume_id,
+        namespace=disk.namespace,
+        name=disk.volume_id if disk.class_name else disk.csi_name,
+        external_id=disk.external_id,
+        plugin_id=disk.plugin_id,
+        access_mode=capabilities[0].access_mode,
+        attachment_mode=capabilities[0].attachment_mode,
+        mount_options=volume_class.mount_options if volume_class else None,
+        secrets=secrets,
+        parameters=volume_class.parameters if volume_class else NOTHING,
+        requested_capabilities=capabilities,
+        requested_capacity_min=disk.asked[0],
+    )
+    return volume, 0

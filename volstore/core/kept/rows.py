@@ -1,0 +1,155 @@
+"""The rows of kept volumes and of deletions, and their tables."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from operator import attrgetter
+
+from msgspec import field
+
+from volstore.core.store.frozen import Frozen
+from volstore.core.store.rows import Note, Rows
+from volstore.core.store.tables import Ordered, Sizes, Stored, Table
+from volstore.core.store.tombstones import Tombstones
+from volstore.core.volumes.rows import StatedVolume
+
+KEPT_VOLUME = "kept_volume"
+"""The kind in tombstones and events."""
+DEREGISTERED, DROPPED, DELETED, REVERTED = "deregistered", "dropped", "deleted", "reverted"
+"""Why a volume has left. DROPPED: by the restore of a backup. REVERTED: this is the disk that it had before a
+revert."""
+MOST_DELETIONS = 10_000
+"""So many of the latest deletions of disks are remembered, and as many of snapshots."""
+
+
+class KeptVolume(Frozen, frozen=True, kw_only=True):
+    """A volume as it last was, with its secrets and its facts, and without claims."""
+
+    volume: StatedVolume
+    facts: dict[str, str] = field(default_factory=dict)
+    why: str
+    is_whole: bool = True
+    """False for a volume that left before level 10: it was pieced together, and may lack secrets and facts."""
+    date: int = 0
+    """When it left, in nanoseconds since 1970."""
+    destroy_at: int = 0
+    """The log time at which the bin next tries to destroy the disk; 0 if it waits for a request or an operation."""
+    destroy_date: int = 0
+    """The end of its time in the bin, as a date for people."""
+    despite_snapshots: bool = False
+    """The disk may be destroyed although it has snapshots: they survive that, or the user has said so."""
+    secrets: dict[str, str] = field(default_factory=dict)
+    home: str = ""
+    """These two are those of its delete."""
+    error: str = ""
+    """Why its disk wasn't destroyed at the last try."""
+    is_failing: bool = False
+    """The error is a problem. It is none if the disk only waits for its snapshots or its protection to go."""
+    create_index: int = 0
+    modify_index: int = 0
+
+    def __repr__(self) -> str:
+        """Secrets must not reach a log."""
+        return f"KeptVolume({self.id})"
+
+    @property
+    def namespace(self) -> str:
+        return self.volume.namespace
+
+    @property
+    def disk(self) -> tuple[str, str]:
+        return self.volume.plugin_id, self.volume.external_id
+
+    @property
+    def id(self) -> str:
+        """Only the last part may have a slash."""
+        return "/".join((self.namespace, self.volume.id, *self.disk))
+
+    @property
+    def in_bin(self) -> bool:
+        return self.why in (DELETED, REVERTED)
+
+
+class KeptVolumes(Rows[KeptVolume]):
+    """With indexes by name, by disk, and by the time of destruction. Lists are oldest first."""
+
+    __slots__ = ("_by_disk", "_by_name", "_due")
+
+    def __init__(self, tombstones: Tombstones, note: Note, sizes: Sizes) -> None:
+        super().__init__(KEPT_VOLUME, "kept_volumes", KeptVolume, attrgetter("id"), tombstones, note, sizes=sizes)
+        self._by_name: dict[tuple[str, str], set[str]] = {}
+        self._by_disk: dict[tuple[str, str], set[str]] = {}
+        self._due: Ordered[tuple[int, str]] = Ordered()
+
+    def named(self, namespace: str, volume_id: str) -> list[KeptVolume]:
+        return self._in_order(self._by_name.get((namespace, volume_id), set()))
+
+    def on_disk(self, plugin_id: str, external_id: str) -> list[KeptVolume]:
+        return self._in_order(self._by_disk.get((plugin_id, external_id), set()))
+
+    def _in_order(self, ids: set[str]) -> list[KeptVolume]:
+        return sorted((self.rows[id] for id in ids), key=attrgetter("create_index", "id"))
+
+    def failing(self) -> list[KeptVolume]:
+        return [row for row in (self.rows[id] for _, id in self._due) if row.is_failing]
+
+    def next_due(self) -> int | None:
+        return next((time for time, _ in self._due), None)
+
+    def first_due(self, log_time: int) -> KeptVolume | None:
+        time, id = next(iter(self._due), (0, ""))
+        return self.rows[id] if id and time <= log_time else None
+
+    def remove(self, key: str) -> KeptVolume:
+        old = super().remove(key)
+        self._unindex(old)
+        return old
+
+    def _set(self, key: str, row: KeptVolume, frame: bytes) -> KeptVolume | None:
+        old = super()._set(key, row, frame)
+        if old is not None:
+            self._unindex(old)
+        self._by_name.setdefault((row.namespace, row.volume.id), set()).add(key)
+        self._by_disk.setdefault(row.disk, set()).add(key)
+        if row.destroy_at:
+            self._due.add((row.destroy_at, key))
+        return old
+
+    def _unindex(self, row: KeptVolume) -> None:
+        for index, key in ((self._by_name, (row.namespace, row.volume.id)), (self._by_disk, row.disk)):
+            index[key].remove(row.id)
+            if not index[key]:
+                del index[key]
+        if row.destroy_at:
+            self._due.remove((row.destroy_at, row.id))
+
+
+class Deletion(Frozen, frozen=True):
+    """The last time that a plugin deleted the disk or the snapshot with this ID."""
+
+    plugin_id: str
+    id: str
+    index: int
+    date: int
+
+
+class Deletions:
+    """The latest deletions. Snapshots have their own table, as schedules delete many."""
+
+    def __init__(self) -> None:
+        key = attrgetter("plugin_id", "id")
+        self.disks: Table[tuple[str, str], Deletion] = Table("deleted_disks", Deletion, key)
+        self.snapshots: Table[tuple[str, str], Deletion] = Table("deleted_snaps", Deletion, key)
+
+    def stored(self) -> Iterator[Stored]:
+        for table in (self.disks, self.snapshots):
+            yield Stored(table, table.load, bool(table))
+
+
+def remember(table: Table[tuple[str, str], Deletion], deletion: Deletion) -> None:
+    """The table keeps the order of the deletions, so that the oldest goes first."""
+    if (key := (deletion.plugin_id, deletion.id)) in table.rows:
+        table.remove(key)
+    table.put(deletion)
+    if len(table) > MOST_DELETIONS:
+        table.remove(next(iter(table.rows)))

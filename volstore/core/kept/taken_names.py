@@ -1,0 +1,81 @@
+"""\"Not found\" is not \"new\": decides whether a create may make a disk for an ID that isn't registered.
+
+Every front end creates at first use when the servers don't know a volume. If the volume was only deregistered, or lost
+with a restore, its service would start on an empty disk without a word. The decision is made here, in the state
+machine, so that it holds for all front ends and for older node agents.
+"""
+
+from __future__ import annotations
+
+from volstore.common import refusals
+from volstore.core.backups.restored import cause, silence, silent_host, unchecked
+from volstore.core.facts.protection import advice
+from volstore.core.kept.rows import DROPPED, KeptVolume
+from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.rows import VolumeOperation
+from volstore.core.rules import Refusal, quoted
+from volstore.core.state import State
+
+
+def kept_under(state: State, namespace: str, volume_id: str) -> KeptVolume | None:
+    """The newest kept volume that holds this name. The bin holds no names."""
+    return next((row for row in reversed(state.kept.named(namespace, volume_id)) if not row.in_bin), None)
+
+
+def create_refusal(state: State, create: VolumeOperation, *, at_first_use: bool, keeps_name: bool) -> Refusal | None:
+    """`keeps_name`: the driver is asked for the user's plain name, at the place where a disk of that name was made."""
+    if not lives.in_force(state) or (create.copies and not at_first_use):
+        return None
+    row = kept_under(state, create.namespace, create.volume_id)
+    if row is None:
+        return _unknown_use_refusal(state, create) if at_first_use else None
+    disk = state.lifecycle.disks.get(row.disk)
+    if keeps_name and disk is not None and (disk.plugin_id, disk.csi_name) == (create.plugin_id, create.name):
+        return None  # the driver answers with the kept disk
+    return kept_refusal(state, row)
+
+
+def kept_refusal(state: State, row: KeptVolume) -> Refusal:
+    """The word "validation" keeps Terraform from repeating the request for minutes."""
+    volume = row.volume
+    how = "was dropped when a backup was restored" if row.why == DROPPED else "was deregistered"
+    which = {} if state.kept.named(row.namespace, volume.id)[-1] is row else {"disk": volume.external_id}
+    return Refusal(
+        409,
+        f"validation: volume {volume.id} {how}, and its disk {quoted(volume.external_id)} still has its data, so no "
+        f"empty disk is made in its place. To get it back, run {advice('volume restore', volume, **which)} (to begin "
+        "afresh, see volstore volume kept --help)",
+        refusals.DISK_KEPT,
+    )
+
+
+def _unknown_use_refusal(state: State, create: VolumeOperation) -> Refusal | None:
+    """A cluster that was rebuilt or recovered doesn't know the volumes of the log's lost end. Hosts report such a
+    volume only by its disk, so any name may be its name."""
+    loss = state.attachments.loss
+    if loss is None:
+        return None
+    start = f"volume {create.volume_id} isn't created at first use now, as a host may have a volume of this name"
+    if why := unchecked(state):
+        return Refusal(409, f"{start}: {why}", refusals.NOT_YET)
+    node_id = silent_host(state, create.plugin_id, controllers=False, but="")
+    if node_id and state.attachments.hosts.rows[node_id].reported_index < loss.index:
+        return Refusal(409, f"{start}: {silence(state, node_id)}", refusals.NOT_YET)
+    for node_id, host in sorted(state.attachments.hosts.rows.items()):
+        for mount in host.unexpected:
+            disk = mount.plugin_id, mount.external_id
+            if mount.plugin_id == create.plugin_id and mount.external_id and not lives.born(state, *disk):
+                return Refusal(
+                    409,
+                    f"{start}: {cause(state)}, and node {node_id} has disk {quoted(mount.external_id)}, which no "
+                    "volume names. Register that disk, or make a really new volume with volstore volume create",
+                    refusals.DISK_KEPT,
+                )
+    return None
+
+
+def is_in_bin(state: State, plugin_id: str, name: str) -> bool:
+    """Whether the driver may answer this plain name with a disk that is in the bin."""
+    disk = state.lifecycle.disk_named(plugin_id, name)
+    rows = state.kept.on_disk(plugin_id, disk.external_id if disk is not None else name)
+    return any(row.in_bin for row in rows)
