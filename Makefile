@@ -173,7 +173,7 @@ audit:
 	fi
 
 # Wheel and sdist in dist/; the same commit gives the same bytes.
-dist: $(READY)
+dist: $(RUNS)
 	@$(BIN)/python deploy/packages/release.py
 
 # A package for this release of Debian, with all libraries; try-deb installs it in a bare Debian, as root.
@@ -181,7 +181,7 @@ deb: dist
 	@$(BIN)/python deploy/packages/deb.py
 
 # The program in one file, for machines with this version of Python and no pip.
-zipapp: dist
+zipapp: $(READY) dist
 	@$(BIN)/python deploy/packages/one_file.py
 
 try-deb: deb

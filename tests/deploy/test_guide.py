@@ -21,6 +21,7 @@ DOCS = ROOT / "docs"
 WALKED = [
     ("install", "The Debian package"),
     ("init", "Create a cluster"),
+    ("init", "A backup every hour"),
     ("backups", "A backup every hour"),
     ("init", "Renew certificates"),
     ("init", "Add a server"),

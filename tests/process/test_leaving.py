@@ -203,7 +203,7 @@ def test_a_node_reports_again_after_a_restore_and_leaves_only_without_mounts():
             site.done("unmount", socket, "db")
         code, said = remove(site, "h1", "--yes")
         assert code == 0, said
-        assert [name for name in left_on(site, "h1") if "/" not in name] == ["volumes"]
+        assert [name for name in left_on(site, "h1") if not name.startswith("volumes")] == []
         assert [file.read_text() for file in (site.folder / "h1/volumes").rglob("file")] == ["data"]
         assert not re.search(
             r"node h1|node-[0-9a-f]{8}-", site.done("acl", "token", "list") + site.done("acl", "policy", "list")

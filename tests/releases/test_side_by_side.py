@@ -4,14 +4,18 @@ import asyncio
 import json
 import subprocess
 import sys
+from contextlib import contextmanager
 
 import pytest
 
+from tests.csi.world import needs_root
+from tests.csi.world import until as wait_until
 from tests.process.agents import PLUGIN, digests_agree, get, until, volume
 from tests.process.builds import FIRST_RELEASE, LAST_RELEASE, release, this_build
 from tests.process.test_operations import calm, loaded, more, quiet, registered
 from tests.process.test_upgrade import cluster, started
 from tests.releases import trees
+from tests.releases.live_node import live_node, shape
 from volstore.core.store.levels import LEVEL
 
 NODE = "00000001-1111-2222-3333-000000000001"
@@ -104,9 +108,51 @@ async def serves_claims(session, server, id):
             assert answer.status == 200, (server.name, path, await answer.text())
 
 
-@pytest.mark.timeout(900)
-async def test_a_rolling_upgrade_from_the_last_release_fails_no_write_and_loses_none(tmp_path):
-    old, new = release(LAST_RELEASE), this_build()
+SCRIPTED = (
+    *("volume status", "volume status live", "volume status none", "volume history live", "volume deregister live"),
+    *("plugin status", "plugin status dir", "node status", "node status h1", "node volumes h1", "namespace list"),
+    *("server members", "operator raft list-peers", "status", "volume no-such-verb"),
+)
+"""Common commands whose columns, names of fields and exit codes must stay. New columns may follow the old ones."""
+
+
+def scripted(node, tree, commit):
+    """The two releases differ in `mounts` once a volume is measured, and the later one's columns hold."""
+    own = (f"mounts {node.socket}", "class list", "node status --output wide") if commit == LAST_RELEASE else ()
+    ended = {line: node.run(tree, line) for line in (*SCRIPTED, *own)}
+    return {line: (done.returncode, *shape(done.stdout)) for line, done in ended.items()}
+
+
+@contextmanager
+def a_live_mount(servers, commit):
+    """A volume stays mounted and is written while the block upgrades the servers, and then its node is upgraded."""
+    old, new = release(commit), this_build()
+    with live_node([server.url for server in servers]) as node:
+        node.start(old)
+        node.mount(old)
+        if commit == LAST_RELEASE:
+            wait_until(lambda: "Inodes" in node.done(old, f"mounts {node.socket}"), "the volume is measured", 180)
+        before = scripted(node, old, commit)
+        with node.writing():
+            yield
+            node.start(new)
+        if commit == LAST_RELEASE:
+            wait_until(lambda: "Inodes" in node.done(new, f"mounts {node.socket}"), "the volume is measured", 180)
+        for line, (code, columns, names) in scripted(node, new, commit).items():
+            old_code, old_columns, old_names = before[line]
+            assert (code, columns[: len(old_columns)], old_names - names) == (old_code, old_columns, set()), line
+        node.done(new, f"unmount {node.socket} live")
+        node.done(old, f"mount {node.socket} live {node.path}")
+        assert (node.path / "lines").exists()
+        node.done(old, f"unmount {node.socket} live")
+
+
+@needs_root
+@pytest.mark.slow
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("commit", [commit for commit in trees.RELEASES if commit != FIRST_RELEASE])
+async def test_a_rolling_upgrade_fails_no_write_keeps_mounts_and_changes_no_output(commit, tmp_path):
+    old, new = release(commit), this_build()
     async with cluster(tmp_path, old, 3) as (servers, session):
 
         async def lead(server):
@@ -114,20 +160,22 @@ async def test_a_rolling_upgrade_from_the_last_release_fails_no_write_and_loses_
                 async with session.put(f"{server.url}/v1/operator/raft/transfer-leadership?id={server.name}") as answer:
                     assert answer.status == 200, await answer.text()
 
-        async with loaded(session, servers) as load:
-            first, _, last = servers
-            for server in (first, first, *servers):  # The first one goes back once: the cluster is still mixed.
-                await quiet(load, server)
-                assert await asyncio.to_thread(server.stop) == 0
-                with calm(load):
-                    await started(session, servers, server, new if server.tree == old else old)
-                load.dead.discard(server.name)
-                for leading in (server, last):  # Each build leads the other.
-                    await lead(leading)
-                    await more(load, 20)
-                    for asked in servers:
-                        await serves_claims(session, asked, "claimed")
-            await until(lambda: any("feature_level_adopted" in one.output() for one in servers), what="the new level")
+        with a_live_mount(servers, commit):
+            async with loaded(session, servers) as load:
+                first, _, last = servers
+                for server in (first, first, *servers):  # The first one goes back once: the cluster is still mixed.
+                    await quiet(load, server)
+                    assert await asyncio.to_thread(server.stop) == 0
+                    with calm(load):
+                        await started(session, servers, server, new if server.tree == old else old)
+                    load.dead.discard(server.name)
+                    for leading in (server, last):  # Each build leads the other.
+                        await lead(leading)
+                        await more(load, 20)
+                        for asked in servers:
+                            await serves_claims(session, asked, "claimed")
+                adopted = f"feature_level={LEVEL}"
+                await until(lambda: any(adopted in one.output() for one in servers), what="the new level")
         assert load.failed == []
         await digests_agree(session, servers)
         for server in servers:

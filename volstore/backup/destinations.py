@@ -122,10 +122,10 @@ def newest_first(found: Sequence[StoredBackup]) -> list[StoredBackup]:
 def located(address: str) -> tuple[Destination, str]:
     """The destination that an address names, and the backup's name in it, "" if it names a destination only. Raises
     DestinationError."""
-    if not address.startswith(S3):
+    if not address.lower().startswith(S3):
         path = Path(address)
         return (Folder(path), "") if path.is_dir() else (Folder(path.parent), path.name)
-    bucket, _, rest = address.removeprefix(S3).partition("/")
+    bucket, _, rest = address[len(S3) :].partition("/")
     if not _BUCKET.fullmatch(bucket):
         raise DestinationError(f"{address} names no bucket; write one like s3://backups/volstore")
     folder, _, name = rest.rpartition("/")

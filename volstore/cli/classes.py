@@ -129,9 +129,11 @@ def apply(client: SyncClient, file: str) -> None:
     from volstore.formats.hcl import class_file
 
     try:
-        found = class_file.parse(*read_file(file))
+        found, warnings = class_file.parse(*read_file(file))
     except class_file.ClassFileError as error:
         raise Failed(f"Error decoding the class: {error}") from None
+    for warning in warnings:
+        complain(f"Warning: {warning}")
     for one in found:
         with failing(f'applying class "{one["Name"]}"'):
             client.put(_path(one["Name"]), one)

@@ -72,3 +72,18 @@ def parse_size(text: str) -> int:
     if size > MAX_INT64:
         raise ValueError(f"{text!r} is too large for a size: at most {MAX_INT64} bytes")
     return size
+
+
+def size_doubt(text: str) -> str:
+    """Why a valid size of a volume is probably not the one that was meant; "" if there is no doubt."""
+    found = _SIZE.fullmatch(text.strip())
+    if found is None:
+        return ""
+    number, unit = found[1], found[2]
+    if not unit and 0 < parse_size(text) < 2**20:
+        return f'{number} has no unit, so it means bytes; write one like "{number}GiB"'
+    if re.fullmatch(r"[1-9]\d{0,2}\.\d{3}", number):
+        meant = f"{Decimal(number).normalize():f}{unit}"
+        thousands = number.replace(".", "") + unit
+        return f'"{text}" is read as {meant}, as the dot marks a fraction; for thousands write "{thousands}"'
+    return ""

@@ -28,6 +28,8 @@ def main() -> int:
         return _refuse(str(error), 2)
     if os.geteuid() != 0:
         return _refuse("the node agent mounts file systems: run it as root", 1)
+    for warning in settings.warnings:
+        structlog.get_logger().warning("setting_doubtful", reason=warning)
     try:
         asyncio.run(run(settings))
     except CannotRun as error:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import re
 import socket
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from volstore.client import DEFAULT_ADDRESS, BadAddress
 from volstore.client.connection import servers_of
-from volstore.common.settings import ConfigError, Setting, Table
+from volstore.common.settings import ConfigError, Given, Setting, Table
 from volstore.node.reconcile.paths import BASE
 
 DEFAULT_SOCKET = Path("/run/volstore/node.sock")
@@ -221,6 +221,8 @@ class NodeSettings:
     engine_socket: Path | None = None
     engine_namespace: str = "default"
     refresh: bool = False
+    warnings: tuple[str, ...] = ()
+    """Sentences about settings that are valid, but probably a mistake."""
 
 
 def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str | None) -> NodeSettings:
@@ -229,7 +231,7 @@ def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str 
     given = {name: one.value for name, one in (*TABLE.defaults().items(), *found.items()) if one.value}
     plugins, plugin_dir = _plugins(given)
     try:
-        servers = servers_of(",".join(given.get("servers", (DEFAULT_ADDRESS,))))
+        servers = _servers(",".join(given.get("servers", (DEFAULT_ADDRESS,))), has_authority="ca_file" in given)
     except BadAddress as error:
         raise ConfigError(str(error)) from None
     meta: dict[str, str] = {}
@@ -271,7 +273,30 @@ def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str 
         engine_socket=file("engine_socket"),
         engine_namespace=given["engine_namespace"],
         refresh="refresh" in given,
+        warnings=tuple(_doubts(found)),
     )
+
+
+def _servers(addresses: str, *, has_authority: bool) -> tuple[str, ...]:
+    """With an authority, an address without a scheme means HTTPS: over HTTP the node's secret would go in clear."""
+    return tuple(
+        url.replace("http://", "https://", 1) if has_authority and "://" not in address else url
+        for address, url in zip(addresses.split(","), servers_of(addresses), strict=True)
+    )
+
+
+def _doubts(found: Mapping[str, Given]) -> Iterator[str]:
+    for table in (setting.name for setting in SETTINGS if setting.pairs and setting.name in found):
+        keys = (pair.partition("=")[0] for pair in found[table].value)
+        for key in (key for key in keys if key in NAMES and key not in found and found[table].source.startswith("key")):
+            yield (
+                f"{key} is the name of a setting, but it is only an entry of {table} ({found[table].source}): in TOML, "
+                f"all lines below [{table}] belong to it, so move the setting above that line"
+            )
+    if "name" in found and (
+        not found["name"].value.isprintable() or found["name"].value != found["name"].value.strip()
+    ):
+        yield f"name ({found['name'].source}) has a character that can't be seen: {found['name'].value!a}"
 
 
 def _controller_calls(text: str) -> tuple[str, int]:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
+import errno
 import os
 import random
+import shlex
 import shutil
 import stat
 import time
@@ -198,10 +200,18 @@ def prepare_dev_directory(directory: Path, *, fresh: bool) -> None:
             raise OfflineError(
                 f"{directory} was not made by `volstore agent --dev`, so it is left alone: give another --data-dir"
             )
+        if directory.exists() and not all(
+            os.access(path, os.W_OK) or path.is_symlink() for path in directory.iterdir()
+        ):
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
         if fresh and directory.exists():
             _wipe(directory)
         directory.mkdir(mode=0o700, exist_ok=True)
         marker.write_text("Made by `volstore agent --dev`, which may wipe this directory (--fresh).\n")
+    except PermissionError as error:
+        cure = shlex.join(["sudo", "chown", "-R", str(os.geteuid()), str(directory)])
+        advice = f"; if root has run volstore there, give the files back: {cure}" if directory.exists() else ""
+        raise OfflineError(f"{_explained(directory, error)}{advice}") from None
     except OSError as error:
         raise _explained(directory, error) from None
 

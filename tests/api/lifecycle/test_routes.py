@@ -168,3 +168,9 @@ async def test_bad_input_begins_nothing(agent, query, sent, text):
     status, answer = await agent.admin("PUT", f"/v1/volume/csi/v/create?{query}", sent)
     assert (status, text in answer) == (400, True), answer
     assert not agent.api.registry.state.lifecycle.operations
+
+
+async def test_a_disk_in_the_drivers_list_names_its_volume_and_has_its_context(agent):
+    await create(agent, Context={"server": "nas"})
+    (disk,) = (await agent.admin("GET", "/v1/volumes/external?plugin_id=p"))[1]["Volumes"]
+    assert (disk["Status"], disk["VolumeContext"]["server"]) == ("registered as default/v", "nas")

@@ -22,6 +22,7 @@ from volstore.api.operator.metrics import Figures, families
 from volstore.api.routes import api_server
 from volstore.backup.archive import digest_header, pack, unpack
 from volstore.backup.sealed import BackupKeys
+from volstore.core.attachments.problems import MOUNT_BROKEN, VOLUME_ABNORMAL, Problem
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.nodes.rows import Node as NodeRow
 from volstore.http.server.registry import ClusterView
@@ -56,14 +57,16 @@ class Node:
             return response.status, await response.text()
 
 
-async def serving(backup_keys: BackupKeys | None = None, *, acl_enabled: bool = False) -> AsyncIterator[Node]:
+async def serving(
+    backup_keys: BackupKeys | None = None, *, acl_enabled: bool = False, problems=()
+) -> AsyncIterator[Node]:
     registry, operations = Registry(), OneNode()
     figures: list[Figures] = []
     metrics = metrics_route(lambda: families(operations.status(), registry.state, len(registry.watch), figures[0]))
     server = api_server(
         registry,
         HttpSettings(deadline=0.3, acl_enabled=acl_enabled),
-        (*operator_routes(operations, backup_keys), metrics),
+        (*operator_routes(operations, backup_keys, lambda: problems), metrics),
     )
     figures.append(Figures(server.requests))
     address = await server.start("127.0.0.1", 0)
@@ -390,3 +393,13 @@ async def test_bounded_age_is_asked_as_a_duration(node: Node) -> None:
     status, text = await node.do("GET", "/v1/volumes?type=csi&max_stale=2")
     assert status == 400
     assert text.startswith("Invalid max_stale")
+
+
+async def test_a_drivers_opinion_of_a_mount_is_only_a_warning():
+    problems = [Problem(VOLUME_ABNORMAL, "it looks odd")]
+    async for node in serving(problems=problems):
+        health = (await node.do("GET", "/v1/operator/health"))[1]
+        assert (health["Healthy"], health["Problems"], health["Warnings"]) == (True, [], ["it looks odd"])
+        problems.append(Problem(MOUNT_BROKEN, "it is broken"))
+        health = (await node.do("GET", "/v1/operator/health"))[1]
+        assert (health["Healthy"], health["Problems"]) == (False, ["it is broken"])

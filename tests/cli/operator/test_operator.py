@@ -142,7 +142,7 @@ async def test_health_is_one_table_and_words(node: InProcessRegistry, cli: Cli) 
     lines = result.stdout.splitlines()
     assert " ".join(lines[0].split()) == "Node Role Term Applied Lag Index Digest Disk free Sync Version"
     assert " ".join(lines[1].split()) == "server1 leader 2 9 0 7 abababababab 80.0 GiB 1ms 0.1.0"
-    assert lines[-1] == "No problems; no voter may fail."
+    assert lines[-1] == "No problems; no voter may fail. The cluster can't survive the loss of a server."
     assert lines[3:7] == [
         "Certificates end = there are none",
         "Key of data      = not encrypted",

@@ -8,6 +8,7 @@ from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import Caller
 from volstore.core.classes.commands import DeleteClass
+from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.commands import may
 from volstore.core.lifecycle.requests import DeleteVolume, ExpandVolume, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import Root
@@ -111,3 +112,10 @@ def test_a_node_deletes_only_where_it_may_mount_and_the_class_allows_it(storage)
     rules = 'namespace "default" { capabilities = ["csi-mount-volume"] }'
     storage.done(PutAclPolicy("node-n1", "", rules, parse_policy(rules)))
     assert [allowed("db"), allowed("tmp"), allowed("unknown")] == [False, True, False]
+
+
+def test_a_mount_flag_with_a_value_counts_as_a_secret(storage):
+    storage.done(AdoptLevel(10))
+    for flags, serves in ((("noatime",), ("*",)), (("noatime", "password=hush"), ("default",))):
+        assert storage.put_class("share", mount_options=MountOptions(mount_flags=flags)).status == 200
+        assert storage.state.classes.get("share").namespaces == serves

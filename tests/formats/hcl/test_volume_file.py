@@ -24,9 +24,9 @@ Nomad's command/volume_register_csi.go does; it gives the first file's answers t
 
 
 def parse(text: str, name: str) -> dict[str, Any]:
-    """The only volume of a file, of which there is nothing to warn."""
+    """The only volume of a file, with no warnings but those of doubtful values, which name their place."""
     file = volume_file.parse(text, name)
-    assert file.warnings == []
+    assert [warning for warning in file.warnings if not warning.startswith(f"{name}:")] == []
     (volume,) = file.volumes
     return volume
 

@@ -18,7 +18,7 @@ from volstore.api.volumes.restoring import restore_volume
 from volstore.backup.sealed import BackupKeys
 from volstore.common.quorum import majority
 from volstore.common.text import command_line, host_and_port
-from volstore.core.attachments.problems import SERVER, Problem
+from volstore.core.attachments.problems import SERVER, VOLUME_ABNORMAL, Problem
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds, refusal_of
 from volstore.core.state import State
@@ -375,15 +375,18 @@ class _On:
         reports = await asyncio.gather(*(self._ask(call, asked, peer.server) for peer in asked.peers))
         found, more = judge(asked, reports), self._more_problems()
         problems = [Problem(SERVER, one) if isinstance(one, str) else one for one in (*found.problems, *more)]
+        # A driver's opinion of a mount may be wrong, as that of hostpath always is. So it doesn't fail the check.
+        faults = [problem.text for problem in problems if problem.kind != VOLUME_ABNORMAL]
         servers = [{"Name": report.name, "Node": report.status, "Why": report.why} for report in reports]
         return _json(
             msgspec.to_builtins(
                 {
                     "Details": [problem_view(one) for one in problems],
                     "FailureTolerance": found.tolerance,
-                    "Healthy": found.healthy and not more,
+                    "Healthy": not faults,
                     "Nodes": servers,
-                    "Problems": [one.text for one in problems],
+                    "Problems": faults,
+                    "Warnings": [problem.text for problem in problems if problem.kind == VOLUME_ABNORMAL],
                 }
             )
         )

@@ -132,6 +132,9 @@ async def _of_driver(call: Call, plugin_id: str) -> Reply:
         if owner is not None and not acl.allows_one(LIST_VOLUMES, owner.namespace):
             continue
         reads = acl.management or acl.allows_one(READ_VOLUME, (owner or call.query).namespace)
+        registered = state.first_on_disk(*disk)
+        known_as = "" if registered is None else f"registered as {registered.namespace}/{registered.id}"
+        context = {**(registered.context if registered is not None else {}), **volume.volume_context}
         views.append(
             ExternalVolumeView(
                 capacity_bytes=volume.capacity_bytes,
@@ -140,8 +143,8 @@ async def _of_driver(call: Call, plugin_id: str) -> Reply:
                 is_abnormal=condition.abnormal,
                 published_external_node_ids=entry.status.published_node_ids,
                 snapshot_id=volume.content_source.snapshot.get("snapshot_id", ""),
-                status=condition.message,
-                volume_context=volume.volume_context if reads else {},
+                status=condition.message if condition.abnormal or not known_as else known_as,
+                volume_context=context if reads else {},
             )
         )
     return Reply(json=Json(encode(ExternalVolumesView(listed.next_token, views))))

@@ -585,7 +585,15 @@ def apply_policy(client: SyncClient, name: str, file: str, description: str) -> 
     if not rules.strip():
         raise Failed(f"Error writing ACL policy: {source} has no rules; to remove a policy: volstore acl policy delete")
     with failing("writing ACL policy"):
-        client.put(f"/v1/acl/policy/{segment(name)}", {"Name": name, "Description": description, "Rules": rules})
+        try:
+            client.put(f"/v1/acl/policy/{segment(name)}", {"Name": name, "Description": description, "Rules": rules})
+        except HttpError as error:
+            from volstore.cli.acl.policy_faults import explanation  # imported here, as other commands need no HCL
+
+            is_unclear = error.status == 400 and ("&acl." in error.text or "Failed to parse" in error.text)
+            if is_unclear and (fault := explanation(rules, source)):
+                raise Failed(f"Error writing ACL policy: {fault}") from None
+            raise
     echo(f'Successfully wrote "{name}" ACL policy!')
 
 

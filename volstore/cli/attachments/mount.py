@@ -90,12 +90,15 @@ def first_use(volume_class: str, size: str) -> dict[str, Any]:
         raise click.UsageError("a size is for a volume that is created from a class: name the class, too")
     if not size:
         return {"Class": volume_class}
-    from volstore.common.units import parse_size  # imported here, as most commands need no `decimal`
+    from volstore.common.units import parse_size, size_doubt  # imported here, as most commands need no `decimal`
 
     try:
-        return {"Class": volume_class, "Size": parse_size(size)}
+        size_bytes = parse_size(size)
     except ValueError as error:
         raise click.UsageError(str(error)) from None
+    if doubt := size_doubt(size):
+        complain(f"Warning: the size {doubt}")
+    return {"Class": volume_class, "Size": size_bytes}
 
 
 # The commands.

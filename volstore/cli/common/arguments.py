@@ -19,7 +19,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from volstore.cli.common import contexts
-from volstore.cli.common.output import FORMS, Failed, read_form, show_warnings
+from volstore.cli.common.output import FORMS, Failed, complain, read_form, show_warnings
 from volstore.client import ClientError, Connection, SyncClient, from_environment
 from volstore.common.text_files import Unreadable, decode
 
@@ -59,12 +59,15 @@ class Size(click.ParamType[int]):
     name = "size"
 
     def convert(self, value: Any, parameter: click.Parameter | None, ctx: click.Context | None) -> int:
-        from volstore.common.units import parse_size  # imported here, as most commands need no `decimal`
+        from volstore.common.units import parse_size, size_doubt  # imported here, as most commands need no `decimal`
 
         try:
-            return parse_size(str(value)) or self.fail("a size is more than 0", parameter, ctx)
+            size = parse_size(str(value)) or self.fail("a size is more than 0", parameter, ctx)
         except ValueError as error:
             self.fail(str(error), parameter, ctx)
+        if doubt := size_doubt(str(value)):
+            complain(f"Warning: the size {doubt}")
+        return size
 
 
 class SingleDash(click.Command):

@@ -33,7 +33,8 @@ from volstore.common.units import format_duration
 def health(client: SyncClient, form: Form) -> None:
     """Show the state of every server and all problems (exit code 1 if there are any).
 
-    The problems are those of servers, backups, nodes, plugins and mounts. The console shows the same list.
+    The problems are those of servers, backups, nodes, plugins and mounts. The console shows the same list. A plugin's
+    opinion that a mounted volume is abnormal is only a warning.
 
     \b
     Applied  the last entry of the log that the server has applied
@@ -45,6 +46,8 @@ def health(client: SyncClient, form: Form) -> None:
     with failing("querying health"):
         found = client.get("/v1/operator/health")
     if not form.prints(found):
+        for warning in found.get("Warnings", ()):
+            complain(f"Warning: {warning}")
         _show_health(found)
     if not found["Healthy"]:
         count = len(found["Problems"])
@@ -85,7 +88,8 @@ def _show_health(found: dict[str, Any]) -> None:
         echo()
     if found["Healthy"]:
         spare = found["FailureTolerance"]
-        echo(f"No problems; {f'{spare} of the voters' if spare else 'no voter'} may fail.")
+        fragile = "no voter may fail. The cluster can't survive the loss of a server."
+        echo(f"No problems; {f'{spare} of the voters may fail.' if spare else fragile}")
     for problem in found["Problems"]:
         echo(f"* {printable(problem)}")
 

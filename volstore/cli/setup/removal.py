@@ -67,8 +67,8 @@ class Removal:
     def tidy(self) -> None:
         """After the steps: remove the directories that are empty, and name what stays."""
         machine = self._machine
-        if mountinfo.read().at(self._base):
-            syscalls.unmount(self._base)  # The node agent has mounted it onto itself.
+        if _is_bound_onto_itself(self._base):  # The node agent does that, so that its mounts reach containers.
+            syscalls.unmount(self._base)
         for directory in (Path(self._base), machine.run / "plugins", machine.run / "dev", machine.run / "turns"):
             _prune(directory)
         if self._node is not None:
@@ -135,7 +135,7 @@ class Removal:
             files += [file for file in (etc / DATA_KEYS, etc / BACKUP_KEYS) if not self._opens_more(file, others_stay)]
             files += [self._server_settings, self._admin_token]
         if is_node:
-            files += [*self._sockets(), self._state, self._node_settings]
+            files += [*self._sockets(), Path(self._base, "lock"), self._state, self._node_settings]
         return [path for path in dict.fromkeys(files) if os.path.lexists(path)]
 
     def _opens_more(self, key_file: Path, others_stay: bool) -> bool:
@@ -171,6 +171,12 @@ class Removal:
 
 def _inside(directory: Path) -> list[Path]:
     return sorted(directory.iterdir()) if directory.is_dir() else []
+
+
+def _is_bound_onto_itself(path: str) -> bool:
+    table = mountinfo.read()
+    mounts, beneath = table.at(path), table.under(path)
+    return bool(mounts) and beneath is not None and mounts[-1].origin == (beneath[0].device, beneath[1])
 
 
 def _prune(directory: Path) -> None:

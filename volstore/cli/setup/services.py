@@ -225,8 +225,8 @@ class Systemd:
         return [_ENGINE_SOCKET, *_sockets_of_own_plugins(self._machine.run)]
 
     def own_directories(self) -> list[Path]:
-        machine = self._machine
-        return [machine.lib, machine.log, machine.run, machine.etc, Path("/var/lib/volstore-backups")]
+        machine, others = self._machine, (Path("/var/lib/volstore-backups"), Path("/run/volstore-exports"))
+        return [machine.lib, machine.log, machine.run, machine.etc, *others]
 
     def uninstall(self, kept: Sequence[Path]) -> None:
         podman = Path("/etc/containers/containers.conf.d")

@@ -3,40 +3,52 @@ prints."""
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from volstore.common.units import parse_duration
 from volstore.formats.hcl import json_form, parser, volume_file
+from volstore.formats.hcl.doubts import doubts
 from volstore.formats.hcl.fields import (
     FieldError,
     Schema,
+    map_of,
     merged,
     one,
     read_fields,
     show,
     size,
     text,
-    text_map,
     texts,
     unknown,
+    written,
     written_text,
 )
 from volstore.formats.hcl.parser import HclError, Item, Items, Value
 
 _FORM = 'class "NAME" { … }'
+_SECTOR = 512
 
 
 class ClassFileError(ValueError):
     """The text names the file, line and column where known, and what would be right."""
 
 
-def parse(source: str, name: str) -> list[dict[str, Any]]:
-    """The classes of a file, at least one. Errors call it `name`. Raises ClassFileError."""
+class ClassFile(NamedTuple):
+    """At least one class, and warnings for the user, one sentence each."""
+
+    classes: list[dict[str, Any]]
+    warnings: list[str]
+
+
+def parse(source: str, name: str) -> ClassFile:
+    """Errors and warnings call the file `name`. Raises ClassFileError."""
     try:
         if json_form.is_json(source) or source.lstrip().startswith("["):
-            classes = _of_json(json_form.parse_value(source, last_commas=True))
+            content = json_form.parse_value(source, last_commas=True)
+            classes = _of_json(content)
         else:
-            classes = _of_blocks(parser.parse(source, hcl2_objects=True))
+            content = parser.parse(source, hcl2_objects=True)
+            classes = _of_blocks(content)
     except (HclError, FieldError) as error:
         place = "" if error.place is None else ":{}:{}".format(*error.place)
         raise ClassFileError(f"{name}{place}: {error}") from None
@@ -45,7 +57,7 @@ def parse(source: str, name: str) -> list[dict[str, Any]]:
     names = [found["Name"] for found in classes]
     if twice := next((found for found in names if names.count(found) > 1), None):
         raise ClassFileError(f"{name}: class {show(twice)} is there twice")
-    return classes
+    return ClassFile(classes, doubts(content, name, decodes_as_nomad=False))
 
 
 def _of_json(value: Value) -> list[dict[str, Any]]:
@@ -99,6 +111,20 @@ def _duration(group: list[Item]) -> str:
     return found
 
 
+def _written_map(group: list[Item]) -> dict[str, str]:
+    """Values stay as they are written. Nomad has no classes, so its habit of making "504" of 0770 needn't be kept."""
+    return map_of(group[0].name, merged(group), written)
+
+
+def _size(group: list[Item]) -> int:
+    """A bare number below one sector can't be meant as bytes, and would hold for every volume of the class."""
+    size_bytes, item = size(group), one(group)
+    typed = (written(item.value) or "").strip()
+    if 0 < size_bytes < _SECTOR and not typed[-1].isalpha():
+        raise FieldError(f'{item.name}: {typed} lacks a unit; write one like "{typed}GiB"', item.place)
+    return size_bytes
+
+
 def _schedule(group: list[Item]) -> dict[str, Any]:
     return read_fields(merged(group), _SCHEDULE, "snapshot_schedule")
 
@@ -106,24 +132,24 @@ def _schedule(group: list[Item]) -> dict[str, Any]:
 _SCHEDULE: Schema = {"every": ("Every", _duration), "keep": ("Keep", _duration)}
 _OF_VOLUMES = volume_file.VOLUME
 _CLASS: Schema = {
-    "description": ("Description", text),
+    "description": ("Description", written_text),
     "namespaces": ("Namespaces", texts),
     "plugin_id": ("PluginID", text),
-    "parameters": ("Parameters", text_map),
-    "secrets": ("Secrets", text_map),
+    "parameters": ("Parameters", _written_map),
+    "secrets": ("Secrets", _written_map),
     "capability": ("Capabilities", _OF_VOLUMES["capability"][1]),
     "mount_options": _OF_VOLUMES["mount_options"],
     "topology_request": ("Topologies", _OF_VOLUMES["topology_request"][1]),
-    "default_size": ("DefaultSize", size),
-    "max_size": ("MaxSize", size),
+    "default_size": ("DefaultSize", _size),
+    "max_size": ("MaxSize", _size),
     "owner": ("Owner", written_text),
     "group": ("Group", written_text),
     "mode": ("Mode", written_text),
-    "prefix": ("Prefix", text),
+    "prefix": ("Prefix", written_text),
     "failover": ("Failover", text),
     "delete_on_remove": ("DeleteOnRemove", volume_file.switch),
     "snapshot_schedule": ("SnapshotSchedule", _schedule),
-    "snapshot_parameters": ("SnapshotParameters", text_map),
+    "snapshot_parameters": ("SnapshotParameters", _written_map),
     "keep_deleted": ("KeepDeleted", _duration),
     "protected": ("Protected", volume_file.switch),
 }

@@ -131,4 +131,6 @@ class _Reader:
     def _fault(self, text: str, reference: str, *, placed: bool = True) -> HclError:
         place = self._lines.place(self._at)
         hint = syntax_hint(self._text, place, "HCL or JSON")
+        if self._text.startswith(("//", "/*", "#"), self._at):
+            hint = "; JSON has no comments"
         return HclError(place, f"not valid JSON: {text}", reference, placed=placed, hint=hint)

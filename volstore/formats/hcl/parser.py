@@ -335,7 +335,14 @@ _SHOWN = {
 def parse(text: str, *, hcl2_objects: bool = False) -> Items:
     """The items of an HCL text, in order. Raises HclError. `hcl2_objects`: an object that is a value may have colons,
     and numbers as names, as in HCL 2, and names with slashes: `a = { "b" : "c", 1 = "d", e/f = "g" }`."""
-    return _Parser(text, hcl2_objects).file()
+    try:
+        return _Parser(text, hcl2_objects).file()
+    except HclError as error:
+        content = text.lstrip()
+        if not content.startswith(("#", "/")) or Lexer(text).scan().kind not in ("LBRACE", "LBRACK"):
+            raise
+        hint = f"; JSON has no comments: remove the one on line {Lines(text).place(len(text) - len(content))[0]}"
+        raise HclError(error.place, "this file is JSON", error.reference, placed=error.placed, hint=hint) from None
 
 
 class _Parser:

@@ -11,12 +11,13 @@ import json
 import math
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from volstore.common.text import in_quotes, json_text
 from volstore.common.volume_facts import FACTS
 from volstore.formats.hcl import json_form, parser
+from volstore.formats.hcl.doubts import doubts
 from volstore.formats.hcl.fields import (
     FieldError,
     Schema,
@@ -250,11 +251,13 @@ def parse(source: str, name: str) -> VolumeFile:
     source = source.removeprefix("\ufeff")
     try:
         if json_form.is_json(source) or source.lstrip(" \t\r\n").startswith("["):
-            return _from_json(json_form.parse_value(source, last_commas=True))
-        items = parser.parse(source, hcl2_objects=True)
-        if items and items[0].name == _BLOCK:
-            return _file([_volume(_in_block(item)) for item in items], [])
-        return _file([_volume(items)], [])
+            content = json_form.parse_value(source, last_commas=True)
+            found = _from_json(content)
+        else:
+            content = parser.parse(source, hcl2_objects=True)
+            has_blocks = content and content[0].name == _BLOCK
+            found = _file([_volume(_in_block(item)) for item in content] if has_blocks else [_volume(content)], [])
+        return replace(found, warnings=[*found.warnings, *doubts(content, name, decodes_as_nomad=True)])
     except (FieldError, HclError) as error:
         place = "" if error.place is None else ":{}:{}".format(*error.place)
         raise VolumeFileError(f"{name}{place}: {error}") from None
@@ -327,6 +330,11 @@ def _volume(items: Items) -> dict[str, Any]:
     return volume
 
 
+def _drivers_id(group: list[Item]) -> str:
+    """A space that was pasted with the ID can't be seen afterwards, and a volume's external ID can never be changed."""
+    return text(group).strip()
+
+
 def _mount_options(group: list[Item]) -> dict[str, Any]:
     return read_fields(merged(group), _MOUNT_OPTIONS, "mount_options")
 
@@ -386,7 +394,7 @@ VOLUME: Schema = {
     "id": ("ID", text),
     "name": ("Name", text),
     "namespace": ("Namespace", text),
-    "external_id": ("ExternalID", text),
+    "external_id": ("ExternalID", _drivers_id),
     "plugin_id": ("PluginID", text),
     "access_mode": ("AccessMode", text),
     "attachment_mode": ("AttachmentMode", text),
@@ -394,8 +402,8 @@ VOLUME: Schema = {
     "capacity": ("Capacity", size),
     "capacity_min": ("RequestedCapacityMin", size),
     "capacity_max": ("RequestedCapacityMax", size),
-    "clone_id": ("CloneID", text),
-    "snapshot_id": ("SnapshotID", text),
+    "clone_id": ("CloneID", _drivers_id),
+    "snapshot_id": ("SnapshotID", _drivers_id),
     **{fact.name: (fact.api_name, switch if fact.is_switch else written_text) for fact in FACTS},
     "mount_options": ("MountOptions", _mount_options),
     "secrets": ("Secrets", text_map),

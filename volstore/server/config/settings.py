@@ -72,6 +72,11 @@ def path(text: str) -> Path:
 
 def backup_place(text: str) -> str:
     """The address of a place for backups. A folder needn't be there yet: a server starts without it."""
+    scheme = re.match(r"\s*([A-Za-z][A-Za-z0-9+.-]*)://", text)
+    if scheme is not None:
+        if f"{scheme[1].lower()}://" != S3:
+            raise ValueError(f"{text!r} is neither a folder nor a bucket; write one like s3://backups/volstore")
+        text = S3 + text[scheme.end() :].rstrip()
     if not text.startswith(S3):
         return str(path(text))
     try:

@@ -190,7 +190,7 @@ const GRANTS = { management: 'everything', 'join-server': 'joins a server', 'joi
 /** @param {Token} one @param {Address} at */
 function token(one, { query }) {
   const roles = one.Roles?.map((role) => role.Name) ?? []
-  const grants = GRANTS[one.Type] ?? ([...(one.Policies ?? []), ...roles].join(', ') || 'nothing')
+  const grants = GRANTS[one.Type.split('-no-')[0]] ?? ([...(one.Policies ?? []), ...roles].join(', ') || 'nothing')
   const ends = one.ExpirationTime ? `until ${local(new Date(one.ExpirationTime)).slice(0, 16)}` : 'never expires'
   return h(
     'li',
