@@ -161,12 +161,13 @@ def joining_routes(
     def check_token(call: Call) -> None:
         """Refuse a join token whose date has passed or whose authority was replaced. The log knows neither: log time
         stands still while the cluster is off, and the authority is in files."""
-        state, signing = call.service.registry.state, present()
+        state = call.service.registry.state
         token = call.caller.rights(state).token
         if token is None or token.type not in (SERVER_TYPE, *NODE_TYPES):
             return  # A management token needs no check, and the command refuses all others.
         if state.access.expiration_date(token) <= time.time_ns():
             raise ApiError(403, f"this join token expired at {go_time(state.access.expiration_date(token))}")
+        signing = present()
         if uuid.UUID(token.accessor_id).version == 5:
             is_replaced = token.accessor_id != _token_accessor(signing_pin(), token.secret_hash)
         elif signing.key_file is not None:  # The tokens of 0.2.0 don't tell their authority, but they tell their age.
@@ -245,6 +246,10 @@ def joining_routes(
         done = await commit(call, command)
         return done.reply(Json(encode(JoinedNodeView(certificate, _servers(call)))), index_only=True)
 
+    async def add_class(call: Call) -> Reply:
+        check_token(call)
+        return (await commit(call, AddStorageClass(call.path_id("missing plugin ID")))).reply()
+
     async def refresh(call: Call) -> Reply:
         must_be_on(call)
         old, signing = read_json(call.body, _REFRESH).get("Certificate"), present()
@@ -313,7 +318,7 @@ def joining_routes(
                 before_body=lambda call, state, rights: may_add(rights),
                 denial="a join token for nodes, or a management token",
                 statuses=(409,),
-                reply=_add_class,
+                reply=add_class,
             ),
             Admin(
                 route="PUT /v1/join/refresh",
@@ -328,10 +333,6 @@ def joining_routes(
             ),
         )
     )
-
-
-async def _add_class(call: Call) -> Reply:
-    return (await commit(call, AddStorageClass(call.path_id("missing plugin ID")))).reply()
 
 
 def check_name(state: State, node: Node) -> None:

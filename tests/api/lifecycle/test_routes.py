@@ -171,6 +171,7 @@ async def test_bad_input_begins_nothing(agent, query, sent, text):
 
 
 async def test_a_disk_in_the_drivers_list_names_its_volume_and_has_its_context(agent):
-    await create(agent, Context={"server": "nas"})
+    await create(agent)
+    assert (await agent.admin("PUT", "/v1/volume/csi/v", body(Context={"server": "nas"})))[0] == 200
     (disk,) = (await agent.admin("GET", "/v1/volumes/external?plugin_id=p"))[1]["Volumes"]
     assert (disk["Status"], disk["VolumeContext"]["server"]) == ("registered as default/v", "nas")
