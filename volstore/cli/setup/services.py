@@ -107,6 +107,7 @@ def wait_for(services: Services, service: Service, why_not: Callable[[], str]) -
         if why != said and time.monotonic() > quiet_until:
             complain(f"Waiting for {service.name}: {why}")
             said, quiet_until = why, time.monotonic() + _QUIET_SECONDS
+        asked = time.monotonic()
         if services.has_ended(service):
             raise Failed(f"Error: {service.name} has ended; see {services.log(service)}, and repeat this command")
         if time.monotonic() > end:
@@ -114,7 +115,8 @@ def wait_for(services: Services, service: Service, why_not: Callable[[], str]) -
                 f"Error: {service.name} runs, but isn't ready after {WAIT_SECONDS:g} s: {why}; see "
                 f"{services.log(service)}, and repeat this command"
             )
-        time.sleep(0.25)
+        # On a slow machine, asking systemd all the time would take the processor from the service that is starting.
+        time.sleep(max(0.25, 10 * (time.monotonic() - asked)))
 
 
 def is_marked(path: Path) -> bool:
