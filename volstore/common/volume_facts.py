@@ -39,12 +39,14 @@ class Fact(NamedTuple):
 
 FAILOVER = Fact("failover", level=10)
 SCHEDULE = Fact("snapshot_schedule", level=10)
+SNAPSHOT_PARAMETERS = Fact("snapshot_parameters", level=10, longest=1024)
 PROTECTED = Fact("protected", level=10, is_switch=True)
 CLASS = Fact("class", level=10, of_disk=True)
 
 FACTS = (
     FAILOVER,
     SCHEDULE,
+    SNAPSHOT_PARAMETERS,
     PROTECTED,
     CLASS,
     Fact("subdirectory", level=10, of_disk=True),

@@ -4,27 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import json
-from dataclasses import replace
 
 import pytest
 
 from tests.api.lifecycle.agent import Agent
-from tests.http.conftest import SETTINGS, serve
 from tests.http.guarded import NODE_SECRET, client
 from tests.process.agents import until
-from volstore.core.namespaces.commands import PutNamespaceV2
 
 WRITER = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
 WRITES = 'plugin { policy = "read" }\nnamespace "other" { policy = "write" }\n'
-
-
-@pytest.fixture
-async def agent():
-    async for api in serve(replace(SETTINGS, acl_enabled=True, deadline=10)):
-        async with Agent(api).running() as running:
-            await running.runs("p")
-            api.registry.apply(PutNamespaceV2("other"))
-            yield running
 
 
 def body(id="v", **fields):

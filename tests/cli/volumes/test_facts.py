@@ -9,7 +9,11 @@ from volstore.common.volume_facts import FACTS
 
 __all__ = ["quiet_log"]
 
-SAMPLES = {"failover": "automatic", "snapshot_schedule": "every 6h, kept for 168h"}
+SAMPLES = {
+    "snapshot_parameters": "detached=true",
+    "failover": "automatic",
+    "snapshot_schedule": "every 6h, kept for 168h",
+}
 """Values for the facts that don't take every text."""
 OWN = {
     fact.api_name: False if fact.is_switch else SAMPLES.get(fact.name, 'a "text" with ${this}')

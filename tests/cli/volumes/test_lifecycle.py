@@ -82,10 +82,26 @@ async def test_a_volume_of_a_class_goes_through_its_life(volume, agent):
     assert "volume not found" in await volume("delete d", 1)
     for id in ("db", "old", "new"):
         assert await volume(f"delete {id}") == f'Successfully deleted volume "{id}"!\n'
-    assert "name one with --class" in await volume("create again --from-snapshot monday", 1)
+    assert (await volume("snapshot list")).endswith(" deleted\n")
+    assert "Created" in await volume("create again --from-snapshot monday")
+    assert "exists already" in await volume("create again --from-snapshot monday")
+    await volume("delete again")
     assert await volume("snapshot delete db/monday") == 'Successfully deleted snapshot "db/monday"!\n'
     assert await volume("snapshot delete p pid-2") == ""
     assert (agent.driver.disks, agent.driver.snapshots) == ({}, {})
+
+
+async def test_a_snapshot_is_not_taken_twice_gets_its_volumes_parameters_and_can_be_forgotten(volume, cli, agent):
+    await volume("create db --class fast")
+    await volume("snapshot schedule db --parameter detached=true")
+    await volume("snapshot create db monday")
+    assert agent.driver.calls[-1][1]["parameters"] == {"detached": "true"}
+    assert "exists already" in (await cli("volume", "snapshot", "create", "db", "monday")).stderr
+    assert "its ID there is pid-2" in await volume("snapshot forget monday")
+    assert (await volume("snapshot list --json"), list(agent.driver.snapshots)) == ("[]\n", ["pid-2"])
+    await volume("snapshot schedule db --as-class")
+    await volume("snapshot create db tuesday")
+    assert agent.driver.calls[-1][1]["parameters"] == {}
 
 
 async def test_created_volumes_are_exported_and_applied_without_a_change(volume, agent):

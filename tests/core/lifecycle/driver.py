@@ -1,8 +1,11 @@
-"""A model of a CSI controller that behaves like the hostpath driver. Requests and answers are plain values."""
+"""A model of a CSI controller. Requests and answers are plain values.
+
+By itself it behaves like the hostpath driver. Each of its quirks is something that a real driver does.
+"""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from itertools import count
 
 LARGEST = 1 << 40
@@ -14,9 +17,10 @@ class Refused(Exception):
         self.code, self.message = code, message or code.lower()
 
 
-@dataclass
+@dataclass(eq=False)
 class Stored:
-    """A disk or a snapshot. `data` stands for its bytes; `torn`: its copy stopped halfway."""
+    """A disk or a snapshot. `data` stands for its bytes; `torn`: its copy stopped halfway. `origin`: the disk or
+    snapshot that it was copied from. `directory`: the one that the parameter `subDir` chose."""
 
     id: str
     name: str
@@ -24,17 +28,37 @@ class Stored:
     source: str = ""
     data: str = ""
     torn: bool = False
+    origin: Stored | None = None
+    directory: str = ""
 
 
+@dataclass(eq=False)
 class Driver:
-    """`ids_are_names`: as many drivers have it. `checks_sources`: a repeated copy is refused without its source.
-    `polls`: how often a snapshot isn't ready."""
+    topology: dict | None = None
+    _: KW_ONLY
+    prefix: str = ""
+    ids_are_names: bool = False
+    checks_sources: bool = False
+    """A repeated copy is refused without its source."""
+    polls: int = 0
+    """How often a snapshot isn't ready."""
+    one_space: bool = False
+    """Disks and snapshots lie in one directory, so a delete removes both kinds under its name."""
+    states_no_capacity: bool = False
+    """It gives 0 for disks, and for snapshots the bytes in use."""
+    takes_snapshots: bool = False
+    """A disk's snapshots are destroyed with it."""
+    shrinks: bool = False
+    """An expansion sets the size that was asked for."""
+    careless: bool = False
+    """It makes the target of a copy before it looks for the source, and takes an empty snapshot of an unknown disk."""
+    copies_keep_size: bool = False
+    """A copy is as large as its source, whatever was asked for."""
+    full: bool = False
 
-    def __init__(self, topology=None, *, prefix="", ids_are_names=False, checks_sources=False, polls=0):
-        self.topology, self.ids_are_names, self.checks_sources = topology, ids_are_names, checks_sources
-        self.polls = polls
+    def __post_init__(self):
         self.disks, self.snapshots, self.calls = {}, {}, []
-        self._prefix, self._numbers, self._asked = prefix, count(1), {}
+        self._numbers, self._asked = count(1), {}
 
     def call(self, method, request):
         self.calls.append((method, request))
@@ -44,7 +68,7 @@ class Driver:
         return sorted(disk.name for disk in self.disks.values())
 
     def _new(self, table, name, size, source="", data=""):
-        id = name if self.ids_are_names else f"{self._prefix}id-{next(self._numbers)}"
+        id = name if self.ids_are_names else f"{self.prefix}id-{next(self._numbers)}"
         table[id] = Stored(id, name, size, source, data)
         return table[id]
 
@@ -69,24 +93,37 @@ class Driver:
         if disk is not None and (disk.size < size or (self.checks_sources and disk.source != source_id)):
             raise Refused("ALREADY_EXISTS")
         if disk is None:
+            if self.full:
+                raise Refused("RESOURCE_EXHAUSTED")
+            if self.careless and source_id and source_id not in (self.snapshots if snapshot_id else self.disks):
+                self._new(self.disks, request["name"], size, source_id).torn = True
             if snapshot_id and snapshot_id not in self.snapshots:
                 raise Refused("NOT_FOUND", f"snapshot id {snapshot_id} does not exist in the snapshots list")
             copied = self.snapshots[snapshot_id] if snapshot_id else self._disk(source_id) if source_id else None
-            if copied is not None and copied.size > size:
+            if copied is not None and copied.size > size and not self.states_no_capacity:
                 text = f"snapshot {source_id} size {copied.size} is greater than requested volume size {size}"
                 raise Refused("INVALID_ARGUMENT", text)
             disk = self._new(self.disks, request["name"], size, source_id, copied.data if copied else "")
-        volume = {"volume_id": disk.id, "capacity_bytes": disk.size, "volume_context": request["parameters"]}
+            disk.origin, disk.directory = copied, _directory(request["parameters"])
+            if copied is not None and self.copies_keep_size:
+                disk.size = copied.size
+        volume = {"volume_id": disk.id, "capacity_bytes": self._stated(disk), "volume_context": request["parameters"]}
         return {"volume": volume | {"accessible_topology": [{"segments": self.topology}] if self.topology else []}}
 
     def DeleteVolume(self, request):
-        self.disks.pop(request["volume_id"], None)
+        if (disk := self.disks.get(request["volume_id"])) is not None:
+            _remove(self.disks, lambda other: other is disk or (disk.directory and other.directory == disk.directory))
+            _remove(self.snapshots, lambda snapshot: self.one_space and snapshot.name == disk.name)
+            _remove(self.snapshots, lambda snapshot: self.takes_snapshots and snapshot.origin is disk)
         return {}
+
+    def _stated(self, disk):
+        return 0 if self.states_no_capacity else disk.size
 
     def ControllerExpandVolume(self, request):
         size, disk = self._size(request), self._disk(request["volume_id"])
-        disk.size = max(disk.size, size)
-        return {"capacity_bytes": disk.size, "node_expansion_required": True}
+        disk.size = size if self.shrinks else max(disk.size, size)
+        return {"capacity_bytes": self._stated(disk), "node_expansion_required": True}
 
     def ValidateVolumeCapabilities(self, request):
         self._disk(request["volume_id"])
@@ -96,9 +133,12 @@ class Driver:
         row = next((one for one in self.snapshots.values() if one.name == request["name"]), None)
         if row is not None and row.source != request["source_volume_id"]:
             raise Refused("ALREADY_EXISTS")
-        if row is None:
+        if row is None and self.careless and request["source_volume_id"] not in self.disks:
+            row = self._new(self.snapshots, request["name"], 0, request["source_volume_id"])
+        elif row is None:
             disk = self._disk(request["source_volume_id"])
             row = self._new(self.snapshots, request["name"], disk.size, disk.id, disk.data)
+            row.origin = disk
         self._asked[row.id] = self._asked.get(row.id, 0) + 1
         return {"snapshot": self._shown(row)}
 
@@ -106,17 +146,20 @@ class Driver:
         return {
             "snapshot_id": row.id,
             "source_volume_id": row.source,
-            "size_bytes": row.size,
+            "size_bytes": 1 if self.states_no_capacity else row.size,
             "creation_time": {"seconds": 1798261292},
             "ready_to_use": self._asked[row.id] > self.polls,
         }
 
     def DeleteSnapshot(self, request):
-        self.snapshots.pop(request["snapshot_id"], None)
+        if (snapshot := self.snapshots.pop(request["snapshot_id"], None)) is not None:
+            _remove(self.disks, lambda disk: self.one_space and disk.name == snapshot.name)
         return {}
 
     def ListVolumes(self, request):
-        entries = [{"volume": {"volume_id": one.id, "capacity_bytes": one.size}} for one in self.disks.values()]
+        entries = [
+            {"volume": {"volume_id": disk.id, "capacity_bytes": self._stated(disk)}} for disk in self.disks.values()
+        ]
         return self._page(entries, request)
 
     def ListSnapshots(self, request):
@@ -128,3 +171,17 @@ class Driver:
             raise Refused("ABORTED")
         end = int(token) + (request["max_entries"] or len(entries))
         return {"entries": entries[int(token) : end], "next_token": str(end) if end < len(entries) else ""}
+
+
+def _remove(table, is_meant):
+    for stored in list(filter(is_meant, table.values())):
+        del table[stored.id]
+
+
+def _directory(parameters):
+    """As the driver for NFS fills it: a placeholder without its parameter stays as it is."""
+    directory = parameters.get("subDir", "")
+    for placeholder in ("pvc.metadata.name", "pvc.metadata.namespace", "pv.metadata.name"):
+        if value := parameters.get(f"csi.storage.k8s.io/{placeholder.replace('.metadata.', '/')}"):
+            directory = directory.replace(f"${{{placeholder}}}", value)
+    return directory

@@ -1,6 +1,8 @@
 """A volume's whole life with real processes and the directory plugin, while agent and plugin die in their calls."""
 
 import os
+import subprocess
+import sys
 
 import pytest
 
@@ -111,8 +113,13 @@ def test_a_device_grows_while_it_is_mounted_and_at_its_next_mount(life):
     owner.ended(owner.expand("db1", 2 * MIB))
     until(lambda: size() == 2 * MIB and not disk()["ExpandTo"], host.text)
     fleet.faults(Fault(call="NodeExpandVolume", kind="fails", code="FAILED_PRECONDITION", text="not while in use"))
-    owner.ended(owner.expand("db1", 3 * MIB))
-    until(lambda: "not while in use" in disk()["ExpandError"], host.text)
+    for _ in range(2):  # a repetition finds the disk grown, and still says what is missing
+        command = [sys.executable, "-m", "volstore", "volume", "expand", "db1", "--size", "3MiB"]
+        ended = subprocess.run(
+            [*command, "--address", fleet.servers[0].url], capture_output=True, text=True, timeout=100, check=False
+        )
+        assert (ended.returncode, "not while in use" in ended.stderr) == (1, True), ended
+    assert "not while in use" in disk()["ExpandError"]
     host.unmount()
     fleet.faults(Fault(call="NodeExpandVolume", kind="late", seconds=0.5))
     host.mount()

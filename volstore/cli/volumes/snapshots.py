@@ -14,7 +14,7 @@ from volstore.cli.common.output import Failed, Form, ago, bytes_text, complain, 
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.volumes.operations import begin, detach_option, follow, pairs, secret_option, secrets_header
 from volstore.cli.volumes.views import find_volume, schedule_text
-from volstore.client import SyncClient, segment
+from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import command_line
 
 _OF_PLUGINS, OURS = "/v1/volumes/snapshot", "/v1/snapshots"
@@ -195,11 +195,26 @@ def forget(client: SyncClient, named: str) -> None:
 @click.option("--every", type=Duration(), help="The time between two snapshots.")
 @click.option("--keep", type=Duration(), help="Delete scheduled snapshots that are so much older than the newest.")
 @click.option("--off", is_flag=True, help="Take and delete none, whatever the volume's class says.")
-@click.option("--as-class", is_flag=True, help="Follow the schedule of the volume's class again.")
+@click.option("--as-class", is_flag=True, help="Follow the schedule and parameters of the volume's class again.")
+@click.option(
+    "--parameter",
+    "parameters",
+    metavar="KEY=VALUE",
+    multiple=True,
+    callback=pairs,
+    help="For the plugin, with each snapshot of the volume. They replace the volume's earlier ones.",
+)
 @output_options
 @connected
 def schedule(
-    client: SyncClient, volume_id: str, every: float | None, keep: float | None, off: bool, as_class: bool, form: Form
+    client: SyncClient,
+    volume_id: str,
+    every: float | None,
+    keep: float | None,
+    off: bool,
+    as_class: bool,
+    parameters: dict[str, str],
+    form: Form,
 ) -> None:
     """Show or change the schedule of a volume's snapshots.
 
@@ -211,9 +226,17 @@ def schedule(
     if not volume_id or 0 in (every, keep):
         raise click.UsageError("--every and --keep are more than 0" if volume_id else "VOLUME is empty")
     path = f"/v1/volume/csi/{segment(volume_id)}/schedule"
+    words = [f"{key}={value}" for key, value in parameters.items()]
+    if any("," in pair for pair in words):
+        raise click.UsageError("a volume's own parameters can't have a comma; a class's snapshot_parameters can")
     with failing("scheduling snapshots"):
-        if changes:
-            client.put(path, _changed(client, path, every, keep))
+        periods = _changed(client, path, every, keep) if changes else None
+        if words or (
+            as_class and _own_parameters(client, volume_id)
+        ):  # first, as a new schedule takes a snapshot at once
+            client.put(_facts_path(volume_id), {"SnapshotParameters": ",".join(words) or None})
+        if periods is not None:
+            client.put(path, periods)
         elif off:
             client.put(path, {})
         elif as_class:
@@ -225,6 +248,20 @@ def schedule(
         fields(schedule_fields(found))
     else:
         echo(f"No schedule; to set one: {command_line('volume snapshot schedule --every 6h --keep 7d', volume_id)}")
+
+
+def _facts_path(volume_id: str) -> str:
+    return f"/v1/volume/csi/{segment(volume_id)}/facts"
+
+
+def _own_parameters(client: SyncClient, volume_id: str) -> bool:
+    """False also if the servers are too old to know of them."""
+    try:
+        return bool(client.get(_facts_path(volume_id))["Facts"].get("SnapshotParameters"))
+    except HttpError as error:
+        if error.status not in (404, 405):
+            raise
+        return False
 
 
 def _changed(client: SyncClient, path: str, every: float | None, keep: float | None) -> dict[str, object]:

@@ -6,9 +6,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from volstore.common.volume_facts import SNAPSHOT_PARAMETERS
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.acl.rights import Acl
 from volstore.core.classes.rows import VolumeClass, guarded
+from volstore.core.facts.rows import facts_id
 from volstore.core.lifecycle import lives, sizes
 from volstore.core.lifecycle.rights import owner_allows
 from volstore.core.lifecycle.rows import Root
@@ -45,9 +47,18 @@ def volumes_of(state: State, name: str) -> Iterator[Volume]:
 
 
 def snapshot_parameters(state: State, volume: Volume) -> dict[str, str]:
-    """The parameters that the volume's class gives all of its snapshots."""
-    its = class_of(state, volume)
-    return guarded(its).snapshot_parameters if its is not None else {}
+    """The parameters of all the volume's snapshots: those of its class, and over them its own."""
+    its, facts = class_of(state, volume), state.facts.get(facts_id(volume.namespace, volume.id))
+    own = parameters_of_words(facts.values.get(SNAPSHOT_PARAMETERS.name, "")) if facts is not None else {}
+    return (guarded(its).snapshot_parameters if its is not None else {}) | own
+
+
+def parameters_of_words(words: str) -> dict[str, str]:
+    """Reads `KEY=VALUE,KEY=VALUE`. Raises ValueError."""
+    pairs = [pair.strip().partition("=") for pair in words.split(",")] if words else []
+    if not all(key and equals for key, equals, _ in pairs):
+        raise ValueError('write them like "KEY=VALUE,KEY=VALUE"')
+    return {key: value for key, _, value in pairs}
 
 
 # Rights.

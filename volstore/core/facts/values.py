@@ -11,9 +11,10 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import asdict, replace
 
-from volstore.common.volume_facts import BY_NAME, CLASS, FACTS, FAILOVER, FALSE, SCHEDULE, TRUE
+from volstore.common.volume_facts import BY_NAME, CLASS, FACTS, FAILOVER, FALSE, SCHEDULE, SNAPSHOT_PARAMETERS, TRUE
 from volstore.core.classes.rows import FAILOVERS, VolumeClass
 from volstore.core.classes.rules import is_class_name, root_errors
+from volstore.core.classes.use import parameters_of_words
 from volstore.core.facts.rows import VolumeFacts, facts_id
 from volstore.core.failover.rules import own_failover
 from volstore.core.failover.settings import set_failover
@@ -81,6 +82,10 @@ def _faults(values: Mapping[str, str]) -> Iterator[str]:
         schedule_of_words(values.get(SCHEDULE.name, ""))
     except ValueError as error:
         yield f"{SCHEDULE.name}: {error}"
+    try:
+        parameters_of_words(values.get(SNAPSHOT_PARAMETERS.name, ""))
+    except ValueError as error:
+        yield f"{SNAPSHOT_PARAMETERS.name}: {error}"
     if (class_name := values.get(CLASS.name)) and not is_class_name(class_name):
         yield f"{quoted(class_name)} can't be the name of a class"
     root = _root(values)

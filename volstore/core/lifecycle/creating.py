@@ -330,10 +330,13 @@ def _register(state: State, one: VolumeOperation, given: Volume, result: CallRes
 
 def _with_life(state: State, plan: VolumeOperation, made: Disk, kept: Disk | None, result: CallResult) -> Disk:
     """The disk's row since level 10. The leaks that the disk explains end here."""
-    create, disk = full_operation(plan), lives.begun(state, made, kept, result.size)
+    create = full_operation(plan)
+    size = result.size or made.asked[0]
+    is_known = result.size or not (create.copies or names.why_maybe_older(create))
+    disk = lives.begun(state, made, kept, size if is_known else 0)
     disk = replace(disk, directory=create.directory or disk.directory)
-    if create.must_grow or 0 < create.source_size < disk.size:  # a copied file system keeps its size
-        disk = replace(disk, expand_to=disk.size)
+    if create.must_grow or 0 < create.source_size < size:  # a copied file system keeps its size
+        disk = replace(disk, expand_to=size)
     for earlier in _given_up(state, create) if create.csi_name == create.name else ():
         if earlier.home in ("", disk.home):
             disk = replace(disk, late_until=max(disk.late_until, earlier.late_until))

@@ -19,6 +19,8 @@ from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
 LEVEL = 10
+LONG_AGO = 1
+"""The birth of a disk from before level 10 whose first volume is unknown, or needn't be known."""
 _SHARING = 100
 """The most volumes of one disk among which the oldest is looked for."""
 
@@ -39,9 +41,9 @@ def born(state: State, plugin_id: str, external_id: str) -> int:
     if isinstance(disk, FullDisk) and disk.born:
         return disk.born
     if disk is not None and disk.class_name:
-        return 1  # its name was generated, so no earlier disk had its ID
+        return LONG_AGO  # its name was generated, so no earlier disk had its ID
     volume = _oldest_volume(state, plugin_id, external_id)
-    return volume.create_index if volume is not None else int(disk is not None)
+    return volume.create_index if volume is not None else LONG_AGO if disk is not None else 0
 
 
 def owner(state: State, plugin_id: str, external_id: str) -> str:
@@ -65,21 +67,22 @@ def pin(state: State, volume: Volume) -> FullDisk:
     return pinned
 
 
-def begun(state: State, made: Disk, kept: Disk | None, stated_size: int) -> FullDisk:
+def begun(state: State, made: Disk, kept: Disk | None, size: int) -> FullDisk:
     """The row of the disk with which a create has ended. A `kept` disk goes on with its life."""
     disk = full_disk(kept or made)
     birth = born(state, disk.plugin_id, disk.external_id) if kept is not None else state.index
-    return replace(disk, born=birth, size=max(disk.size, stated_size or made.asked[0]))
+    return replace(disk, born=birth, size=max(disk.size, size))
 
 
 def known_size(state: State, volume: Volume) -> int:
-    """The bytes that the volume's disk certainly has; 0 if they are unknown. Some drivers state no capacity: a disk
-    that they made here has what was asked of them."""
+    """The bytes that the volume's disk has; 0 if they are unknown. Some drivers state no capacity. An empty disk that
+    they made under a generated name has what was asked of them, while a copy or a plain name may have got more."""
     disk = state.lifecycle.disk_of(volume)
     stated = max(other.capacity for other in (volume, *state.sharing_disk(volume, _SHARING)))
     if isinstance(disk, FullDisk):
         return max(stated, disk.size)
-    return stated or (disk.asked[0] if disk is not None else 0)
+    is_as_asked = disk is not None and disk.csi_name != volume.name and not (volume.snapshot_id or volume.clone_id)
+    return stated or (disk.asked[0] if disk is not None and is_as_asked else 0)
 
 
 def has_source(state: State, snapshot: VolumeSnapshot) -> bool:

@@ -106,7 +106,7 @@ def _fail(state: State, one: VolumeOperation, code: str, message: str, open_at: 
         one = _in_doubt(one)
     is_busy = one.kind == CLEAN_UP and code == "FAILED_PRECONDITION"
     if one.cancelled:
-        _give_up(state, one, CANCELLED, creating.cancellation(one))
+        _give_up(state, _with_part_removed(state, one), CANCELLED, creating.cancellation(one))
     elif one.refusals >= MOST_REFUSALS and _may_be_older(state, one):
         clean_ups.leak(state, one, f"it may be older than this request, so it isn't deleted: {refusal.text}")
     elif is_refusal and clean_ups.tries_source_first(one):
@@ -135,7 +135,7 @@ def _with_part_removed(state: State, operation: VolumeOperation) -> VolumeOperat
     if not (lives.in_force(state) and _copies(state, operation) and operation.code in _MAY_LEAVE_A_PART):
         return operation
     if operation.doubt or names.why_maybe_older(operation):
-        return operation
+        return _in_doubt(operation)  # to give it up then cleans up, or reports the leak
     return replace(operation, partner=clean_ups.begin(state, replace(_in_doubt(operation), doubt=False)))
 
 

@@ -11,7 +11,8 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from volstore.core.lifecycle.rows import Disk, FullOperation, VolumeOperation, full_disk
+from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.rows import Disk, FullOperation, VolumeOperation
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
@@ -161,16 +162,23 @@ def _takes_back(state: State, create: FullOperation, disk: Disk) -> bool:
 
 def sharing_directory(state: State, volume: Volume) -> Volume | None:
     """Another volume of the class that release 0.2.0 put into the same directory, since it filled no placeholder."""
-    disk = state.lifecycle.disk_of(volume)
-    if disk is None or full_disk(disk).directory or not _directory_key(volume.parameters):
+    disk, chosen = (
+        state.lifecycle.disk_of(volume),
+        (value for key, value in volume.parameters.items() if key.lower() in _THE_DIRECTORY),
+    )
+    if disk is None or not any(chosen) or not _is_from_level_9(state, disk):
         return None
     for other in state.lifecycle.disks_of_class(disk.class_name):
         neighbour = _volume_on(state, other)
         if (
             other is not disk
-            and not full_disk(other).directory
             and neighbour
             and neighbour.parameters == volume.parameters
+            and _is_from_level_9(state, other)
         ):
             return neighbour
     return None
+
+
+def _is_from_level_9(state: State, disk: Disk) -> bool:
+    return lives.born(state, disk.plugin_id, disk.external_id) == lives.LONG_AGO

@@ -34,8 +34,9 @@ def asked_of_driver(operation: VolumeOperation) -> tuple[int, int]:
 
 
 def for_a_copy_of(state: State, volume: Volume) -> int:
-    """The bytes that a copy of the volume needs. If its size is unknown, its owner's minimum is the best guess."""
-    return lives.known_size(state, volume) or volume.requested_capacity_min
+    """The bytes that a copy of the volume needs. If its size is unknown, it has at least what was asked for."""
+    disk = state.lifecycle.disk_of(volume)
+    return lives.known_size(state, volume) or max(volume.requested_capacity_min, disk.asked[0] if disk else 0)
 
 
 def of_source(state: State, snapshot: VolumeSnapshot) -> int:

@@ -1,0 +1,16 @@
+from dataclasses import replace
+
+import pytest
+
+from tests.api.lifecycle.agent import Agent
+from tests.http.conftest import SETTINGS, serve
+from volstore.core.namespaces.commands import PutNamespaceV2
+
+
+@pytest.fixture
+async def agent():
+    async for api in serve(replace(SETTINGS, acl_enabled=True, deadline=10)):
+        async with Agent(api).running() as running:
+            await running.runs("p")
+            api.registry.apply(PutNamespaceV2("other"))
+            yield running
