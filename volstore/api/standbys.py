@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable
 from operator import attrgetter
 
 from msgspec import Struct
 
+from volstore.api.attachments.views import ServiceWorkView, SicknessWorkView
 from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import Order
 from volstore.api.common.resource import Events, Resource, Right
@@ -14,8 +16,11 @@ from volstore.api.common.schemas import IDENTIFIER, NAME
 from volstore.api.common.views import View
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.core.acl.callers import Rights, may_mount
-from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
+from volstore.core.standbys.commands import JoinQueue, JoinQueueV2, LeaveQueue, MoveVolume
+from volstore.core.standbys.queue import volumes_of
 from volstore.core.standbys.rows import CALLED, HOLDING, STANDBY, Standby
+from volstore.core.standbys.services import ReportService, pause_left, recent_failures
+from volstore.core.standbys.sickness import relief
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import RowChanged
@@ -24,7 +29,7 @@ from volstore.http.auth.rights import EVERY, READ_VOLUME, nothing
 from volstore.http.json.parameters import BLOCKING, LISTING, NAMESPACE, Parameter
 from volstore.http.json.reader import read_json
 from volstore.http.json.replies import Reply
-from volstore.http.json.schema import Object, printable
+from volstore.http.json.schema import Integer, ListOf, Object, printable
 from volstore.http.server.call import Call
 from volstore.http.server.commit import commit
 from volstore.http.server.declaration import Query, Read, Write
@@ -106,14 +111,40 @@ STANDBYS = Resource[Standby](
 
 def _list(call: Call) -> Query:
     namespace, volume_id, node_id = call.query.namespace, call.query.text("volume_id"), call.query.text("node_id")
+    names = {volume_id}  # and the first volume of its service, whose queue it shares
 
     def among(state: State) -> Iterable[Standby]:
         if volume_id and namespace != EVERY:
-            return state.standbys.of_volume(namespace, volume_id)
+            queue = state.standbys.queue_of((namespace, volume_id))
+            names.add(queue[1])
+            return state.standbys.of_volume(*queue)
         return state.standbys.on_node(node_id) if node_id else state.standbys.rows
 
     return STANDBYS.list_where(
-        call, lambda row: volume_id in ("", row.volume_id) and node_id in ("", row.node_id), among
+        call, lambda row: (not volume_id or row.volume_id in names) and node_id in ("", row.node_id), among
+    )
+
+
+def service_work(state: State, row: Standby) -> ServiceWorkView | None:
+    """What a standby's node agent must know of its service."""
+    if (service := state.standbys.service((row.namespace, row.volume_id))) is None:
+        return None
+    now, sickness, shown = time.time_ns(), service.sickness, None
+    if sickness is not None and sickness.node_id != row.node_id:
+        shown = SicknessWorkView(
+            index=sickness.index,
+            plugin_ids=sorted({volume.plugin_id for volume in volumes_of(state, service.key)}),
+            reaches=sickness.reach.get(row.node_id),
+            ways=list(sickness.ways),
+        )
+    other = relief(state, service, but=row.node_id)
+    return ServiceWorkView(
+        failures=recent_failures(service, now),
+        is_blocked=service.blocked_on == row.node_id,
+        is_sick=sickness is not None and shown is None,
+        pause_ns=pause_left(state, service, now),
+        relief="" if other is None else node_name(state, other.node_id),
+        sickness=shown,
     )
 
 
@@ -122,6 +153,16 @@ class _Joining(Struct, frozen=True):
     volume_id: str = ""
     boot_id: str = ""
     run_id: str = ""
+    others: tuple[str, ...] = ()
+
+
+class _Report(Struct, frozen=True):
+    namespace: str = "default"
+    volume_id: str = ""
+    event: str = ""
+    text: str = ""
+    ways: tuple[str, ...] = ()
+    sickness: int = 0
 
 
 class _Move(Struct, frozen=True):
@@ -135,6 +176,18 @@ _JOINING = Object(
         "VolumeID": ("volume_id", IDENTIFIER),
         "BootID": ("boot_id", IDENTIFIER),
         "RunID": ("run_id", IDENTIFIER),
+        "OtherVolumeIDs": ("others", ListOf(IDENTIFIER)),
+    },
+)
+_REPORT = Object(
+    _Report,
+    {
+        "Namespace": ("namespace", NAME),
+        "VolumeID": ("volume_id", IDENTIFIER),
+        "Event": ("event", IDENTIFIER),
+        "Text": ("text", NAME),
+        "Ways": ("ways", ListOf(IDENTIFIER)),
+        "Sickness": ("sickness", Integer()),
     },
 )
 _MOVE = Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
@@ -142,7 +195,13 @@ _MOVE = Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
 
 async def _join(call: Call) -> Reply:
     body = read_json(call.body, _JOINING)
-    command = JoinQueue(body.namespace, body.volume_id, call.path_id(_MISSING_NODE), body.boot_id, body.run_id)
+    standby = body.namespace, body.volume_id, call.path_id(_MISSING_NODE), body.boot_id, body.run_id
+    return (await commit(call, JoinQueueV2(*standby, body.others) if body.others else JoinQueue(*standby))).reply()
+
+
+async def _report(call: Call) -> Reply:
+    body, node_id = read_json(call.body, _REPORT), call.path_id(_MISSING_NODE)
+    command = ReportService(body.namespace, body.volume_id, node_id, body.event, body.text, body.ways, body.sickness)
     return (await commit(call, command)).reply()
 
 
@@ -189,6 +248,15 @@ JOIN = Write(
     statuses=(404,),
     body=_JOINING,
     reply=_join,
+)
+REPORT = Write(
+    route="PUT /v1/node/{id}/service",
+    name="reportService",
+    before_body=_some_node,
+    denial="the secret of the node",
+    summary="Report how a service of volstore run fares on a node",
+    body=_REPORT,
+    reply=_report,
 )
 LEAVE = Write(
     route="DELETE /v1/node/{id}/standby",

@@ -112,7 +112,7 @@ def apply(state: State, stamped: Stamped) -> Outcome:
         if state.kept.rows:
             keeping.follow_registers(state, state.events_from(earlier_events))
             bin.follow_deletes(state, state.events_from(earlier_events))
-        if state.standbys.rows.rows:
+        if state.standbys.rows.rows or state.standbys.services.rows:
             queue.follow(state, state.events_from(earlier_events))
         if state.classes.rows or state.schedules.rows:
             following.follow(state, state.events_from(earlier_events))

@@ -148,6 +148,7 @@ class State:
         yield Stored(self.tickets, self.tickets.load, bool(self.tickets))
         yield Stored(self.kept, self.kept.load, bool(self.kept))
         yield from self.deletions.stored()
+        yield self.standbys.stored_services()
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

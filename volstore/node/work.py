@@ -153,9 +153,32 @@ class HostVolume(_Shape, frozen=True, kw_only=True):
         return f"HostVolume({self.namespace}/{self.name}, {self.id})"
 
 
+class Sickness(_Shape, frozen=True, kw_only=True):
+    """Another node on which a service's volume doesn't work. This node looks at the storage, through its plugins and
+    by that node's `ways`. `reaches`: what it has reported for this `index`."""
+
+    index: int
+    plugin_ids: list[str] = []
+    ways: list[str] = []
+    reaches: bool | None = None
+
+
+class Service(_Shape, frozen=True, kw_only=True):
+    """`relief`: the name of another node that could take over. `pause_ns`: how long the service must still wait after
+    its `failures`. `is_sick`, `is_blocked`: this node has reported so."""
+
+    relief: str = ""
+    failures: int = 0
+    pause_ns: int = 0
+    is_sick: bool = False
+    is_blocked: bool = False
+    sickness: Sickness | None = None
+
+
 class Standby(_Shape, frozen=True, kw_only=True):
     """This node's place in a volume's queue. `state`: "waiting", "called" or "holding". `holder`: the name of another
-    node that has the volume. `obstacle`: why this node can't take it, in words."""
+    node that has the volume. `obstacle`: why this node can't take it, in words. `service`: None from servers that
+    know no reports about services."""
 
     namespace: str
     volume_id: str
@@ -163,6 +186,7 @@ class Standby(_Shape, frozen=True, kw_only=True):
     state: str
     holder: str = ""
     obstacle: str = ""
+    service: Service | None = None
 
 
 class Switch(_Shape, frozen=True, kw_only=True):

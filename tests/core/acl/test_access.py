@@ -143,7 +143,8 @@ from volstore.core.nodes.rows import Drain, NodePool, reported
 from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
-from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
+from volstore.core.standbys.commands import JoinQueue, JoinQueueV2, LeaveQueue, MoveVolume
+from volstore.core.standbys.services import ReportService
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.turns.commands import DrawTicket, ReturnTicket
 from volstore.core.usage.commands import ReportConditions
@@ -266,6 +267,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", user="container db"),)), {"n1"}),
     (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", awaits_failover=True),)), set()),
     (CreateAtFirstUse("other", "new", "n1", "fast", clone="v"), set()),
+    (JoinQueueV2("other", "v", "n1", "boot", "run", ("w",)), set()),
+    (ReportService("default", "v", "n1", "well"), {"n1"}),
     (LeaveQueue("default", "v", "n1", "run"), {"n1"}),
     (DrawTicket("n1", "t", "g", "vg"), set()),
     (ReturnTicket("n1", "t"), {"n1"}),

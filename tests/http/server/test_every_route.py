@@ -54,6 +54,7 @@ BODIES: dict[str, Any] = {
     "reportAllocations": {"Allocations": [stub("v"), stub("w")]},
     "claimVolume": {"AllocationID": "v", "Mode": "write"},
     "reportAttachments": {"BootID": "b", "WorkIndex": 1},
+    "reportService": {"VolumeID": "v", "Event": "well"},
     "joinQueue": {"VolumeID": "v", "BootID": "b", "RunID": "r"},
     "reportRefusedUses": {"BootID": "b"},
     "createAtFirstUse": {"Class": "none"},

@@ -38,6 +38,7 @@ from volstore.api.lifecycle import work as lifecycle
 from volstore.api.lifecycle.operations import OperationView, named_view
 from volstore.api.lifecycle.work import some_node
 from volstore.api.turns import ticket_views
+from volstore.api.standbys import service_work
 from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import Rights
 from volstore.core.attachments.commands import CancelOperation, FenceNodeV3, ReportAttachmentsV2, ReportOutcomeV5
@@ -149,6 +150,7 @@ def _standby(state: State, row: Standby) -> StandbyWorkView:
         namespace=row.namespace,
         obstacle=row.obstacle,
         run_id=row.run_id,
+        service=service_work(state, row),
         state=row.state,
         volume_id=row.volume_id,
     )

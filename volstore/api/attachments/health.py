@@ -22,6 +22,7 @@ from volstore.core.attachments.problems import (
     NODE_DOWN,
     PLUGIN_FLAPS,
     PLUGIN_UNHEALTHY,
+    STANDBYS_BLOCKED,
     UNMOUNT_STUCK,
     VOLUME_ABNORMAL,
     Problem,
@@ -35,6 +36,7 @@ from volstore.core.lifecycle.problems import STORAGE_LEAKED
 from volstore.core.nodes.rows import Fingerprint, Node
 from volstore.core.refused.reading import START_REFUSED, of_refused_uses
 from volstore.core.schedules.problems import SCHEDULE_FAILS
+from volstore.core.standbys.problems import NO_STANDBY, SERVICE_DOWN, SERVICE_FAILING
 from volstore.core.state import State
 from volstore.core.wording import for_people
 from volstore.http.auth.rights import READ_VOLUME, Need
@@ -137,6 +139,10 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     attachments = state.attachments
     if not attachments.used:
         return
+    down = counts[SERVICE_DOWN] + counts[STANDBYS_BLOCKED]
+    yield gauge("services_down", "Services of volstore run that should run and don't", down)
+    yield gauge("services_failing", "Services of volstore run that keep failing", counts[SERVICE_FAILING])
+    yield gauge("services_without_standby", "Automatic volumes that no standby could take", counts[NO_STANDBY])
     by_state = dict.fromkeys(STATES, 0)
     for row in attachments.rows:
         by_state[row.state] += 1

@@ -113,13 +113,37 @@ class HostVolumeWorkView(_View, frozen=True, kw_only=True):
     todo: bool
 
 
+class SicknessWorkView(_View, frozen=True, kw_only=True):
+    """Another node on which the volume doesn't work. This node shall look at the storage, through the plugins
+    `PluginIDs` and by that node's `Ways`, and report the result for `Index`. `Reaches`: its last report."""
+
+    index: int
+    plugin_ids: list[str]
+    reaches: bool | None
+    ways: list[str]
+
+
+class ServiceWorkView(_View, frozen=True, kw_only=True):
+    """`Relief`: the name of another node that could take over. `PauseNs`: how long the service must still wait after
+    its `Failures`. `IsSick`, `IsBlocked`: this node has reported so."""
+
+    failures: int
+    is_blocked: bool
+    is_sick: bool
+    pause_ns: int
+    relief: str
+    sickness: SicknessWorkView | None
+
+
 class StandbyWorkView(_View, frozen=True, kw_only=True):
-    """The node's place in a volume's queue, as in `GET /v1/standbys`. `Holder` is a node's name."""
+    """The node's place in a volume's queue, as in `GET /v1/standbys`. `Holder` is a node's name. `Service` is null
+    while a server is older than 0.3.0."""
 
     holder: str
     namespace: str
     obstacle: str
     run_id: str
+    service: ServiceWorkView | None
     state: str
     volume_id: str
 

@@ -94,6 +94,7 @@ NO_NODES = frozenset(
         "purge",
         "refused",
         "remove",
+        "service",
         "standby",
         "status",
         "ticket",

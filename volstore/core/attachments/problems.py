@@ -15,6 +15,7 @@ from volstore.core.lifecycle import problems as of_operations
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Plugin
 from volstore.core.schedules.problems import of_schedules
+from volstore.core.standbys.problems import of_service, of_services
 from volstore.core.standbys.rows import WAITING
 from volstore.core.state import State
 from volstore.core.turns.problems import of_turns
@@ -74,6 +75,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     yield from (Problem(*found) for found in of_turns(state, now))
     for key in state.standbys.queues():
         yield from _of_queue(state, key)
+    yield from (Problem(*found) for found in of_services(state, now))
     for volume in state.host_volumes.all():
         if volume.state == UNAVAILABLE and not volume.leaving and not _is_lost(state, volume.node_id):
             yield _unavailable(state, volume)
@@ -94,6 +96,7 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
         if (call := state.attachments.call(row.operation_id)) is not None:
             yield from _of_call(state, call)
     yield from _of_queue(state, key)
+    yield from (Problem(*found) for found in of_service(state, key, now))
     yield from (Problem(*found) for found in of_operations.of_one(state, volume))
     yield from (Problem(*found) for found in of_schedules(state, [state.schedules.of(*key)]))
 

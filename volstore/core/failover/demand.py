@@ -10,6 +10,7 @@ from __future__ import annotations
 from volstore.core.failover.rules import automatic_on
 from volstore.core.refused.reading import awaits_failover
 from volstore.core.standbys.queue import next_up
+from volstore.core.standbys.sickness import cause_of_fence
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
@@ -28,4 +29,4 @@ def is_wanted(state: State, node_id: str) -> bool:
 def sickness(state: State, node_id: str) -> str:
     """Why a host must be switched off although its heartbeats arrive; "" if it need not. The text becomes the cause of
     its fence. The leader asks this four times a second for each host that has a fence device."""
-    return ""
+    return cause_of_fence(state, node_id)

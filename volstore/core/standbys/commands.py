@@ -7,6 +7,7 @@ from hashlib import sha256
 from msgspec.structs import replace
 
 from volstore.common import refusals
+from volstore.common.service_events import MOST_VOLUMES
 from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all, may_mount
 from volstore.core.claims.changes import ClaimChanges, free_node
 from volstore.core.commands import Command, Declaration, in_namespace
@@ -15,7 +16,7 @@ from volstore.core.history.changes import MOVED, REQUEST
 from volstore.core.quota import LEAST_REWRITTEN, volume_cost
 from volstore.core.rules import Refusal, short
 from volstore.core.standbys import queue
-from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Standby
+from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby
 from volstore.core.state import State
 
 LONGEST_QUEUE = 100
@@ -32,7 +33,18 @@ class JoinQueue(Command, frozen=True, tag="join-queue"):
     run_id: str
 
 
-def _join(state: State, command: JoinQueue) -> Refusal | None:
+class JoinQueueV2(Command, frozen=True, tag="join-queue-v2"):
+    """As `JoinQueue`, for a service with the further volumes `others`. One turn covers all of them."""
+
+    namespace: str
+    volume_id: str
+    node_id: str
+    boot_id: str
+    run_id: str
+    others: tuple[str, ...]
+
+
+def _join(state: State, command: JoinQueue | JoinQueueV2) -> Refusal | None:
     key, node_id = (command.namespace, command.volume_id), command.node_id
     host, old = state.attachments.host(node_id), state.standbys.get(*key, node_id)
     if not command.run_id or not command.boot_id:
@@ -51,6 +63,11 @@ def _join(state: State, command: JoinQueue) -> Refusal | None:
         return Refusal(413, f"validation: a volume may have {LONGEST_QUEUE} standbys")
     if old is None and state.standbys.count_on(node_id) >= MOST_ON_NODE:
         return Refusal(413, f"validation: a node may have {MOST_ON_NODE} standbys")
+    others = tuple(sorted(command.others)) if isinstance(command, JoinQueueV2) else ()
+    if refusal := _volumes_refusal(state, command, others):
+        return refusal
+    if state.level >= 10:
+        _name_volumes(state, key, others)
     row = Standby(
         id=sha256("\0".join((*key, node_id)).encode()).hexdigest()[:32],
         namespace=command.namespace,
@@ -64,6 +81,40 @@ def _join(state: State, command: JoinQueue) -> Refusal | None:
     queue.put(state, row)
     queue.settle(state, key)
     return None
+
+
+def _volumes_refusal(state: State, command: JoinQueue | JoinQueueV2, others: tuple[str, ...]) -> Refusal | None:
+    """Each volume belongs to one queue. Otherwise two hosts could each get a part of what both need."""
+    key, standbys = (command.namespace, command.volume_id), state.standbys
+    if len({key[1], *others}) <= len(others) or len(others) >= MOST_VOLUMES:
+        return Refusal(400, f"validation: a service may have {MOST_VOLUMES} volumes, and names each of them once")
+    for volume_id in others:
+        if (volume := state.volume(key[0], volume_id)) is None:
+            return Refusal(404, f"volume not found: {short(volume_id)}")
+        if why := mount_refusal(state, volume, command.node_id):
+            return Refusal(409, why)
+    for volume_id in (key[1], *others):
+        first = standbys.queue_of((key[0], volume_id))
+        present = queue.others_of(state, first)
+        rows = [row for row in standbys.of_volume(*first) if first != key or row.node_id != command.node_id]
+        if rows and (first, present) != (key, others):
+            return Refusal(
+                409,
+                f"volume {volume_id} belongs to a service that node {rows[0].node_id} runs with the volumes "
+                f"{', '.join((first[1], *present))}: give each volstore run the same volumes, and the same one first",
+            )
+    return None
+
+
+def _name_volumes(state: State, key: tuple[str, str], others: tuple[str, ...]) -> None:
+    """Take the volumes from services that nobody runs any more."""
+    for volume_id in (key[1], *others):
+        first = state.standbys.queue_of((key[0], volume_id))
+        if first != key and state.standbys.service(first) is not None:
+            state.standbys.remove_service(first)
+    service = state.standbys.service(key) or Service(namespace=key[0], volume_id=key[1])
+    since = service.since if state.standbys.has_queue(key) else state.stamp
+    queue.put_service(state, replace(service, others=others, since=since))
 
 
 class LeaveQueue(Command, frozen=True, tag="leave-queue"):
@@ -83,17 +134,17 @@ def _leave(state: State, command: LeaveQueue) -> Refusal | None:
     return None
 
 
-def _may_join(state: State, rights: Rights, command: JoinQueue) -> bool:
+def _may_join(state: State, rights: Rights, command: JoinQueue | JoinQueueV2) -> bool:
     """A standby keeps others from the volume, so its node needs the right to mount it."""
     is_own = is_node_of_all(state, rights, {command.node_id})
     return is_own and state.access.acl_of_node(command.node_id).allows(MOUNT, command.namespace)
 
 
-def _queue_cost(state: State, command: JoinQueue | LeaveQueue, most: int) -> int:
+def _queue_cost(state: State, command: JoinQueue | JoinQueueV2 | LeaveQueue, most: int) -> int:
     return len(state.standbys.of_volume(command.namespace, command.volume_id)) * LEAST_REWRITTEN
 
 
-def _names(command: JoinQueue | LeaveQueue) -> list[str]:
+def _names(command: JoinQueue | JoinQueueV2 | LeaveQueue) -> list[str]:
     return [in_namespace(command.namespace, command.volume_id), command.node_id]
 
 
@@ -101,6 +152,18 @@ Declaration(
     JoinQueue,
     apply=_join,
     level=9,
+    may=_may_join,
+    cause=REQUEST,
+    cost=_queue_cost,
+    quota=None,
+    names=_names,
+    fresh_time=None,
+    fall_back=None,
+)
+Declaration(
+    JoinQueueV2,
+    apply=_join,
+    level=10,
     may=_may_join,
     cause=REQUEST,
     cost=_queue_cost,
@@ -132,7 +195,7 @@ class MoveVolume(Command, frozen=True, tag="move-volume"):
 
 
 def _move(state: State, command: MoveVolume) -> Refusal | None:
-    key = command.namespace, command.id
+    key = state.standbys.queue_of((command.namespace, command.id))
     volume, target = state.volume(*key), state.standbys.get(*key, command.node_id)
     if volume is None:
         return Refusal(404, f"volume not found: {short(command.id)}", refusals.NO_VOLUME)
@@ -146,14 +209,17 @@ def _move(state: State, command: MoveVolume) -> Refusal | None:
         return Refusal(409, f"the standby on node {target.node_id} can't take volume {volume.id}: {why}")
     rows = state.standbys.of_volume(*key)
     holders = [row.node_id for row in rows if row.state == HOLDING]
-    strangers = {claim.node_id for claim in volume.write_claims.values()} - {*holders, target.node_id}
-    if strangers:
-        return Refusal(
-            409, f"node {min(strangers)} has volume {volume.id}, but not by volstore run: unmount it there first"
-        )
+    volumes = queue.volumes_of(state, key)
+    for volume in volumes:
+        strangers = {claim.node_id for claim in volume.write_claims.values()} - {*holders, target.node_id}
+        if strangers:
+            return Refusal(
+                409, f"node {min(strangers)} has volume {volume.id}, but not by volstore run: unmount it there first"
+            )
     changes = ClaimChanges(state)
     for node_id in holders:
-        free_node(changes, volume, node_id)
+        for volume in volumes:
+            free_node(changes, volume, node_id)
     changes.put()
     for row in rows:
         if row is target:

@@ -12,10 +12,11 @@ from volstore.core.claims.rows import WRITE
 from volstore.core.classes.rows import VolumeClass
 from volstore.core.events import Event, HostChanged, NodeChanged, VolumeChanged
 from volstore.core.failover.rows import FenceDevice, VolumeFailover
-from volstore.core.failover.rules import mount_refusal
+from volstore.core.failover.rules import is_automatic, mount_refusal
+from volstore.core.nodes.rows import Node
 from volstore.core.rules import Refusal
 from volstore.core.standbys import one_writer
-from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Standby
+from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Key, Volume
@@ -41,6 +42,16 @@ def obstacle(state: State, row: Standby) -> str:
         return "its node agent doesn't work"
     if host.draining:
         return "its node is drained"
+    if why := _obstacle_of(state, node, volume):
+        return why
+    for volume_id in others_of(state, (row.namespace, row.volume_id)):
+        other = state.volume(row.namespace, volume_id)
+        if why := f"its volume {volume_id} is gone" if other is None else _obstacle_of(state, node, other):
+            return why
+    return ""
+
+
+def _obstacle_of(state: State, node: Node, volume: Volume) -> str:
     if mount_refusal(state, volume, node.id):
         return "its node has no fence device"
     plugin = node.node_plugins.get(volume.plugin_id)
@@ -52,9 +63,22 @@ def obstacle(state: State, row: Standby) -> str:
     return ""
 
 
+def others_of(state: State, key: Key) -> tuple[str, ...]:
+    """The IDs of the further volumes of a queue's service."""
+    service = state.standbys.service(key)
+    return () if service is None else service.others
+
+
+def volumes_of(state: State, key: Key) -> list[Volume]:
+    """All volumes of a queue's service."""
+    volumes = (state.volume(key[0], volume_id) for volume_id in (key[1], *others_of(state, key)))
+    return [volume for volume in volumes if volume is not None]
+
+
 def next_up(state: State, namespace: str, volume_id: str, *, but: str = "") -> Standby | None:
     """The live standby that gets the volume next, leaving out the node `but`; None if none waits."""
-    waiting = [row for row in state.standbys.of_volume(namespace, volume_id) if row.state != HOLDING]
+    rows = state.standbys.of_volume(*state.standbys.queue_of((namespace, volume_id)))
+    waiting = [row for row in rows if row.state != HOLDING]
     return _first_live(state, [row for row in waiting if row.node_id != but])
 
 
@@ -76,9 +100,11 @@ def jump_refusal(state: State, volume: Volume, node_id: str, mode: int) -> Refus
         return None
     if node_id in state.attachments.unlisted_on(volume.plugin_id, volume.external_id):
         return None  # it adopts what it has
-    if any(row.state == HOLDING for row in state.standbys.of_volume(volume.namespace, volume.id)):
+    key = state.standbys.queue_of((volume.namespace, volume.id))
+    holder = next((row for row in state.standbys.of_volume(*key) if row.state == HOLDING), None)
+    if holder is not None and (key[1] == volume.id or _writes(volume, holder.node_id)):
         return None
-    first = next_up(state, volume.namespace, volume.id)
+    first = holder or next_up(state, *key)  # a holder's further volumes are kept for it until it has claimed them
     if first is None or first.node_id == node_id:
         return None
     return Refusal(
@@ -107,15 +133,22 @@ def in_the_way(state: State, volume: Volume) -> list[str]:
     return sorted(nodes)
 
 
+def in_the_way_of(state: State, key: Key) -> list[str]:
+    """As `in_the_way`, for all volumes of a queue's service."""
+    return sorted({node_id for volume in volumes_of(state, key) for node_id in in_the_way(state, volume)})
+
+
 def follow(state: State, events: Iterable[Event]) -> None:
     """Bring the queues that a command's events concern up to date."""
-    for key in sorted(set(filter(state.standbys.has_queue, _concerned(state, events)))):
+    standbys = state.standbys
+    keys = set(map(standbys.queue_of, _concerned(state, events)))
+    for key in sorted(key for key in keys if standbys.has_queue(key) or standbys.service(key) is not None):
         settle(state, key)
 
 
 def follow_all(state: State) -> None:
     """As `follow`, for a restored state."""
-    for key in state.standbys.queues():
+    for key in sorted({*state.standbys.queues(), *state.standbys.services.rows}):
         settle(state, key)
 
 
@@ -149,6 +182,7 @@ def _by_failover(state: State, changed: object) -> Iterator[Key]:
         yield from ((row.namespace, row.volume_id) for row in state.standbys.on_node(changed.node_id))
     elif isinstance(changed, VolumeClass):
         yield from ((row.namespace, row.volume_id) for row in state.standbys.rows)
+        yield from state.standbys.services.rows
 
 
 def settle(state: State, key: Key) -> None:
@@ -163,9 +197,10 @@ def settle(state: State, key: Key) -> None:
         else:
             rows.append(row)
     if volume is None:
+        _settle_service(state, key)
         return
     rows.sort(key=lambda row: row.place)
-    nodes = in_the_way(state, volume)
+    nodes = in_the_way_of(state, key)
     first = None if any(row.state == HOLDING for row in rows) else _first_live(state, rows)
     for row in rows:
         holder = next((node for node in nodes if node != row.node_id), "")
@@ -174,6 +209,45 @@ def settle(state: State, key: Key) -> None:
         else:
             now = CALLED if row is first and not holder else WAITING
         put(state, replace(row, state=now, obstacle=obstacle(state, row), holder=holder))
+    if state.level >= 10:
+        _settle_service(state, key)
+
+
+def _settle_service(state: State, key: Key) -> None:
+    """Make a queue's service, drop what has become outdated in it, and remove it when nothing is left to report."""
+    rows, old = state.standbys.of_volume(*key), state.standbys.service(key)
+    if old is None and not rows:
+        return
+    service = old or Service(namespace=key[0], volume_id=key[1], since=state.stamp)
+    if service.has_holder != any(row.state == HOLDING for row in rows):
+        service = replace(service, has_holder=not service.has_holder, since=state.stamp)
+    if not any(row.node_id == service.blocked_on and row.state != WAITING for row in rows):
+        service = replace(service, blocked_on="", blocked="")
+    if not is_present(state, service):
+        service = replace(service, sickness=None)
+    shall_run = any(is_automatic(state, volume) for volume in volumes_of(state, key))
+    if state.volume(*key) is not None and (rows or shall_run or service.failures or service.sickness):
+        put_service(state, service)
+    elif old is not None:
+        state.standbys.remove_service(key)
+
+
+def is_present(state: State, service: Service) -> bool:
+    """Whether the service has a sickness that still holds. One from before a restore may have been over for long."""
+    if (sickness := service.sickness) is None or sickness.index < state.unbroken_since:
+        return False
+    host = state.attachments.host(sickness.node_id)
+    if host is None or host.fenced or host.boot_id != sickness.boot_id:
+        return False
+    return host.id in in_the_way_of(state, service.key)
+
+
+def put_service(state: State, service: Service) -> None:
+    """Store a service if it has changed, and wake the node agents of its standbys."""
+    if service != state.standbys.service(service.key):
+        state.standbys.put_service(service)
+        for row in state.standbys.of_volume(*service.key):
+            state.attachments.touch(row.node_id, state.index)
 
 
 def last_place(state: State, key: Key) -> int:
@@ -187,9 +261,18 @@ def put(state: State, row: Standby) -> None:
     if row != old:
         since = old.since if old is not None and (old.run_id, old.state) == (row.run_id, row.state) else state.stamp
         state.standbys.put(replace(row, since=since, modify_index=state.index))
-        state.attachments.touch(row.node_id, state.index)
+        _wake(state, row)
 
 
 def remove(state: State, row: Standby) -> None:
     state.standbys.remove(row, state.index)
-    state.attachments.touch(row.node_id, state.index)
+    _wake(state, row)
+
+
+def _wake(state: State, changed: Standby) -> None:
+    """The node whose turn it is must know whether another standby could take over."""
+    state.attachments.touch(changed.node_id, state.index)
+    if state.level >= 10:
+        for row in state.standbys.of_volume(changed.namespace, changed.volume_id):
+            if row.state != WAITING:
+                state.attachments.touch(row.node_id, state.index)

@@ -1,6 +1,8 @@
-"""The row of a standby."""
+"""The rows of a standby, and of the service that a queue runs."""
 
 from __future__ import annotations
+
+from msgspec import field
 
 from volstore.core.store.frozen import Frozen
 
@@ -30,3 +32,43 @@ class Standby(Frozen, frozen=True, kw_only=True):
     since: int = 0
     create_index: int = 0
     modify_index: int = 0
+
+
+class Sickness(Frozen, frozen=True, kw_only=True):
+    """A node on which a service's volume doesn't work, since `index`. `stuck`: the node can't give the volume up.
+    `ways`: how it reached the storage (linux/storage_ways.py). `reach`: by node ID, whether a standby reaches it."""
+
+    node_id: str
+    boot_id: str
+    index: int
+    text: str = ""
+    stuck: bool = False
+    ways: tuple[str, ...] = ()
+    reach: dict[str, bool] = field(default_factory=dict)
+
+
+class Service(Frozen, frozen=True, kw_only=True):
+    """What is known of the service of a queue, from level 10 on. It outlasts the queue if there is something to report.
+
+    `volume_id` names the queue, and `others` are the service's further volumes, which move with that one. `has_holder`
+    has been as it is `since` that date. `failures` are those in a row, on any hosts; the last was at the date
+    `failed_at`, on the node `failed_on`. `blocked`: why the service doesn't start on the node `blocked_on`, whose turn
+    it is. Dates are in nanoseconds since 1970.
+    """
+
+    namespace: str
+    volume_id: str
+    others: tuple[str, ...] = ()
+    has_holder: bool = False
+    since: int = 0
+    failures: int = 0
+    failed_at: int = 0
+    failed_on: str = ""
+    failure: str = ""
+    blocked_on: str = ""
+    blocked: str = ""
+    sickness: Sickness | None = None
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.namespace, self.volume_id

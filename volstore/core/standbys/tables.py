@@ -1,31 +1,47 @@
-"""The table of standbys, with its indexes."""
+"""The tables of standbys and services, with their indexes."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from volstore.core.standbys.rows import STANDBY, Standby
+from volstore.core.standbys.rows import STANDBY, Service, Standby
 from volstore.core.store.rows import Note, Rows
-from volstore.core.store.tables import Stored
+from volstore.core.store.tables import Stored, Table
 from volstore.core.store.tombstones import Tombstones
 from volstore.core.volumes.rows import Key
 
 
 class Standbys:
-    """Empty, and absent from the state's bytes, while there is no standby."""
+    """Each table is absent from the state's bytes while it is empty."""
 
-    __slots__ = ("_by_node", "_by_volume", "rows")
+    __slots__ = ("_by_node", "_by_volume", "_queue_of", "_stuck", "rows", "services")
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
         self.rows = Rows(STANDBY, "standbys", Standby, lambda row: row.id, tombstones, note)
         self._by_volume: dict[Key, dict[str, Standby]] = {}
         self._by_node: dict[str, dict[Key, Standby]] = {}
+        self.services: Table[Key, Service] = Table("services", Service, lambda row: row.key)
+        self._queue_of: dict[Key, Key] = {}
+        """For each further volume of a service, the service's first volume."""
+        self._stuck: set[Key] = set()
 
     def get(self, namespace: str, volume_id: str, node_id: str) -> Standby | None:
         return self._by_volume.get((namespace, volume_id), {}).get(node_id)
 
     def has_queue(self, key: Key) -> bool:
-        return key in self._by_volume
+        """Whether standbys wait for the volume, also as one of several."""
+        return self.queue_of(key) in self._by_volume
+
+    def queue_of(self, key: Key) -> Key:
+        """The volume in whose queue the standbys of this volume are: the first one of its service."""
+        return self._queue_of.get(key, key)
+
+    def service(self, key: Key) -> Service | None:
+        return self.services.get(key)
+
+    def stuck_on(self, node_id: str) -> list[Service]:
+        services = (self.services.rows[key] for key in sorted(self._stuck))
+        return [row for row in services if row.sickness is not None and row.sickness.node_id == node_id]
 
     def queues(self) -> list[Key]:
         """The volumes that have standbys, in order."""
@@ -61,6 +77,27 @@ class Standbys:
         key = row.namespace, row.volume_id
         self._by_volume.setdefault(key, {})[row.node_id] = row
         self._by_node.setdefault(row.node_id, {})[key] = row
+
+    def put_service(self, service: Service) -> None:
+        self._index_service(self.services.put(service), service)
+
+    def remove_service(self, key: Key) -> None:
+        self._index_service(self.services.remove(key), None)
+
+    def _index_service(self, old: Service | None, new: Service | None) -> None:
+        if old is not None:
+            self._stuck.discard(old.key)
+            for volume_id in old.others:
+                del self._queue_of[old.namespace, volume_id]
+        if new is not None:
+            self._queue_of.update(((new.namespace, volume_id), new.key) for volume_id in new.others)
+            if new.sickness is not None and new.sickness.stuck:
+                self._stuck.add(new.key)
+
+    def stored_services(self) -> Stored:
+        return Stored(
+            self.services, lambda row: self._index_service(None, self.services.load(row)), bool(self.services)
+        )
 
     def stored(self) -> Iterator[Stored]:
         yield Stored(self.rows, lambda row: self._index(self.rows.load(row)), bool(self.rows))

@@ -1,0 +1,99 @@
+"""The problems of services. They ask for the result, not for known causes: does the service run, and could it move?"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from volstore.common.text import command_line
+from volstore.core.failover.rules import is_automatic
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.standbys import queue, sickness
+from volstore.core.standbys.rows import HOLDING, Service, Sickness, Standby
+from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
+from volstore.core.state import State
+from volstore.core.volumes.rows import Key
+from volstore.core.wording import fence_advice, node_name
+
+SERVICE_DOWN, SERVICE_FAILING, NO_STANDBY = "service-down", "service-failing", "no-standby"
+HAND_OVER_SECONDS = 30
+"""How long a service may be without a holder before that is a problem."""
+
+Found = tuple[str, str, str, str, str, str]
+"""The fields of a `Problem`."""
+
+
+def of_services(state: State, now: int) -> Iterator[Found]:
+    """`now` is a date, in nanoseconds since 1970."""
+    for service in state.standbys.services:
+        yield from of_service(state, service.key, now)
+
+
+def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
+    """The problems of the service that uses this volume."""
+    service = state.standbys.service(state.standbys.queue_of(key))
+    if service is None:
+        return
+    rows = state.standbys.of_volume(*service.key)
+    holder = next((row for row in rows if row.state == HOLDING), None)
+    name = f"the service on volume {key[1] if key[0] == DEFAULT_NAMESPACE else '/'.join(key)}"
+    automatic = any(is_automatic(state, volume) for volume in queue.volumes_of(state, service.key))
+    fails = (failures := recent_failures(service, now)) >= KEEPS_FAILING
+    if fails:
+        host = node_name(state, service.failed_on)
+        text = f"{name} has failed {failures} times in a row, last on node {host}: {service.failure}"
+        yield SERVICE_FAILING, f"{text}; see the log of volstore run there", service.failed_on, "", *key
+    is_late = abs(now - service.since) >= HAND_OVER_SECONDS * 10**9
+    if service.sickness is not None:
+        why = _why_sick(state, service, service.sickness, automatic=automatic)
+        yield SERVICE_DOWN, f"{name} doesn't work {why}", service.sickness.node_id, "", *key
+    elif service.blocked_on:
+        text = f"{name} doesn't start on node {node_name(state, service.blocked_on)}: {service.blocked}"
+        yield SERVICE_DOWN, f"{text}; see volstore mounts there", service.blocked_on, "", *key
+    elif holder is not None and _is_down(state, holder.node_id):
+        text = f"{name} was on node {node_name(state, holder.node_id)}, which is down: start that again"
+        yield SERVICE_DOWN, text + fence_advice(state, holder.node_id), holder.node_id, "", *key
+    elif holder is None and rows and is_late and not fails and not all(row.obstacle for row in rows):
+        yield SERVICE_DOWN, f"{name} runs nowhere: {_why_waiting(state, service)}", "", "", *key
+    elif not rows and automatic and is_late and not queue.in_the_way_of(state, service.key):
+        where = {} if key[0] == DEFAULT_NAMESPACE else {"namespace": key[0]}
+        retire = command_line("volume failover", key[1], "manual", **where)
+        text = f"{name} runs nowhere: start volstore run on its hosts, or, if it shall stay off: {retire}"
+        yield SERVICE_DOWN, text, "", "", *key
+    if automatic and holder is not None and queue.next_up(state, *service.key) is None:
+        yield NO_STANDBY, f"{name} can't fail over: {_why_alone(state, rows)}", holder.node_id, "", *key
+
+
+def _is_down(state: State, node_id: str) -> bool:
+    node = state.node(node_id)
+    return node is not None and node.status == "down"
+
+
+def _why_sick(state: State, service: Service, sick: Sickness, *, automatic: bool) -> str:
+    host = node_name(state, sick.node_id)
+    text = f"on node {host}: {sick.text}"
+    witness = sickness.witness(state, service)
+    if witness is None and sick.reach:
+        return f"{text}; no standby reaches the storage either, so nobody is switched off: check the storage itself"
+    if not sick.stuck:
+        return f"{text}; check that host's way to the storage"
+    if witness is not None and automatic:
+        return f"{text}; that host must be switched off: see volstore operator failover status"
+    return f"{text}; mend its way to the storage, or free the volume by {command_line('node fence --power-off', host)}"
+
+
+def _why_waiting(state: State, service: Service) -> str:
+    for node_id in queue.in_the_way_of(state, service.key):
+        host = node_name(state, node_id)
+        if _is_down(state, node_id):
+            return f"node {host} is down and has the volume: start it again{fence_advice(state, node_id)}"
+        return f"node {host} still has the volume; volstore mounts there names what keeps it"
+    first = queue.next_up(state, *service.key)
+    host = node_name(state, first.node_id) if first is not None else ""
+    return f"it is the turn of node {host}, which hasn't claimed the volume; see the log of volstore run there"
+
+
+def _why_alone(state: State, rows: list[Standby]) -> str:
+    obstacles = [f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows if row.state != HOLDING]
+    if not obstacles:
+        return "it has no standby; start the same volstore run on another host"
+    return f"no standby could take the volume ({'; '.join(obstacles[:3])})"

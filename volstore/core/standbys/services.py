@@ -1,0 +1,131 @@
+"""What the hosts of a service report about it: its failures, a holder that is sick, and who reaches the storage.
+
+A queue alone can't tell a service that runs from one that hangs, or from one that fails on each host in turn. The
+reports here give health the result, slow a failing service down, and decide when a holder that is still heard must be
+switched off. All waiting is done on the hosts. The state has only facts, so no change of leader restarts a count.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.common import service_events as events
+from volstore.core.acl.callers import is_node_of_all
+from volstore.core.commands import Command, Declaration, in_namespace
+from volstore.core.failover.rules import is_automatic
+from volstore.core.history.changes import REQUEST
+from volstore.core.quota import LEAST_REWRITTEN
+from volstore.core.rules import Refusal, quoted
+from volstore.core.standbys import queue
+from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Sickness, Standby
+from volstore.core.state import State
+
+LONGEST_TEXT = 400
+LONGEST_PAUSE = 60 * 10**9
+FORGOTTEN_AFTER = 600 * 10**9
+"""Nanoseconds after which a failure has nothing to do with the next one."""
+KEEPS_FAILING = 3
+"""The failures in a row from which a service is reported, and slowed down."""
+
+
+class ReportService(Command, frozen=True, tag="report-service"):
+    """One of the events in common/service_events.py, on a node. `text` describes it for people. `ways`: how a sick
+    holder reaches the storage. `sickness`: the index of the sickness for which a standby has looked at the storage."""
+
+    namespace: str
+    volume_id: str
+    node_id: str
+    event: str
+    text: str = ""
+    ways: tuple[str, ...] = ()
+    sickness: int = 0
+
+
+def _report(state: State, report: ReportService) -> Refusal | None:
+    """A report that has been overtaken by events changes nothing, and is no error."""
+    if report.event not in events.ALL:
+        return Refusal(400, f"validation: unknown event {quoted(report.event)}, one of: {', '.join(events.ALL)}")
+    if len(report.ways) > events.MOST_WAYS:
+        return Refusal(400, f"validation: a report may name {events.MOST_WAYS} ways to the storage")
+    key = report.namespace, report.volume_id
+    queue.settle(state, key)  # a queue from before level 10 has no service yet
+    service, row = state.standbys.service(key), state.standbys.get(*key, report.node_id)
+    has_volume = report.node_id in queue.in_the_way_of(state, key)
+    if service is None or state.attachments.host(report.node_id) is None or (row is None and not has_volume):
+        return None
+    queue.put_service(state, _changed(state, service, replace(report, text=report.text[:LONGEST_TEXT])))
+    if row is not None:
+        _reorder(state, service, row, report, has_volume=has_volume)
+    queue.settle(state, key)
+    return None
+
+
+def _changed(state: State, service: Service, report: ReportService) -> Service:
+    sickness = service.sickness
+    own = sickness if sickness is not None and sickness.node_id == report.node_id else None
+    match report.event:
+        case events.ENDED if not _must_run(state, service):
+            return replace(service, failures=0)  # a job that has done its work
+        case events.FAILED | events.ENDED | events.PASSED:
+            failures = recent_failures(service, state.stamp) + 1
+            return replace(
+                service, failures=failures, failed_at=state.stamp, failed_on=report.node_id, failure=report.text
+            )
+        case events.WELL:
+            return replace(service, failures=0)
+        case events.BLOCKED:
+            return replace(service, blocked_on=report.node_id if report.text else "", blocked=report.text)
+        case events.AILING | events.STUCK if report.node_id in queue.in_the_way_of(state, service.key):
+            boot_id = state.attachments.hosts.rows[report.node_id].boot_id
+            own = own or Sickness(node_id=report.node_id, boot_id=boot_id, index=state.index, ways=report.ways)
+            return replace(service, sickness=replace(own, text=report.text, stuck=report.event == events.STUCK))
+        case events.RECOVERED if own is not None:
+            return replace(service, sickness=None)
+        case events.REACHES | events.CUT_OFF if sickness is not None and sickness.index == report.sickness and not own:
+            reach = {**sickness.reach, report.node_id: report.event == events.REACHES}
+            return replace(service, sickness=replace(sickness, reach=reach))
+    return service
+
+
+def _must_run(state: State, service: Service) -> bool:
+    return any(is_automatic(state, volume) for volume in queue.volumes_of(state, service.key))
+
+
+def _reorder(state: State, service: Service, row: Standby, report: ReportService, *, has_volume: bool) -> None:
+    rows = state.standbys.of_volume(*service.key)
+    if report.event in (events.PASSED, events.CUT_OFF) and row.state != HOLDING:
+        queue.put(state, replace(row, state=WAITING, place=queue.last_place(state, service.key)))
+    elif report.event == events.KEPT and has_volume and service.sickness is None and row is not rows[0]:
+        if all(other.state not in (HOLDING, CALLED) for other in rows):
+            queue.put(state, replace(row, place=rows[0].place - 1))
+
+
+Declaration(
+    ReportService,
+    apply=_report,
+    level=10,
+    may=lambda state, rights, report: is_node_of_all(state, rights, {report.node_id}),
+    cause=REQUEST,
+    cost=lambda state, report, most: (
+        len(state.standbys.of_volume(report.namespace, report.volume_id)) * LEAST_REWRITTEN
+    ),
+    quota=None,
+    names=lambda report: [in_namespace(report.namespace, report.volume_id), report.node_id],
+    fresh_time=None,
+    fall_back=None,
+)
+
+
+def recent_failures(service: Service, now: int) -> int:
+    """`now` is a date. A failure that is dated far ahead counts as old: a wrong clock must not keep it for ever."""
+    return service.failures if abs(now - service.failed_at) < FORGOTTEN_AFTER else 0
+
+
+def pause_left(state: State, service: Service, now: int) -> int:
+    """Nanoseconds until the service may start again. There is no pause before each host has had its try. After that,
+    the pause begins with a second and doubles with each failure."""
+    beyond = recent_failures(service, now) - max(KEEPS_FAILING, len(state.standbys.of_volume(*service.key)))
+    if beyond < 0:
+        return 0
+    pause = min(LONGEST_PAUSE, 10**9 << min(beyond, 10))
+    return max(0, min(pause, service.failed_at + pause - now))
