@@ -145,6 +145,7 @@ def service_work(state: State, row: Standby) -> ServiceWorkView | None:
         pause_ns=pause_left(state, service, now),
         relief="" if other is None else node_name(state, other.node_id),
         sickness=shown,
+        was_here=service.last_holder == row.node_id,
     )
 
 

@@ -1,25 +1,30 @@
-"""A command with all processes that it starts: runs it, signals it, and makes sure that none of them outlasts it."""
+"""The processes of `volstore run`: its command with all that it starts, and helpers such as checks and hooks.
+
+Nothing here waits in the kernel. A process that uses dead storage may never end, even after SIGKILL, and `volstore run`
+must go on to report that. All children are collected in one place, because without a cgroup this process also adopts
+the command's orphans, and a second collector would take exit codes from the first.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import ctypes
 import errno
 import grp
 import os
 import pwd
-import select
 import signal
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import BinaryIO, NamedTuple
 
-from volstore.linux import mountinfo, processes
+from volstore.common.tasks import wait_for
+from volstore.linux import cgroups, processes, syscalls
 
 _PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
-_KILL_AGAIN_MS = 100
-_CGROUP_MOUNTS = ("/sys/fs/cgroup", "/sys/fs/cgroup/unified")
+_LONGEST_OUTPUT = 4 << 20
 
 
 class Account(NamedTuple):
@@ -53,118 +58,159 @@ def account(text: str) -> Account:
     return Account(entry.pw_uid, gid, os.getgrouplist(entry.pw_name, gid), variables)
 
 
-def make_cgroup(name: str) -> Path:
-    """Make a cgroup below this process's own. Raises OSError without cgroup v2, or without the right to it."""
-    lines = Path("/proc/self/cgroup").read_text().splitlines()
-    own = next((line.removeprefix("0::") for line in lines if line.startswith("0::")), None)
-    table = mountinfo.read()
-    for point in _CGROUP_MOUNTS:
-        mounts = table.at(point)
-        if own and mounts and Path(point, "cgroup.controllers").exists() and Path(own).is_relative_to(mounts[-1].root):
-            parent = point / Path(own).relative_to(mounts[-1].root)
-            if not os.access(parent / "cgroup.procs", os.W_OK):
-                raise PermissionError(errno.EACCES, f"{parent} isn't delegated to this process")
-            (parent / name).mkdir(exist_ok=True)
-            return parent / name
-    raise OSError(errno.ENOENT, "cgroup v2 isn't mounted")
+class Child:
+    """A process in a session of its own. It dies with this process.
+
+    `status`: its exit code, or the negative number of the signal that ended it; None while it runs."""
+
+    def __init__(self, pid: int, cgroup: Path | None, started: subprocess.Popen[bytes] | None = None) -> None:
+        self.pid = pid
+        self.status: int | None = None
+        self.ended = asyncio.Event()
+        self._cgroup = cgroup
+        self._started = started
+
+    def collected(self, status: int) -> None:
+        self.status = status
+        if self._started is not None:
+            self._started.returncode = status  # or it would try to collect the process too
+        self.ended.set()
+
+    def send(self, number: int) -> None:
+        """Signal the process itself."""
+        if self.status is None:  # its ID stays its own until it is collected
+            os.kill(self.pid, number)
+
+    def freeze(self, *, frozen: bool) -> None:
+        if self._cgroup is not None:
+            cgroups.freeze(self._cgroup, frozen=frozen)
+        else:
+            self._send_to_group(signal.SIGSTOP if frozen else signal.SIGCONT)
+
+    def kill(self) -> None:
+        """Send SIGKILL to its cgroup and its process group."""
+        if self._cgroup is not None:
+            cgroups.kill(self._cgroup)
+        self._send_to_group(signal.SIGKILL)
+        self.send(signal.SIGKILL)  # it may have left both
+
+    def _send_to_group(self, number: int) -> None:
+        if self.status is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(self.pid, number)
 
 
-def remove_cgroup(cgroup: Path) -> None:
-    """Remove a cgroup with those below it. One that still has a process stays."""
-    for folder, _, _ in os.walk(cgroup, topdown=False):
-        try:
-            Path(folder).rmdir()
-        except OSError as error:
-            if error.errno not in (errno.ENOENT, errno.EBUSY):
-                raise
+class Children:
+    """Call `collect` at each SIGCHLD."""
 
+    def __init__(self) -> None:
+        self._running: dict[int, Child] = {}
+        self._prctl = ctypes.CDLL(None).prctl
 
-class Workload:
-    """A running command, in a session of its own. It dies with this process.
+    def collect(self) -> None:
+        with contextlib.suppress(ChildProcessError):
+            while (found := os.waitpid(-1, os.WNOHANG))[0]:
+                if (child := self._running.pop(found[0], None)) is not None:
+                    child.collected(os.waitstatus_to_exitcode(found[1]))
 
-    Its processes are those in `cgroup`. Without one they are all descendants of this process, which adopts orphans.
-    """
-
-    def __init__(
-        self, command: Sequence[str], variables: Mapping[str, str], cgroup: Path | None, user: Account | None
-    ) -> None:
-        """Raises OSError if the command can't be started."""
-        prctl, parent = ctypes.CDLL(None).prctl, os.getpid()
+    def start(
+        self,
+        command: Sequence[str],
+        variables: Mapping[str, str],
+        *,
+        cgroup: Path | None = None,
+        user: Account | None = None,
+        output: BinaryIO | None = None,
+    ) -> Child:
+        """`output` takes what it prints, and leaves it without input. Raises OSError if it can't be started."""
+        parent = os.getpid()
 
         def prepare() -> None:
             if cgroup is not None:
-                (cgroup / "cgroup.procs").write_text("0")
+                cgroups.enter(cgroup)
             if user is not None:
                 os.setgroups(user.groups)
                 os.setgid(user.gid)
                 os.setuid(user.uid)
-            prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)  # a change of the user resets it
-            if os.getppid() != parent:
-                os._exit(1)
+            self._die_with(parent)  # a change of the user resets it
 
-        if cgroup is None:
-            prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
-        self._cgroup = cgroup
-        environment = {**variables, **(user.variables if user is not None else {})}
         try:
-            self._process = subprocess.Popen(command, env=environment, start_new_session=True, preexec_fn=prepare)
+            process = subprocess.Popen(
+                command,
+                env={**variables, **(user.variables if user is not None else {})},
+                stdin=None if output is None else subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                start_new_session=True,
+                preexec_fn=prepare,
+            )
         except subprocess.SubprocessError:
             raise PermissionError(errno.EPERM, "it can't enter its cgroup, or become its user") from None
+        child = self._running[process.pid] = Child(process.pid, cgroup, process)
+        return child
 
-    def status(self) -> int | None:
-        """The command's exit code, or the negative number of the signal that ended it; None while it runs."""
-        with contextlib.suppress(ChildProcessError):
-            while self._reap(os.WNOHANG):
-                pass
-        return self._process.returncode
+    def fork(self, call: Callable[[], int]) -> Child:
+        """Make a call that may hang in a copy of this process, whose exit code is its result. Raises OSError."""
+        parent = os.getpid()
+        if (pid := os.fork()) == 0:
+            code = 255
+            try:
+                signal.set_wakeup_fd(-1)
+                os.setsid()
+                self._die_with(parent)
+                # A stuck copy must not keep connections open: the node agent takes their end for that of this run.
+                os.closerange(0, max(map(int, os.listdir("/proc/self/fd"))) + 1)  # noqa: PTH208  # names are enough
+                code = call()
+            finally:
+                os._exit(code)
+        child = self._running[pid] = Child(pid, None)
+        return child
 
-    def _reap(self, options: int) -> bool:
-        """Whether a child has ended. Raises ChildProcessError if there is none."""
-        pid, status = os.waitpid(-1, options)
-        if pid == self._process.pid:
-            self._process.returncode = os.waitstatus_to_exitcode(status)
-        return bool(pid)
+    def _die_with(self, parent: int) -> None:
+        self._prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+        if os.getppid() != parent:
+            os._exit(1)
 
-    def send(self, number: int) -> None:
-        """Signal the command itself."""
-        if self._process.returncode is None:  # its ID stays its own until it is reaped
-            os.kill(self._process.pid, number)
+    async def output_of(self, command: Sequence[str], seconds: float = 30) -> str:
+        """Run a program to its end. Raises OSError if it fails."""
+        with memory_file() as output:
+            child = self.start(command, os.environ, output=output)
+            try:
+                await wait_for(child.ended, seconds)
+            finally:
+                child.kill()
+            text = text_in(output)
+        if child.status != 0:
+            raise OSError(f"{' '.join(command)} {ending_of(child.status, seconds)}: {text.strip()}")
+        return text
 
-    def kill(self) -> int:
-        """Kill all of its processes, and wait until they are gone. Returns the command's `status`."""
-        if self._cgroup is None:
-            self._kill_descendants()
-        else:
-            with contextlib.suppress(FileNotFoundError):  # the node agent has emptied and removed it
-                _empty(self._cgroup)
-            self.send(signal.SIGKILL)  # it may have moved itself to another cgroup
-        return self._process.wait()
+    def adopt_orphans(self) -> None:
+        """Without a cgroup, this is how the command's processes are found: they stay descendants of this one."""
+        self._prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
-    def _kill_descendants(self) -> None:
-        """The children of each killed process become ours."""
-        with contextlib.suppress(ChildProcessError):
-            while True:
-                self.status()
-                _kill([int(one.name) for one in processes.every() if _parent(one) == os.getpid()])
-                self._reap(0)
-
-
-def _empty(cgroup: Path) -> None:
-    with (cgroup / "cgroup.events").open("rb", buffering=0) as events:
-        changes = select.poll()
-        changes.register(events, select.POLLPRI)
-        while b"populated 1" in os.pread(events.fileno(), 4096, 0):
-            if (cgroup / "cgroup.kill").exists():
-                (cgroup / "cgroup.kill").write_text("1")
-            else:  # before Linux 5.14
-                _kill([int(pid) for listed in cgroup.rglob("cgroup.procs") for pid in listed.read_text().split()])
-            changes.poll(_KILL_AGAIN_MS)
-
-
-def _kill(pids: Sequence[int]) -> None:
-    for pid in filter(None, pids):  # a process of another PID namespace is listed as 0
-        with contextlib.suppress(ProcessLookupError):
+    def kill_orphans(self) -> bool:
+        """Returns whether there were any. The children of each killed one become orphans in turn."""
+        self.collect()
+        own = (int(process.name) for process in processes.every() if _parent(process) == os.getpid())
+        orphans = [pid for pid in own if pid not in self._running]
+        for pid in orphans:
             os.kill(pid, signal.SIGKILL)
+        return bool(orphans)
+
+
+def memory_file() -> BinaryIO:
+    return os.fdopen(syscalls.memory_file(), "w+b", buffering=0)
+
+
+def text_in(output: BinaryIO) -> str:
+    return os.pread(output.fileno(), _LONGEST_OUTPUT, 0).decode(errors="replace")
+
+
+def ending_of(status: int | None, seconds: float = 0) -> str:
+    """A child's status in words. `seconds`: the time that it had, if it hasn't ended."""
+    if status is None:
+        return f"didn't end within {seconds:g} s"
+    return f"exited with {status}" if status >= 0 else f"was ended by signal {-status}"
 
 
 def _parent(process: Path) -> int:

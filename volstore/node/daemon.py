@@ -153,7 +153,7 @@ async def run(settings: NodeSettings) -> None:
     expansions = Expansions(reconciler, registry.expansion)
     mounting.is_growing = expansions.is_growing
     usages = Usages(reconciler, host.table, registry.usage)
-    standbys = Standbys(reconciler, registry, holds, boot_id)
+    standbys = Standbys(reconciler, registry, holds, mounting, boot_id)
     engines = None
     if for_engines is not None:
         names = Names(registry, settings.engine_namespace, settings.state_dir)

@@ -165,11 +165,12 @@ class Sickness(_Shape, frozen=True, kw_only=True):
 
 class Service(_Shape, frozen=True, kw_only=True):
     """`relief`: the name of another node that could take over. `pause_ns`: how long the service must still wait after
-    its `failures`. `is_sick`, `is_blocked`: this node has reported so."""
+    its `failures`. `is_sick`, `is_blocked`: this node has reported so. `was_here`: it is the last holder."""
 
     relief: str = ""
     failures: int = 0
     pause_ns: int = 0
+    was_here: bool = False
     is_sick: bool = False
     is_blocked: bool = False
     sickness: Sickness | None = None

@@ -125,7 +125,7 @@ class SicknessWorkView(_View, frozen=True, kw_only=True):
 
 class ServiceWorkView(_View, frozen=True, kw_only=True):
     """`Relief`: the name of another node that could take over. `PauseNs`: how long the service must still wait after
-    its `Failures`. `IsSick`, `IsBlocked`: this node has reported so."""
+    its `Failures`. `IsSick`, `IsBlocked`: this node has reported so. `WasHere`: it is the last holder."""
 
     failures: int
     is_blocked: bool
@@ -133,6 +133,7 @@ class ServiceWorkView(_View, frozen=True, kw_only=True):
     pause_ns: int
     relief: str
     sickness: SicknessWorkView | None
+    was_here: bool
 
 
 class StandbyWorkView(_View, frozen=True, kw_only=True):

@@ -5,13 +5,18 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+import subprocess
+from collections.abc import Callable
+from itertools import permutations
 from pathlib import Path
+from typing import Any
 
 import click
 
 from volstore.cli.attachments.mount import first_use, namespace_option, socket_option
 from volstore.cli.common.arguments import Duration, SingleDash
 from volstore.cli.common.output import Failed, complain
+from volstore.common.service_events import MOST_VOLUMES
 from volstore.linux import mountinfo
 
 _CLEAN_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE)
@@ -33,6 +38,49 @@ def _has_own_files(path: str) -> bool:
         return False
 
 
+def _paths(volume: str, path: str, others: tuple[str, ...]) -> dict[str, str]:
+    """The mount point of each volume, or "". Raises ValueError."""
+    pairs = [(volume, path)]
+    for text in others:
+        name, colon, rest = text.partition(":/") if ":/" in text else text.rpartition(":")
+        if not name or not (colon == ":/" or rest):
+            raise ValueError(f"--volume {text!r}: write VOLUME:PATH, such as wal:/srv/wal")
+        pairs.append((name, f"/{rest}" if colon == ":/" else rest))
+    paths = {name: "" if place == "-" else os.path.abspath(place) for name, place in pairs}  # noqa: PTH100  # resolves no links, as in mount
+    if len(paths) < len(pairs):
+        raise ValueError("--volume: each volume may be named only once")
+    if len(paths) > MOST_VOLUMES:
+        raise ValueError(f"--volume: a service may have {MOST_VOLUMES} volumes")
+    for first, second in permutations(filter(None, paths.values()), 2):
+        if Path(first).is_relative_to(second):
+            raise ValueError(f"--volume: each volume needs a path of its own, and {first} is in {second}")
+    return paths
+
+
+def _check_options(ctx: click.Context, options: dict[str, Any]) -> None:
+    """Raises ValueError."""
+    for name, value in options.items():
+        flag = f"--{name.replace('_', '-')}"
+        if ctx.get_parameter_source(name) == click.core.ParameterSource.DEFAULT:
+            continue
+        if name.startswith("health_") and options["health_cmd"] is None:
+            raise ValueError(f"{flag} needs --health-cmd")
+        if name in ("health_cmd", "on_start", "on_stop"):
+            if not value.strip():
+                raise ValueError(f"{flag} must not be empty")
+            checked = subprocess.run(["/bin/sh", "-n", "-c", value], capture_output=True, text=True, errors="replace")
+            if checked.returncode:
+                raise ValueError(f"{flag} is no command for sh: {checked.stderr.strip()}")
+        if name in ("health_interval", "health_timeout") and value <= 0:
+            raise ValueError(f"{flag} must be more than 0s")
+        if name == "storage_timeout" and 0 < value < 1:
+            raise ValueError(f"{flag} must be at least 1s, or 0s for no check")
+
+
+def _duration(flag: str, default: str, help: str) -> Callable[[Callable[..., int]], Callable[..., int]]:
+    return click.option(flag, type=Duration(), default=default, show_default=True, metavar="DURATION", help=help)
+
+
 @click.command(
     "run",
     cls=SingleDash,
@@ -40,6 +88,8 @@ def _has_own_files(path: str) -> bool:
     examples=[
         "volstore run db1 /srv/db -- /usr/bin/mydb /srv/db",
         "volstore run --class fast --user mydb db1 /srv/db -- /usr/bin/mydb /srv/db",
+        "volstore run --address 10.0.0.50/24 --health-cmd 'mydb-ping' db1 /srv/db -- /usr/bin/mydb /srv/db",
+        "volstore run --volume wal:/srv/wal db1 /srv/db -- /usr/bin/mydb /srv/db /srv/wal",
     ],
 )
 @click.argument("volume")
@@ -53,14 +103,32 @@ def _has_own_files(path: str) -> bool:
 @click.option(
     "--stop-signal", default="TERM", show_default=True, callback=_signal, metavar="NAME", help="It stops the command."
 )
+@_duration("--stop-timeout", "1m", "Kill the command so long after that signal.")
 @click.option(
-    "--stop-timeout",
-    type=Duration(),
-    default="1m",
-    show_default=True,
-    metavar="DURATION",
-    help="Kill the command so long after that signal.",
+    "--volume", "others", multiple=True, metavar="VOLUME:PATH", help="A further volume of the service. Repeatable."
 )
+@click.option(
+    "--address",
+    "addresses",
+    multiple=True,
+    metavar="IP/PREFIX[@DEVICE]",
+    help="An IP address that moves with the service. Repeatable.",
+)
+@click.option("--on-start", metavar="SHELL-COMMAND", help="Run this before COMMAND, which starts only if it succeeds.")
+@click.option("--on-stop", metavar="SHELL-COMMAND", help="Run this after COMMAND, before the volume is released.")
+@click.option("--health-cmd", metavar="SHELL-COMMAND", help="Leave this host when this check keeps failing.")
+@_duration("--health-interval", "10s", "The pause between two checks.")
+@_duration("--health-timeout", "10s", "A check that takes longer has failed.")
+@click.option(
+    "--health-retries",
+    type=click.IntRange(min=1),
+    default=3,
+    show_default=True,
+    metavar="NUMBER",
+    help="The failed checks in a row that stop the service.",
+)
+@_duration("--health-start-period", "5m", "Failed checks don't count for so long, unless one has passed.")
+@_duration("--storage-timeout", "20s", "Leave this host when the volume doesn't answer for so long; 0s: no check.")
 @namespace_option
 @socket_option
 def run(
@@ -72,47 +140,69 @@ def run(
     user: str,
     stop_signal: signal.Signals,
     stop_timeout: float,
+    others: tuple[str, ...],
+    addresses: tuple[str, ...],
     namespace: str,
     socket_path: Path,
+    **options: Any,
 ) -> int:
     """Wait for VOLUME in a queue of hosts, mount it at PATH, and run COMMAND. Start the same on several hosts.
 
     When COMMAND ends, all processes that it started are killed, the volume is released to the next host, and this exits
-    with COMMAND's code. After a move, a drain or a fence it waits again instead. With PATH -, the volume is mounted
-    only where the node agent has it. COMMAND finds the directory in $VOLSTORE_PATH.
+    with COMMAND's code. After a move, a drain, a fence or a failed check it waits again instead. With PATH -, the
+    volume is mounted only where the node agent has it. COMMAND finds the directory in $VOLSTORE_PATH.
 
     SIGTERM stops COMMAND by --stop-signal. INT, QUIT, HUP, USR1, USR2 and WINCH are passed on. Exit codes of its own: 0
     stopped as a standby, 1 the volume can't be used here, 126 COMMAND can't be run, 127 it isn't found.
     """
     import asyncio
 
-    from volstore.cli.attachments.runner import NOT_FOUND, Runner, Service
+    from volstore.cli.attachments.run_checks import Health
+    from volstore.cli.attachments.run_service import Service
+    from volstore.cli.attachments.run_turn import NOT_FOUND
+    from volstore.cli.attachments.runner import Runner
+    from volstore.linux.addresses import parse
     from volstore.linux.workload import account
 
     if not volume or not path or not command[0]:
         raise click.UsageError("VOLUME, PATH and COMMAND must not be empty")
-    if user and os.geteuid() != 0:
-        raise click.UsageError("--user needs root")
+    if (user or addresses) and os.geteuid() != 0:
+        raise click.UsageError(f"{'--user' if user else '--address'} needs root")
     try:
+        _check_options(click.get_current_context(), options)
+        health = Health(
+            command=options["health_cmd"],
+            interval=options["health_interval"],
+            timeout=options["health_timeout"],
+            retries=options["health_retries"],
+            start_period=options["health_start_period"],
+        )
         service = Service(
             namespace=namespace,
-            volume=volume,
-            path="" if path == "-" else os.path.abspath(path),  # noqa: PTH100  # resolves no links, as in mount
+            paths=_paths(volume, path, others),
             first_use=first_use(volume_class, size),
             command=command,
             user=account(user) if user else None,
             stop_signal=stop_signal,
             stop_seconds=stop_timeout,
+            storage_seconds=options["storage_timeout"],
+            health=health if health.command else None,
+            addresses=[parse(text) for text in addresses],
+            on_start=options["on_start"] or "",
+            on_stop=options["on_stop"] or "",
         )
+        if len({address.interface.ip for address in service.addresses}) < len(addresses):
+            raise ValueError("--address: each address may be named only once")
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     # A standby that could never start must say so now, not when its turn has come.
-    on_volume = service.path and Path(command[0]).absolute().is_relative_to(service.path)
+    places = list(filter(None, service.paths.values()))
+    on_volume = any(map(Path(command[0]).absolute().is_relative_to, places))
     if not on_volume and shutil.which(command[0]) is None:
         complain(f"Error: there is no program {command[0]}")
         return NOT_FOUND
-    if service.path and _has_own_files(service.path):
-        raise Failed(f"Error: {service.path} is not empty: a mount would hide what is in it")
+    for place in filter(_has_own_files, places):
+        raise Failed(f"Error: {place} is not empty: a mount would hide what is in it")
     status = asyncio.run(Runner(socket_path, service).run())
     if -status in _CLEAN_SIGNALS:
         signal.signal(-status, signal.SIG_DFL)

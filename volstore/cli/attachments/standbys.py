@@ -8,13 +8,14 @@ from typing import Any
 import click
 
 from volstore.cli.common.arguments import Duration, SingleDash, complete_volume, connected
-from volstore.cli.common.output import Failed, ago, echo, failing, table
+from volstore.cli.common.output import Failed, ago, complain, echo, failing, table
 from volstore.cli.common.short_ids import only_one
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import command_line
 
 _STANDBYS = "/v1/standbys"
-_LONGEST_WAIT = 30.0
+_TELL_SECONDS = 0.7
+"""Seconds after which a move says what it waits for, and between two looks at that."""
 
 
 def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
@@ -78,8 +79,9 @@ def _standby(rows: list[dict[str, Any]], given: str) -> str:
 def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> None:
     """Wait until the node holds the volume. Raises Failed and ClientError."""
     index, status = "0", command_line("volume status", volume_id)
+    tells_at, said = time.monotonic() + _TELL_SECONDS, ""
     while True:
-        seconds = max(0.001, min(until - time.monotonic(), _LONGEST_WAIT))
+        seconds = max(0.001, min(until - time.monotonic(), _TELL_SECONDS))
         rows, headers = client.ask(
             "GET", _STANDBYS, {"volume_id": volume_id, "index": index, "wait": f"{seconds:.3f}s"}
         )
@@ -92,6 +94,19 @@ def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> N
         if mine["Obstacle"]:
             raise Failed(f"Error moving volume: the standby can't take it, as {mine['Obstacle']}; see {status}")
         if other := next((row["NodeName"] for row in rows if row["State"] == "holding"), None):
-            raise Failed(f"Error moving volume: node {other} has got it meanwhile")
+            raise Failed(f"Error moving volume: node {other} has got it meanwhile; see the log of volstore run there")
         if time.monotonic() >= until:
             raise Failed(f"Error moving volume: the time is over, and the move goes on; see {status}")
+        if time.monotonic() >= tells_at and (why := _why_waiting(client, volume_id, rows, mine)) != said:
+            complain(f"Waiting: {(said := why)}")
+
+
+def _why_waiting(client: SyncClient, volume_id: str, rows: list[dict[str, Any]], target: dict[str, Any]) -> str:
+    """Raises ClientError."""
+    if not target["HolderID"]:
+        return f"node {target['NodeName']} hasn't claimed the volume yet"
+    problems = client.get(f"/v1/volume/csi/{segment(volume_id)}/problems")
+    if text := next((problem["Text"] for problem in problems if problem["NodeID"] == target["HolderID"]), ""):
+        return str(text)
+    holder = next((row["NodeName"] for row in rows if row["NodeID"] == target["HolderID"]), target["HolderID"])
+    return f"node {holder} hasn't stopped the service and unmounted the volume yet"

@@ -90,7 +90,7 @@ def _volumes_refusal(state: State, command: JoinQueue | JoinQueueV2, others: tup
         return Refusal(400, f"validation: a service may have {MOST_VOLUMES} volumes, and names each of them once")
     for volume_id in others:
         if (volume := state.volume(key[0], volume_id)) is None:
-            return Refusal(404, f"volume not found: {short(volume_id)}")
+            return Refusal(404, f"volume not found: {short(volume_id)}", refusals.NO_VOLUME)
         if why := mount_refusal(state, volume, command.node_id):
             return Refusal(409, why)
     for volume_id in (key[1], *others):

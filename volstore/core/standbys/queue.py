@@ -219,8 +219,9 @@ def _settle_service(state: State, key: Key) -> None:
     if old is None and not rows:
         return
     service = old or Service(namespace=key[0], volume_id=key[1], since=state.stamp)
-    if service.has_holder != any(row.state == HOLDING for row in rows):
-        service = replace(service, has_holder=not service.has_holder, since=state.stamp)
+    holder = next((row.node_id for row in rows if row.state == HOLDING), "")
+    since = service.since if service.has_holder == bool(holder) else state.stamp
+    service = replace(service, last_holder=holder or service.last_holder, has_holder=bool(holder), since=since)
     if not any(row.node_id == service.blocked_on and row.state != WAITING for row in rows):
         service = replace(service, blocked_on="", blocked="")
     if not is_present(state, service):

@@ -50,8 +50,9 @@ class Sickness(Frozen, frozen=True, kw_only=True):
 class Service(Frozen, frozen=True, kw_only=True):
     """What is known of the service of a queue, from level 10 on. It outlasts the queue if there is something to report.
 
-    `volume_id` names the queue, and `others` are the service's further volumes, which move with that one. `has_holder`
-    has been as it is `since` that date. `failures` are those in a row, on any hosts; the last was at the date
+    `volume_id` names the queue, and `others` are the service's further volumes, which move with that one.
+    `last_holder` is the node that holds it, or did so last. `has_holder` has been as it is `since` that date.
+    `failures` are those in a row, on any hosts; the last was at the date
     `failed_at`, on the node `failed_on`. `blocked`: why the service doesn't start on the node `blocked_on`, whose turn
     it is. Dates are in nanoseconds since 1970.
     """
@@ -59,6 +60,7 @@ class Service(Frozen, frozen=True, kw_only=True):
     namespace: str
     volume_id: str
     others: tuple[str, ...] = ()
+    last_holder: str = ""
     has_holder: bool = False
     since: int = 0
     failures: int = 0

@@ -17,7 +17,7 @@ from volstore.core.history.changes import REQUEST
 from volstore.core.quota import LEAST_REWRITTEN
 from volstore.core.rules import Refusal, quoted
 from volstore.core.standbys import queue
-from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Sickness, Standby
+from volstore.core.standbys.rows import HOLDING, WAITING, Service, Sickness, Standby
 from volstore.core.state import State
 
 LONGEST_TEXT = 400
@@ -93,11 +93,11 @@ def _must_run(state: State, service: Service) -> bool:
 
 def _reorder(state: State, service: Service, row: Standby, report: ReportService, *, has_volume: bool) -> None:
     rows = state.standbys.of_volume(*service.key)
+    may_go_first = has_volume and row.node_id == service.last_holder and service.sickness is None and row is not rows[0]
     if report.event in (events.PASSED, events.CUT_OFF) and row.state != HOLDING:
         queue.put(state, replace(row, state=WAITING, place=queue.last_place(state, service.key)))
-    elif report.event == events.KEPT and has_volume and service.sickness is None and row is not rows[0]:
-        if all(other.state not in (HOLDING, CALLED) for other in rows):
-            queue.put(state, replace(row, place=rows[0].place - 1))
+    elif report.event == events.KEPT and may_go_first and all(other.state == WAITING for other in rows):
+        queue.put(state, replace(row, place=rows[0].place - 1))
 
 
 Declaration(

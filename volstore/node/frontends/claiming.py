@@ -181,11 +181,12 @@ class NothingMade(Failed):
 @dataclass(frozen=True, slots=True)
 class Step:
     """A completed step (`kind` "step"), or the reason for waiting ("waits"), in words. `index`: the registry's, after
-    a claim."""
+    a claim. `details`: further members of its line for the client."""
 
     kind: str
     text: str
     index: int = 0
+    details: dict[str, Any] | None = None
 
 
 class Claiming:

@@ -17,6 +17,7 @@ from typing import Any
 
 from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.sockets import make_room
+from volstore.linux.addresses import parse as parse_address
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Failed, Step, Wanted
 from volstore.node.frontends.hold_store import FSTAB, RUN, HoldKey
@@ -103,7 +104,9 @@ class Control:
                 )
                 await self._tell(steps, reader, writer)
             case "standby":
-                await self._tell(self._standbys.stand_by(_wanted(asked), _peer(writer)), reader, writer)
+                await self._tell(self._standbys.stand_by(_wanted(asked), _peer(writer), asked), reader, writer)
+            case "turn-over" | "report" | "confirm":
+                await self._tell(self._standbys.answer(_wanted(asked), _peer(writer), asked), reader, writer)
             case "release-holds":
                 await self._tell(self._holds.release_all(float(asked.get("Wait", 25))), reader, writer)
             case "unmount" if (key := self._holds.at(str(asked["What"]))) is not None:
@@ -147,7 +150,8 @@ class Control:
             raise ValueError(f"{cgroup!r} is no cgroup of volstore's")
         if not wanted.volume or (key.kind == FSTAB and not wanted.path):
             raise ValueError("its volume or its path is missing")
-        return self._holds.take(key, wanted, owner=owner, cgroup=cgroup)
+        addresses = tuple(str(parse_address(str(text))) for text in asked.get("Addresses") or ())
+        return self._holds.take(key, wanted, owner=owner, cgroup=cgroup, addresses=addresses)
 
     def _mounts(self) -> list[dict[str, Any]]:
         held: dict[str, list[dict[str, Any]]] = {}
@@ -242,7 +246,7 @@ async def _say_all(steps: AsyncGenerator[Step], writer: asyncio.StreamWriter) ->
         async with contextlib.aclosing(steps):
             async for step in steps:
                 last = step.text
-                await _say(writer, {"Kind": step.kind, "Text": step.text})
+                await _say(writer, {"Kind": step.kind, "Text": step.text, **(step.details or {})})
     except Failed as error:
         await _say(writer, {"Failed": str(error)})
     else:

@@ -35,7 +35,7 @@ class Hold(msgspec.Struct, frozen=True, kw_only=True):
     `target`: the driver's mount. `directory`: what its users get: the target, or a directory in it. `origin`: that of a
     bind of the directory. `path`: where it is bound, if anywhere: by mount(8) for FSTAB, by the node agent for RUN.
     `made`: the node agent made that mount point. `owner`: the process that asked; `cgroup`: where its command runs.
-    `count`: an engine's mounts without an unmount.
+    `count`: an engine's mounts without an unmount. `addresses`: the IP addresses that its owner adds to this host.
     """
 
     key: HoldKey
@@ -50,6 +50,7 @@ class Hold(msgspec.Struct, frozen=True, kw_only=True):
     owner: Process | None = None
     cgroup: str = ""
     count: int = 1
+    addresses: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         if self.key.kind == CONTAINER:

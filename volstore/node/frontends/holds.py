@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import dataclasses
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 from weakref import WeakValueDictionary
@@ -20,11 +20,12 @@ import structlog
 from msgspec.structs import replace
 
 from volstore.common.tasks import wait_for
-from volstore.linux.workload import remove_cgroup
+from volstore.linux.cgroups import remove_cgroup
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Claiming, Failed, Step, Wanted
 from volstore.node.frontends.hold_claims import LINGER_SECONDS, HoldClaims
 from volstore.node.frontends.hold_store import CONTAINER, FSTAB, RUN, Hold, HoldKey, HoldStore
+from volstore.node.frontends.left_addresses import LeftAddresses
 from volstore.node.frontends.mounting import Mounting, once
 from volstore.node.host import hold_users
 from volstore.node.host.hold_paths import HoldPaths
@@ -86,6 +87,7 @@ class Holds:
         self._clearing: dict[str, asyncio.Task[None]] = {}
         self._busy: dict[HoldKey, _Busy] = {}
         self._watched: WeakValueDictionary[HoldKey, asyncio.Event] = WeakValueDictionary()
+        self._left_addresses = LeftAddresses(self._changed.set)
         self._closing = 0
         self._freed = False
         """Whether a hold has ended that kept a released claim's target."""
@@ -114,6 +116,10 @@ class Holds:
         """Where holds have the volume now; "" if they don't."""
         holds = self._by_volume.get((namespace, volume), {}).values()
         return next((hold.directory for hold in holds if self._claims.is_set_up(hold.allocation_id)), "")
+
+    async def in_containers(self, targets: Collection[str]) -> bool:
+        """Whether a container has mounted one of these targets. Raises OSError."""
+        return bool(await self._paths.in_use(targets, open_files=False))
 
     def problem_of(self, hold: Hold) -> str:
         return self._busy[hold.key].why if hold.key in self._busy else ""
@@ -147,7 +153,13 @@ class Holds:
     # Taking.
 
     async def take(
-        self, key: HoldKey, wanted: Wanted, *, owner: Process | None = None, cgroup: str = ""
+        self,
+        key: HoldKey,
+        wanted: Wanted,
+        *,
+        owner: Process | None = None,
+        cgroup: str = "",
+        addresses: tuple[str, ...] = (),
     ) -> AsyncGenerator[Step]:
         """Take a hold. The last step's text is the volume's directory, or the path at which this has bound it. Raises
         Failed. If this fails or is closed early, the volume is released as after any hold."""
@@ -162,13 +174,13 @@ class Holds:
                     async for step in self._mounting.first_work(wanted.wait):
                         yield step
                     allocation_id = self._choose(wanted)
-                with self._using(allocation_id):
+                with self.using(allocation_id):
                     async with contextlib.aclosing(self._mount(wanted, allocation_id, deadline)) as steps:
                         async for step in steps:
                             if step.kind != "path":
                                 yield step
                     hold = await self._new(key, wanted, allocation_id, made=made)
-                    await self._begin(replace(hold, owner=owner, cgroup=cgroup))
+                    await self._begin(replace(hold, owner=owner, cgroup=cgroup, addresses=addresses))
         except Refused as refusal:
             raise Failed(str(refusal)) from None
         except OSError as error:
@@ -190,7 +202,8 @@ class Holds:
             self._changed.set()
 
     @contextlib.contextmanager
-    def _using(self, allocation_id: str) -> Iterator[None]:
+    def using(self, allocation_id: str) -> Iterator[None]:
+        """Keep an allocation's claim as a hold would."""
         self._uses[allocation_id] += 1
         try:
             yield
@@ -530,7 +543,7 @@ class Holds:
                 hold_users.empty_cgroup(hold.cgroup)
         except OSError as error:  # the volume stays for as long as the command uses it
             log.warning("cgroup_not_emptied", cgroup=hold.cgroup, reason=error.strerror)
-        return not lives
+        return not lives and self._left_addresses.are_gone(hold)
 
     def _must_go(self, hold: Hold) -> float | None:
         """If a hold with a path must end: the seconds for which its claim stays."""

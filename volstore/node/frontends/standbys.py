@@ -6,18 +6,22 @@ Nothing is stored here. A run's ID names its process, so that the next node agen
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import dataclasses
 from collections.abc import AsyncGenerator
+from functools import partial
+from typing import Any
 
 import structlog
 
 from volstore.client import segment
-from volstore.common.refusals import NODE_UNREPORTED
+from volstore.common.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
 from volstore.common.retry import Backoff, Retry
-from volstore.common.tasks import wait_for
+from volstore.common.tasks import Supervisor, wait_for
 from volstore.node.frontends.claiming import Failed, Step, Wanted
-from volstore.node.frontends.hold_store import RUN
 from volstore.node.frontends.holds import Holds
+from volstore.node.frontends.mounting import Mounting
+from volstore.node.frontends.service_reports import ServiceReports, Witness
+from volstore.node.frontends.turns import NOT_ANSWERED, Run, Turns, run_of
 from volstore.node.host import hold_users
 from volstore.node.host.hold_users import Process
 from volstore.node.reconcile.reconciler import Reconciler
@@ -26,24 +30,29 @@ from volstore.node.work import RegistryUnavailable, Standby, Work
 
 LOOK_SECONDS = 1.0
 """Seconds between two looks at the processes of rows that no connection vouches for."""
-_EARLIER_RUN_SECONDS = 0.1
 _RETRY = Backoff(0.1, 2)
 
 log = structlog.get_logger()
 
 
 class Standbys:
-    def __init__(self, reconciler: Reconciler, registry: Registry, holds: Holds, boot_id: str) -> None:
+    def __init__(
+        self, reconciler: Reconciler, registry: Registry, holds: Holds, mounting: Mounting, boot_id: str
+    ) -> None:
         self._reconciler = reconciler
         self._registry = registry
         self._holds = holds
         self._boot_id = boot_id
         self._path = f"/v1/node/{segment(registry.identity.id)}/standby"
-        self._connected: dict[tuple[str, str], str] = {}
-        """The IDs of the runs that wait or hold, by namespace and volume."""
+        self._connected: dict[tuple[str, str], Run] = {}
+        """The runs that wait or hold, by namespace and volume."""
         self._ended: set[str] = set()
         """Runs that have hung up while their rows are listed. Their processes may take a moment to end."""
         self._changed = asyncio.Event()
+        self._tasks = Supervisor()
+        self._reports = ServiceReports(registry)
+        self._turns = Turns(reconciler, holds, mounting, self._reports, self._tasks)
+        self._witness = Witness(reconciler.plugins, self._reports, self._listed, self._tasks)
         self._rows: tuple[Work | None, dict[tuple[str, str], Standby]] = (None, {})
 
     def _listed(self) -> dict[tuple[str, str], Standby]:
@@ -60,97 +69,134 @@ class Standbys:
         process = hold_users.process(int(pid)) if pid.isdecimal() else None
         return process is not None and self._run_id(process) == run_id
 
-    async def stand_by(self, wanted: Wanted, owner: Process) -> AsyncGenerator[Step]:
+    async def stand_by(self, wanted: Wanted, owner: Process, asked: dict[str, Any]) -> AsyncGenerator[Step]:
         """Keep a run in its queue until this is closed. The kinds of steps: "turn", "queued", "fenced", and "waits" if
         the registry hasn't said any of these. Raises Failed."""
-        key, run_id = (wanted.namespace, wanted.volume), self._run_id(owner)
+        key, run = (wanted.namespace, wanted.volume), run_of(self._run_id(owner), wanted, owner, asked)
         if self._reconciler.work is None:
             yield Step("waits", "no server has answered the node agent yet")
         while self._reconciler.work is None:
             await self._reconciler.news()
         row = self._listed().get(key)
-        other = self._connected.get(key) or (row.run_id if row is not None else run_id)
-        if other != run_id and self._lives(other):
+        other = self._connected[key].id if key in self._connected else row.run_id if row is not None else run.id
+        if other != run.id and self._lives(other):
             raise Failed(f"process {other.split(':')[-2]} on this host is a volstore run for {wanted.volume} already")
-        self._connected[key] = run_id
-        self._ended.discard(run_id)
+        self._connected[key] = run
+        self._ended.discard(run.id)
+        joining = self._tasks.start(self._stay_in_queue(run))
         try:
             said = None
-            async with contextlib.aclosing(self._follow(wanted, run_id, owner)) as steps:
-                async for step in steps:
-                    if step != said:
-                        yield (said := step)
+            while True:
+                run.changed.clear()
+                step = await self._step_of(run)
+                if step is not None and step != said:
+                    yield (said := step)
+                await wait_for(run.changed, run.look_again)
         finally:
-            if self._connected.get(key) == run_id:
+            joining.cancel()
+            if self._connected.get(key) is run:
                 del self._connected[key]
-            self._ended.add(run_id)
+            self._ended.add(run.id)
             self._changed.set()
 
-    async def _follow(self, wanted: Wanted, run_id: str, owner: Process) -> AsyncGenerator[Step]:
+    async def _step_of(self, run: Run) -> Step | None:
+        """Raises Failed."""
+        if run.refusal:
+            raise Failed(run.refusal)
+        if (work := self._reconciler.work) is not None and work.revoked:
+            run.has_turn = False
+            return Step("fenced", "this node was fenced")
+        row = self._listed().get(run.key)
+        return await self._turns.step(run, row if row is not None and row.run_id == run.id else None)
+
+    async def _stay_in_queue(self, run: Run) -> None:
         """A row that vanishes, as in a restore, is made again. A volume that vanishes isn't."""
-        joined, retry, may_create = 0, Retry(_RETRY), bool(wanted.volume_class)
+        joined, retry, may_create = 0, Retry(_RETRY), bool(run.wanted.volume_class)
         while (work := self._reconciler.work) is not None:
-            row = self._listed().get((wanted.namespace, wanted.volume))
-            if work.revoked:
-                yield Step("fenced", "this node was fenced")
-            if row is not None and row.run_id == run_id:
-                may_create = False
-                if row.state != "waiting" and self._has_earlier_run(wanted, owner):
-                    yield Step("queued", f"an earlier volstore run still has {wanted.volume} on this host")
-                    await asyncio.sleep(_EARLIER_RUN_SECONDS)
-                    continue
-                if not work.revoked:
-                    yield _step(row)
+            run.changed.set()
+            row = self._listed().get(run.key)
+            if row is not None and row.run_id == run.id:
+                may_create, run.problem = False, ""
             elif work.index >= joined:
+                run.problem = run.problem or NOT_ANSWERED
                 try:
-                    joined = await self._join(wanted, run_id, may_create=may_create)
+                    joined = await self._join(run, may_create=may_create)
                     retry.succeeded()
                 except RegistryUnavailable as error:
-                    yield Step("waits", f"the registry can't be asked: {error}")
+                    run.problem = f"the registry can't be asked: {error}"
+                    run.changed.set()
                     await retry.pause()
                     continue
+                except Failed as error:
+                    run.refusal = str(error)
+                    run.changed.set()
+                    return
             if self._reconciler.work is work:
                 await self._reconciler.news()
 
-    def _has_earlier_run(self, wanted: Wanted, owner: Process) -> bool:
-        """The command of one that was killed may still be ending."""
-        holds = self._holds.of(wanted.namespace, wanted.volume)
-        return any(hold.key.kind == RUN and hold.owner != owner for hold in holds)
+    async def answer(self, wanted: Wanted, owner: Process, asked: dict[str, Any]) -> AsyncGenerator[Step]:
+        """The other requests of a run: "report" an event to the registry, "turn-over" before it ends its holds, and
+        "confirm" by a fresh answer of the registry that this node wasn't fenced. Raises Failed."""
+        key = wanted.namespace, wanted.volume
+        if asked["Do"] == "confirm":
+            yield Step("revoked" if await self._reports.was_fenced() else "step", "the registry has answered")
+            return
+        event, text = str(asked.get("Event") or ""), str(asked.get("Text") or "")
+        while self._reconciler.work is None and asked["Do"] == "report":
+            await self._reconciler.news()
+        row, run = self._listed().get(key), self._connected.get(key)
+        is_heard = row is not None and row.service is not None  # older servers take no reports
+        if asked["Do"] == "turn-over" and run is not None and run.owner == owner:
+            await self._turns.end(run, asked, event if is_heard else "", text)
+        elif asked["Do"] == "report" and is_heard:
+            await self._reports.deliver(key, event, text, Ways=[str(way) for way in asked.get("Ways") or ()])
+        yield Step("step", "noted")
 
-    async def _join(self, wanted: Wanted, run_id: str, *, may_create: bool) -> int:
+    async def _join(self, run: Run, *, may_create: bool) -> int:
         """Returns the registry's index. Raises Failed and RegistryUnavailable."""
-        body = {"Namespace": wanted.namespace, "VolumeID": wanted.volume, "BootID": self._boot_id, "RunID": run_id}
+        wanted, (_, *others) = run.wanted, run.paths
+        body = {"Namespace": wanted.namespace, "VolumeID": wanted.volume, "BootID": self._boot_id, "RunID": run.id}
+        join = partial(
+            self._registry.done, "PUT", self._path, {**body, **({"OtherVolumeIDs": others} if others else {})}
+        )
         try:
             try:
-                answer = await self._registry.done("PUT", self._path, body)
+                answer = await join()
             except Refused as error:
-                if error.status != 404 or not may_create:
+                if error.reason != NO_VOLUME or not may_create:
                     raise
-                await self._holds.first_use.ask_to_create(wanted, detach=False)
-                answer = await self._registry.done("PUT", self._path, body)
+                for volume in run.paths:
+                    await self._holds.first_use.ask_to_create(dataclasses.replace(wanted, volume=volume), detach=False)
+                answer = await join()
         except Refused as error:
             if error.reason == NODE_UNREPORTED:
                 raise RegistryUnavailable(str(error)) from None
+            if error.reason == UNKNOWN_FIELD:
+                raise Failed("a service with several volumes needs servers of version 0.3.0 or later") from None
             raise Failed(self._holds.first_use.lacks_policy(wanted) if error.status == 403 else str(error)) from None
         return answer.number("X-Nomad-Index") or 0
 
     async def run(self) -> None:
         """Take the runs that have ended out of their queues. Until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._follow_work())
+        self._tasks.start(self._follow_work())
+        try:
             while True:
                 self._changed.clear()
-                loose = [row for key, row in self._listed().items() if self._connected.get(key) != row.run_id]
+                connected = {(key, run.id) for key, run in self._connected.items()}
+                loose = [row for key, row in self._listed().items() if (key, row.run_id) not in connected]
                 self._ended &= {row.run_id for row in loose}
                 for row in loose:
                     if row.run_id in self._ended or not self._lives(row.run_id):
                         await self._leave(row)
                 await wait_for(self._changed, LOOK_SECONDS if loose else None)
+        finally:
+            await self._tasks.stop()
 
     async def _follow_work(self) -> None:
         while True:
             await self._reconciler.news()
             self._changed.set()
+            self._witness.follow()
 
     async def _leave(self, row: Standby) -> None:
         parameters = {"namespace": row.namespace, "volume_id": row.volume_id, "run_id": row.run_id}
@@ -158,12 +204,3 @@ class Standbys:
             await self._registry.done("DELETE", self._path, parameters=parameters)
         except (Refused, RegistryUnavailable) as error:
             log.warning("standby_not_removed", volume=row.volume_id, reason=str(error))
-
-
-def _step(row: Standby) -> Step:
-    if row.state != "waiting":
-        return Step("turn", f"it is this host's turn for {row.volume_id}")
-    where = f"is on node {row.holder}" if row.holder else "goes to another standby first"
-    if row.obstacle:
-        where = f"{where if row.holder else 'is free'}; this host can't take it, as {row.obstacle}"
-    return Step("queued", f"{row.volume_id} {where}")

@@ -23,8 +23,8 @@ class HoldPaths:
     def lives(self, owner: Process | None) -> bool:
         return owner is not None and hold_users.process(owner.pid) == owner
 
-    async def in_use(self, targets: Collection[str]) -> set[str]:
-        return await hold_users.in_use(self._host.table(), self._host.paths.base, targets)
+    async def in_use(self, targets: Collection[str], *, open_files: bool = True) -> set[str]:
+        return await hold_users.in_use(self._host.table(), self._host.paths.base, targets, open_files=open_files)
 
     async def origin(self, target: str, directory: str) -> Origin:
         """That of a directory which is about to be handed out. It must be the mounted volume's, and no link."""

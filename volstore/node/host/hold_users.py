@@ -39,7 +39,7 @@ def empty_cgroup(path: str) -> None:
         Path(path, "cgroup.kill").write_text("1")
 
 
-async def in_use(table: MountTable, base: str, targets: Collection[str]) -> set[str]:
+async def in_use(table: MountTable, base: str, targets: Collection[str], *, open_files: bool = True) -> set[str]:
     """The targets that a container has mounted, or in which a process has a file open. Raises OSError."""
     by_origin: dict[tuple[str, str], list[str]] = {}
     for target in targets:
@@ -53,7 +53,7 @@ async def in_use(table: MountTable, base: str, targets: Collection[str]) -> set[
     async for namespace in namespaces.every():
         if not namespace.is_home:
             used.update(_mounted_in(namespace, base, by_origin, at_home))
-    if rest := set(targets) - used:
+    if open_files and (rest := set(targets) - used):
         files = await processes.open_files()
         used.update(filter(files.within, rest))
     return used

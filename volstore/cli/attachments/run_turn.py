@@ -1,0 +1,415 @@
+"""One turn of a `volstore run` on mounted volumes: it sets the service up, watches it, and takes it down.
+
+The order is: addresses, `--on-start`, the command; and backwards at the end. Meanwhile the turn tells the registry
+whether this host is sick. A host that says that it is stuck may be switched off, so it says so only of storage that
+doesn't work, or of a command that outlives SIGKILL. A failed health check alone never leads there.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+import signal
+import time
+from collections.abc import AsyncIterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from volstore.cli.attachments.run_agent import Agent, Line
+from volstore.cli.attachments.run_checks import HealthCheck, StorageCheck
+from volstore.cli.attachments.run_service import News, Service
+from volstore.cli.common.output import Failed, complain
+from volstore.common.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
+from volstore.common.tasks import Supervisor
+from volstore.linux import addresses, cgroups, systemd
+from volstore.linux.addresses import Address
+from volstore.linux.storage_ways import ways_to
+from volstore.linux.workload import Child, Children, ending_of
+
+CAN_NOT_RUN, NOT_FOUND = 126, 127
+WELL_SECONDS = 60.0
+"""Seconds after which a running service's earlier failures are forgotten."""
+SICK_STOP_SECONDS = 3.0
+"""The most seconds that a command gets for stopping while its storage doesn't work. It can't save anything then."""
+STUCK_SECONDS = 8.0
+"""Seconds after the kill from which a host with dead storage is stuck, if it still has the volume."""
+UNKILLABLE_SECONDS = 30.0
+"""The same with storage that seems to work. A process with much memory takes seconds to end."""
+STANDSTILL_SECONDS = 5.0
+"""A host that has stood still for so long may have been fenced meanwhile."""
+HOOK_SECONDS = 60.0
+"""The time limit of a hook, unless --stop-timeout is longer."""
+TICK_SECONDS = 0.25
+ADDRESS_SECONDS = 10.0
+"""Seconds between two looks at the addresses. A network manager removes foreign ones when it restarts."""
+_ANNOUNCEMENTS = 5
+_REASON_LAG_SECONDS = 0.2
+_DYING_SECONDS = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class End:
+    """How a turn has ended. `status`: that with which the run exits; None if it waits again. `event` and `text` tell
+    the registry. `is_taken`: a move, a drain or a fence has ended it."""
+
+    status: int | None = None
+    event: str = ""
+    text: str = ""
+    is_taken: bool = False
+
+
+class Turn:
+    """`directories` and `holds`: by volume, where it is mounted, and the members that name its hold in a request."""
+
+    def __init__(
+        self,
+        service: Service,
+        news: News,
+        agent: Agent,
+        children: Children,
+        *,
+        holds: Mapping[str, Line],
+        directories: Mapping[str, str],
+        cgroup: Path | None,
+        placed: Sequence[Address],
+    ) -> None:
+        self._service, self._news, self._agent, self._children = service, news, agent, children
+        self._holds, self._directories, self._cgroup, self._addresses = holds, directories, cgroup, placed
+        self._clock = asyncio.get_running_loop().time
+        self._variables = {name: value for name, value in os.environ.items() if name != systemd.SOCKET_VARIABLE}
+        self._variables |= {"VOLSTORE_VOLUME": service.volume, "VOLSTORE_PATH": directories[service.volume]}
+        self._variables |= {f"VOLSTORE_PATH_{number}": path for number, path in enumerate(directories.values(), 1)}
+        self._storage = [
+            StorageCheck(children, volume, directory, service.storage_seconds, news.wake)
+            for volume, directory in (directories.items() if service.storage_seconds else ())
+        ]
+        self._running = f"running: {', '.join(f'{volume} is at {path}' for volume, path in directories.items())}"
+        self.command: Child | None = None
+        self._taken = ""
+        """Why the volume is being taken away."""
+        self._failure = ""
+        """Why the service can't stay on this host, if that isn't its storage."""
+        self._defect: BaseException | None = None
+        self._killed_at = math.inf
+        self._is_gone = True
+        self._told = RECOVERED
+
+    @property
+    def is_sick(self) -> bool:
+        """Whether the storage doesn't work, or the command doesn't die."""
+        return bool(self._storage_fault(alone=True)) or not self._is_gone
+
+    @property
+    def has_told_stuck(self) -> bool:
+        return self._told == STUCK
+
+    def _note_defect(self, error: BaseException) -> None:
+        self._defect = error
+        self._news.wake()
+
+    @contextlib.asynccontextmanager
+    async def _tasks(self) -> AsyncIterator[Supervisor]:
+        """Tasks that end with the block. If one of them fails, the service is stopped, and the block raises that."""
+        tasks = Supervisor(self._note_defect)
+        try:
+            yield tasks
+        finally:
+            await tasks.stop()
+        if self._defect is not None:
+            raise self._defect
+
+    @contextlib.asynccontextmanager
+    async def watched(self) -> AsyncIterator[None]:
+        """Surrounds `serve` and the release after it, as a sick host may be stuck in either."""
+        async with self._tasks() as tasks:
+            tasks.start(self._keep_time())
+            tasks.start(self._tell_sickness())
+            yield
+
+    async def serve(self) -> End:
+        """Run the service until it ends or must end. Raises Failed."""
+        try:
+            async with self._tasks() as tasks:
+                for check in self._storage:
+                    tasks.start(check.watch())
+                for names in self._holds.values():
+                    tasks.start(self._watch_hold(names))
+                end = await self._with_addresses()
+                await self._look_at_storage()
+        finally:
+            await asyncio.gather(*(check.end() for check in self._storage))
+        if fault := self._storage_fault(alone=True):
+            return End(end.status, FAILED, fault, end.is_taken)
+        return end
+
+    async def _with_addresses(self) -> End:
+        try:
+            async with self._tasks() as tasks:
+                try:
+                    for address in self._addresses:
+                        await addresses.add(address, self._children.output_of)
+                        tasks.start(self._keep(address))
+                except OSError as error:
+                    return self._not_started(f"its address can't be added: {error}")
+                try:
+                    if failure := await self._hook("--on-start", self._service.on_start, may_be_cut=True):
+                        return self._not_started(failure)
+                    return await self._run_command()
+                finally:
+                    # After a fence the next host has run --on-start already, and --on-stop could undo that.
+                    if not self._news.is_fenced and (failure := await self._hook("--on-stop", self._service.on_stop)):
+                        self._news.say(failure)
+        finally:
+            for address in self._addresses:
+                await self._remove(address)
+
+    def _not_started(self, failure: str) -> End:
+        if self._taken or self._news.ending or self._news.is_fenced:
+            return End(is_taken=bool(self._taken))
+        self._news.say(f"not starting the command: {failure}")
+        return End(None, FAILED, failure)
+
+    async def _hook(self, option: str, command: str, *, may_be_cut: bool = False) -> str:
+        """Returns its failure; "" if it has none."""
+        if not command:
+            return ""
+        self._news.say(f"running {option}")
+        try:
+            hook = self._children.start(["/bin/sh", "-c", command], self._variables)
+        except OSError as error:
+            return f"{option} can't be run: {error.strerror}"
+        seconds = max(self._service.stop_seconds, HOOK_SECONDS)
+        try:
+            await self._news.until(
+                lambda: hook.status is not None or self._news.is_fenced or (may_be_cut and self._must_stop()), seconds
+            )
+        finally:
+            hook.kill()
+        return "" if hook.status == 0 else f"{option} {ending_of(hook.status, seconds)}"
+
+    # The command.
+
+    async def _run_command(self) -> End:
+        service, news = self._service, self._news
+        if self._must_stop():
+            return self._not_started(self._storage_fault())
+        try:
+            self.command = command = self._children.start(
+                service.command, self._variables, cgroup=self._cgroup and self._cgroup / "command", user=service.user
+            )
+        except OSError as error:
+            complain(f"Error: {service.command[0]} can't be run: {error.strerror}")
+            status = NOT_FOUND if isinstance(error, FileNotFoundError) else CAN_NOT_RUN
+            return End(status, FAILED, f"its command can't be run: {error.strerror}")
+        self._is_gone = False
+        try:
+            news.say(self._running)
+            async with self._tasks() as tasks:
+                tasks.start(self._watch_health())
+                await news.until(lambda: command.status is not None or self._must_stop())
+            if command.status == -signal.SIGKILL:  # the node agent does that at a fence, and then says why
+                await news.until(lambda: news.is_fenced or self._taken, _REASON_LAG_SECONDS)
+            failure = self._failure or self._storage_fault()
+            is_stopped = command.status is None
+            if is_stopped and not news.is_fenced:
+                await self._stop(command, self._taken or failure)
+        finally:
+            await self._kill(command)
+        if news.is_fenced:
+            news.say("killed the command: this node was fenced")
+        status = -signal.SIGKILL if command.status is None else command.status
+        if news.is_fenced or self._taken:
+            return End(None if news.ending is None else status, is_taken=True)
+        if news.ending is not None:
+            return End(status)
+        if is_stopped:
+            return End(None, FAILED, failure)
+        return End(status, FAILED if status else ENDED, f"its command {ending_of(status)}")
+
+    def _must_stop(self) -> bool:
+        """Other signals than SIGTERM are passed on to a running command, which decides by itself."""
+        news = self._news
+        is_ending = news.ending == signal.SIGTERM or (news.ending is not None and self.command is None)
+        return bool(
+            is_ending or news.is_fenced or self._taken or self._failure or self._defect or self._storage_fault()
+        )
+
+    async def _stop(self, command: Child, why: str) -> None:
+        news, seconds = self._news, self._service.stop_seconds
+
+        def is_over() -> bool:
+            return news.is_fenced or command.status is not None
+
+        command.send(self._service.stop_signal)
+        command.send(signal.SIGCONT)  # a stopped process would handle no signal
+        news.say(f"stopping the command{': ' + why if why else ''}")
+        await news.until(lambda: is_over() or self._storage_fault(), seconds)
+        if self._storage_fault():
+            await news.until(is_over, seconds := min(seconds, SICK_STOP_SECONDS))
+        if not is_over():
+            news.say(f"killing the command: it hasn't stopped within {seconds:g} s")
+
+    async def _kill(self, command: Child) -> None:
+        """Kill all processes of the command. If one doesn't die, the turn goes on, so that its address is removed."""
+        self._killed_at = self._clock()
+        while self._clock() < self._killed_at + _DYING_SECONDS:
+            if self._try_to_kill(command):
+                return
+            await asyncio.sleep(0.01)
+
+    def _try_to_kill(self, command: Child) -> bool:
+        """Returns whether all are gone."""
+        command.kill()
+        if self._cgroup is None:
+            has_ended = command.status is not None  # its children become orphans only then
+            self._is_gone = not self._children.kill_orphans() and has_ended
+        else:
+            cgroups.kill(self._cgroup)
+            self._is_gone = command.status is not None and not cgroups.is_populated(self._cgroup)
+        return self._is_gone
+
+    async def until_gone(self) -> None:
+        """Wait until the last process of the command has died. Until then it could write, so the hold must stay."""
+        while self.command is not None and not self._is_gone and not self._try_to_kill(self.command):
+            self._news.say(f"the command doesn't end, although it was killed: {self._doubt() or 'see dmesg'}")
+            await asyncio.sleep(TICK_SECONDS)
+
+    # What is watched.
+
+    async def _watch_hold(self, names: Line) -> None:
+        def hear(line: Line) -> None:
+            self._news.is_fenced |= line.get("Kind") == "revoked"
+
+        why = await self._agent.done("watch-hold", names, hear)
+        self._taken = self._taken or why
+        self._news.wake()
+
+    async def _watch_health(self) -> None:
+        service, check = self._service, None
+        async with asyncio.TaskGroup() as group:
+            if service.health is not None:
+                cgroup = self._cgroup and self._cgroup / "check"
+                check = HealthCheck(self._children, service.health, self._variables, cgroup, service.user)
+                group.create_task(self._until_unhealthy(check))
+            await asyncio.sleep(WELL_SECONDS)
+            await self._news.until(lambda: check is None or check.has_passed)
+            await self._report(WELL)
+
+    async def _until_unhealthy(self, check: HealthCheck) -> None:
+        self._failure = await check.until_failed(lambda text: self._news.say(f"{self._running}; {text}"))
+        self._news.wake()
+
+    def _doubt(self) -> str:
+        return next(filter(None, (check.doubt for check in self._storage)), "")
+
+    def _storage_fault(self, *, alone: bool = False) -> str:
+        """Why the storage doesn't work. Storage that hangs counts only if another host could do better, or if `alone`:
+        a service that waits for its NFS server goes on unharmed when that is back."""
+        hanging_counts = alone or self._news.relief != ""
+        return next(
+            (check.doubt for check in self._storage if check.is_broken or (hanging_counts and check.is_hung)), ""
+        )
+
+    async def _look_at_storage(self) -> None:
+        """Dead storage may be why the service has ended, and would keep the volume from leaving."""
+        self._killed_at = min(self._killed_at, self._clock())
+        for check in self._storage:
+            check.look_now()
+
+        def is_known() -> bool:
+            return self._news.is_fenced or all(check.is_settled or check.is_hung for check in self._storage)
+
+        if not await self._news.until(is_known, 1):
+            self._news.say("waits for an answer of the storage")
+            await self._news.until(is_known)
+
+    async def _keep(self, address: Address) -> None:
+        """Announce an address, and add it again if something removes it."""
+        run, announcements = self._children.output_of, _ANNOUNCEMENTS
+        while True:
+            try:
+                for _ in range(announcements):  # a single packet may get lost
+                    await run(addresses.announcement(address))
+                    await asyncio.sleep(0.2)
+                await asyncio.sleep(ADDRESS_SECONDS)
+                announcements = _ANNOUNCEMENTS if await addresses.add(address, run) else 0
+            except OSError as error:
+                complain(f"Warning: clients may not find the address {address}: {error}")
+                await asyncio.sleep(ADDRESS_SECONDS)
+                announcements = 0
+
+    async def _remove(self, address: Address) -> None:
+        """The volume must not be released while the address is here."""
+        while True:
+            try:
+                return await addresses.remove(address, self._children.output_of)
+            except OSError as error:
+                self._news.say(f"the address {address} can't be removed: {error}")
+                await asyncio.sleep(1)
+
+    async def _keep_time(self) -> None:
+        """Wake those whose conditions depend on the time, and notice if this host has stood still."""
+        while True:
+            awake, date = time.clock_gettime(time.CLOCK_BOOTTIME), time.time()
+            await asyncio.sleep(TICK_SECONDS)
+            if time.clock_gettime(time.CLOCK_BOOTTIME) - awake > STANDSTILL_SECONDS:
+                await self._confirm(None)
+            elif time.time() - date > STANDSTILL_SECONDS:
+                # Some hypervisors stop a guest's clocks with it, and only set its date afterwards. But a date is also
+                # set for other reasons, so this must not stop a service for as long as the servers are away.
+                await self._confirm(STANDSTILL_SECONDS)
+            self._news.wake()
+
+    async def _confirm(self, seconds: float | None) -> None:
+        """Freeze the command until the registry has said that this host wasn't fenced, for `seconds` at most."""
+        command, news = self.command, self._news
+        if command is None or self._killed_at < math.inf or not news.agent_takes_reports:
+            return
+
+        def hear(line: Line) -> None:
+            news.is_fenced |= line.get("Kind") == "revoked"
+
+        command.freeze(frozen=True)
+        news.say("this host has stood still: the command is frozen until a server says that it may go on")
+        async with news.beside(self._agent.done("confirm", {}, hear)) as asking:
+            await news.until(lambda: asking.done() or news.is_fenced, seconds)
+            if asking.done() and asking.exception() is not None:
+                news.is_fenced = True  # the registry no longer knows this node
+        if news.is_fenced:
+            command.kill()
+        else:
+            command.freeze(frozen=False)
+            news.say(self._running)
+
+    # Reports.
+
+    async def _tell_sickness(self) -> None:
+        """The time to give the volume up counts from when the registry has heard: a release needs the registry too."""
+        ways = [way for directory in self._directories.values() for way in ways_to(directory)][:MOST_WAYS]
+        heard_at = math.inf
+        while True:
+            event, text = self._sickness(heard_at)
+            if event == self._told:
+                await asyncio.sleep(TICK_SECONDS)
+                continue
+            await self._report(event, text, Ways=ways)
+            self._told, heard_at = event, math.inf if event == RECOVERED else min(heard_at, self._clock())
+
+    def _sickness(self, heard_at: float) -> tuple[str, str]:
+        now = self._clock()
+        is_heard = now - heard_at >= STUCK_SECONDS
+        if is_heard and (fault := self._storage_fault(alone=True)) and now - self._killed_at >= STUCK_SECONDS:
+            return STUCK, fault
+        if not self._is_gone and now - self._killed_at >= UNKILLABLE_SECONDS / 2:
+            is_stuck = is_heard and now - self._killed_at >= UNKILLABLE_SECONDS
+            return STUCK if is_stuck else AILING, "its command doesn't end, although it was killed"
+        return (AILING, doubt) if (doubt := self._doubt()) else (RECOVERED, "")
+
+    async def _report(self, event: str, text: str = "", **more: object) -> None:
+        if self._news.agent_takes_reports:
+            try:
+                await self._agent.done("report", {"Event": event, "Text": text, **more})
+            except Failed as error:  # an older node agent has taken its place
+                complain(f"Warning: the registry isn't told how the service fares: {error.message}")

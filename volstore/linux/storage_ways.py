@@ -1,0 +1,130 @@
+"""How a mount reaches its storage, in words that another host can try.
+
+A standby hasn't mounted the volume, so it can't tell by itself whether the storage works. Many CSI plugins answer
+their Probe without looking at the storage, too. So a sick holder says where its storage is, and the standbys look
+there. Without that, an outage of the storage would look like the fault of one host, and that host would be fenced.
+
+A way is `tcp:ADDRESS:PORT`, for a file server or a portal, or `disk:ID`, for a disk that other hosts may have too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ipaddress
+import mmap
+import os
+import re
+from collections.abc import Collection, Iterator
+from functools import partial
+from pathlib import Path
+
+from volstore.linux import mountinfo
+from volstore.linux.children import in_child
+
+SECONDS = 4.0
+"""The time limit of each try."""
+_SYS = Path("/sys")
+_PORTS = {"nfs": "2049", "nfs4": "2049", "cifs": "445", "smb3": "445"}
+_MONITOR = re.compile(r"\[?([0-9a-fA-F:.]+?)\]?:(\d+)(?=[,/:]|$)")
+_BLOCK = 4096
+
+
+def ways_to(directory: str) -> list[str]:
+    """The ways of the mount that holds a directory. It asks only the kernel's tables, so it can't hang."""
+    mount = mountinfo.read().holding(directory)
+    if mount is None:
+        return []
+    lines = Path("/proc/self/mountinfo").read_text(errors="replace").splitlines()
+    options = next((line.rpartition(" ")[2] for line in lines if line.startswith(f"{mount.id} ")), "")
+    disk = _SYS / "dev/block" / mount.device
+    if mount.fs_type == "btrfs":  # its device number is of no disk
+        disk = _SYS / "class/block" / Path(os.path.realpath(mount.source)).name
+    return list(dict.fromkeys([*of_file_system(mount.fs_type, mount.source, options), *of_disk(disk, _SYS)]))
+
+
+def of_file_system(fs_type: str, source: str, options: str) -> list[str]:
+    """The servers of a network file system, from its line in /proc/self/mountinfo."""
+    named = dict(option.partition("=")[::2] for option in options.split(","))
+    if fs_type in _PORTS and "addr" in named and not named.get("proto", "tcp").startswith(("udp", "rdma")):
+        return [f"tcp:{named['addr']}:{named['port'] if named.get('port', '0') != '0' else _PORTS[fs_type]}"]
+    if fs_type == "ceph":
+        return [f"tcp:{host}:{port}" for host, port in _MONITOR.findall(named.get("mon_addr") or source)]
+    return []
+
+
+def of_disk(link: Path, sys: Path) -> Iterator[str]:
+    """The ways of a block device in sysfs, through partitions, LVM, encryption and multipath."""
+    disk = link.resolve()
+    if (disk / "partition").exists():
+        disk = disk.parent
+    for lower in sorted(disk.glob("slaves/*")):
+        yield from of_disk(lower, sys)
+    if name := _name_of(disk):
+        yield f"disk:{name}"
+    for session in (part for part in disk.parts if re.fullmatch(r"session\d+", part)):
+        for connection in sys.glob(f"class/iscsi_connection/connection{session.removeprefix('session')}:*"):
+            yield f"tcp:{_read(connection / 'persistent_address')}:{_read(connection / 'persistent_port')}"
+    for address in (disk / "device/address", *disk.glob("device/nvme*/address")):
+        if _read(address.with_name("transport")) == "tcp":
+            named = dict(part.partition("=")[::2] for part in _read(address).split(","))
+            yield f"tcp:{named.get('traddr')}:{named.get('trsvcid')}"
+    if disk.name.startswith("rbd"):
+        monitors = _read(sys / "bus/rbd/devices" / disk.name.removeprefix("rbd") / "config_info").partition(" ")[0]
+        yield from of_file_system("ceph", monitors, "")
+
+
+def _name_of(disk: Path) -> str:
+    """What a disk is called on every host that has it; "" if it has no such name."""
+    name = next(filter(None, (_read(disk / file) for file in ("wwid", "device/wwid", "serial"))), "")
+    return re.sub(r"[^!-~]+", "_", name)[:200]
+
+
+def _read(file: Path) -> str:
+    try:
+        return file.read_text(errors="replace").strip()
+    except OSError:  # this kind of disk has no such file
+        return ""
+
+
+async def leads_to_storage(ways: Collection[str]) -> bool:
+    """Whether one of another host's ways works from here; True if none of them can be tried here.
+
+    A disk that this host has too is read, which says more than a connection does."""
+    disks = _disks_among(ways)
+    tries = [_reads(name) for name in disks] or [_connects(*server) for server in filter(None, map(_server, ways))]
+    return not tries or any(await asyncio.gather(*tries))
+
+
+def _disks_among(ways: Collection[str]) -> list[str]:
+    return [disk.name for disk in _SYS.glob("block/*") if f"disk:{_name_of(disk)}" in ways]
+
+
+def _server(way: str) -> tuple[str, int] | None:
+    """Only numeric addresses count: to look a name up would need a thread."""
+    host, _, port = way.removeprefix("tcp:").rpartition(":")
+    try:
+        return (str(ipaddress.ip_address(host)), int(port)) if 0 < int(port) < 2**16 else None
+    except ValueError:
+        return None
+
+
+async def _connects(host: str, port: int) -> bool:
+    with contextlib.suppress(OSError):
+        async with asyncio.timeout(SECONDS):
+            _, writer = await asyncio.open_connection(host, port)
+        writer.close()
+        return True
+    return False
+
+
+async def _reads(name: str) -> bool:
+    try:
+        await in_child(partial(_read_past_cache, f"/dev/{name}"), timeout_seconds=SECONDS, about=f"read {name}")
+    except OSError:
+        return False
+    return True
+
+
+def _read_past_cache(device: str) -> None:
+    os.preadv(os.open(device, os.O_RDONLY | os.O_DIRECT), [mmap.mmap(-1, _BLOCK)], 0)

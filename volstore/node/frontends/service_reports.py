@@ -1,0 +1,123 @@
+"""Tells the registry how services fare on this host, and whether this host reaches the storage of a sick holder."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import uuid
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import msgspec
+import structlog
+
+from volstore.client import segment
+from volstore.common.retry import Backoff, until_done
+from volstore.common.service_events import CUT_OFF, REACHES
+from volstore.common.tasks import Supervisor
+from volstore.csi.calls import CallFailed
+from volstore.linux.storage_ways import leads_to_storage
+from volstore.node.frontends.claiming import Failed
+from volstore.node.plugins.plugins import Plugins, probe
+from volstore.node.registry import Refused, Registry
+from volstore.node.work import RegistryUnavailable, Sickness, Standby, Work
+
+Key = tuple[str, str]
+"""A namespace, and the ID of a service's first volume."""
+
+LOOK_SECONDS = 2.0
+"""Seconds between two looks at the storage of a sick holder."""
+RECOVERY_SECONDS = 120.0
+"""Seconds for which storage that was away must be back before a standby says that it reaches it. The holder needs time
+to notice the return, and an NFS server refuses new opens for 90 s. It must not be fenced for being last."""
+_RETRY = Backoff(0.2, 2)
+_LONGEST_TEXT = 250
+
+log = structlog.get_logger()
+
+
+class ServiceReports:
+    def __init__(self, registry: Registry) -> None:
+        self._registry = registry
+        self._node = f"/v1/node/{segment(registry.identity.id)}"
+
+    async def attempt(self, key: Key, event: str, text: str = "", **more: Any) -> bool:
+        """Report an event once. Returns whether a server has answered."""
+        try:
+            await self._send(key, event, text, more, {})
+        except RegistryUnavailable:
+            return False
+        return True
+
+    async def deliver(self, key: Key, event: str, text: str = "", **more: Any) -> None:
+        """Report an event, however long the servers are away. It counts once, also if an answer gets lost."""
+        parameters = {"idempotency_token": str(uuid.uuid4())}
+        await until_done(lambda: self._send(key, event, text, more, parameters), RegistryUnavailable, _RETRY)
+
+    async def _send(self, key: Key, event: str, text: str, more: dict[str, Any], parameters: dict[str, str]) -> None:
+        line = "".join(letter if letter.isprintable() else " " for letter in text[:_LONGEST_TEXT])
+        body = {"Namespace": key[0], "VolumeID": key[1], "Event": event, "Text": line, **more}
+        try:
+            await self._registry.done("PUT", f"{self._node}/service", body, parameters=parameters)
+        except Refused as error:
+            log.warning("service_report_refused", volume=key[1], report=event, reason=str(error))
+
+    async def was_fenced(self) -> bool:
+        """Ask the registry anew, however long that takes. A poll that began before this host was suspended may wait
+        on a dead connection for long. Raises Failed."""
+        try:
+            answer = await until_done(
+                lambda: self._registry.done("GET", f"{self._node}/work"), RegistryUnavailable, _RETRY
+            )
+        except Refused as error:
+            raise Failed(str(error)) from None
+        return bool(msgspec.json.decode(answer.text, type=Work).revoked)
+
+
+class Witness:
+    """While another host is sick with a volume for which this host stands by, looks at that volume's storage.
+
+    The sick host is switched off only on such a word, so that an outage of the storage itself costs no machine."""
+
+    def __init__(
+        self, plugins: Plugins, reports: ServiceReports, rows: Callable[[], Mapping[Key, Standby]], tasks: Supervisor
+    ) -> None:
+        self._plugins = plugins
+        self._reports = reports
+        self._rows = rows
+        self._tasks = tasks
+        self._watched: set[Key] = set()
+
+    def follow(self) -> None:
+        """Call it when the work has changed."""
+        for key in self._rows():
+            if key not in self._watched and self._sickness(key) is not None:
+                self._watched.add(key)
+                self._tasks.start(self._watch(key))
+
+    def _sickness(self, key: Key) -> Sickness | None:
+        row = self._rows().get(key)
+        return row.service.sickness if row is not None and row.service is not None else None
+
+    async def _watch(self, key: Key) -> None:
+        clock = asyncio.get_running_loop().time
+        first = self._sickness(key)
+        failed_at = clock() if first is not None and first.reaches is False else -math.inf
+        while (sickness := self._sickness(key)) is not None:
+            if not await self._reaches(sickness):
+                failed_at = clock()
+            reaches = clock() - failed_at >= RECOVERY_SECONDS
+            if reaches != sickness.reaches:
+                await self._reports.attempt(key, REACHES if reaches else CUT_OFF, Sickness=sickness.index)
+            await asyncio.sleep(LOOK_SECONDS)
+        self._watched.discard(key)
+
+    async def _reaches(self, sickness: Sickness) -> bool:
+        return all(await asyncio.gather(leads_to_storage(sickness.ways), *map(self._is_ready, sickness.plugin_ids)))
+
+    async def _is_ready(self, plugin_id: str) -> bool:
+        plugin = self._plugins.get(plugin_id)
+        try:
+            return plugin is not None and await probe(plugin.driver)
+        except CallFailed:
+            return False
