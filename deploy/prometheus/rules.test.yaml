@@ -118,6 +118,23 @@ tests:
           - {labels: '{alertname="VolstoreVolumeNearlyFull", volume="db1"}', value: 1}
           - {labels: '{alertname="VolstoreVolumeAbnormal"}', value: 1}
 
+  - name: A service that is down or keeps failing alarms within minutes, and one without a standby later
+    interval: 1m
+    input_series:
+      - {series: 'volstore_services_down{instance="s1"}', values: 1x20}
+      - {series: 'volstore_services_failing{instance="s1"}', values: 1x20}
+      - {series: 'volstore_services_without_standby{instance="s1"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="VolstoreServiceDown"}', value: 1}
+          - {labels: '{alertname="VolstoreServiceFailing"}', value: 1}
+      - expr: count(ALERTS{alertstate="firing", alertname="VolstoreNoStandby"})
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{}', value: 1}
+
   - name: A blocked failover and a fenced host alarm within minutes, and an unfit one later
     interval: 1m
     input_series:

@@ -146,6 +146,30 @@ groups:
           summary: "{{ $value }} nodes are down and keep volumes that no other node can have"
           action: >-
             `volstore operator health` names them; start each again, or make sure that it is off and then fence it
+      - alert: VolstoreServiceDown
+        expr: max(volstore_services_down) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} services of volstore run should run and don't"
+          action: >-
+            `volstore operator health` names each, with the cause and what to do
+      - alert: VolstoreServiceFailing
+        expr: max(volstore_services_failing) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} services of volstore run keep failing"
+          action: >-
+            `volstore operator health` names the last failure and its host; read the log of `volstore run` there
+      - alert: VolstoreNoStandby
+        expr: max(volstore_services_without_standby) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} automatic volumes have no standby that could take them"
+          action: >-
+            `volstore operator health` names them; start `volstore run` on another host, or remove its obstacle
       - alert: VolstoreFailoverBlocked
         expr: max(volstore_failover_blocked) > 0
         for: 1m

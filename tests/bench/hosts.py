@@ -1,20 +1,24 @@
-"""A planned move, and the failover of a host with and without the leader, as `volstore drill` measures them."""
+"""A planned move, and the failover of a host with and without the leader or its storage, as `volstore drill` measures them."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from pathlib import Path
 
 from tests.bench.options import Options
 from tests.bench.report import Row
+from volstore.drill.hosts.rehearsal import rehearse
 from volstore.drill.hosts.scenarios import SCENARIOS
 
 _CASES = {
     "host-failover": "from a host's power cut to the first write on the next",
     "host-failover-leader": "the same, if the host also ran the leader",
+    "host-storage": "from storage that hangs on the holder to the first write on the next",
 }
 
 
@@ -29,9 +33,17 @@ def _drill(scenario: str) -> dict:
     return result
 
 
+def _move_with_address() -> float:
+    """The address is added only in the hosts' own network namespaces. The figure includes the writer's own start."""
+    with tempfile.TemporaryDirectory() as folder:
+        options = ["--address=192.0.2.50/24@eth0"]
+        return asyncio.run(rehearse(SCENARIOS["host-failover"], Path(folder), lambda step: None, options)).planned_move
+
+
 def rows(options: Options) -> Iterator[Row]:
     results = {scenario: _drill(scenario) for scenario in _CASES}
     slower = max(result["planned_move"] for result in results.values())
-    yield Row("a planned move, from the last write to the first; the slower of two", slower, " s", most=1)
+    yield Row("a planned move, from the last write to the first; the slowest of three", slower, " s", most=1)
+    yield Row("the same with an address", _move_with_address(), " s", most=2)
     for scenario, case in _CASES.items():
         yield Row(case, results[scenario]["outage"], " s", most=SCENARIOS[scenario].outage)

@@ -6,9 +6,11 @@ import contextlib
 import fcntl
 import os
 import re
+import shutil
 import socketserver
 import struct
 import subprocess
+import sys
 import threading
 from pathlib import Path
 
@@ -16,9 +18,11 @@ import pytest
 
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import until
+from volstore.drill.hosts import disk as drill_disk
 from volstore.drill.hosts import fence
 
 EXAMPLE = (CHECKOUT / "docs" / "failover.md").read_text().split("\n## Example: PostgreSQL")[1].split("\n## ")[0]
+ADDRESS = "10.0.0.50"
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 
 
@@ -42,9 +46,8 @@ def disk(tmp_path):
         yield image, devices
 
 
-def cut_power(host, image, device):
-    """What the host's ext4 hasn't written is lost, as its page cache would be."""
-    host.link(up=False)
+def shut_down_disk(host, image, device):
+    """What the host's ext4 hasn't written is lost, and each access fails from now on."""
     directory = os.open(f"/proc/{host.pid}/root/srv/pg", os.O_RDONLY | os.O_DIRECTORY)
     try:
         # On any other file system this would stop the machine's own disk.
@@ -53,11 +56,29 @@ def cut_power(host, image, device):
         fcntl.ioctl(directory, EXT4_IOC_SHUTDOWN, struct.pack("I", WITHOUT_FLUSH))
     finally:
         os.close(directory)
-    host.power_cut()
 
 
 @contextlib.contextmanager
-def power_switch(lab):
+def frozen_disk(host, image):
+    """Writes hang on this host. Yields a function that ends them with errors, as the host's power-off must."""
+    freeze = [sys.executable, "-m", drill_disk.__name__, "freeze", f"/proc/{host.pid}/root/srv/pg", image]
+    with subprocess.Popen(freeze, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as freezer:
+        assert freezer.stdout.readline() == drill_disk.FROZEN
+        yield freezer.stdin.close
+
+
+def plug_into_switch(lab, host):
+    """Gives a host a second device, in one segment with the other hosts and the client."""
+    link = f"s{host.number}"
+    lab.in_hub(
+        f"ip link del {link} 2>/dev/null || true; ip link add {link} type veth peer name eth1 netns {host.pid};"
+        f"ip link set {link} master switch up"
+    )
+    host.sh(f"ip addr add 10.0.0.{host.number}/24 dev eth1; ip link set eth1 up")
+
+
+@contextlib.contextmanager
+def power_switch(lab, before_off):
     """Serves the drill's fence program. Yields the names of the hosts that it was asked to turn off."""
     fenced = []
 
@@ -67,6 +88,7 @@ def power_switch(lab):
             (host,) = [one for one in lab.hosts if one.name == name]
             if action == "off":
                 fenced.append(name)
+                before_off.pop(name, lambda: None)()
                 host.power_cut()
             self.wfile.write(fence.ON if host.is_on else fence.OFF)
 
@@ -78,78 +100,115 @@ def power_switch(lab):
             server.shutdown()
 
 
-def test_postgres_keeps_every_commit_through_a_move_and_a_power_cut(disk, lab):
+def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab):
     image, devices = disk
+    if (arping := shutil.which("arping")) is None:
+        pytest.skip("there is no arping")
+    shutil.copy(arping, lab.shared)
     a, b, c = hosts = [lab.host(name, devices=[devices[name]], wait=False) for name in "abc"]
-    for host in hosts:
+    client = lab.host("client", wait=False)
+    lab.in_hub("ip link add switch type bridge; ip link set switch up")
+    unit = block("[Unit]").replace("--health-cmd", "--health-interval 1s --stop-timeout 10s --health-cmd")
+    for host in (*hosts, client):
         host.wait_for_boot()
+        plug_into_switch(lab, host)
+    for host in hosts:
         plugin = f"/opt/volstore/bin/python -m tests.hosts.ext4_plugin {devices[host.name]}"
         host.write("/etc/systemd/system/csi-dir.service.d/ext4.conf", f"[Service]\nExecStart=\nExecStart={plugin}\n")
         program = f"#!/bin/sh\nexec /opt/volstore/bin/python -m {fence.__name__} /srv/shared/power.sock\n"
         host.write("/usr/sbin/fence_lab", program, "755")
-        host.write("/etc/systemd/system/pg.service", block("[Unit]"))
-    a.write("/etc/hosts", "".join(f"{host.address} {host.name}\n" for host in hosts))
+        host.write("/etc/systemd/system/pg.service", unit)
+        host.sh("cp /srv/shared/arping /usr/bin")
     lab.serve_on(hosts)
     lab.join(hosts)
     lab.register("pg")
-    committed = lab.shared / "committed"
+    committed, before_off = lab.shared / "committed", {}
 
     def queue():
         return " ".join(f"{row['NodeName']}:{row['State']}" for row in lab.api("GET", "/v1/standbys"))
 
     def commits():
-        """The rows that the client was told are committed, each with the address of its server."""
+        """The rows that the client was told are committed, each with the name of its server's host."""
         return [line.split("|") for line in committed.read_text().split("\n")[:-1]] if committed.exists() else []
 
-    def serves(host):
-        return sum(address == host.address for _, address in commits()) >= 10
+    def comes_to(host, seconds=120):
+        def serves():
+            return [name for _, name in commits()[-10:]] == [host.name] * 10
 
-    with power_switch(lab) as fenced:
+        until(serves, f"{host.name} commits", seconds)
+        assert [other.name for other in hosts if other.is_on and ADDRESS in other.sh("ip -br addr")] == [host.name]
+
+    def is_back(host, expected):
+        host.boot()
+        plug_into_switch(lab, host)
+        until(lambda: queue() == expected, f"{host.name} is the last standby")
+        until(lambda: not any(row["Obstacle"] for row in lab.api("GET", "/v1/standbys")), "its fence has ended")
+
+    with power_switch(lab, before_off) as fenced:
         for node in lab.api("GET", "/v1/nodes"):
             device = {"Program": "fence_lab", "Options": {"plug": node["Name"]}}
             lab.api("PUT", f"/v1/node/{node['ID']}/fence-device", device)
         a.sh("volstore volume failover pg automatic")
         a.sh(block("volstore run pg"))
+        assert "own address on eth1" in a.run("volstore run --address 10.0.0.1/24 pg - -- true").stdout
         for host in hosts:
             host.sh("systemctl enable --now pg")
             until(lambda host=host: f"{host.name}:" in queue(), f"{host.name} is in the queue")
         until(lambda: a.run("pg_isready").returncode == 0, "PostgreSQL runs on a")
         assert queue() == "a:holding b:waiting c:waiting"
         assert b.sh("systemctl show -P StatusText pg; systemctl is-active pg") == "standby: pg is on node a\nactive\n"
-        assert a.sh("stat -fc %T /srv/pg; stat -c %U /proc/$(head -1 /srv/pg/data/postmaster.pid)").split() == [
-            "ext2/ext3",
-            "postgres",
-        ]
+        postmaster = "$(head -1 /srv/pg/data/postmaster.pid)"
+        assert a.sh(f"stat -fc %T /srv/pg; stat -c %U /proc/{postmaster}").split() == ["ext2/ext3", "postgres"]
 
         psql = f"PGPASSWORD=secret {block('psql').strip()} -qAt"
-        a.sh("runuser -u postgres -- psql -c \"create user app password 'secret'\" -c 'create database app owner app'")
-        a.sh(f"{psql} -c 'create table orders (id serial primary key)'")
-        insert = "insert into orders default values returning id, inet_server_addr()"
-        # A session whose server has lost its power would wait for TCP's time-out.
-        client = (
-            f"while :; do echo '{insert} \\watch 0.05' | timeout 3 env {psql} >> /srv/shared/committed; sleep 0.2; done"
+        host_name = (
+            "create function host() returns text security definer return trim(pg_read_file('/etc/hostname'), E'\\n')"
         )
-        a.write("/root/client", client)
-        a.sh("systemd-run --quiet --unit client sh /root/client")
-        until(lambda: serves(a), "a commits")
+        a.sh("runuser -u postgres -- psql -c \"create user app password 'secret'\" -c 'create database app owner app'")
+        a.sh(f'runuser -u postgres -- psql app -c "{host_name}"')
+        client.sh(f"{psql} -c 'create table orders (id serial primary key)'")
+        insert = "insert into orders default values returning id, host()"
+        # A session whose server has lost its power would wait for TCP's time-out.
+        session = f"echo '{insert} \\watch 0.05' | timeout 3 env {psql} >> /srv/shared/committed"
+        client.write("/root/client", f"while :; do {session}; sleep 0.2; done")
+        client.sh("systemd-run --quiet --unit client sh /root/client")
+        comes_to(a)
 
-        assert a.sh("volstore volume move pg b") == 'Volume "pg" is on node b\n'
-        until(lambda: serves(b), "b commits")
+        assert a.sh("volstore volume move pg b").endswith('Volume "pg" is on node b\n')
+        comes_to(b)
         assert queue() == "b:holding c:waiting a:waiting"
         assert "database system is shut down" in a.journal("pg")
         assert a.run("test -e /srv/pg").returncode == 1
 
-        cut_power(b, image, devices["b"])
-        until(lambda: serves(c), "c commits", 120)
-        assert fenced == ["b"]
-        assert "automatic recovery in progress" in c.journal("pg")
+        until(lambda: "health check passes" in b.journal("pg"), "the start period is over")
+        b.sh(f"kill -STOP {postmaster}")
+        comes_to(c)
+        assert "stopping the command: its health check" in b.journal("pg")
 
-        b.boot()
-        until(lambda: queue() == "c:holding a:waiting b:waiting", "b is the last standby")
-        until(lambda: not any(row["Obstacle"] for row in lab.api("GET", "/v1/standbys")), "its fence has ended")
-        a.sh("systemctl stop client")
-        stored = set(a.sh(f"{psql} -c 'select id from orders'").split())
+        c.sh("systemctl kill --kill-whom=main -s KILL pg")
+        comes_to(a)
+        until(lambda: queue() == "a:holding b:waiting c:waiting", "c is the last standby")
+
+        shut_down_disk(a, image, devices["a"])
+        comes_to(b)
+        until(lambda: queue() == "b:holding c:waiting a:waiting", "a is the last standby")
+        assert fenced == []
+
+        with frozen_disk(b, image) as before_off["b"]:
+            comes_to(c, 180)
+        assert fenced == ["b"]
+        is_back(b, "c:holding a:waiting b:waiting")
+
+        c.link(up=False)
+        shut_down_disk(c, image, devices["c"])
+        c.power_cut()
+        comes_to(a, 180)
+        assert "automatic recovery in progress" in a.journal("pg")
+        is_back(c, "a:holding b:waiting c:waiting")
+
+        client.sh("systemctl stop client")
+        stored = set(client.sh(f"{psql} -c 'select id from orders'").split())
         told = [id for id, _ in commits()]
         assert len(set(told)) == len(told)
         assert set(told) <= stored
-        assert fenced == ["b"]
+        assert fenced == ["b", "c"]

@@ -41,7 +41,6 @@ def test_a_container_follows_its_volume(lab):
 
     for host in (a, b):
         host.engine("podman")
-        host.sh("podman volume create --driver volstore db1")
         command = example.replace("mydb", f"bb sh /data/writer {host.name}")
         host.write("/etc/systemd/system/mydb.service", UNIT.format(command=command))
         start(host)

@@ -40,8 +40,8 @@ import volstore.core.nodes.removal
 import volstore.core.refused.commands
 import volstore.core.schedules.commands
 import volstore.core.standbys.commands
-import volstore.core.turns.commands
 import volstore.core.standbys.services
+import volstore.core.turns.commands
 import volstore.core.usage.commands
 import volstore.core.volumes.commands  # noqa: F401
 from volstore.core.acl.rows import Caller

@@ -37,8 +37,8 @@ from volstore.api.failover.work import fencing_view, secrets_in
 from volstore.api.lifecycle import work as lifecycle
 from volstore.api.lifecycle.operations import OperationView, named_view
 from volstore.api.lifecycle.work import some_node
-from volstore.api.turns import ticket_views
 from volstore.api.standbys import service_work
+from volstore.api.turns import ticket_views
 from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import Rights
 from volstore.core.attachments.commands import CancelOperation, FenceNodeV3, ReportAttachmentsV2, ReportOutcomeV5

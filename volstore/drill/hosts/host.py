@@ -43,6 +43,11 @@ class Host:
         spaces = f"/proc/{self._init.pid}/ns"
         return ["nsenter", f"--mount={spaces}/mnt", f"--net={spaces}/net", f"--pid={spaces}/pid_for_children"]
 
+    def from_outside(self, path: str) -> Path:
+        """How the drill reaches a path of this host."""
+        assert self._init is not None
+        return Path(f"/proc/{self._init.pid}/root{path}")
+
     async def power_on(self) -> None:
         """Raises TargetError."""
         unshare = ("unshare", "--mount", "--propagation=private", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -57,14 +62,14 @@ class Host:
         if (said := await self._init.stdout.readline()) != b"on\n":
             raise TargetError(f"host {self.name} could not be made: {said.decode(errors='replace').strip()}")
 
-    async def start(self, program: str, *arguments: str) -> None:
-        """Run `volstore` with these arguments until the power is cut."""
+    async def start(self, program: str, *arguments: str, module: str = "volstore") -> None:
+        """Run a module with these arguments until the power is cut."""
         inherited = {
             name: text for name, text in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_", "NOTIFY_"))
         }
         with self.log(program).open("ab") as log:
             self._programs[program] = await asyncio.create_subprocess_exec(
-                *(*self.inside, *PYTHON, "volstore", *arguments),
+                *(*self.inside, *PYTHON, module, *arguments),
                 stdin=asyncio.subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

@@ -6,26 +6,28 @@ import asyncio
 import contextlib
 import json
 import shlex
+import shutil
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 from volstore.drill.exchange import Exchange
-from volstore.drill.hosts import fence, records, writer
+from volstore.drill.hosts import disk, fence, records, writer
 from volstore.drill.hosts.host import PYTHON, Host
 from volstore.drill.hosts.scenarios import HostScenario
 from volstore.drill.record import Check
 from volstore.drill.targets.cleanup import Place, remove_leftovers
 from volstore.drill.targets.local import HTTP_PORT, RAFT_PORT, START_WITHIN
 from volstore.drill.targets.local_server import LocalServer
-from volstore.drill.targets.namespaces import CLIENTS, Network
+from volstore.drill.targets.namespaces import CLIENTS, Network, run
 from volstore.drill.targets.target import Access, TargetError, TargetServer
 
 T = TypeVar("T")
 
 HOSTS = ("h1", "h2", "h3")
 _VOLUME = "drill"
+_PATH = "/run/volume"
 _FENCE_PROGRAM = "fence_drill"
 _LOOK_EVERY = 0.1
 _WRITES_SECONDS = 2.0
@@ -51,32 +53,37 @@ class HostResult(NamedTuple):
         return all(check.passed for check in self.checks)
 
 
-async def rehearse(scenario: HostScenario, logs: Path, tell: Callable[[str], None]) -> HostResult:
-    """`tell` gets each step in words. Raises TargetError if the drill can't run."""
+async def rehearse(
+    scenario: HostScenario, logs: Path, tell: Callable[[str], None], run_options: Sequence[str] = ()
+) -> HostResult:
+    """`tell` gets each step in words. `run_options` are given to `volstore run`. Raises TargetError if the drill can't run."""
     remove_leftovers()
-    fleet = _Fleet(logs)
+    fleet = _Fleet(logs, on_image=scenario.loses_storage)
     async with fleet.started():
         tell(f"hosts {', '.join(HOSTS)} each run a server and a node agent")
         leader = await fleet.leader()
         victim = leader if scenario.leads else next(name for name in HOSTS if name != leader)
         first = next(name for name in HOSTS if name != victim)
-        await fleet.run_service(first)
+        await fleet.run_service(first, run_options)
         tell(f"{first} writes, and the others are its standbys")
         planned_move = await fleet.move(first, victim)
         tell(f"moved to {victim}: {planned_move:.2f} s from the last record on {first} to the first there")
         if (await fleet.leader() == victim) != scenario.leads:
             raise TargetError("the leader changed before the fault, so this machine is too busy: repeat the drill")
         began = time.monotonic()
-        await fleet.break_host(victim, survives=scenario.survives)
-        tell(f"{victim} has lost its {'network' if scenario.survives else 'power'}")
+        if scenario.loses_storage:
+            await fleet.freeze_storage(victim)
+            tell(f"the storage of {victim} hangs")
+        else:
+            await fleet.break_host(victim, survives=scenario.survives)
+            tell(f"{victim} has lost its {'network' if scenario.survives else 'power'}")
         while (outage := records.outage(fleet.synced(), victim, began)) is None:
             if time.monotonic() > began + _PATIENCE * scenario.outage:
                 break
             await asyncio.sleep(_LOOK_EVERY)
         await asyncio.sleep(_WRITES_SECONDS)
         fenced = sorted(fleet.fenced)
-        await fleet.power_off()
-        synced, stored = fleet.synced(), fleet.stored()
+        synced, stored = await fleet.last_records()
     proof = Check("only its host was fenced", fenced == [victim], f"turned off: {', '.join(fenced) or 'none'}")
     return HostResult(
         scenario=scenario.name,
@@ -91,12 +98,15 @@ async def rehearse(scenario: HostScenario, logs: Path, tell: Callable[[str], Non
 
 
 class _Fleet:
-    """The hosts, with default settings. The volume is a directory that all of them see. Methods raise TargetError."""
+    """The hosts, with default settings. The volume is a directory that all of them see, or, `on_image`, an ext4 in a
+    file. Methods raise TargetError."""
 
-    def __init__(self, logs: Path) -> None:
+    def __init__(self, logs: Path, *, on_image: bool) -> None:
         self._logs = logs.resolve()
         self._place = Place()
         self._folder = self._place.folder.resolve()
+        self._image = self._folder / "disk.img" if on_image else None
+        self._freezers: dict[str, asyncio.subprocess.Process] = {}
         self._network = Network(HOSTS)
         self._hosts = {name: Host(name, self._network.inside(name), self._logs) for name in HOSTS}
         self._urls = [f"http://{self._network.address(name)}:{HTTP_PORT}" for name in HOSTS]
@@ -122,6 +132,10 @@ class _Fleet:
 
     async def _boot(self) -> None:
         (self._folder / "disks" / _VOLUME).mkdir(parents=True)
+        if self._image is not None:
+            if missing := [name for name in ("mkfs.ext4", "losetup") if shutil.which(name) is None]:
+                raise TargetError(f"this drill makes a disk, and there is no program {missing[0]}")
+            await run(["mkfs.ext4", "-q", str(self._image), "64M"])
         program = self._folder / "fences" / _FENCE_PROGRAM
         program.parent.mkdir(mode=0o700)
         program.write_text(f"#!/bin/sh\nexec {shlex.join([*PYTHON, fence.__name__, f'{self._folder}/power.sock'])}\n")
@@ -136,7 +150,10 @@ class _Fleet:
             server = LocalServer(TargetServer(name, url), own, own / "data", host.log("server"), settings, host.inside)
             self._servers.append(server)
             await server.start()
-            await host.start("plugin", "plugin", "dir", f"{self._folder}/disks", "--shared")
+            if self._image is None:
+                await host.start("plugin", "plugin", "dir", f"{self._folder}/disks", "--shared")
+            else:
+                await host.start("plugin", "serve", f"{self._folder}/disks", str(self._image), module=disk.__name__)
         await self._until(self._leader, "no leader was elected")
         for name, host in self._hosts.items():
             await host.start(
@@ -160,7 +177,7 @@ class _Fleet:
         await self._ask("PUT", f"/v1/volume/csi/{_VOLUME}", {"Volumes": [{**volume, "RequestedCapabilities": modes}]})
         await self._ask("PUT", f"/v1/volume/csi/{_VOLUME}/failover", {"Failover": "automatic"})
 
-    async def run_service(self, first: str) -> None:
+    async def run_service(self, first: str, options: Sequence[str]) -> None:
         """Start it on all hosts, and wait until `first` writes and the others stand by."""
 
         async def all_are_queued() -> bool:
@@ -168,7 +185,7 @@ class _Fleet:
 
         for name in sorted(HOSTS, key=lambda name: name != first):
             command = (*PYTHON, writer.__name__, name, f"{self._folder}/synced")
-            await self._hosts[name].start("run", "run", _VOLUME, "/run/volume", "--", *command)
+            await self._hosts[name].start("run", "run", *options, _VOLUME, _PATH, "--", *command)
             await self._writes(first)
         await self._until(all_are_queued, "the standbys haven't joined")
 
@@ -187,8 +204,26 @@ class _Fleet:
         if not survives:
             await self._hosts[name].power_off()
 
+    async def freeze_storage(self, name: str) -> None:
+        self._freezers[name] = freezer = await asyncio.create_subprocess_exec(
+            *(*PYTHON, disk.__name__, "freeze", self._hosts[name].from_outside(_PATH), str(self._image)),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+            start_new_session=True,
+        )
+        assert freezer.stdout is not None
+        if (said := await freezer.stdout.readline()) != disk.FROZEN:
+            raise TargetError(f"the disk of {name} could not be frozen: {said.decode(errors='replace').strip()}")
+
+    async def _switch_off(self, name: str) -> None:
+        if (freezer := self._freezers.get(name)) is not None and freezer.stdin is not None:
+            freezer.stdin.close()
+            await asyncio.gather(freezer.wait(), self._hosts[name].power_off())
+        await self._hosts[name].power_off()
+
     async def power_off(self) -> None:
-        await asyncio.gather(*(host.power_off() for host in self._hosts.values()))
+        await asyncio.gather(*map(self._switch_off, self._hosts))
         await asyncio.gather(*(server.ended() for server in self._servers if server.process is not None))
 
     async def _switch(self, reader: asyncio.StreamReader, answer: asyncio.StreamWriter) -> None:
@@ -198,14 +233,19 @@ class _Fleet:
             if (host := self._hosts.get(name)) is not None:
                 if action == "off":
                     self.fenced.add(name)
-                    await host.power_off()
+                    await self._switch_off(name)
                 answer.write(fence.ON if host.is_on else fence.OFF)
 
     def synced(self) -> list[records.Record]:
         return records.read(self._folder / "synced")
 
-    def stored(self) -> list[records.Record]:
-        return records.read(self._folder / "disks" / _VOLUME / writer.RECORDS)
+    async def last_records(self) -> tuple[list[records.Record], list[records.Record]]:
+        """The records that were synced, and those that the volume has. An image is read on the host that wrote last."""
+        if self._image is None:
+            await self.power_off()
+            return self.synced(), records.read(self._folder / "disks" / _VOLUME / writer.RECORDS)
+        synced = self.synced()
+        return synced, records.read(self._hosts[synced[-1].host].from_outside(_PATH) / writer.RECORDS)
 
     async def leader(self) -> str:
         return await self._until(self._leader, "there is no leader")

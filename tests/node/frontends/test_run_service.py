@@ -1,0 +1,166 @@
+"""`volstore run` looks after a whole service: checks, hooks, several volumes, and waits that must end."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+import subprocess
+import sys
+
+import msgspec
+import pytest
+
+from tests.csi.driver import Fault
+from tests.csi.world import needs_root, until
+from tests.node.frontends.test_run import pair, service  # noqa: F401  # fixtures
+
+pytestmark = [needs_root, pytest.mark.slow]
+# ruff: noqa: F811
+
+QUICK = ("--health-interval=0.1s", "--health-retries=2", "--health-timeout=30s")
+
+
+def problems(service):
+    found = service.fleet.ask("GET", f"/v1/volume/csi/{service.volume}/problems")
+    return {problem["Kind"]: problem["Text"] for problem in found}
+
+
+@contextlib.contextmanager
+def shell_in(directory):
+    with subprocess.Popen(["sleep", "300"], cwd=directory) as shell:
+        try:
+            yield
+        finally:
+            shell.kill()
+
+
+def test_a_failing_check_hands_over_between_the_hooks_and_a_slow_start_is_no_failure(pair, service, tmp_path):
+    a, b = pair
+    log, well = tmp_path / "log", tmp_path / "well"
+    hooks = (f"--on-start=echo up $VOLSTORE_VOLUME >> {log}", f"--on-stop=echo down >> {log}")
+    up = f"up {service.volume}"
+    run = service.start(a, *QUICK, *hooks, f"--health-cmd=test -e {well} || ! echo no database")
+    until(lambda: "hasn't passed yet" in service.errors(), service.errors)
+    service.start(b)
+    service.reaches("a:holding b:waiting", up, "a starts")
+    well.touch()
+    until(lambda: "check passes" in service.errors(), service.errors)
+    well.unlink()
+    service.reaches("b:holding a:waiting", up, "a starts", "a stops", "down", "b starts")
+    assert "its health check exited with 1: no database" in service.errors()
+    assert run.poll() is None
+
+
+def test_a_service_that_fails_everywhere_backs_off_and_is_a_problem(pair, service):
+    for host in pair:
+        service.start(host, "--on-start=exit 4")
+    until(lambda: "starts again after a pause" in service.errors(), service.errors)
+    assert "--on-start exited with 4" in problems(service)["service-failing"]
+    assert service.log() == []
+
+
+@pytest.mark.parametrize("path", [None, "-"])
+def test_a_shell_in_the_volume_lets_the_service_start_again_in_place(pair, service, path, tmp_path):
+    a, b = pair
+    script = f'echo "$VOLSTORE_PATH" > {tmp_path}/where; until [ -e {tmp_path}/crash ]; do sleep 0.05; done; exit 9'
+    first = service.start(a, path=path, command=["sh", "-c", script])
+    where = until(lambda: (tmp_path / "where").exists() and (tmp_path / "where").read_text().strip(), service.errors)
+    if "gets no cgroup" in service.errors():
+        pytest.skip("there is no cgroup v2 to write to")
+    service.start(b)
+    service.reaches("a:holding b:waiting")
+    with shell_in(where):
+        (tmp_path / "crash").touch()
+        assert first.wait(60) == 9
+        assert "sleep[" in service.errors()
+        service.start(a, path=path)
+        service.reaches("a:holding b:waiting", "a starts")
+        moved = service.volstore("volume", "move", "--wait=3s", service.volume, "b")
+        assert (moved.returncode, "Waiting: " in moved.stderr) == (1, True), moved.stderr
+    service.reaches("b:holding a:waiting", "a starts", "a stops", "b starts")
+
+
+def test_a_service_that_ends_while_no_server_answers_starts_again_in_place(pair, service):
+    a, b = pair
+    first = service.start(a, command=["sh", "-c", "trap 'exit 9' USR1; echo on >&2; while :; do sleep 0.05; done"])
+    until(lambda: "\non" in service.errors(), service.errors)
+    service.start(b)
+    service.reaches("a:holding b:waiting")
+    service.fleet.servers[0].kill()
+    try:
+        first.send_signal(signal.SIGUSR1)
+        assert first.wait(60) == 9
+        service.start(a)
+        until(lambda: service.log() == ["a starts"], service.errors)
+    finally:
+        service.fleet.serve()
+    service.reaches("a:holding b:waiting", "a starts")
+
+
+def test_a_standby_whose_mount_fails_leaves_its_turn_to_the_next(pair, service):
+    a, b = pair
+    a.driver_settings.faults.write_bytes(msgspec.json.encode([Fault(call="NodeStageVolume", kind="fails", times=999)]))
+    try:
+        service.start(a)
+        service.reaches("a:holding")
+        service.start(b)
+        service.reaches("b:holding a:waiting", "b starts")
+    finally:
+        a.driver_settings.faults.write_text("[]")
+    assert "can't be mounted here, so node b gets its turn" in service.errors()
+
+
+def test_several_volumes_are_taken_together_or_not_at_all(pair, service):
+    a, b = pair
+    service.fleet.volume(second := f"{service.volume}-wal")
+    b.mount(volume=second)
+    for host, queue in zip(pair, ("a:waiting", "a:waiting b:waiting"), strict=True):
+        service.start(host, f"--volume={second}:{host.user}/wal", "--on-start=test -e $VOLSTORE_PATH_2/data")
+        service.reaches(queue)
+    assert not a.holds(service.volume)
+    b.unmount(volume=second)
+    service.reaches("a:holding b:waiting", "a starts")
+    assert service.volstore("volume", "move", second, "b").returncode == 0
+    service.reaches("b:holding a:waiting", "a starts", "a stops", "b starts")
+    assert (a.holds(second), b.holds(second)) == (False, True)
+
+
+def test_a_run_that_has_stood_still_asks_before_its_command_goes_on(pair, service):
+    a = pair[0]
+    run = service.start(a)
+    service.reaches("a:holding", "a starts")
+    subprocess.run(["sh", "-c", f"kill -STOP {run.pid}; sleep 5.5; kill -CONT {run.pid}"], check=True)
+    until(lambda: "running" in service.errors().partition("the command is frozen")[2], service.errors)
+    run.send_signal(signal.SIGHUP)
+    service.reaches("a:holding", "a starts", "a reloads")
+
+
+@pytest.mark.parametrize(
+    ("option", "said"),
+    [
+        ("--health-retries=2", "--health-retries needs --health-cmd"),
+        ("--health-cmd= ", "must not be empty"),
+        ("--on-stop=echo 'open", "--on-stop is no command for sh"),
+        ("--storage-timeout=10ms", "at least 1s"),
+        ("--address=10.0.0.50", "with the length of its prefix"),
+        ("--address=10.0.0.255/24", "can't be the address of a service"),
+        ("--volume=w", "write VOLUME:PATH"),
+        ("--volume=v:/srv/other", "only once"),
+        ("--volume=w:/srv/v/wal", "/srv/v/wal is in /srv/v"),
+    ],
+)
+def test_a_bad_option_is_refused_before_the_node_agent_is_asked(option, said, tmp_path):
+    command = [
+        sys.executable,
+        "-m",
+        "volstore",
+        "run",
+        f"--socket={tmp_path}/none",
+        option,
+        "v",
+        "/srv/v",
+        "--",
+        "true",
+    ]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert (done.returncode, said in done.stderr) == (2, True), done.stderr
