@@ -1,4 +1,4 @@
-"""A planned move, and the failover of a host with and without the leader or its storage, as `volstore drill` measures them."""
+"""A planned move, and the failover from a dead host or from dead storage, as `volstore drill` measures them."""
 
 from __future__ import annotations
 

@@ -86,6 +86,7 @@ def test_a_service_that_ends_while_no_server_answers_starts_again_in_place(pair,
     until(lambda: "\non" in service.errors(), service.errors)
     service.start(b)
     service.reaches("a:holding b:waiting")
+    earlier = service.fleet.ask("GET", "/v1/standbys", volume_id=service.volume)[0]["CreateIndex"]
     service.fleet.servers[0].kill()
     try:
         first.send_signal(signal.SIGUSR1)
@@ -94,6 +95,12 @@ def test_a_service_that_ends_while_no_server_answers_starts_again_in_place(pair,
         until(lambda: service.log() == ["a starts"], service.errors)
     finally:
         service.fleet.serve()
+
+    def has_joined():
+        rows = service.fleet.ask("GET", "/v1/standbys", volume_id=service.volume)
+        return rows[0]["NodeName"] == "a" and rows[0]["CreateIndex"] > earlier
+
+    until(has_joined, service.queue)
     service.reaches("a:holding b:waiting", "a starts")
 
 
@@ -104,10 +111,10 @@ def test_a_standby_whose_mount_fails_leaves_its_turn_to_the_next(pair, service):
         service.start(a)
         service.reaches("a:holding")
         service.start(b)
-        service.reaches("b:holding a:waiting", "b starts")
+        until(lambda: "can't be mounted here, so node b gets its turn" in service.errors(), service.errors)
     finally:
-        a.driver_settings.faults.write_text("[]")
-    assert "can't be mounted here, so node b gets its turn" in service.errors()
+        a.driver_settings.faults.write_text("[]")  # both hosts' drivers read this file
+    service.reaches("b:holding a:waiting", "b starts")
 
 
 def test_several_volumes_are_taken_together_or_not_at_all(pair, service):

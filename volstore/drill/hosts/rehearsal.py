@@ -56,7 +56,9 @@ class HostResult(NamedTuple):
 async def rehearse(
     scenario: HostScenario, logs: Path, tell: Callable[[str], None], run_options: Sequence[str] = ()
 ) -> HostResult:
-    """`tell` gets each step in words. `run_options` are given to `volstore run`. Raises TargetError if the drill can't run."""
+    """`tell` gets each step in words. `run_options` are given to `volstore run`.
+
+    Raises TargetError if the drill can't run."""
     remove_leftovers()
     fleet = _Fleet(logs, on_image=scenario.loses_storage)
     async with fleet.started():

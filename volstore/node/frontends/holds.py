@@ -209,6 +209,7 @@ class Holds:
             yield
         finally:
             self._unuse(allocation_id)
+            self._changed.set()
 
     def _unuse(self, allocation_id: str) -> None:
         self._uses[allocation_id] -= 1
