@@ -100,6 +100,7 @@ def power_switch(lab, before_off):
             server.shutdown()
 
 
+@pytest.mark.timeout(900)
 def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab):
     image, devices = disk
     if (arping := shutil.which("arping")) is None:

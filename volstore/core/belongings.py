@@ -121,6 +121,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     ),
     OfVolume("schedules", Compared("schedule", lambda state: map(_schedule_as_set, state.schedules), _by_id), None),
     OfVolume("volume_facts", Compared("volume's facts", lambda state: state.facts, _by_id), _remove_facts),
+    OfVolume("services", None, remove=None),
     OfNamespace(
         "volume-snapshots",
         Compared("volume snapshot", lambda state: state.lifecycle.snapshots, lambda row: f"{row.namespace}/{row.name}"),
