@@ -137,7 +137,10 @@ class ReadWork(Struct, frozen=True):
         }
         shown |= secrets_in(view.fencing)
         view.operations.extend(lifecycle.assigned(state, host.id))
-        shown |= {f"{one.namespace}/{one.volume_id}" for one in state.lifecycle.assigned_to(host.id) if one.secrets}
+        for operation in state.lifecycle.assigned_to(host.id):
+            options = operation.volume.mount_options if operation.volume is not None else None
+            if operation.secrets or (options is not None and options.mount_flags):
+                shown.add(f"{operation.namespace}/{operation.volume_id}")
         if shown:
             self.audited.concerns(sorted(shown))
             await self.audited.attempted()

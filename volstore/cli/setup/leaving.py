@@ -85,7 +85,9 @@ def node_leaving(machine: Machine, settings: NodeSettings) -> Step | None:
         try:
             warnings = client.put(f"{path}/remove", None)["Warnings"]
         except ClientError as error:
-            raise CannotLeave(f"the cluster doesn't remove this node: {error}") from None
+            is_old = isinstance(error, HttpError) and error.status in (404, 405)
+            cause = "its servers must have version 0.3.0 for that" if is_old else str(error)
+            raise CannotLeave(f"the cluster doesn't remove this node: {cause}") from None
         for warning in warnings:
             complain(f"Warning: {warning}")
 
