@@ -124,6 +124,47 @@ def test_a_volume_is_created_grown_copied_and_deleted(page: Page, host: Host) ->
         expect(page.locator(".events li").first).to_contain_text(line)
 
 
+def test_a_volume_is_protected_reverted_deleted_and_restored(page: Page, host: Host) -> None:
+    state, head = page.locator(".head p"), page.locator(".head")
+    send(host.url, "class/safe", {"PluginID": "nvme", "DefaultSize": GIB, "KeepDeleted": "24h"})
+    host.create("orders", "safe")
+    page.goto("#/volumes/default/orders")
+    press(head, "Protect")
+    press(page, "Protect it")
+    expect(head.get_by_role("button", name="Delete")).to_have_attribute("aria-disabled", "true")
+    press(head, "Unprotect")
+    press(page, "Lift the protection")
+
+    press(page, "Take snapshot")
+    submit(page, {"Name": "friday"})
+    host.answer()
+    press(card(page, "Snapshots"), "Revert")
+    submit(page, {"Type orders": "orders"})
+    expect(state).to_have_text("Being reverted")
+    host.answer()
+    expect(card(page, "Former disks")).to_contain_text(re.compile("reverted.*In the bin"))
+    fits_everybody(page, "reverted")
+
+    press(head, "Delete")
+    expect(page.get_by_role("dialog")).to_contain_text("It stays in the bin for 1d")
+    submit(page, {"Type orders": "orders"})
+    expect(state).to_contain_text("it can be restored")
+    page.goto("#/bin?search=orders")
+    expect(page.locator("tbody tr")).to_have_count(2)
+    fits_everybody(page, "bin")
+    press(page.get_by_role("row", name="deleted"), "Restore")
+    submit(page, {"Volume ID": "orders"})
+    expect(card(page, "History")).to_contain_text("restored")
+
+    press(card(page, "Former disks"), "Delete")
+    page.get_by_label("Despite its snapshots").check()
+    submit(page, {"Type orders": "orders"})
+    expect(card(page, "Former disks")).to_contain_text("Being destroyed")
+    expect(state).not_to_contain_text("Being deleted")
+    host.answer()
+    expect(card(page, "Former disks")).to_have_count(0)
+
+
 def test_an_operation_is_cancelled_and_its_leak_stands_out_until_it_is_dismissed(page: Page, host: Host) -> None:
     send(host.url, "volume/csi/stuck/create?detach=true", {"Volumes": [{"ID": "stuck", "Class": "fast"}]})
     page.goto("#/operations")

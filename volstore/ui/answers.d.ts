@@ -326,6 +326,27 @@ export interface VolumeClass {
   Failover: string
   DeleteOnRemove: boolean
   SnapshotSchedule: { Every: string; Keep: string } | null
+  KeepDeleted: string
+  Protected: boolean
+}
+
+export interface Facts {
+  Protected: boolean
+  KeepDeleted: string
+}
+
+export interface KeptVolume {
+  ID: string
+  Namespace: string
+  PluginID: string
+  ExternalID: string
+  Why: string
+  InBin: boolean
+  Protected: boolean
+  Time: number
+  DestroyTime: number
+  Error: string
+  OperationID: string
 }
 
 export interface Usage {

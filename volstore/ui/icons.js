@@ -9,6 +9,7 @@ const STROKES = {
     'M3 4.2C3 3 5.2 2.2 8 2.2s5 .8 5 2-2.2 2-5 2-5-.8-5-2Zm0 0v7.6c0 1.2 2.2 2 5 2s5-.8 5-2V4.2M3 8c0 1.2 2.2 2 5 2s5-.8 5-2',
   hostVolumes: 'M2 9l2-5.5h8L14 9v3.5H2V9Zm0 0h12M4.5 10.8h.01',
   snapshots: 'M2 5h2.8L6 3h4l1.2 2H14v8H2V5Zm6 6a2.2 2.2 0 1 0 0-4.4A2.2 2.2 0 0 0 8 11Z',
+  bin: 'M2.5 4.5h11M6 4.5v-2h4v2M4 4.5l.7 9h6.6l.7-9M6.7 7v4M9.3 7v4',
   classes: 'M2.5 2.5H8l5.5 5.5L8 13.5 2.5 8V2.5Zm3 3h.01',
   failover: 'M8 2v6M4.8 4.2a5.2 5.2 0 1 0 6.4 0',
   holders: 'M2 2.5h4v4H2zM2 9.5h4v4H2zM10 6h4v4h-4zM6 4.5h2.5v7H6M8.5 8H10',

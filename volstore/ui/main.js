@@ -3,6 +3,7 @@
 import { open } from './shell.js'
 import { accessPage } from './pages/access.js'
 import { allocation, allocations } from './pages/allocations.js'
+import { bin } from './pages/bin.js'
 import { classes, volumeClass } from './pages/classes.js'
 import { events } from './pages/events.js'
 import { failover } from './pages/failover.js'
@@ -23,6 +24,7 @@ open([
   { name: 'volumes', icon: 'volumes', title: 'Volumes', page: volumes, one: volume },
   { name: 'host-volumes', icon: 'hostVolumes', title: 'Host volumes', page: hostVolumes, one: hostVolume },
   { name: 'snapshots', icon: 'snapshots', title: 'Snapshots', page: snapshots },
+  { name: 'bin', icon: 'bin', title: 'Bin', page: bin },
   { name: 'classes', icon: 'classes', title: 'Classes', page: classes, one: volumeClass },
   { name: 'holders', icon: 'holders', title: 'Who holds what', page: holders },
   { name: 'plugins', icon: 'plugins', title: 'Plugins', page: plugins, one: plugin },

@@ -20,6 +20,7 @@ const REFUSED = 30_000
 const OF_VOLUMES = ['CSIVolume', 'VolumeOperation', 'VolumeSnapshot', 'SnapshotSchedule', 'Standby']
 const TOPICS = [
   ['*'],
+  [...OF_VOLUMES, 'KeptVolume', 'VolumeFacts', 'Allocation', 'CSIPlugin', 'Node', 'Fence', 'FenceDevice', 'Namespace'],
   [...OF_VOLUMES, 'Allocation', 'CSIPlugin', 'Node', 'Fence', 'FenceDevice', 'Namespace'],
   [...OF_VOLUMES, 'Allocation'],
   OF_VOLUMES,

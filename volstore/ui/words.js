@@ -97,7 +97,7 @@ export function requestedSize(least, most) {
 }
 
 /** A duration in Go's notation, shorter: 168h0m0s is 7d. @param {string} text */
-function period(text) {
+export function period(text) {
   const plain = text.replace(/(?<=[hm])0[ms]/g, '')
   const hours = /^\d+h$/.test(plain) ? parseInt(plain) : 1
   return hours % 24 ? plain : `${hours / 24}d`

@@ -8,7 +8,7 @@ import { action } from '../parts/action.js'
 import { listing } from '../parts/listing.js'
 import { dash, dotted, facts, head, modes, section, settings } from '../parts/pieces.js'
 import { lifecycleDenialInAll } from '../rights.js'
-import { bytes, counted, scheduleInWords } from '../words.js'
+import { bytes, counted, period, scheduleInWords } from '../words.js'
 import { create } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').VolumeClass} VolumeClass */
@@ -85,6 +85,11 @@ function draw({ found, denied }) {
           ['Root directory', root.filter(Boolean).join(', ')],
           ['Snapshots', scheduleInWords(found.SnapshotSchedule) || 'no schedule'],
           ['Failover', found.Failover],
+          [
+            'Deleted volumes',
+            found.KeepDeleted ? `stay in the bin for ${period(found.KeepDeleted)}` : 'are destroyed at once',
+          ],
+          ['Protected', found.Protected && 'yes, with its volumes'],
           ['Name prefix', found.Prefix],
           ['Docker, podman', `removing a volume there ${found.DeleteOnRemove ? 'deletes' : 'keeps'} its disk`],
           ['Secrets', found.SecretKeys.join(', ')],

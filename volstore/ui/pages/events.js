@@ -22,6 +22,8 @@ const UUIDS = /(?<=node )[0-9a-f-]{36}/g
 
 /** @param {Event} event */
 const ofVolume = ({ Namespace, about }) => ({ name: about.VolumeID, at: ['volumes', Namespace, about.VolumeID] })
+/** The key is the namespace, the volume's ID, and maybe more. @param {Event} event */
+const inKey = (event) => ofVolume({ ...event, about: { VolumeID: event.Key.split('/')[1] } })
 /** @param {Event} event */
 const ofNode = ({ about }) => ({ name: about.NodeName || short(about.NodeID), at: ['nodes', about.NodeID] })
 /** @param {string} list @returns {(event: Event) => Subject} */
@@ -71,6 +73,18 @@ const TOPICS = {
       const { Every, Keep } = event.about
       return `snapshots ${(!isRemoval(event) && scheduleInWords({ Every, Keep })) || 'have no schedule'}`
     },
+  },
+  KeptVolume: {
+    label: 'Bin',
+    sign: 'bin',
+    subject: inKey,
+    words: (event) => `its disk is ${isRemoval(event) ? 'no longer kept' : event.Summary}`,
+  },
+  VolumeFacts: {
+    label: 'Facts',
+    sign: 'volumes',
+    subject: inKey,
+    words: () => 'its protection or another fact changed',
   },
   Class: { label: 'Classes', sign: 'classes', subject: named('classes'), words: (event) => `class ${doneTo(event)}` },
   Standby: {

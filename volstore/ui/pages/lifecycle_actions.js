@@ -7,7 +7,7 @@ import { volumeAddress } from '../address.js'
 import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { confirm, tell } from '../parts/action.js'
-import { bytes, parseSize } from '../words.js'
+import { bytes, parseSize, period } from '../words.js'
 
 /** @typedef {import('../answers.js').Volume} Volume */
 /** @typedef {import('../answers.js').Snapshot} Snapshot */
@@ -157,19 +157,51 @@ export function deleteSnapshot(snapshot) {
   })
 }
 
-/** @param {Volume} volume @param {boolean} held */
-export function destroy(volume, held) {
+/** @param {Snapshot} snapshot */
+export function revert({ SourceVolumeID: id, ...snapshot }) {
+  confirm({
+    title: `Revert ${id} to ${snapshot.Name}?`,
+    consequence: [
+      'The volume gets a new disk with the snapshot’s content. This is refused while the volume is in use.',
+      'Its present disk, with all that was written since, goes to the bin.',
+    ],
+    does: 'Revert',
+    typed: id,
+    act: async () => {
+      const query = { namespace: snapshot.Namespace, detach: true }
+      await ask(`${pathOf(id)}/revert`, { method: 'PUT', query, body: { Snapshot: snapshot.ID } })
+      location.hash = volumeAddress({ Namespace: snapshot.Namespace, ID: id })
+    },
+  })
+}
+
+export const DESPITE_SNAPSHOTS = {
+  name: 'despite',
+  label: 'Despite its snapshots',
+  skips: 'Some plugins destroy the snapshots of a disk with it. With such a plugin, the delete needs this.',
+}
+
+/** @param {Volume} volume @param {boolean} held @param {string} keep Its time in the bin; empty without a bin. */
+export function destroy(volume, held, keep) {
   confirm({
     title: `Delete ${volume.ID} and its data?`,
     consequence: [
-      b('All data on the volume are destroyed. This can’t be undone, not even by restoring a backup of the registry.'),
+      keep
+        ? b(`It stays in the bin for ${period(keep)}. Then all its data are destroyed.`)
+        : b(
+            'All data on the volume are destroyed. This can’t be undone, not even by restoring a backup of the registry.',
+          ),
       ['Plugin ', b(volume.PluginID), ' deletes the disk ', b(volume.ExternalID), '.'],
       'To remove the volume from the registry and keep its disk, use Deregister instead.',
       held && 'It is claimed now, so this is refused until it is released.',
     ],
+    options: [DESPITE_SNAPSHOTS],
     does: 'Delete volume and data',
     typed: volume.ID,
-    act: () =>
-      ask(`${pathOf(volume.ID)}/delete`, { method: 'DELETE', query: { namespace: volume.Namespace, detach: true } }),
+    act: ({ despite }) =>
+      ask(`${pathOf(volume.ID)}/delete`, {
+        method: 'DELETE',
+        query: { namespace: volume.Namespace, detach: true, despite_snapshots: despite },
+      }),
   })
 }

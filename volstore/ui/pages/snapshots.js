@@ -9,7 +9,7 @@ import { dash, namespaceTag, section, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
 import { bytes, counted, scheduleInWords } from '../words.js'
-import { create, deleteSnapshot } from './lifecycle_actions.js'
+import { create, deleteSnapshot, revert } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').Snapshot & {denied: string}} Row `denied`: why the token may not use or delete it. */
 /** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').Schedule}} OfVolume */
@@ -17,14 +17,17 @@ import { create, deleteSnapshot } from './lifecycle_actions.js'
 const LATEST = 5
 /** The most that a volume's page shows. */
 
-/** @param {Row} one */
-const actions = (one) =>
-  h(
+/** @param {Row} one @param {boolean} [reverts] Whether its volume can go back to it. */
+function actions(one, reverts) {
+  const why = one.denied || (one.IsReady ? '' : 'It isn’t ready yet.')
+  return h(
     'div',
     { class: 'actions' },
-    action('New volume', one.denied || (one.IsReady ? '' : 'It isn’t ready yet.'), () => create({ snapshot: one })),
+    reverts && action('Revert', why, () => revert(one)),
+    action('New volume', why, () => create({ snapshot: one })),
     action('Delete', one.denied, () => deleteSnapshot(one), 'careful'),
   )
+}
 
 /** @param {Row} one */
 const source = ({ Namespace: namespace, SourceVolumeID: id }) =>
@@ -52,7 +55,7 @@ export const snapshots = listing({
     { name: 'Volume', wide: 1, cell: (one) => [source(one), h('small', {}, namespaceTag(one.Namespace))] },
     { name: 'Plugin', wide: 2, cell: (one) => h('a', { href: to(['plugins', one.PluginID]) }, one.PluginID) },
     { name: 'Size', wide: 1, right: true, cell: (one) => (one.SizeBytes ? bytes(one.SizeBytes) : dash()) },
-    { name: 'Actions', buttons: true, cell: actions },
+    { name: 'Actions', buttons: true, cell: (one) => actions(one) },
   ],
   empty: ['No snapshots yet', 'Take one on a volume’s page, or give its class a schedule.'],
 })
@@ -76,7 +79,12 @@ export function snapshotsCard({ rows, more, schedule }, exists) {
   return section(
     'Snapshots',
     exists && h('p', { class: 'lead' }, schedule?.Every ? scheduled(schedule) : 'No schedule.'),
-    rows.length > 0 && h('ul', { class: 'entries' }, rows.map(entry)),
+    rows.length > 0 &&
+      h(
+        'ul',
+        { class: 'entries' },
+        rows.map((one) => entry(one, exists)),
+      ),
     more && h('p', {}, h('a', { href: to(['snapshots'], { search: rows[0]?.SourceVolumeID }) }, 'All its snapshots')),
   )
 }
@@ -88,8 +96,8 @@ const scheduled = (schedule) => [
   '.',
 ]
 
-/** @param {Row} one */
-const entry = (one) =>
+/** @param {Row} one @param {boolean} exists */
+const entry = (one, exists) =>
   h(
     'li',
     { key: one.ID },
@@ -100,5 +108,5 @@ const entry = (one) =>
       h('small', { class: 'line' }, taken(one), one.SizeBytes > 0 && `, ${bytes(one.SizeBytes)}`),
     ),
     unready(one),
-    actions(one),
+    actions(one, exists),
   )

@@ -13,6 +13,7 @@ import { timeline } from '../parts/timeline.js'
 import { usageCard } from '../parts/usage.js'
 import { denials, lifecycleDenial } from '../rights.js'
 import { bytes, modeInWords, requestedSize, short, volumeState } from '../words.js'
+import { keptCard, loadKept } from './bin.js'
 import { failoverCard, loadFailover } from './failover.js'
 import { mountState } from './nodes.js'
 import { isOpen, operationList, pending } from './operations.js'
@@ -33,7 +34,8 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fa
 /** @typedef {{volume?: Volume, gone?: string, changes: Change[], denied: Record<string, string>,
  *   steps: Map<string, State>, calls: HostStatus['Operations'], problems: import('../answers.js').Problem[],
  *   operations: VolumeOperation[], disk?: import('../answers.js').Disk, usage?: import('../answers.js').VolumeUsage,
- *   snapshots: import('./snapshots.js').OfVolume, failover: import('./failover.js').OfVolume}} Data
+ *   snapshots: import('./snapshots.js').OfVolume, failover: import('./failover.js').OfVolume,
+ *   own?: import('../answers.js').Facts, kept: import('./bin.js').Row[]}} Data
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
  *   node is with mounting or unmounting. `calls`: its attaches and detaches. `operations`: the newest first. */
 
@@ -47,21 +49,24 @@ async function load(at, signal) {
   const [, namespace = '', id = ''] = at.path
   const path = `volume/csi/${segment(id)}`
   const newest = { namespace, reverse: true, per_page: MOST_CHANGES }
-  const [volume, history, problems, operated, disk, usage, snapshots, failover, denied, why] = await Promise.all([
-    attempt(get(path, { namespace }, signal)),
-    attempt(get(`${path}/history`, newest, signal)),
-    attempt(get(`${path}/problems`, { namespace }, signal)),
-    attempt(get('volumes/operations', { ...newest, volume_id: id }, signal)),
-    attempt(get(`${path}/disk`, { namespace }, signal)),
-    attempt(get(`${path}/usage`, { namespace }, signal)),
-    loadSnapshots(namespace, id, signal),
-    loadFailover(namespace, id, signal),
-    denials([WRITE, MOUNT], namespace),
-    lifecycleDenial(namespace),
-  ])
+  const [volume, history, problems, operated, disk, usage, snapshots, failover, own, kept, denied, why] =
+    await Promise.all([
+      attempt(get(path, { namespace }, signal)),
+      attempt(get(`${path}/history`, newest, signal)),
+      attempt(get(`${path}/problems`, { namespace }, signal)),
+      attempt(get('volumes/operations', { ...newest, volume_id: id }, signal)),
+      attempt(get(`${path}/disk`, { namespace }, signal)),
+      attempt(get(`${path}/usage`, { namespace }, signal)),
+      loadSnapshots(namespace, id, signal),
+      loadFailover(namespace, id, signal),
+      attempt(get(`${path}/facts`, { namespace }, signal)),
+      loadKept(namespace, id, signal),
+      denials([WRITE, MOUNT], namespace),
+      lifecycleDenial(namespace),
+    ])
   const [changes, operations] = [history.value ?? [], operated.value ?? []]
   const gone = volume.error instanceof Refused && volume.error.status === 404
-  if (volume.error && !(gone && (changes.length || operations.length))) throw volume.error
+  if (volume.error && !(gone && (changes.length || operations.length || kept.length))) throw volume.error
   const hosts = volume.value ? await askNodes(volume.value, at, signal) : { steps: new Map(), calls: [] }
   return {
     volume: volume.value,
@@ -73,6 +78,8 @@ async function load(at, signal) {
     usage: usage.value,
     snapshots,
     failover,
+    own: own.value,
+    kept,
     denied: { ...denied, [LIFECYCLE]: why },
     ...hosts,
   }
@@ -116,15 +123,20 @@ function draw(data, at) {
     shown.map((one) => ({ ...one, denied: denied[LIFECYCLE] ?? '' })),
   )
   const snapshots = snapshotsCard(data.snapshots, volume !== undefined)
-  if (!volume) return [up, head(at.path[2], stateOf(absence(data))), running, snapshots, history]
+  if (!volume) return [up, head(at.path[2], stateOf(absence(data))), running, keptCard(data.kept), snapshots, history]
   const { ReadClaims: reads, WriteClaims: writes, PastClaims: past } = volume
   const count = (/** @type {object} */ claims) => Object.keys(claims).length
-  const state = operations.some((one) => one.Kind === 'delete' && isOpen(one))
-    ? stateOf({ tone: 'wait', word: 'Being deleted' })
+  // A create for a volume that exists is a revert.
+  const busy = operations.find(
+    (one) =>
+      ['create', 'delete'].includes(one.Kind) && isOpen(one) && !data.kept.some((row) => row.OperationID === one.ID),
+  )
+  const state = busy
+    ? stateOf({ tone: 'wait', word: busy.Kind === 'delete' ? 'Being deleted' : 'Being reverted' })
     : stateOf(volumeState(volume, count(reads), count(writes), count(past)))
   return [
     up,
-    head([volume.ID, copying(volume.ID, 'the ID')], state, volumeActions(volume, denied)),
+    head([volume.ID, copying(volume.ID, 'the ID')], state, volumeActions(volume, denied, data.own)),
     problemList(data.problems),
     running,
     h(
@@ -138,12 +150,13 @@ function draw(data, at) {
         pending(data.calls),
         failoverCard(volume, data.failover, denied[MOUNT] ?? ''),
         snapshots,
+        keptCard(data.kept),
         history,
       ),
       h(
         'div',
         {},
-        section('Details', facts(described(volume, data.disk))),
+        section('Details', facts(described(volume, data))),
         settings('Parameters', volume.Parameters),
         settings('Context', volume.Context),
         snippets(volume),
@@ -153,8 +166,9 @@ function draw(data, at) {
 }
 
 /** Why there is no such volume: it isn't there yet, or not any more. @param {Data} data @returns {State} */
-function absence({ operations, gone }) {
+function absence({ operations, gone, kept }) {
   const last = operations.find((one) => one.Kind === 'create' || one.Kind === 'delete')
+  if (kept.length && !(last && isOpen(last))) return { tone: 'idle', word: 'Not registered', why: 'it can be restored' }
   if (last?.Kind === 'delete' && last.State === 'done') return { tone: 'idle', word: 'Deleted', why: 'with its disk' }
   if (last?.Kind !== 'create') return { tone: 'bad', word: 'Gone', why: gone }
   if (isOpen(last)) return { tone: 'wait', word: 'Being created' }
@@ -227,8 +241,8 @@ function user(volume, claim, denied, step, since) {
   )
 }
 
-/** @param {Volume} volume @param {Data['disk']} disk @returns {[string, import('../dom.js').Child][]} */
-function described(volume, disk) {
+/** @param {Volume} volume @param {Data} data @returns {[string, import('../dom.js').Child][]} */
+function described(volume, { disk, own }) {
   const { MountOptions: options } = volume
   return [
     ['Name', volume.Name],
@@ -242,6 +256,7 @@ function described(volume, disk) {
       ],
     ],
     ['Class', disk?.Class && h('a', { href: to(['classes', disk.Class]) }, disk.Class)],
+    ['Protected', own?.Protected && 'yes'],
     [
       'Capacity',
       [

@@ -1,7 +1,7 @@
 /** The actions on a volume, each with its consequences. */
 
 import { to } from '../address.js'
-import { ask, segment } from '../api.js'
+import { ask, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
 import { short } from '../words.js'
@@ -18,17 +18,39 @@ export const LIFECYCLE = 'lifecycle'
 
 const b = (/** @type {string} */ text) => h('b', {}, text)
 
-/** @param {Volume} volume @param {Denials} denied */
-export function volumeActions(volume, denied) {
+/** @typedef {import('../answers.js').Facts} Facts */
+
+/** @param {Volume} volume @param {Denials} denied @param {Facts | undefined} facts */
+export function volumeActions(volume, denied, facts) {
   const held = [volume.ReadClaims, volume.WriteClaims, volume.PastClaims].some((claims) => Object.keys(claims).length)
   const why = denied[LIFECYCLE] ?? ''
+  const guarded = facts?.Protected ? 'It is protected: unprotect it first.' : ''
   return [
     action('Take snapshot', why, () => takeSnapshot(volume)),
     action('Grow', why, () => grow(volume)),
     action('Change', denied[WRITE] ?? '', () => (location.hash = to(['register', volume.Namespace, volume.ID]))),
-    action('Deregister', denied[WRITE] ?? '', () => deregister(volume, held)),
-    action('Delete', why, () => destroy(volume, held), 'careful'),
+    facts && action(facts.Protected ? 'Unprotect' : 'Protect', denied[WRITE] ?? '', () => protect(volume, facts)),
+    action('Deregister', denied[WRITE] || guarded, () => deregister(volume, held)),
+    action('Delete', why || guarded, () => destroy(volume, held, facts?.KeepDeleted ?? ''), 'careful'),
   ]
+}
+
+/** @param {Volume} volume @param {Facts} facts */
+function protect({ ID: id, Namespace: namespace }, { Protected: lifts }) {
+  const path = `volume/csi/${segment(id)}/facts`
+  const set = (/** @type {boolean | null} */ value) =>
+    ask(path, { method: 'PUT', query: { namespace }, body: { Protected: value } })
+  confirm({
+    title: `${lifts ? 'Unprotect' : 'Protect'} ${id}?`,
+    consequence: [`The volume can${lifts ? '' : '’t'} be deleted, deregistered or reverted then.`],
+    does: lifts ? 'Lift the protection' : 'Protect it',
+    danger: lifts,
+    act: async () => {
+      await set(lifts ? null : true)
+      // Only a volume whose class is protected becomes an exception. The others go on following their class.
+      if (lifts && (await get(path, { namespace })).Protected) await set(false)
+    },
+  })
 }
 
 /** @param {Volume} volume @param {boolean} held */
@@ -36,7 +58,7 @@ function deregister(volume, held) {
   confirm({
     title: `Deregister ${volume.ID}?`,
     consequence: [
-      'The registry forgets the volume, and nobody can claim it until it is registered again.',
+      'Nobody can claim the volume until it is restored or registered again.',
       ['Its data stay: the disk ', b(volume.ExternalID), ' is neither deleted nor changed.'],
       held && 'It is claimed now, so this is refused unless you force it.',
     ],

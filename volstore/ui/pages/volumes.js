@@ -243,7 +243,7 @@ function summary(counts, narrowed) {
   if (!counts.All) return narrowed ? 'Nothing found.' : 'There are none yet.'
   return counts.Unschedulable
     ? `${all}, ${grouped(counts.Unschedulable)} of them can’t be mounted now.`
-    : `${all}, ${counts.All > 1 ? 'all of them' : 'which'} can be mounted.`
+    : `${all}, whose ${counts.All > 1 ? 'plugins are' : 'plugin is'} healthy.`
 }
 
 /** @param {boolean} narrowed */

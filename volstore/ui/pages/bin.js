@@ -1,0 +1,124 @@
+/** Which volumes can be brought back: those in the bin, and those that left the registry without their disks. */
+
+import { volumeAddress } from '../address.js'
+import { ask, attempt, get, segment } from '../api.js'
+import { h } from '../dom.js'
+import { action, confirm } from '../parts/action.js'
+import { listing } from '../parts/listing.js'
+import { namespaceTag, section, stateOf } from '../parts/pieces.js'
+import { ago, local } from '../parts/time_ago.js'
+import { withDenials } from '../rights.js'
+import { counted } from '../words.js'
+import { DESPITE_SNAPSHOTS } from './lifecycle_actions.js'
+
+/** @typedef {import('../answers.js').KeptVolume & {denied: string}} Row */
+
+/** @param {Row} row @param {string} act @param {string} method @param {Record<string, string | boolean>} query */
+const send = (row, act, method, query) =>
+  ask(`volume/csi/${segment(row.ID)}/${act}`, {
+    method,
+    query: { namespace: row.Namespace, external_id: row.ExternalID, ...query },
+  })
+
+/** @param {Row} row */
+const restore = (row) =>
+  confirm({
+    title: `Restore ${row.ID}`,
+    consequence: ['The volume is registered again, with its disk and its settings.'],
+    fields: [
+      { name: 'id', label: 'Volume ID', needed: true, value: row.ID, hint: 'Give another if this one is taken.' },
+    ],
+    does: 'Restore',
+    danger: false,
+    act: async ({ id }) => {
+      await send(row, 'restore', 'PUT', { new_id: id.trim() })
+      location.hash = volumeAddress({ Namespace: row.Namespace, ID: id.trim() })
+    },
+  })
+
+/** @param {Row} row */
+const destroy = (row) =>
+  confirm({
+    title: `Delete the disk ${row.ExternalID}?`,
+    consequence: [
+      row.InBin
+        ? h('b', {}, 'Its data are destroyed now. This can’t be undone.')
+        : h('b', {}, 'It goes to the bin if its class has one. Otherwise its data are destroyed now, for good.'),
+    ],
+    options: [DESPITE_SNAPSHOTS],
+    does: 'Delete disk',
+    typed: row.ID,
+    act: ({ despite }) => send(row, row.InBin ? 'bin' : 'kept', 'DELETE', { despite_snapshots: despite, detach: true }),
+  })
+
+/** @param {Row} row */
+const actions = (row) =>
+  h(
+    'div',
+    { class: 'actions' },
+    action('Restore', row.denied, () => restore(row)),
+    action('Delete', row.denied || (row.Protected ? 'It is protected.' : ''), () => destroy(row), 'careful'),
+  )
+
+/** @param {Row} row */
+function fate(row) {
+  if (row.OperationID) return stateOf({ tone: 'wait', word: 'Being destroyed' })
+  const until = row.DestroyTime ? `until ${local(new Date(row.DestroyTime / 1e6)).slice(0, 16)}` : ''
+  return stateOf({
+    tone: row.Error ? 'warn' : 'idle',
+    word: row.InBin ? 'In the bin' : 'Kept',
+    why: row.Error || until,
+  })
+}
+
+/** @param {Row} row */
+const left = (row) => [`${row.Why} `, row.Time > 0 && ago(row.Time)]
+
+/** @param {Row} row */
+const keyOf = (row) => `${row.Namespace} ${row.ID} ${row.PluginID} ${row.ExternalID}`
+
+export const bin = listing({
+  title: 'Bin',
+  path: 'bin',
+  from: 'volumes/kept',
+  query: { namespace: '*' },
+  search: ['ID', 'ExternalID'],
+  states: { 'In the bin': 'InBin == true', Kept: 'InBin == false' },
+  completed: withDenials,
+  key: keyOf,
+  answer: (rows) => `${counted(rows.length, 'volume')} can be brought back. A kept one holds its name, and stays.`,
+  columns: [
+    {
+      name: 'Volume',
+      cell: (row) => [h('span', { class: 'id line' }, row.ID), h('small', {}, left(row), namespaceTag(row.Namespace))],
+    },
+    { name: 'Disk', wide: 2, cell: (row) => [h('code', {}, row.ExternalID), h('small', {}, row.PluginID)] },
+    { name: 'State', cell: fate },
+    { name: 'Actions', buttons: true, cell: actions },
+  ],
+  empty: ['The bin is empty', 'Deleted volumes of a class with a bin show here, and so do deregistered ones.'],
+})
+
+/** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<Row[]>} */
+export const loadKept = async (namespace, id, signal) =>
+  withDenials((await attempt(get('volumes/kept', { namespace, volume_id: id }, signal))).value ?? [])
+
+/** The disks that have had a volume's ID. @param {Row[]} rows */
+export const keptCard = (rows) =>
+  rows.length > 0 &&
+  section(
+    'Former disks',
+    h(
+      'ul',
+      { class: 'entries' },
+      rows.map((row) =>
+        h(
+          'li',
+          { key: keyOf(row) },
+          h('div', {}, h('span', { class: 'id' }, row.ExternalID), h('small', { class: 'line' }, left(row))),
+          fate(row),
+          actions(row),
+        ),
+      ),
+    ),
+  )
