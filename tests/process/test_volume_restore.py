@@ -56,6 +56,8 @@ async def test_one_volume_comes_back_whole_and_nothing_else_changes(tmp_path: Pa
             api, address = Api(session, node.url), f"-address={node.url}"
             await api.register("db", Context={"k": "v"}, Parameters={"p": "1"}, **SECRET)
             await api.register("two", AccessMode="", AttachmentMode="", RequestedCapabilities=CAPABILITIES)
+            facts = {"Failover": "manual", "SnapshotSchedule": "off", "Protected": False}
+            await api.done("PUT", "volume/csi/db/facts", facts)
             before = {id: await api.read(id) for id in ("db", "two")}
             await cli("operator", "snapshot", "save", address, str(tmp_path / "b.snap"))
             for id in before:
@@ -66,6 +68,7 @@ async def test_one_volume_comes_back_whole_and_nothing_else_changes(tmp_path: Pa
             racing = await asyncio.gather(*(api.ask("PUT", "volume/csi/two/restore") for _ in range(2)))
             assert sorted(status for status, _ in racing) in ([200, 409], [200, 503])
             assert {id: await api.read(id) for id in before} == before
+            assert (await api.done("GET", "volume/csi/db/facts"))["Facts"] == facts
             row = (await backup(session, node)).volume("default", "db")
             assert (row.secrets, row.mount_options.mount_flags) == ({"password": "s3cret"}, ("user=me",))
             assert (await api.ask("PUT", "volume/csi/later/restore"))[0] == 409

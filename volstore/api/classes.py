@@ -13,23 +13,24 @@ from volstore.api.acl.views import go_duration
 from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import MANAGEMENT, Events, Resource
 from volstore.api.common.schemas import CAPABILITY, IDENTIFIER, MOUNT_OPTIONS, NAME, TEXT_MAP, TOPOLOGY_REQUEST
-from volstore.api.common.views import View
+from volstore.api.common.views import View, encode
 from volstore.api.volumes.views import CapabilityView
 from volstore.core.acl.callers import Rights
-from volstore.core.classes.commands import DeleteClass, PutClass, PutClassV2
+from volstore.core.classes.commands import DeleteClass, PutClass, PutClassV2, planned
 from volstore.core.classes.rows import CLASS, MANUAL, GuardedClass, Schedule, VolumeClass, guarded
 from volstore.core.classes.use import usable_namespaces
+from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import REDACTED, Topology
-from volstore.http.auth.rights import EVERY
+from volstore.http.auth.rights import EVERY, management
 from volstore.http.json.parameters import BLOCKING, LISTING, PREFIX
 from volstore.http.json.reader import read_json
-from volstore.http.json.replies import Reply
+from volstore.http.json.replies import Json, Reply
 from volstore.http.json.schema import REQUESTS, Boolean, Integer, ListOf, Nullable, Object
 from volstore.http.server.call import Call
 from volstore.http.server.commit import commit
-from volstore.http.server.declaration import Query, Read, Write
+from volstore.http.server.declaration import Admin, Query, Read, Write
 
 
 class ScheduleView(View):
@@ -200,12 +201,39 @@ def _sees(call: Call, state: State, rights: Rights) -> bool:
     return bool(usable) and (row is None or any(map(row.serves, usable)))
 
 
-async def _put(call: Call) -> Reply:
+def _asked(call: Call) -> PutClass | PutClassV2:
     name, command = call.path_id(_MISSING), read_json(call.body, BODY)
     if command.row.name not in ("", name):
         raise ApiError(400, "validation: the class's name in the body is not the one in the path")
-    done = await commit(call, replace(command, row=replace(command.row, name=name)))
-    return done.reply()
+    return replace(command, row=replace(command.row, name=name))
+
+
+async def _put(call: Call) -> Reply:
+    return (await commit(call, _asked(call))).reply()
+
+
+class ClassPlanView(View):
+    """`Old`: the class as it is, or null. `New`: as it would be. `HiddenChanges`: which of Secrets and MountFlags would
+    change, whose values no read shows."""
+
+    hidden_changes: list[str]
+    new: ClassView
+    old: ClassView | None
+
+
+async def _plan(call: Call) -> Reply:
+    command = _asked(call)
+    await call.barrier()
+    state = call.service.registry.state
+    old, new = state.classes.get(command.row.name), planned(state, command)
+    if isinstance(new, Refusal):
+        raise ApiError(*new)
+    hidden = [name for name, value in _hidden(new).items() if old is not None and value != _hidden(old)[name]]
+    return Reply(json=Json(encode(ClassPlanView(hidden, class_view(new), old and class_view(old)))))
+
+
+def _hidden(row: VolumeClass) -> dict[str, object]:
+    return {"Secrets": row.secrets, "MountFlags": row.mount_options.mount_flags if row.mount_options else ()}
 
 
 async def _delete(call: Call) -> Reply:
@@ -239,6 +267,17 @@ PUT = Write(
     summary="Make or replace a class; without Secrets it keeps those that it has",
     body=BODY,
     reply=_put,
+)
+PLAN = Admin(
+    route="PUT /v1/class/{id}/plan",
+    name="planClass",
+    need=management,
+    summary="Show what a put of this class would change; nothing is changed",
+    answer=ClassPlanView,
+    body=BODY,
+    statuses=(409, 503),
+    quiet=True,
+    reply=_plan,
 )
 DELETE = Write(
     route="DELETE /v1/class/{id}",

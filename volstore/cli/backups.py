@@ -283,6 +283,8 @@ def _list_removed(preview: dict[str, Any] | None) -> None:
             complain(f"* {kind['Kind']} {name}")
         if more := kind["Count"] - len(kind["Names"]):
             complain(f"* and {more} more of the kind {kind['Kind']}")
+    if any(kind["Kind"] == "volume" for kind in preview["Removed"]):
+        complain("No disk is deleted: volstore volume restore ID brings a removed volume back.")
 
 
 def _ask(meta: BackupMeta, preview: dict[str, Any] | None) -> None:

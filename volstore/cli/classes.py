@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import click
 
@@ -21,7 +22,8 @@ from volstore.cli.common.output import (
 )
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.volumes.views import schedule_text
-from volstore.client import ClientError, SyncClient, segment
+from volstore.client import ClientError, HttpError, SyncClient, segment
+from volstore.common.text import printable
 
 _SAMPLE_HCL = """\
 # A class for `volstore class apply`. Only plugin_id is required.
@@ -117,14 +119,16 @@ def init(file: str | None, as_json: bool) -> None:
     write_example(path, _SAMPLE_JSON if as_json else _SAMPLE_HCL, "class specification")
 
 
-@classes.command(examples=["volstore class apply class.hcl"])
+@classes.command(examples=["volstore class apply class.hcl", "volstore class apply --dry-run class.hcl"])
 @click.argument("file", metavar="FILE", type=click.Path(allow_dash=True))
+@click.option("--dry-run", is_flag=True, help="Change nothing; exit 2 if something would change.")
 @connected
-def apply(client: SyncClient, file: str) -> None:
+def apply(client: SyncClient, file: str, dry_run: bool) -> None:
     """Create or replace the classes of a FILE ("-" is stdin), in HCL or JSON.
 
-    Existing volumes keep their parameters, secrets, modes and mount options. The largest size, the schedule, failover
-    and delete_on_remove change for them, too.
+    A field that the file leaves out gets its default, so the changes to an existing class are shown. Existing volumes
+    keep their parameters, secrets, modes and mount options. The largest size, the schedule, failover, protection,
+    keep_deleted and delete_on_remove change for them, too.
     """
     from volstore.formats.hcl import class_file
 
@@ -134,11 +138,62 @@ def apply(client: SyncClient, file: str) -> None:
         raise Failed(f"Error decoding the class: {error}") from None
     for warning in warnings:
         complain(f"Warning: {warning}")
-    for one in found:
-        with failing(f'applying class "{one["Name"]}"'):
-            client.put(_path(one["Name"]), one)
-        echo(f'Successfully applied class "{one["Name"]}"!')
-        _warn_of_plugin(client, one.get("PluginID", ""))
+    if dry_run:
+        _dry_run(client, found)
+    for given in found:
+        with failing(f'applying class "{given["Name"]}"'):
+            plan = _plan(client, given)
+            client.put(_path(given["Name"]), given)
+        if plan is not None and plan["Old"] is not None and (changes := _changes(plan)):
+            complain(printable(f"~ {given['Name']}: {changes}"))
+        echo(f'Successfully applied class "{given["Name"]}"!')
+        _warn_of_plugin(client, given.get("PluginID", ""))
+
+
+def _plan(client: SyncClient, given: dict[str, Any]) -> dict[str, Any] | None:
+    """The class before and after; None if the server is too old to tell. Raises ClientError."""
+    try:
+        plan: dict[str, Any] = client.put(f"{_path(given['Name'])}/plan", given)
+    except HttpError as error:
+        if error.status not in (404, 405):
+            raise
+        return None
+    return plan
+
+
+def _changes(plan: dict[str, Any]) -> str:
+    old, new = plan["Old"], plan["New"]
+    shown = [
+        f"{name} {_value_text(name, old[name])} → {_value_text(name, value)}"
+        for name, value in new.items()
+        if value != old[name] and name not in ("CreateIndex", "ModifyIndex", "SecretKeys")
+    ]
+    return ", ".join([*shown, *(f"{name} changed" for name in plan["HiddenChanges"])])
+
+
+def _value_text(name: str, value: Any) -> str:
+    if not value and value is not False:
+        return "nothing"
+    if name == "SnapshotSchedule":
+        return schedule_text(value)
+    return bytes_text(value) if name.endswith("Size") else json.dumps(value, ensure_ascii=False)
+
+
+def _dry_run(client: SyncClient, classes: list[dict[str, Any]]) -> NoReturn:
+    lines = []
+    for given in classes:
+        with failing(f'comparing class "{given["Name"]}"'):
+            plan = _plan(client, given)
+        if plan is None:
+            raise Failed("Error: the server is too old for --dry-run; nothing was changed")
+        if plan["Old"] is None:
+            lines.append(f"+ {given['Name']}")
+        elif changes := _changes(plan):
+            lines.append(f"~ {given['Name']}: {changes}")
+    for line in lines:
+        echo(printable(line))
+    echo(f"{len(lines)} to create or change; nothing was changed")
+    raise click.exceptions.Exit(2 if lines else 0)
 
 
 def _warn_of_plugin(client: SyncClient, plugin_id: str) -> None:

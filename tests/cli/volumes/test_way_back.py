@@ -106,3 +106,12 @@ async def test_what_a_deleted_namespace_has_left_is_for_management_alone(run, cl
     for method, act in (("PUT", "restore"), ("PUT", "forget"), ("DELETE", "kept")):
         assert (await cluster.admin(method, f"/v1/volume/csi/db/{act}?namespace=lab", secret=secret))[0] == 403
     await run("restore db --namespace lab")
+
+
+async def test_class_apply_shows_what_a_file_leaves_out(cli, cluster):
+    file = b'class "fast" {\n plugin_id = "p"\n default_size = "1MiB"\n owner = "999"\n secrets { key = "new" }\n}'
+    change = '~ fast: KeepDeleted "24h0m0s" → nothing, Secrets changed\n'
+    planned = await cli("class", "apply", "--dry-run", "-", stdin=file)
+    assert (planned.code, planned.stdout) == (2, f"{change}1 to create or change; nothing was changed\n")
+    assert (await cli("class", "apply", "-", stdin=file)).stderr == change
+    assert (await cli("class", "apply", "--dry-run", "-", stdin=file)).code == 0

@@ -4,11 +4,13 @@ import pytest
 
 from tests.core.kept.conftest import HOUR, Site
 from tests.core.lifecycle.fleet import wanted
+from volstore.core.attachments.problems import of_registry
+from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import READY_TO_FREE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
-from volstore.core.kept.commands import DeleteKept, DeleteVolumeV2, RestoreVolume, RevertVolume
+from volstore.core.kept.commands import DeleteKept, DeleteVolumeV2, ForgetKept, RestoreVolume, RevertVolume
 from volstore.core.lifecycle.requests import DeleteSnapshot, DeleteVolume, ExpandVolume
 from volstore.core.namespaces.commands import PutNamespaceV2
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV4
@@ -166,3 +168,23 @@ def test_a_disk_that_has_moved_to_another_namespace_is_not_served_in_the_old_one
     site.done(RegisterVolumesV4((wanted("moved", namespace="lab", external_id=disk),)))
     site.back_to(backup)
     assert (site.state.volume_count(), [id for id, _ in site.kept()]) == (0, ["db", "moved"])
+
+
+def test_the_bin_goes_on_with_a_destruction_that_a_restore_has_ended(site):
+    backup = site.backup()
+    site.made("rows")
+    site.done(DELETE)
+    site.pass_(HOUR + 1)
+    assert site.assigned()
+    site.back_to(backup)
+    site.wait(HOUR)
+    assert (site.data_at_the_driver(), site.kept()) == ([], [])
+
+
+def test_a_dropped_volume_that_a_host_has_is_neither_forgotten_nor_deleted(site):
+    backup = site.backup()
+    disk = site.made("rows").external_id
+    site.back_to(backup)
+    site.hosts_report(unexpected=(UnexpectedMount("/srv/db", "p", disk),))
+    assert site.do(ForgetKept(*DB)).status == site.do(DeleteKept(*DB)).status == 409
+    assert "volume restore -- db, then" in next(of_registry(site.state, site.clock)).text

@@ -192,3 +192,9 @@ def test_a_file_never_gets_the_disk_that_a_revert_has_put_into_the_bin(site):
     site.write("new")
     site.wait(25 * HOUR)
     assert site.data_at_the_driver() == ["new"]
+
+
+def test_a_protection_says_so_if_it_comes_too_late(site):
+    site.made("rows", class_name="plain")
+    id = site.begun(DELETE)
+    assert f"cancel -- {id}" in site.do(SetFacts(*DB, {"protected": "true"})).text

@@ -12,6 +12,7 @@ from volstore.core.kept.commands import DeleteKept, DeleteVolumeV2, ForgetKept, 
 from volstore.core.lifecycle.requests import CreateVolumes
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespaceV2
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV4
+from volstore.core.volumes.rows import Volume
 
 DB = "default", "db"
 FACTS = {"failover": "manual", "snapshot_schedule": "every 6h, kept for 168h"}
@@ -103,6 +104,13 @@ def test_a_registry_without_node_agents_keeps_nothing():
     assert not machine.state.kept
 
 
+def test_a_volume_that_only_a_scheduler_mounts_is_not_kept(site):
+    site.report("n9", node_plugins={"other": fingerprint()})
+    site.done(RegisterVolumesV4((wanted("db", plugin_id="other", external_id="x"),)))
+    site.done(DeregisterVolume(*DB))
+    assert site.kept() == []
+
+
 def test_a_rebuilt_cluster_creates_nothing_at_first_use_while_a_host_may_have_the_name(site):
     backup = site.backup()
     disk = site.made("rows").external_id
@@ -111,5 +119,6 @@ def test_a_rebuilt_cluster_creates_nothing_at_first_use_while_a_host_may_have_th
     assert rebuilt.reason(rebuilt.first_use()) == refusals.NOT_YET
     rebuilt.hosts_report(unexpected=(UnexpectedMount("/srv/db", "p", disk),))
     assert disk in rebuilt.first_use().text
+    assert disk in rebuilt.do(CreateVolumes((Volume("db"),), classes={DB: "fast"})).text
     rebuilt.done(RegisterVolumesV4((wanted("db", external_id=disk),)))
     assert (rebuilt.first_use("new").status, rebuilt.read()) == (200, "rows")

@@ -502,6 +502,7 @@ def test_every_write_with_a_body_says_who_may_send_one() -> None:
         "addFenceDevice",
         "requestPowerOff",
         "setHistoryBounds",
+        "planClass",
         "putClass",
         "putNamedNodePool",
         "putNodePool",

@@ -80,6 +80,7 @@ BODIES: dict[str, Any] = {
     "revertVolume": {"Snapshot": "monday"},
     "setVolumeFacts": {"Protected": None},
     "putSnapshotSchedule": {"Every": "6h", "Keep": "7d"},
+    "planClass": {"PluginID": "p"},
     "putClass": {"PluginID": "p"},
     "putNodePool": {"Description": "d"},
     "setHistoryBounds": {"Days": 7},

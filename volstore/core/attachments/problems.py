@@ -10,6 +10,7 @@ from volstore.core.attachments import unreachable
 from volstore.core.attachments.rows import ATTACH, ATTACHING, DETACHING, LEAVING, Attachment, HostClaim, Operation
 from volstore.core.backups.restored import silence, unchecked, waits
 from volstore.core.claims.holders import claims_of
+from volstore.core.facts.protection import advice
 from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.core.lifecycle import problems as of_operations
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
@@ -166,8 +167,11 @@ def _of_hosts(state: State) -> Iterator[Problem]:
     for host in state.attachments.hosts:
         if host.unexpected:
             first = host.unexpected[0]
+            kept = state.kept.on_disk(first.plugin_id, first.external_id)
+            before = f"{advice('volume restore', kept[-1].volume)}, then " if kept else ""
             text = for_people(state, f"node {host.id} has {len(host.unexpected)} mounts") + (
-                f" that the registry doesn't list, as {first.external_id or first.path}: run volstore node adopt there"
+                f" that the registry doesn't list, as {first.external_id or first.path}: "
+                f"run {before}volstore node adopt there"
             )
             yield Problem(NODE_MOUNTS, text + fence_advice(state, host.id), host.id)
         if host.revoked:

@@ -90,12 +90,17 @@ def _conflict(state: State, row: VolumeClass, old: VolumeClass | None) -> Refusa
     return None
 
 
-def _put_class(state: State, command: PutClass | PutClassV2) -> Refusal | None:
+def planned(state: State, command: PutClass | PutClassV2) -> VolumeClass | Refusal:
+    """The class as the command would store it, without its indexes."""
     old = state.classes.get(command.row.name)
     row = _completed(state, command, old)
-    refusal = class_refusal(row) or _conflict(state, row, old)
-    if refusal is not None:
-        return refusal
+    return class_refusal(row) or _conflict(state, row, old) or row
+
+
+def _put_class(state: State, command: PutClass | PutClassV2) -> Refusal | None:
+    old, row = state.classes.get(command.row.name), planned(state, command)
+    if isinstance(row, Refusal):
+        return row
     if old is None:
         state.classes.store(replace(row, create_index=state.index, modify_index=state.index))
     elif (row := replace(row, create_index=old.create_index, modify_index=old.modify_index)) != old:

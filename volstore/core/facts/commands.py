@@ -6,13 +6,15 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from volstore.common.volume_facts import BY_NAME, SCHEDULE
+from volstore.common.text import command_line
+from volstore.common.volume_facts import BY_NAME, PROTECTED, SCHEDULE, TRUE
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace, level_of, named_in
 from volstore.core.facts.values import disk_refusal, facts_of, form_refusal, set_facts, without_disk_facts
 from volstore.core.history.changes import REQUEST
+from volstore.core.lifecycle import guards
 from volstore.core.lifecycle.requests import CreateVolumes, RegisterAndExpand, may_write
-from volstore.core.lifecycle.rows import full_operation
+from volstore.core.lifecycle.rows import DELETE, full_operation
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
@@ -40,8 +42,19 @@ def _set_facts(state: State, command: SetFacts) -> Refusal | None:
         return Refusal(404, f"volume not found: {short(command.id)}")
     if refusal := form_refusal(command.values) or disk_refusal(state, volume, command.values):
         return refusal
+    if refusal := _too_late_refusal(state, volume, command.values):
+        return refusal
     set_facts(state, volume, command.values)
     return None
+
+
+def _too_late_refusal(state: State, volume: Volume, values: dict[str, str]) -> Refusal | None:
+    """A protection would not stop a delete that has begun."""
+    bar = guards.barred(state, volume.plugin_id, volume.external_id) if values.get(PROTECTED.name) == TRUE else None
+    if bar is None or bar.kind != DELETE or bar.ended:
+        return None
+    cancel = command_line("volume operation cancel", bar.id)
+    return Refusal(409, f"volume {volume.id} can't be protected now: {guards.bar_words(bar)}; try {cancel}")
 
 
 def _may_set(state: State, rights: Rights, command: SetFacts) -> bool:

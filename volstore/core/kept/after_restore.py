@@ -22,7 +22,7 @@ from volstore.core.history.recorder import Recorder
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import DROPPED, Deletion, KeptVolume, remember
 from volstore.core.lifecycle import lives
-from volstore.core.lifecycle.rows import Disk, full_disk
+from volstore.core.lifecycle.rows import DELETE, Disk, full_disk
 from volstore.core.schedules import giving
 from volstore.core.state import State
 from volstore.core.store.tables import Table
@@ -92,7 +92,9 @@ def _merge_kept(before: State, after: State, deleted: set[DiskKey]) -> None:
     stop_bin(after)
     shift = after.log_time - before.log_time
     for row in before.kept:
-        due = row.destroy_at and max(1, row.destroy_at + shift)
+        # The restore ends the operation that is destroying a disk in the bin, so the bin begins that again.
+        is_running = any(found.kind == DELETE and not found.cancelled for found in before.lifecycle.on_disk(*row.disk))
+        due = max(1, row.destroy_at + shift) if row.destroy_at or (row.in_bin and is_running) else 0
         keeping.store(after, replace(row, destroy_at=due))
 
 

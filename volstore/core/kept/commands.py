@@ -175,6 +175,8 @@ def _forget(state: State, command: ForgetKept) -> Refusal | None:
         return refusal
     if (running := bin.destruction_of(state, *row.disk)) is not None:
         return Refusal(409, f"volume in use: {command.id}: {guards.bar_words(running)}; wait for that, or cancel it")
+    for node_id in state.attachments.unlisted_on(*row.disk):
+        return Refusal(409, f"volume in use: {command.id}: node {node_id} has its disk mounted: unmount it there")
     state.kept.delete(row.id, state.index)
     disk = state.lifecycle.disks.get(row.disk)
     if disk is not None and state.first_on_disk(*row.disk) is None and not state.kept.on_disk(*row.disk):

@@ -26,8 +26,14 @@ def manages_disks(state: State) -> bool:
 
 
 def is_tracked(state: State, volume: Volume) -> bool:
-    """Whether the volume is kept when it leaves."""
-    return lives.in_force(state) and bool(volume.external_id) and manages_disks(state)
+    """Whether the volume is kept when it leaves. It isn't if only nodes without an agent run its plugin, such as those
+    of a scheduler or of a drill."""
+    if not (lives.in_force(state) and volume.external_id and manages_disks(state)):
+        return False
+    if state.lifecycle.disk_of(volume) is not None or state.plugin(volume.plugin_id) is None:
+        return True
+    nodes = filter(None, map(state.node, state.attachments.hosts.rows))
+    return any(volume.plugin_id in node.node_plugins or volume.plugin_id in node.controller_plugins for node in nodes)
 
 
 def without_claims(volume: Volume) -> StatedVolume:

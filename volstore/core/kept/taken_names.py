@@ -28,7 +28,9 @@ def create_refusal(state: State, create: VolumeOperation, *, at_first_use: bool,
         return None
     row = kept_under(state, create.namespace, create.volume_id)
     if row is None:
-        return _unknown_use_refusal(state, create) if at_first_use else None
+        if state.attachments.loss is None or keeps_name:
+            return None
+        return (_unheard_refusal(state, create) if at_first_use else None) or _unknown_disk_refusal(state, create)
     disk = state.lifecycle.disks.get(row.disk)
     if keeps_name and disk is not None and (disk.plugin_id, disk.csi_name) == (create.plugin_id, create.name):
         return None  # the driver answers with the kept disk
@@ -49,26 +51,29 @@ def kept_refusal(state: State, row: KeptVolume) -> Refusal:
     )
 
 
-def _unknown_use_refusal(state: State, create: VolumeOperation) -> Refusal | None:
-    """A cluster that was rebuilt or recovered doesn't know the volumes of the log's lost end. Hosts report such a
-    volume only by its disk, so any name may be its name."""
-    loss = state.attachments.loss
-    if loss is None:
-        return None
-    start = f"volume {create.volume_id} isn't created at first use now, as a host may have a volume of this name"
-    if why := unchecked(state):
-        return Refusal(409, f"{start}: {why}", refusals.NOT_YET)
+# A cluster that was rebuilt or recovered doesn't know the volumes of the log's lost end. Hosts report such a volume
+# only by its disk, so any name may be its name.
+
+
+def _unheard_refusal(state: State, create: VolumeOperation) -> Refusal | None:
+    why, loss = unchecked(state), state.attachments.loss
     node_id = silent_host(state, create.plugin_id, controllers=False, but="")
-    if node_id and state.attachments.hosts.rows[node_id].reported_index < loss.index:
-        return Refusal(409, f"{start}: {silence(state, node_id)}", refusals.NOT_YET)
+    if not why and node_id and loss is not None and state.attachments.hosts.rows[node_id].reported_index < loss.index:
+        why = silence(state, node_id)
+    text = f"volume {create.volume_id} isn't created at first use yet, as a host may have a volume of this name: {why}"
+    return Refusal(409, text, refusals.NOT_YET) if why else None
+
+
+def _unknown_disk_refusal(state: State, create: VolumeOperation) -> Refusal | None:
     for node_id, host in sorted(state.attachments.hosts.rows.items()):
         for mount in host.unexpected:
-            disk = mount.plugin_id, mount.external_id
-            if mount.plugin_id == create.plugin_id and mount.external_id and not lives.born(state, *disk):
+            is_of_plugin = mount.plugin_id == create.plugin_id and mount.external_id
+            if is_of_plugin and not lives.born(state, mount.plugin_id, mount.external_id):
                 return Refusal(
                     409,
-                    f"{start}: {cause(state)}, and node {node_id} has disk {quoted(mount.external_id)}, which no "
-                    "volume names. Register that disk, or make a really new volume with volstore volume create",
+                    f"validation: no empty disk is made for volume {create.volume_id}: {cause(state)}, and node "
+                    f"{node_id} has the disk {quoted(mount.external_id)}, whose volume is unknown and may be this one. "
+                    "Register that disk first, or unmount it there",
                     refusals.DISK_KEPT,
                 )
     return None

@@ -90,10 +90,13 @@ export const bin = listing({
   columns: [
     {
       name: 'Volume',
-      cell: (row) => [h('span', { class: 'id line' }, row.ID), h('small', {}, left(row), namespaceTag(row.Namespace))],
+      cell: (row) => [
+        h('span', { class: 'id line' }, row.ID),
+        h('small', { class: 'line' }, left(row), namespaceTag(row.Namespace)),
+        fate(row),
+      ],
     },
-    { name: 'Disk', wide: 2, cell: (row) => [h('code', {}, row.ExternalID), h('small', {}, row.PluginID)] },
-    { name: 'State', cell: fate },
+    { name: 'Disk', wide: 1, cell: (row) => [h('code', {}, row.ExternalID), h('small', {}, row.PluginID)] },
     { name: 'Actions', buttons: true, cell: actions },
   ],
   empty: ['The bin is empty', 'Deleted volumes of a class with a bin show here, and so do deregistered ones.'],
