@@ -168,7 +168,7 @@ async def test_rules_come_from_stdin_too_and_bad_ones_are_told_in_one_line(manag
     assert (await cli("acl", "policy", "apply", "p", "-", stdin=RULES.encode())).code == 0
     refused = await cli("acl", "policy", "apply", "p", "-", stdin=b'plugin { policy = "scale" }')
     assert (refused.code, refused.stdout, refused.stderr.count("\n")) == (1, "", 1)
-    assert 'Invalid plugin policy: &acl.PluginPolicy{Policy:"scale"}' in refused.stderr
+    assert 'stdin:1:10: "scale" is no policy of plugin; Allowed are deny, list, read, write' in refused.stderr
     assert (await cli("acl", "policy", "apply", "p", "none.hcl")).stderr == (
         "Failed to read none.hcl: No such file or directory\n"
     )
