@@ -27,12 +27,20 @@ _PROGRAM = {
 }
 _DRIVERS = {Path(folder): "/opt/drivers" for folder in [os.environ.get("LAB_DRIVERS")] if folder}
 """A folder with CSI drivers that were built elsewhere."""
+_COMMAND = """#!/opt/volstore/bin/python
+import sys
+from volstore.cli import main
+if sys.argv[1:2] == ["setup"]:  # on a busy machine, a guest's services need longer to start than setup waits for them
+    from volstore.cli.setup import services
+    services.WAIT_SECONDS = 800
+sys.exit(main())
+"""
 # What `pip install` would leave, without copying the libraries into each guest.
 _INSTALL = f"""
 mkdir -p /opt/volstore/bin /opt/volstore/lib/python3.11/site-packages; cd /opt/volstore
 printf 'home = /usr/bin\\ninclude-system-site-packages = false\\n' > pyvenv.cfg
 printf '%s\\n' {" ".join(_PROGRAM.values())} > lib/python3.11/site-packages/lab.pth
-printf '#!/opt/volstore/bin/python\\nimport sys\\nfrom volstore.cli import main\\nsys.exit(main())\\n' > bin/volstore
+printf %s {shlex.quote(_COMMAND)} > bin/volstore
 chmod 755 bin/volstore; ln -s /usr/bin/python3 bin/python; ln -s /opt/volstore/bin/volstore /usr/local/bin/; sync
 """
 
@@ -44,17 +52,6 @@ def until(condition, what, seconds=600):
         assert time.monotonic() < end, f"not within {seconds} s: {what}"
         time.sleep(1)
     return found
-
-
-def set_up(guest, command):
-    """The output of a `volstore setup`. On a busy machine its services may need longer than it waits for them, and it
-    then asks to be repeated."""
-    done = guest.run(command)
-    if done.returncode and "runs, but isn't ready after" in done.stdout:
-        until(lambda: guest.run("systemctl is-active volstore-node").returncode == 0, "the node agent has started")
-        return guest.sh(command)
-    assert done.returncode == 0, f"{guest.name}: {command}: {done.stdout}"
-    return done.stdout
 
 
 class Cluster:
@@ -117,7 +114,7 @@ class Cluster:
         """The guest of this name, after `volstore setup node OPTIONS`. The same options aren't given twice."""
         guest = self.guest(name)
         if (name, options) not in self._joined:
-            set_up(guest, f"volstore setup node --join {self.join_token} {options}")
+            guest.sh(f"volstore setup node --join {self.join_token} {options}")
             guest.sh("sync")  # a scenario may cut the power at once
             self._joined |= {(name, options), (name, "")}
         return guest

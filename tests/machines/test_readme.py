@@ -3,7 +3,6 @@
 import re
 
 from tests.hosts.host import CHECKOUT
-from tests.machines.cluster import set_up
 from tests.machines.lab import at_once
 
 SECTION = (CHECKOUT / "README.md").read_text().split("\n## A real cluster\n")[1].split("\n## ")[0]
@@ -17,7 +16,7 @@ def test_a_container_finds_its_data_on_another_host(own_cluster):
 
     def prepare(guest):
         guest.import_busybox()
-        return set_up(guest, setup)
+        return guest.sh(setup)
 
     for printed in at_once(*(lambda guest=guest: prepare(guest) for guest in guests)):
         assert "Class nfs makes its volumes" in printed

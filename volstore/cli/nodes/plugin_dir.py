@@ -48,7 +48,7 @@ def _use_settings(context: click.Context, parameter: click.Parameter, path: Path
     cls=SingleDash,
     examples=[
         "volstore plugin dir /srv/volumes --socket=/run/dir/csi.sock --node-id=host-1",
-        "volstore plugin dir --config /etc/volstore/shared-nfs.toml",
+        "volstore plugin dir /mnt/cephfs/volumes --shared",
     ],
 )
 @click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
