@@ -38,7 +38,7 @@ SLOW_FILES = {
     "http/watch": "blocking wakeups",
     "http/wire": "fast_path",
     "node": "fencing fleet partitions",
-    "node/frontends": "engines holds requests run",
+    "node/frontends": "comebacks engines holds requests run",
     "node/host": "disks hidden_mounts user_paths",
     "node/lifecycle": "usage",
     "node/plugins": "host_volumes",

@@ -119,7 +119,6 @@ class SummaryView(View):
     """`Holders`: the names of the nodes that claim the volume. If the volume doesn't exist, `DeletedIndex` is the index
     at which it was deleted with its disk; it is 0 if the volume has gone in another way, or is unknown."""
 
-    access_modes: list[str]
     capacity_bytes: int
     class_: str
     deleted_index: int
@@ -131,10 +130,9 @@ def _summary(namespace: str, id: str, state: State) -> SummaryView:
     volume = state.volume(namespace, id)
     if volume is None:
         end = end_of(state, namespace, id)
-        return SummaryView([], 0, "", end.index if end is not None and end.cause == DELETED else 0, False, [])
+        return SummaryView(0, "", end.index if end is not None and end.cause == DELETED else 0, False, [])
     disk = state.lifecycle.disk_of(volume)
     return SummaryView(
-        access_modes=[capability.access_mode for capability in volume.requested_capabilities],
         capacity_bytes=volume.capacity or volume.requested_capacity_min,
         class_=disk.class_name if disk is not None else "",
         deleted_index=0,

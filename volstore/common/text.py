@@ -119,6 +119,14 @@ def command_line(words: str, *ids: str, **options: str) -> str:
     return " ".join(["volstore", words, *flags, *(["--", *map(shlex.quote, ids)] if ids else [])])
 
 
+def bytes_text(number: int) -> str:
+    """Bytes in powers of 1024, as Nomad prints capacities: `10 GiB`, `1.5 TiB`."""
+    size, units = float(number), ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"]
+    while size >= 1024 and len(units) > 1:
+        size, units = size / 1024, units[1:]
+    return f"{size:.1f} {units[0]}" if units[0] != "B" and size < 9.95 else f"{size:.0f} {units[0]}"
+
+
 def shortened(text: str, most: int) -> str:
     """At most `most` characters of `text`; an ellipsis says that some are missing."""
     return text if len(text) <= most else f"{text[:most]}…"

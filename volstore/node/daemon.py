@@ -32,8 +32,11 @@ from volstore.node.frontends.hold_claims import ThisBoot
 from volstore.node.frontends.hold_store import HoldStore
 from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
+from volstore.node.frontends.refused import RefusedUses
 from volstore.node.frontends.standbys import Standbys
+from volstore.node.frontends.stopping import Stopping
 from volstore.node.frontends.unmounts import Unmounts
+from volstore.node.frontends.used_names import UsedNames
 from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
 from volstore.node.host.hold_paths import HoldPaths
@@ -139,7 +142,8 @@ async def run(settings: NodeSettings) -> None:
     source = ThisBoot(host_volumes, allocations)
     reconciler: Reconciler = Reconciler(host, store, plugins, source, registry, boot_id=boot_id, on_report=links.follow)
     registration = Registration(registry, reconciler.plugins.all, about)
-    claiming = Claiming(registry, allocations, lambda: registration.problem)
+    used_names = UsedNames(reconciler, settings.state_dir)
+    claiming = Claiming(registry, allocations, lambda: registration.problem, used_names)
     mounting = Mounting(reconciler, claiming, Unmounts(settings.state_dir))
     try:
         holds = Holds(reconciler, mounting, claiming, HoldStore(settings.state_dir / "holds"), HoldPaths(host), boot_id)
@@ -154,15 +158,20 @@ async def run(settings: NodeSettings) -> None:
     mounting.is_growing = expansions.is_growing
     usages = Usages(reconciler, host.table, registry.usage)
     standbys = Standbys(reconciler, registry, holds, mounting, boot_id)
+    refused = RefusedUses(reconciler, registry, claiming, mounting, settings.state_dir, boot_id)
+    claiming.awaits_failover = refused.awaits_failover
+    stopping_users = Stopping(reconciler, holds)
     engines = None
     if for_engines is not None:
         names = Names(registry, settings.engine_namespace, settings.state_dir)
-        engines = VolumePlugin(for_engines, registry, names, holds)
+        engines = VolumePlugin(for_engines, registry, names, holds, refused, used_names)
     control = Control(
         settings.socket,
         mounting,
         holds,
         standbys,
+        stopping_users,
+        refused,
         lambda: {
             "NodeID": identity.id,
             "Registered": registration.registered.is_set() and not registration.problem,
@@ -201,6 +210,9 @@ async def run(settings: NodeSettings) -> None:
             turns.run(),
             mounting.run(),
             holds.run(),
+            used_names.run(),
+            refused.run(),
+            stopping_users.run(),
             standbys.run(),
             control.serve(_tell_systemd),
         ]

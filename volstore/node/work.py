@@ -248,6 +248,8 @@ class Fencing(_Shape, frozen=True, kw_only=True):
     attempts: list[FenceAttempt] = []
     checks: list[FenceDevice] = []
     power_on: list[FenceAttempt] = []
+    switched_off: bool = False
+    """This node is fenced because its device has switched it off, and not by an operator's word."""
 
 
 class Work(_Shape, frozen=True, kw_only=True):

@@ -89,7 +89,6 @@ BODIES: dict[str, Any] = {
 NOWHERE = "resource not found: GET /v1/openapi.json lists what is there"
 REFUSED = {
     "readFence": 404,
-    "createAtFirstUse": 404,
     "reportFenceCheck": 409,
     "requestPowerOff": 409,
     "reportFenceOutcome": 409,

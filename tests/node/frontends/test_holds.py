@@ -40,6 +40,12 @@ def umount(host: Host, path: Path) -> tuple[int, str, str]:
     return host.run("node", "umount-helper", str(path), "-n")
 
 
+def quiet(result: tuple[int, str, str]) -> tuple[int, str, str]:
+    """Without the reasons for waiting, which a busy machine brings about."""
+    code, out, err = result
+    return code, out, "".join(line for line in err.splitlines() if not line.startswith("waits: "))
+
+
 def listed(host: Host) -> list[dict[str, Any]]:
     return list(json.loads(host.run("mounts", "--json")[1]))
 
@@ -48,7 +54,7 @@ def test_holds_share_one_claim_that_outlasts_the_agent_and_ends_after_the_last(f
     a, b = two_hosts(fleet)
     first, second = a.user / "first", a.user / "second"
     assert run_hold(a, Path=str(first)) == str(first)
-    assert mount(a, second, "ro,noexec,_netdev") == (0, "", "")
+    assert quiet(mount(a, second, "ro,noexec,_netdev")) == (0, "", "")
     assert mount(a, second, "ro")[0] == 0
     assert len(a.table().at(str(second))) == 1
     assert {"ro", "noexec"} <= a.table().at(str(second))[0].options
@@ -74,7 +80,7 @@ def test_holds_share_one_claim_that_outlasts_the_agent_and_ends_after_the_last(f
     ]
     assert run_hold(a, "end-hold", AtOnce=True) == "ended"
     assert not first.exists()
-    assert umount(a, second) == (0, "", "")
+    assert quiet(umount(a, second)) == (0, "", "")
     second.rmdir()
 
     code, _, said = mount(b, b.user / "db")

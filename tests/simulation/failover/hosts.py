@@ -15,13 +15,17 @@ from tests.simulation.failover.servers import SETTINGS, Server
 from tests.simulation.loop import NodeLoop
 from volstore.api.attachments.endpoints import ReadWork
 from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
+from volstore.common.refusals import FAILING_OVER
 from volstore.core.attachments.commands import ReportAttachmentsV2, ReportOutcomeV5
 from volstore.core.attachments.rows import TargetState, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocationsV4
 from volstore.core.claims.commands import ClaimVolumeV4, ReleaseClaim
+from volstore.core.claims.reasons import reason_of_conflict
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import ReportCheck, ReportFence
 from volstore.core.failover.host_commands import ReportAgent
+from volstore.core.refused.commands import ReportRefusedUses
+from volstore.core.refused.rows import RefusedUse
 from volstore.core.standbys.commands import JoinQueue
 from volstore.core.store.errors import NoLeader
 from volstore.node.fencing import FenceWork
@@ -257,6 +261,8 @@ class Agent:
         state, index = self.world.state, 0
         self._heartbeats.registered(SETTINGS.timing(state, self.host.name, state.node_count()).ttl)
         self.world.rules.heard(self.host)
+        if self.world.of_containers:
+            self._tasks.append(self.loop.create_task(self._start_containers()))
         for failures in count():
             try:
                 work = await self._fencing.poll(index)
@@ -264,6 +270,24 @@ class Agent:
                 index = work.index
             except RegistryUnavailable:
                 await asyncio.sleep(min(failures, 1))
+
+    async def _start_containers(self):
+        """A container that is refused because a dead host has its volume is reported, and waits for the failover."""
+        host, own, world, reported = self.host, self.host.boot_id, self.world, None
+        while True:
+            with contextlib.suppress(RegistryUnavailable):
+                waiting = []
+                for id in host.wants:
+                    if id in world.of_containers and id not in host.mounted:
+                        await self._commit(PutAllocationsV4((allocation(own, node_id=host.name),)))
+                        outcome = await self._commit(claim := ClaimVolumeV4("default", id, own, WRITE))
+                        reason = world.state.outcomes.reason_of(outcome)
+                        if outcome.status == 409 and reason_of_conflict(world.state, claim, reason) == FAILING_OVER:
+                            waiting.append(RefusedUse("default", id, awaits_failover=True))
+                if waiting or waiting != reported:
+                    await self._commit(ReportRefusedUses(host.name, own, tuple(waiting)))
+                    reported = waiting
+            await asyncio.sleep(1 if reported else 4)
 
     async def _follow(self, work):
         host, own = self.host, self.host.boot_id
@@ -287,6 +311,8 @@ class Agent:
             await self._commit(ReportOutcomeV5(call.id, call.attempt, "OK"))
         queued = {one.volume_id: one for one in work.standbys if one.run_id == own}
         for id in host.wants:
+            if id in self.world.of_containers:
+                continue
             if id not in queued:
                 await self._commit(JoinQueue("default", id, host.name, host.boot_id, own))
             elif queued[id].state == "called":

@@ -135,6 +135,8 @@ class Rules:
         automatic = {row.volume_id for row in state.attachments.on_node(host.name)} & world.automatic
         self._demand(automatic, f"no automatic volume: {host.name} is fenced")
         waiting = [row for row in state.standbys.rows if row.volume_id in automatic and row.node_id != host.name]
+        reports = [row for row in state.refused_uses if row.node_id != host.name]
+        waiting += [use for row in reports for use in row.uses if use.volume_id in automatic]
         self._demand(waiting, f"no standby: {host.name} is fenced")
         healthy = host.healthy and world.now - host.troubled_at > RECOVERS_IN
         self._demand(not healthy, f"healthy: {host.name} is fenced")

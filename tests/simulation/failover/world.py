@@ -43,10 +43,21 @@ FAULTS = (
 
 class World:
     """Hosts h0, h1, …, of which the first `servers` are servers too. Each volume has a service on three hosts; the
-    last volume is manual. `show` gets a line for everything that happens."""
+    last volume is manual. `show` gets a line for everything that happens. `containers`: the services of volumes for
+    one node are containers that a scheduler starts again and again, and no standbys."""
 
     def __init__(
-        self, seed, *, hosts=None, servers=None, attaches=None, moods=MOODS, devices=DEVICES, faults=FAULTS, show=None
+        self,
+        seed,
+        *,
+        hosts=None,
+        servers=None,
+        attaches=None,
+        moods=MOODS,
+        devices=DEVICES,
+        faults=FAULTS,
+        show=None,
+        containers=False,
     ):
         self._moods, self._faults, self._backup = moods, faults, None
         self.random, self.scheduler, self._show = random.Random(seed), Scheduler(), show
@@ -70,6 +81,8 @@ class World:
             self.machine.register(volume(id, access_mode=self.random.choice(MODES)))
             self.machine.done(SetFailover("default", id, "automatic" if id in self.automatic else "manual"))
             self.hosts[f"h{number}"].wants.append(id)
+        for_one_node = {id for id in self.volumes if self.machine.volume(id).access_mode.startswith("single-node")}
+        self.of_containers = for_one_node if containers else set()
         self._loop.call_soon(self._begin)
 
     def _equip(self, host, kind):

@@ -53,6 +53,8 @@ class FencingView(View):
     checks: list[DeviceWorkView]
     has_device: bool
     power_on: list[AttemptView]
+    switched_off: bool
+    """The node itself is fenced, and its device has switched it off."""
 
 
 def fencing_view(state: State, node_id: str, log_now: int) -> FencingView | None:
@@ -81,6 +83,7 @@ def fencing_view(state: State, node_id: str, log_now: int) -> FencingView | None
         checks=[_device(state, device) for device in checks],
         has_device=node_id in failover.devices.rows,
         power_on=[_attempt(state, fence, log_now) for fence in power_on],
+        switched_off=(its_own := failover.fence_of(node_id)) is not None and its_own.state == OFF,
     )
 
 

@@ -19,7 +19,8 @@ import click
 from volstore.cli.attachments.mount import NoAgent, ask, first_use, socket_option
 from volstore.cli.common.arguments import Duration, SingleDash
 from volstore.cli.common.output import Failed, complain
-from volstore.linux import mountinfo, syscalls
+from volstore.common.volume_options import OF_ONE_VOLUME, first_use_fields
+from volstore.linux import mount_points, mountinfo, syscalls
 
 FAILURE = 32
 """The exit code of a failed mount or unmount, as in mount(8)."""
@@ -28,9 +29,10 @@ WAIT_SECONDS = 80.0
 AGENT_SECONDS = 10.0
 """The time for a node agent that is restarting."""
 _ASK_SECONDS = 0.25
+_QUIET_SECONDS = 1.0
 _PREFIX = "volstore:"
-_OWN = ("class", "size", "namespace", "access-mode", "wait", "socket")
-_FLAGS = frozenset({"ro", "nosuid", "nodev", "noexec", "nosymfollow", "noatime", "nodiratime"})
+_OWN = ("class", "size", "namespace", "access-mode", "wait", "socket", *OF_ONE_VOLUME)
+_FLAGS = frozenset({"ro", "nosuid", "nodev", "noexec", "nosymfollow", "noatime", "nodiratime", "strictatime"})
 _FOR_OTHERS = frozenset(
     {"defaults", "rw", "auto", "noauto", "nofail", "_netdev", "nouser", "comment"}
     | {"suid", "dev", "exec", "async", "atime", "diratime", "relatime"}
@@ -59,6 +61,8 @@ def read_options(text: str, *, sloppy: bool) -> Options:
             flags.discard("ro")
         elif option == "remount":
             raise Failed("a volume can't be remounted: unmount it, and mount it again")
+        elif option in ("user", "users") and not sloppy:
+            raise Failed(f"the option {option} can't work, as only root can mount a volume: try x-systemd.automount")
         elif name not in _FOR_OTHERS and not name.lower().startswith("x-") and not sloppy:
             raise Failed(
                 f"unknown option {name}: volstore takes {', '.join([*(f'{one}=' for one in _OWN), *sorted(_FLAGS)])}. "
@@ -76,7 +80,14 @@ def _request(source: str, path: str, options: Options) -> dict[str, Any]:
         raise Failed("the volume's name is missing")
     if not Path(path).is_dir():
         raise Failed(f"the mount point {path} is no directory, or doesn't exist")
+    try:
+        fields = first_use_fields(own)
+    except ValueError as error:
+        raise Failed(str(error)) from None
+    if fields and not (own.get("class") or fields.keys() & {"Snapshot", "Clone"}):
+        raise Failed("owner, group and mode are for a volume that is created from a class: add class=NAME")
     return {
+        "Options": fields,
         "Do": "hold",
         "Kind": "fstab",
         "ID": path,
@@ -93,10 +104,11 @@ def _request(source: str, path: str, options: Options) -> dict[str, Any]:
 def _hold(socket_path: Path, request: dict[str, Any]) -> str:
     """Returns the volume's directory. Raises Failed."""
     began, patience = time.monotonic(), min(AGENT_SECONDS, request["Wait"])
-    heard = began
+    heard, said = began, False
     while True:
         try:
-            for line in ask(socket_path, request | {"Wait": max(0, began + request["Wait"] - time.monotonic())}):
+            left = max(0, began + request["Wait"] - time.monotonic())
+            for line in ask(socket_path, request | {"Wait": left}, tells=True):
                 if "Done" in line:
                     return str(line["Done"])
                 if line["Kind"] == "waits":
@@ -105,6 +117,9 @@ def _hold(socket_path: Path, request: dict[str, Any]) -> str:
             heard = time.monotonic() if error.broke_off else heard
             if time.monotonic() >= min(heard + patience, began + request["Wait"]):
                 raise
+            if not said and time.monotonic() >= heard + _QUIET_SECONDS:
+                said = True
+                complain(f"waits: no node agent answers at {socket_path}")
         time.sleep(_ASK_SECONDS)
 
 
@@ -116,11 +131,31 @@ def _bind(directory: str, path: str, flags: frozenset[str], *, unrecorded: bool)
     syscalls.make_private(path)  # mounts inside must not appear at the driver's target and keep it busy
     # mount(8) would set these alone, and drop those that the volume's own mount has.
     if flags and (mounts := mountinfo.read().at(path)):
-        syscalls.set_options(path, (mounts[-1].options | flags) - ({"relatime"} if "noatime" in flags else set()))
+        overridden = (
+            {"relatime"} if "noatime" in flags else {"relatime", "noatime"} if "strictatime" in flags else set()
+        )
+        syscalls.set_options(path, (mounts[-1].options | flags) - overridden)
 
 
 def _unbind(path: str, *options: str) -> int:
     return subprocess.run(["umount", "--internal-only", *options, "--", path], check=False).returncode
+
+
+def _is_mounted(path: str) -> bool:
+    return any(mount.fs_type != mount_points.AUTOMOUNT for mount in mountinfo.read().at(path))
+
+
+def _seal(path: str) -> None:
+    """A file system without the flag still gets its volume."""
+    from volstore.node.host.user_path import seal_here  # Imported here, as other commands need nothing of the agent.
+
+    if why := seal_here(path):
+        complain(f"{path} stays writable while its volume is absent: it can't be made immutable: {why}")
+
+
+def _seal_if_configured(path: str) -> None:
+    if path in mount_points.configured():
+        _seal(path)
 
 
 def _stopped(number: int, frame: object) -> NoReturn:
@@ -130,14 +165,15 @@ def _stopped(number: int, frame: object) -> NoReturn:
 def _mount(socket_path: Path, request: dict[str, Any], flags: frozenset[str], *, unrecorded: bool) -> None:
     """A hold without a bind ends with this process. Raises Failed and OSError."""
     path = request["Path"]
+    _seal_if_configured(path)
     directory = _hold(socket_path, request)
-    if mountinfo.read().at(path):  # the node agent refuses a path that shows anything else
+    if _is_mounted(path):  # The node agent refuses a path that shows anything else.
         return
     try:
         _bind(directory, path, flags, unrecorded=unrecorded)
         _hold(socket_path, request)  # it checks that the path shows the volume, which may have left meanwhile
     except BaseException:
-        if mountinfo.read().at(path):
+        if _is_mounted(path):
             _unbind(path, *["--no-mtab"] * unrecorded)
         raise
 
@@ -195,6 +231,7 @@ def umount_helper(path: str, lazy: bool, force: bool, unrecorded: bool, socket_p
     a server. Exit code 0 unmounted, 32 refused.
     """
     path = os.path.abspath(path)  # noqa: PTH100  # umount(8) has resolved it, and the file system may be dead
+    _seal_if_configured(path)
     if _unbind(path, *["--lazy"] * lazy, *["--force"] * force, *["--no-mtab"] * unrecorded):
         return FAILURE
     try:
@@ -202,3 +239,15 @@ def umount_helper(path: str, lazy: bool, force: bool, unrecorded: bool, socket_p
     except Failed as error:
         complain(f"umount.volstore: {path} is unmounted, and its hold ends later: {str(error).removeprefix('Error: ')}")
     return 0
+
+
+@click.command(
+    "seal", cls=SingleDash, short_help="Make the mount points in fstab immutable.", examples=["volstore node seal"]
+)
+def seal() -> None:
+    """Make the mount points of volstore's fstab lines and mount units immutable, so that nothing is written there while
+    their volumes are absent. The unit volstore-seal.service runs this early in each boot.
+    """
+    for path in sorted(mount_points.configured()):
+        if Path(path).is_dir() and not _is_mounted(path):
+            _seal(path)

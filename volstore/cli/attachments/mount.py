@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import select
 import socket
 import sys
 from collections.abc import Callable, Iterator
@@ -22,6 +23,8 @@ from volstore.cli.common.usage import inodes_text, space_text
 
 SOCKET_VARIABLE = "VOLSTORE_NODE_SOCKET"
 DEFAULT_SOCKET = "/run/volstore/node.sock"
+_SILENT_SECONDS = 1.7
+"""A little longer than a working node agent takes to say what a request waits for."""
 
 
 class NoAgent(Failed):
@@ -52,12 +55,15 @@ def own_node_id() -> str:
     return str(answer(Path(os.environ.get(SOCKET_VARIABLE, DEFAULT_SOCKET)), {"Do": "status"})["NodeID"])
 
 
-def ask(path: Path, request: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    """Send a request. Yields the agent's lines; the last one is {"Done": …}. Raises Failed."""
+def ask(path: Path, request: dict[str, Any], *, tells: bool = False) -> Iterator[dict[str, Any]]:
+    """Send a request. Yields the agent's lines; the last one is {"Done": …}. `tells`: also yield a reason for waiting
+    if the node agent says nothing at all. Raises Failed."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         try:
             connection.connect(os.fspath(path))
             connection.sendall(json.dumps(request).encode() + b"\n")
+            if tells and not select.select([connection], [], [], _SILENT_SECONDS)[0]:
+                yield {"Kind": "waits", "Text": f"the node agent at {path} hasn't answered yet"}
             with connection.makefile("rb") as lines:
                 for line in lines:
                     said = json.loads(line)
@@ -184,7 +190,7 @@ def mount(
         "Wait": wait,
         "Namespace": namespace,
     }
-    _show(ask(socket_path, request))
+    _show(ask(socket_path, request, tells=True))
 
 
 @click.command(
@@ -203,7 +209,8 @@ def unmount(what: str, force: bool, wait: float, namespace: str, socket_path: Pa
     """Undo `volstore mount`. Others can have the volume once nothing of it is left here."""
     if what.startswith((".", "/")):
         what = os.path.abspath(what)  # noqa: PTH100  # as above
-    _show(ask(socket_path, {"Do": "unmount", "What": what, "Force": force, "Wait": wait, "Namespace": namespace}))
+    request = {"Do": "unmount", "What": what, "Force": force, "Wait": wait, "Namespace": namespace}
+    _show(ask(socket_path, request, tells=True))
 
 
 @click.command("mounts", cls=SingleDash, examples=["volstore mounts"])
@@ -233,12 +240,18 @@ def mounts(paging: Paging, form: Form, socket_path: Path) -> None:
 @click.option(
     "--wait", type=Duration(), default="25s", show_default=True, metavar="DURATION", help="Give up after so long."
 )
+@click.option(
+    "--shutdown",
+    type=click.Choice(["before-engines", "last"]),
+    help="For volstore's units: stop the containers that use the volumes, and start no others. before-engines "
+    "concerns only plugins that run in containers.",
+)
 @socket_option
-def release(wait: float, socket_path: Path) -> None:
-    """Release the volumes that containers, fstab and `volstore run` hold on this host, and wait until their users have
-    let go. Permanent mounts stay. The unit volstore-holds.service runs this at a shutdown.
+def release(wait: float, shutdown: str | None, socket_path: Path) -> None:
+    """Release the volumes that containers, fstab and `volstore run` hold on this host, and wait until other hosts can
+    have them. Permanent mounts stay. The unit volstore-holds.service runs this at a shutdown.
     """
-    _show(ask(socket_path, {"Do": "release-holds", "Wait": wait}))
+    _show(ask(socket_path, {"Do": "release-holds", "Wait": wait, "Shutdown": shutdown}, tells=True))
 
 
 def _rows(claim: dict[str, Any]) -> Iterator[dict[str, Any]]:

@@ -18,6 +18,7 @@ import click
 
 from volstore.client import ClientError
 from volstore.common.private_files import replace_private
+from volstore.common.text import bytes_text as bytes_text
 from volstore.common.text import in_quotes, json_text, printable
 
 if TYPE_CHECKING:
@@ -225,14 +226,6 @@ def only_match(
             show(found)
         raise Failed(f'Prefix "{wanted}" matched multiple {what}s ({len(found)}); give the whole ID')
     return found[0]
-
-
-def bytes_text(number: int) -> str:
-    """Bytes in powers of 1024, as Nomad prints capacities: `10 GiB`, `1.5 TiB`."""
-    size, units = float(number), ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"]
-    while size >= 1024 and len(units) > 1:
-        size, units = size / 1024, units[1:]
-    return f"{size:.1f} {units[0]}" if units[0] != "B" and size < 9.95 else f"{size:.0f} {units[0]}"
 
 
 def ago(nanoseconds: object, now: float) -> str:

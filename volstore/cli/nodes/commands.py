@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from volstore.cli.attachments.fstab import mount_helper, umount_helper
+from volstore.cli.attachments.fstab import mount_helper, seal, umount_helper
 from volstore.cli.attachments.mount import own_node, own_node_id, release
 from volstore.cli.attachments.node_agent import COMMANDS, node_wait
 from volstore.cli.common.arguments import Group, complete_ids, output_options, reading
@@ -28,7 +28,7 @@ _TITLES = {
     "The cluster's nodes": ("status", "volumes", "drain", "remove", "eligibility", "pool", "report"),
     "After a failure": ("fence", "fence-device", "cancel", "hosts-checked"),
     "On this host": ("run", "doctor", "plugins", "wait", "adopt"),
-    "Run by systemd and mount(8)": ("release", "mount-helper", "umount-helper"),
+    "Run by systemd and mount(8)": ("release", "seal", "mount-helper", "umount-helper"),
 }
 
 
@@ -44,6 +44,7 @@ node.add_command(pool)
 node.add_command(fence_device)
 node.add_command(node_wait)
 node.add_command(release)
+node.add_command(seal)
 node.add_command(mount_helper)
 node.add_command(umount_helper)
 for _command in (*COMMANDS, *DRAINS):

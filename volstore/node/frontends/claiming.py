@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
 import time
 import uuid
@@ -12,10 +13,23 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import Any, TypeVar
 
+import msgspec
+
 from volstore.client import segment
-from volstore.common.refusals import NEVER, NO_VOLUME, NODE_CLOSED, NOT_YET, TAKEN, UNKNOWN_FIELD
+from volstore.common.refusals import (
+    DISK_KEPT,
+    FAILING_OVER,
+    NEVER,
+    NO_VOLUME,
+    NODE_CLOSED,
+    NOT_YET,
+    TAKEN,
+    UNKNOWN_FIELD,
+)
 from volstore.common.retry import Backoff, until_done
-from volstore.node.registry import OperationRuns, Refused, Registry
+from volstore.common.text import command_line
+from volstore.node.frontends.used_names import UsedNames
+from volstore.node.registry import ANSWER_SECONDS, OperationRuns, Refused, Registry
 from volstore.node.work import HOLD_SUFFIX, READ, WRITE, Claim, RegistryUnavailable, is_hold
 
 # The allocations of `volstore mount`: each mount is one of this node's own.
@@ -32,7 +46,9 @@ _TASK = "mount"
 class Wanted:
     """A requested mount. An empty `path`: only at the node agent's own target. `wait`: the time limit in seconds.
     Empty modes: the first of the volume's that fit. `volume_class`: create the volume from it if it doesn't exist, with
-    `size` bytes or the class's default. `for_holds`: it is the claim that this boot's holds share."""
+    `size` bytes or the class's default. `options` are those of the new volume, as /v1/volume/csi/ID/first-use names
+    them. `for_holds`: it is the claim that this boot's holds share. `yields`: like a hold, it fails at once if another
+    host keeps the volume. `patience`: further seconds for a driver whose call is running when `wait` is over."""
 
     namespace: str
     volume: str
@@ -44,7 +60,10 @@ class Wanted:
     attachment_mode: str = ""
     volume_class: str = ""
     size: int = 0
+    options: tuple[tuple[str, str], ...] = ()
     for_holds: bool = False
+    yields: bool = False
+    patience: float = 0
 
 
 def wanted_by(claim: Claim) -> Wanted:
@@ -171,7 +190,11 @@ _SERVERS_WORDS = re.compile(r".*?operation (\S+) goes on .*to wait for it")
 
 
 class Failed(Exception):
-    """The operation failed; the text says why."""
+    """The operation failed; the text says why. `reason` is the code of the refusal that caused it, or ""."""
+
+    def __init__(self, text: str, reason: str = "") -> None:
+        super().__init__(text)
+        self.reason = reason
 
 
 class NothingMade(Failed):
@@ -189,13 +212,38 @@ class Step:
     details: dict[str, Any] | None = None
 
 
-class Claiming:
-    """`problem`: why this node's registration failed, "" if it didn't."""
+def lost_text(namespace: str, volume: str) -> str:
+    options = {} if namespace == "default" else {"namespace": namespace}
+    return (
+        f"volume {volume} isn't registered, but this host has used it, so no empty disk is made in its place: get it "
+        f"back with {command_line('volume restore', volume, **options)}, or start anew with volstore volume create"
+    )
 
-    def __init__(self, registry: Registry, allocations: Allocations, problem: Callable[[], str]) -> None:
+
+class Summary(msgspec.Struct, frozen=True, rename="pascal"):
+    """What the registry tells a node about a volume's name (volstore/api/holds.py)."""
+
+    exists: bool
+    deleted_index: int
+    capacity_bytes: int
+    holders: list[str]
+    volume_class: str = msgspec.field(name="Class")
+
+
+class Claiming:
+    """`problem`: why this node's registration failed, "" if it didn't. `used`: the names that this host has used."""
+
+    def __init__(
+        self, registry: Registry, allocations: Allocations, problem: Callable[[], str], used: UsedNames | None = None
+    ) -> None:
         self._registry = registry
         self.allocations = allocations
         self.problem = problem
+        self._used = used
+        self.creating: set[tuple[str, str]] = set()
+        """The volumes whose create a claim is waiting for now, with their namespaces."""
+        self.awaits_failover: Callable[[Wanted, bool], None] = lambda wanted, is_so: None
+        """Learns from each answer to a claim whether a dead host is in its way."""
 
     async def claim(
         self,
@@ -224,23 +272,28 @@ class Claiming:
                     raise
                 index = await self._claim_or_create(wanted, allocation_id, resume=resume)
             except Refused as error:
-                if error.status != 409 or error.reason == NEVER or (wanted.for_holds and error.reason == NODE_CLOSED):
-                    raise failed(str(error)) from None
-                why = str(error)
-                if wanted.for_holds and error.reason == TAKEN and not leaves_here():
+                why, reason = str(error), error.reason
+                self.awaits_failover(wanted, reason == FAILING_OVER)
+                yields = wanted.for_holds or wanted.yields
+                if error.status != 409 or reason in (NEVER, DISK_KEPT) or (yields and reason == NODE_CLOSED):
+                    raise failed(why, reason) from None
+                if yields and reason == TAKEN and not leaves_here():
                     if was_taken:
-                        raise failed(why) from None
-                    was_taken = True  # its last use there may have ended a moment ago
+                        raise failed(why, reason) from None
+                    was_taken = True  # Its last use there may have ended a moment ago.
                     await asyncio.sleep(_TOLD_SECONDS)
                     continue
+                if reason == FAILING_OVER:
+                    why = f"its host is down, and is being fenced, as its failover is automatic: {why}"
             except RegistryUnavailable as error:
-                why = f"the registry can't be asked: {error}"
+                why, reason = f"the registry can't be asked: {error}", ""
             else:
+                self.awaits_failover(wanted, False)
                 yield Step("step", "claimed", index)
                 return
             failures += 1
             if asyncio.get_running_loop().time() >= deadline:
-                raise failed(why)
+                raise failed(why, reason)
             if why != said:
                 said = why
                 yield Step("waits", why)
@@ -257,32 +310,67 @@ class Claiming:
         try:
             return await self._claim(wanted, allocation_id, resume=resume)
         except Refused as error:
-            if not wanted.volume_class or error.reason != NO_VOLUME:
+            if error.reason != NO_VOLUME or not (wanted.volume_class or wanted.options):
                 raise
+        self.creating.add((wanted.namespace, wanted.volume))
         try:
-            await self.ask_to_create(wanted, detach=False)
+            await self.ask_to_create(wanted)
         except OperationRuns as error:
             raise Refused(
                 409, _SERVERS_WORDS.sub(r"it is being created by operation \1", str(error)), NOT_YET
             ) from None
+        finally:
+            self.creating.discard((wanted.namespace, wanted.volume))
         return await self._claim(wanted, allocation_id, resume=resume)
 
     async def create(self, wanted: Wanted) -> None:
-        """Have the volume created from its class, unless it exists. Doesn't wait for the plugin. Raises Failed."""
+        """Have the volume created, unless it exists. It waits only a moment for the plugin, which is enough to hear
+        most refusals. Raises Failed."""
         try:
-            await self.ask_to_create(wanted, detach=True)
+            with contextlib.suppress(OperationRuns):
+                await self.ask_to_create(wanted)
         except Refused as error:
-            raise Failed(str(error)) from None
+            raise Failed(str(error), error.reason) from None
         except RegistryUnavailable as error:
             raise Failed(f"the registry can't be asked: {error}") from None
 
-    async def ask_to_create(self, wanted: Wanted, *, detach: bool) -> None:
+    async def ask_to_create(self, wanted: Wanted) -> None:
         """Raises Refused and RegistryUnavailable."""
-        volume = {"ID": wanted.volume, "Class": wanted.volume_class, "RequestedCapacityMin": wanted.size}
-        parameters = {"namespace": wanted.namespace, "node_id": self._registry.identity.id, "if_missing": "true"}
-        parameters |= {"detach": "true"} if detach else {"wait": _CREATE_WAIT}
-        path = f"/v1/volume/csi/{segment(wanted.volume)}/create"
-        await self._registry.done("PUT", path, {"Volumes": [volume]}, parameters=parameters)
+        if await self.is_lost(wanted.namespace, wanted.volume):
+            raise Refused(409, lost_text(wanted.namespace, wanted.volume), NEVER)
+        path, node_id = f"/v1/volume/csi/{segment(wanted.volume)}", self._registry.identity.id
+        parameters = {"namespace": wanted.namespace, "wait": _CREATE_WAIT}
+        volume = {"Class": wanted.volume_class, "RequestedCapacityMin": wanted.size}
+        if wanted.options:
+            body = {**volume, "NodeID": node_id, **dict(wanted.options)}
+            await self._registry.done("PUT", f"{path}/first-use", body, parameters=parameters)
+        else:
+            parameters |= {"node_id": node_id, "if_missing": "true"}
+            volumes = {"Volumes": [{"ID": wanted.volume, **volume}]}
+            await self._registry.done("PUT", f"{path}/create", volumes, parameters=parameters)
+
+    async def summary(self, namespace: str, volume: str, seconds: float = ANSWER_SECONDS) -> Summary:
+        """Raises Refused, also for a server of 0.2.0, and RegistryUnavailable."""
+        path = f"/v1/volume/csi/{segment(volume)}/summary"
+        answer = await self._registry.done("GET", path, parameters={"namespace": namespace}, seconds=seconds)
+        try:
+            return msgspec.json.decode(answer.text, type=Summary)
+        except msgspec.DecodeError as error:
+            raise RegistryUnavailable(f"its answer can't be read: {error}") from None
+
+    async def is_lost(self, namespace: str, volume: str) -> bool:
+        """Whether this host has used a volume that the registry lacks, and whose disk may still exist. Only a delete
+        since that use makes the name new again. Raises RegistryUnavailable."""
+        if self._used is None:
+            return False
+        since, is_here = self._used.since(namespace, volume), self._used.is_here(namespace, volume)
+        if since is None and not is_here:
+            return False
+        try:
+            summary = await self.summary(namespace, volume)
+        except Refused:  # These servers can't tell, so the safe answer counts.
+            return True
+        return not summary.exists and (is_here or summary.deleted_index < (since or 0))
 
     async def _claim(self, wanted: Wanted, allocation_id: str, *, resume: bool) -> int:
         body = {

@@ -23,13 +23,18 @@ from volstore.node.frontends.claiming import Failed, Step, Wanted
 from volstore.node.frontends.hold_store import FSTAB, RUN, HoldKey
 from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
+from volstore.node.frontends.refused import SYSTEMD, RefusedUses, Use
 from volstore.node.frontends.standbys import Standbys
+from volstore.node.frontends.stopping import Stopping
 from volstore.node.host import hold_users
+from volstore.node.host.hold_starters import mount_unit_of
 from volstore.node.work import READ, is_hold
 
 LONGEST_LINE = 64 * 1024
 WAITING_CLIENTS = 4096
 """At a boot all services ask at once, and the kernel refuses those beyond the backlog."""
+SILENT_SECONDS = 1.5
+"""The longest time for which a waiting client hears no reason."""
 GROUP = "volstore"
 MODE = 0o660
 _PEER = struct.Struct("3i")
@@ -39,8 +44,17 @@ class Control:
     """`status` returns the answer to a `status` request. It keeps no state."""
 
     def __init__(
-        self, path: Path, mounting: Mounting, holds: Holds, standbys: Standbys, status: Callable[[], dict[str, Any]]
+        self,
+        path: Path,
+        mounting: Mounting,
+        holds: Holds,
+        standbys: Standbys,
+        stopping: Stopping,
+        refused: RefusedUses,
+        status: Callable[[], dict[str, Any]],
     ) -> None:
+        self._stopping = stopping
+        self._refused = refused
         self._standbys = standbys
         self._path = path
         self._mounting = mounting
@@ -93,25 +107,29 @@ class Control:
     async def _do(self, asked: dict[str, Any], reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         match asked.get("Do"):
             case "mount":
-                await self._tell(self._mounting.mount(_wanted(asked)), reader, writer)
+                await self._tell(self._mounting.mount(_wanted(asked)), reader, writer, asked)
             case "hold":
-                await self._tell(self._take(asked, writer), reader, writer)
+                await self._tell(self._take(asked, writer), reader, writer, asked)
             case "watch-hold":
                 await self._tell(self._holds.watch(self._key(asked)), reader, writer)
             case "end-hold":
                 steps = self._holds.end_and_wait(
                     self._key(asked), at_once=bool(asked.get("AtOnce")), wait=float(asked.get("Wait", 300))
                 )
-                await self._tell(steps, reader, writer)
+                await self._tell(steps, reader, writer, asked)
             case "standby":
                 await self._tell(self._standbys.stand_by(_wanted(asked), _peer(writer), asked), reader, writer)
             case "turn-over" | "report" | "confirm":
                 await self._tell(self._standbys.answer(_wanted(asked), _peer(writer), asked), reader, writer)
             case "release-holds":
-                await self._tell(self._holds.release_all(float(asked.get("Wait", 25))), reader, writer)
+                phases = {"before-engines": self._stopping.before_engines, "last": self._stopping.shut_down}
+                release = phases[asked["Shutdown"]] if asked.get("Shutdown") else self._holds.release_all
+                await self._tell(release(float(asked.get("Wait", 25))), reader, writer, asked)
             case "unmount" if (key := self._holds.at(str(asked["What"]))) is not None:
                 remedy = "use umount" if key.kind == FSTAB else "stop that"
                 await _say(writer, {"Failed": f"volume {key.volume} is held by {self._holds.get(key)}: {remedy}"})
+            case "unmount" if self._gives_up_lost_mount(str(asked["What"]), str(asked.get("Namespace") or "default")):
+                await _say(writer, {"Done": "unmounted"})
             case "unmount":
                 steps = self._mounting.unmount(
                     str(asked["What"]),
@@ -119,7 +137,7 @@ class Control:
                     force=bool(asked.get("Force")),
                     wait=float(asked.get("Wait", 300)),
                 )
-                await self._tell(steps, reader, writer)
+                await self._tell(steps, reader, writer, asked)
             case "turn" if self.take_turn is not None:
                 steps = self.take_turn(str(asked["Ticket"]), str(asked["Group"]), str(asked["GroupName"]))
                 await self._tell(steps, reader, writer)
@@ -132,6 +150,12 @@ class Control:
                 await _say(writer, {"Done": self._status()})
             case other:
                 await _say(writer, {"Failed": f"this node agent can't do {other!r}"})
+
+    def _gives_up_lost_mount(self, what: str, namespace: str) -> bool:
+        """Whether `what` names only a permanent mount that a fence has ended, which then won't come back."""
+        claims = self._mounting.claims
+        is_claimed = claims.at(what) or claims.of_volume(namespace, what)
+        return self._refused.give_up_permanent(what, namespace) and not is_claimed
 
     def _key(self, asked: dict[str, Any]) -> HoldKey:
         """The hold that a request names. Without a volume, that at its path."""
@@ -151,7 +175,20 @@ class Control:
         if not wanted.volume or (key.kind == FSTAB and not wanted.path):
             raise ValueError("its volume or its path is missing")
         addresses = tuple(str(parse_address(str(text))) for text in asked.get("Addresses") or ())
-        return self._holds.take(key, wanted, owner=owner, cgroup=cgroup, addresses=addresses)
+        steps = self._holds.take(key, wanted, owner=owner, cgroup=cgroup, addresses=addresses)
+        unit = mount_unit_of(owner.pid) if key.kind == FSTAB else ""
+        return self._noting(Use(SYSTEMD, unit, wanted.namespace, wanted.volume), steps) if unit else steps
+
+    async def _noting(self, use: Use, steps: AsyncGenerator[Step]) -> AsyncGenerator[Step]:
+        """Have a mount unit started again if it is refused. One that somebody stops while it waits stays stopped."""
+        try:
+            async with contextlib.aclosing(steps):
+                async for step in steps:
+                    yield step
+        except Failed as failure:
+            self._refused.note(use, failure)
+            raise
+        self._refused.succeeded(use)
 
     def _mounts(self) -> list[dict[str, Any]]:
         held: dict[str, list[dict[str, Any]]] = {}
@@ -199,13 +236,31 @@ class Control:
             for (key, item, target), why in self._mounting.unclaimed()
         ]
 
+    def _awaited(self, asked: dict[str, Any]) -> str:
+        hold = self._holds.get(self._key(asked)) if asked["Do"] == "end-hold" else None
+        what = str(asked.get("Volume") or asked.get("What") or "")
+        busy = self._holds.problem_of(hold) if hold is not None else ""
+        return busy or self._mounting.awaited(str(asked.get("Namespace") or "default"), what)
+
     async def _tell(
-        self, steps: AsyncGenerator[Step], reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+        self,
+        steps: AsyncGenerator[Step],
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        asked: dict[str, Any] | None = None,
     ) -> None:
-        """Send each step. They are closed if the client hangs up before the end. Raises ConnectionError."""
+        """Send each step. They are closed if the client hangs up before the end. If `asked` is given, the client soon
+        hears what its request waits for, also while the steps have nothing to say. Raises ConnectionError."""
+        kinds: set[str] = set()
         hung_up = asyncio.ensure_future(reader.read(1))
-        telling = asyncio.ensure_future(_say_all(steps, writer))
+        telling = asyncio.ensure_future(_say_all(steps, writer, kinds))
         try:
+            if asked is not None:
+                done, _ = await asyncio.wait(
+                    (hung_up, telling), timeout=SILENT_SECONDS, return_when=asyncio.FIRST_COMPLETED
+                )
+                if not done and "waits" not in kinds:
+                    await _say(writer, {"Kind": "waits", "Text": self._awaited(asked)})
             await asyncio.wait((hung_up, telling), return_when=asyncio.FIRST_COMPLETED)
             if not telling.done():
                 telling.cancel()
@@ -237,15 +292,18 @@ def _wanted(asked: dict[str, Any]) -> Wanted:
         attachment_mode=str(asked.get("AttachmentMode") or ""),
         volume_class=str(asked.get("Class") or ""),
         size=int(asked.get("Size") or 0),
+        options=tuple((str(name), str(value)) for name, value in dict(asked.get("Options") or {}).items()),
     )
 
 
-async def _say_all(steps: AsyncGenerator[Step], writer: asyncio.StreamWriter) -> None:
+async def _say_all(steps: AsyncGenerator[Step], writer: asyncio.StreamWriter, kinds: set[str]) -> None:
+    """`kinds` collects the kinds of the steps that were sent."""
     last = ""
     try:
         async with contextlib.aclosing(steps):
             async for step in steps:
                 last = step.text
+                kinds.add(step.kind)
                 await _say(writer, {"Kind": step.kind, "Text": step.text, **(step.details or {})})
     except Failed as error:
         await _say(writer, {"Failed": str(error)})

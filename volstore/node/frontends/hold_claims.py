@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from volstore.node.frontends.claiming import Allocations, Claiming, wanted_by
+from volstore.node.frontends.claiming import Allocations, Claiming, Wanted, wanted_by
 from volstore.node.frontends.mounting import Mounting, once
 from volstore.node.work import Attachment, Claim, Work, WorkSource, is_hold
 
@@ -52,6 +52,7 @@ class HoldClaims:
         """Those of which the registry was told that they are about to be released."""
         self._telling: dict[str, asyncio.Task[None]] = {}
         self.releasing: dict[str, asyncio.Task[None]] = {}
+        self.taking_back: dict[str, asyncio.Task[None]] = {}
 
     def keep(self, allocation_id: str, seconds: float) -> None:
         """Its last hold has ended."""
@@ -71,7 +72,7 @@ class HoldClaims:
             if unused and due[id] <= now:
                 due[id] = now + LINGER_SECONDS  # for another try
                 self.release(claim)
-            elif id in self._telling or id in self.releasing or ended:
+            elif id in self._telling or id in self.releasing or id in self.taking_back or ended:
                 stopping |= {id} & self._stopping
             else:
                 if unused != (id in self._stopping):
@@ -91,12 +92,25 @@ class HoldClaims:
         id = claim.allocation_id
 
         async def release() -> None:
+            if (taking_back := self.taking_back.get(id)) is not None:
+                taking_back.cancel()
+                await asyncio.wait((taking_back,))
             if (telling := self._telling.get(id)) is not None:
                 await asyncio.wait((telling,))  # after the allocation's end it would start that again
             await self._mounting.release(wanted_by(claim), id)
 
         return once(self.releasing, id, release)
 
+    async def take_back(self, allocation_id: str, wanted: Wanted) -> None:
+        """Keep a mounted volume for a new hold, although its release may have reached a server. That is safe: no other
+        host gets the volume before this one reports that it is unmounted. It is claimed again when a server answers."""
+        self.keep(allocation_id, LINGER_SECONDS)
+        if (release := self.releasing.get(allocation_id)) is not None:
+            release.cancel()
+            await asyncio.wait((release,))
+        task = once(self.taking_back, allocation_id, lambda: self._mounting.take_back(wanted, allocation_id))
+        task.add_done_callback(lambda _: self._wake())
+
     def stop(self) -> None:
-        for task in (*self._telling.values(), *self.releasing.values()):
+        for task in (*self._telling.values(), *self.releasing.values(), *self.taking_back.values()):
             task.cancel()

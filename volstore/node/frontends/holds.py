@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from volstore.common.tasks import wait_for
 from volstore.linux.cgroups import remove_cgroup
 from volstore.node.frontends.claimed import Claimed
-from volstore.node.frontends.claiming import Claiming, Failed, Step, Wanted
+from volstore.node.frontends.claiming import Claiming, Failed, Step, Wanted, wanted_by
 from volstore.node.frontends.hold_claims import LINGER_SECONDS, HoldClaims
 from volstore.node.frontends.hold_store import CONTAINER, FSTAB, RUN, Hold, HoldKey, HoldStore
 from volstore.node.frontends.left_addresses import LeftAddresses
@@ -33,7 +33,7 @@ from volstore.node.host.hold_users import Process
 from volstore.node.host.host import Refused
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE
-from volstore.node.work import FILE_SYSTEM, READ, Claim, is_hold
+from volstore.node.work import FILE_SYSTEM, READ, Attachment, Claim, Root, is_hold
 
 UNUSED_SECONDS = 60.0
 """Seconds without a user after which a container's hold ends. An engine that was killed never says so."""
@@ -41,6 +41,8 @@ SEARCH_SECONDS = 10.0
 """Seconds between two searches for those users."""
 LOOK_SECONDS = 1.0
 """Seconds between two looks at holds' paths and processes, and between two tries to unmount a busy path."""
+RELEASE_SECONDS = 3.0
+"""How long a new hold waits for the servers before it takes back the release of a volume that is still mounted."""
 _SECONDS_A_HOLD = 0.001
 """A look covers all holds. So looks are further apart while there are many."""
 _FENCED = "this node was fenced"
@@ -80,8 +82,9 @@ class Holds:
         """The number of holds, and of requests for one, by allocation."""
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         """One request at a time works on a path."""
-        self._unused: dict[HoldKey, float] = {}
-        """Since when no user of a container's hold was found."""
+        self._taken_at: dict[HoldKey, float] = {}
+        self._surplus_since: dict[str, float] = {}
+        """By target: since when it has had more holds of containers than users."""
         self._ending: dict[HoldKey, float] = {}
         """The holds whose users have ended them, with the seconds for which their claims shall stay."""
         self._clearing: dict[str, asyncio.Task[None]] = {}
@@ -112,14 +115,20 @@ class Holds:
     def at(self, path: str) -> HoldKey | None:
         return self._by_path.get(path)
 
-    def directory(self, namespace: str, volume: str) -> str:
-        """Where holds have the volume now; "" if they don't."""
-        holds = self._by_volume.get((namespace, volume), {}).values()
-        return next((hold.directory for hold in holds if self._claims.is_set_up(hold.allocation_id)), "")
+    def directory(self, namespace: str, volume: str, *, read_only: bool = False) -> str:
+        """Where holds have the volume now; "" if they don't. `read_only`: only where it can't be written."""
+        holds = [hold for hold in self.of(namespace, volume) if self._claims.is_set_up(hold.allocation_id)]
+        if read_only:
+            holds = [hold for hold in holds if self._paths.is_read_only(hold.target)]
+        return min(holds, key=lambda hold: hold.read_only).directory if holds else ""
+
+    def root_of(self, hold: Hold) -> Root | None:
+        found = self._claims.find(hold.allocation_id)
+        return None if found is None else found.attachment.root
 
     async def in_containers(self, targets: Collection[str]) -> bool:
         """Whether a container has mounted one of these targets. Raises OSError."""
-        return bool(await self._paths.in_use(targets, open_files=False))
+        return await self._paths.in_containers(targets)
 
     def problem_of(self, hold: Hold) -> str:
         return self._busy[hold.key].why if hold.key in self._busy else ""
@@ -138,6 +147,8 @@ class Holds:
         """Why the volume is being taken from an allocation's holds; "" if it isn't."""
         if self._is_revoked(allocation_id):
             return _FENCED
+        if allocation_id in self._shared.taking_back:
+            return ""
         found = self._claims.find(allocation_id)
         if found is not None:
             return "its claim was released" if found.claim.released else ""
@@ -170,10 +181,14 @@ class Holds:
         try:
             async with self._alone_at(wanted.path, deadline):
                 made = await self._check_path(key, wanted)
-                if (allocation_id := self._known(wanted)) is None:
+                # An engine binds the target itself, so a reader can't share that of a writer.
+                exact = key.kind == CONTAINER
+                await self._take_back_releases(wanted, exact=exact)
+                allocation_id = self._known(wanted, exact=exact) or await self._lingering(wanted, exact=exact)
+                if allocation_id is None:
                     async for step in self._mounting.first_work(wanted.wait):
                         yield step
-                    allocation_id = self._choose(wanted)
+                    allocation_id = self._choose(wanted, exact=exact)
                 with self.using(allocation_id):
                     async with contextlib.aclosing(self._mount(wanted, allocation_id, deadline)) as steps:
                         async for step in steps:
@@ -238,37 +253,69 @@ class Holds:
         await self._clear(there, LINGER_SECONDS)
         return await self._paths.check_place(path, empty=key.kind == RUN)
 
-    def _known(self, wanted: Wanted) -> str | None:
+    def _known(self, wanted: Wanted, *, exact: bool) -> str | None:
         """While no server has answered a new node agent: an allocation that other holds use, so it wasn't released."""
         if self._reconciler.work is None:
             for hold in self.of(wanted.namespace, wanted.volume):
-                if (wanted.read_only or not hold.read_only) and self._claims.is_set_up(hold.allocation_id):
+                targets = self._claims.targets(hold.allocation_id).values()
+                suits = all(_serves(wanted, target.read_only, exact=exact) for target in targets)
+                if suits and self._claims.is_set_up(hold.allocation_id):
                     return hold.allocation_id
         return None
 
-    def _choose(self, wanted: Wanted) -> str:
+    async def _lingering(self, wanted: Wanted, *, exact: bool) -> str | None:
+        """While no server has answered a new node agent: an allocation of this boot that is still mounted without a
+        hold. The earlier node agent may have sent its release."""
+        for read_only in (True, False):
+            claim = dataclasses.replace(_kept_claim(wanted), read_only=read_only)
+            allocation_id = self.first_use.allocations.id(claim)
+            if self._reconciler.work is None and _serves(wanted, read_only, exact=exact):
+                with contextlib.suppress(Failed):
+                    async for _ in self._mounting.first_work(0):
+                        pass
+                if self._reconciler.work is None and self._is_mounted(allocation_id):
+                    await self._shared.take_back(allocation_id, claim)
+                    return allocation_id
+        return None
+
+    async def _take_back_releases(self, wanted: Wanted, *, exact: bool) -> None:
+        """An outage of the servers must not keep a service from the volume that it has just had."""
+        for found in self._claims.of_volume(wanted.namespace, wanted.volume):
+            allocation_id = found.claim.allocation_id
+            release = self._shared.releasing.get(allocation_id)
+            if release is None or not _suits(found, wanted, exact=exact):
+                continue
+            await asyncio.wait((release,), timeout=0 if self.first_use.problem() else RELEASE_SECONDS)
+            if not release.done() and self._claims.is_taken(allocation_id) and self._is_mounted(allocation_id):
+                await self._shared.take_back(allocation_id, _kept_claim(wanted_by(found.claim)))
+
+    def _is_mounted(self, allocation_id: str) -> bool:
+        paths, table = self._reconciler.paths, self._reconciler.table()
+        return any(
+            target.progress.phase == DONE and table.at(paths.target(volume, allocation_id))
+            for volume, target in self._claims.targets(allocation_id).items()
+        )
+
+    def _choose(self, wanted: Wanted, *, exact: bool) -> str:
         """The allocation of a claim that is here and fits, or else of a new one."""
         found = self._claims.of_volume(wanted.namespace, wanted.volume)
-        for one in sorted(found, key=lambda one: (one.claim.mode != READ, not is_hold(one.claim.allocation_id))):
-            if self._fits(one, wanted):
-                return one.claim.allocation_id
+        for claimed in sorted(found, key=lambda it: (it.claim.mode != READ, not is_hold(it.claim.allocation_id))):
+            if self._can_be_joined(claimed.claim) and _suits(claimed, wanted, exact=exact):
+                return claimed.claim.allocation_id
         return self.first_use.allocations.id(_claim_for(wanted))
 
-    def _fits(self, one: Claimed, wanted: Wanted) -> bool:
-        attachment, claim, _ = one
+    def _can_be_joined(self, claim: Claim) -> bool:
         return (
             (is_hold(claim.allocation_id) or self._mounting.is_permanent(claim))
             and self._mounting.stays(claim)
             and claim.allocation_id not in self._shared.releasing
-            and attachment.attachment_mode == FILE_SYSTEM
-            and wanted.access_mode in ("", attachment.access_mode)
-            and (wanted.read_only or claim.mode != READ)
         )
 
     async def _mount(self, wanted: Wanted, allocation_id: str, deadline: float) -> AsyncGenerator[Step]:
         if self._reconciler.work is None:
             return
-        if (found := self._claims.find(allocation_id)) is not None and self._fits(found, wanted):
+        found = self._claims.find(allocation_id)
+        if found is not None and self._can_be_joined(found.claim) and _suits(found, wanted, exact=False):
             async for step in self._mounting.follow(found, deadline):
                 yield step
             return
@@ -287,6 +334,9 @@ class Holds:
             if on_record.progress.phase == DONE:
                 target = self._reconciler.paths.target(volume, allocation_id)
                 directory = on_record.directory(target)
+                beside = self._reconciler.records[volume].targets.values()
+                if not wanted.read_only and self._paths.is_read_only(target) and any(it.read_only for it in beside):
+                    raise Failed(f"its plugin has mounted {key.volume} read-only for a reader here: end that use first")
                 return Hold(
                     key=key,
                     boot_id=self._boot_id,
@@ -324,6 +374,7 @@ class Holds:
     def _add(self, hold: Hold) -> None:
         self._by_volume.setdefault((hold.key.namespace, hold.key.volume), {})[hold.key] = hold
         self._uses[hold.allocation_id] += 1
+        self._taken_at[hold.key] = asyncio.get_running_loop().time()
         if hold.path:
             self._by_path[hold.path] = hold.key
 
@@ -334,7 +385,7 @@ class Holds:
             del self._by_volume[volume]
         self._unuse(hold.allocation_id)
         self._by_path.pop(hold.path, None)
-        for facts in (self._unused, self._ending, self._busy):
+        for facts in (self._taken_at, self._ending, self._busy):
             facts.pop(hold.key, None)
 
     # Ending.
@@ -356,6 +407,8 @@ class Holds:
             self._changed.set()
         else:
             self._drop(hold, linger)
+            if hold.target in self._surplus_since:
+                self._to_search.set()
 
     async def end_and_wait(self, key: HoldKey, *, at_once: bool, wait: float) -> AsyncGenerator[Step]:
         """As `end`. `at_once`: also release a claim without other holds, and wait until it is gone. Raises Failed;
@@ -389,6 +442,8 @@ class Holds:
         await asyncio.wait((release,), timeout=max(LOOK_SECONDS, deadline - asyncio.get_running_loop().time()))
         if not release.done():
             raise Failed("no server answers, so it isn't released yet; the node agent goes on trying")
+        if release.cancelled():  # A new hold has taken it back.
+            return
         release.result()
         yield Step("step", "released")
         try:
@@ -402,7 +457,7 @@ class Holds:
         self._remove(hold)
         self._forget(hold)
         if not self._is_used(hold.allocation_id):
-            self._shared.keep(hold.allocation_id, linger)
+            self._shared.keep(hold.allocation_id, 0 if self._closing else linger)
             if (found := self._claims.find(hold.allocation_id)) is not None and found.claim.released:
                 self._freed = True
         self._tell(hold.key)
@@ -421,7 +476,15 @@ class Holds:
         """End a hold with a path, whose lock the caller has. Raises Refused and OSError."""
         found = self._claims.find(hold.allocation_id)
         force = found is not None and found.claim.force
-        await self._paths.unbind(hold.target, hold.path, hold.origin, made=hold.made, sealed=sealed, force=force)
+        await self._paths.unbind(
+            hold.target,
+            hold.path,
+            hold.origin,
+            made=hold.made,
+            sealed=sealed,
+            force=force,
+            of_fstab=hold.key.kind == FSTAB,
+        )
         self._drop(hold, linger)
 
     async def watch(self, key: HoldKey) -> AsyncGenerator[Step]:
@@ -446,8 +509,19 @@ class Holds:
         if (event := self._watched.pop(key, None)) is not None:
             event.set()
 
+    def close(self, seconds: float) -> None:
+        """The host is shutting down: for so long no hold is taken, and each claim is released with its last hold."""
+
+        def open_again() -> None:
+            self._closing -= 1
+
+        self._closing += 1
+        self._to_search.set()
+        asyncio.get_running_loop().call_later(seconds, open_again)
+
     async def release_all(self, wait: float) -> AsyncGenerator[Step]:
-        """For a shutdown: release the claims of all holds, and wait until their users have let go. Raises Failed."""
+        """For a shutdown: release the claims of all holds, and wait until other hosts can have their volumes. Raises
+        Failed."""
         deadline = asyncio.get_running_loop().time() + wait
         self._closing += 1
         self._to_search.set()
@@ -461,7 +535,24 @@ class Holds:
             self._closing -= 1
         if any(problems):
             raise Failed("; ".join(filter(None, problems)))
+        await self._until_all_have_left(deadline)
         yield Step("step", "released")
+
+    async def _until_all_have_left(self, deadline: float) -> None:
+        """An unmounted volume stays on this node until the servers have the report that says so, and until a controller
+        has detached it. The node agent may have to do both, and is stopped next. Raises Failed."""
+
+        def leaving() -> list[Attachment]:
+            attachments = self._reconciler.wanted.values()
+            return [it for it in attachments if all(claim.released for claim in it.claims)]
+
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                while leaving():
+                    await self._reconciler.news()
+        if left := leaving():
+            why = "the servers haven't confirmed that it has left this node"
+            raise Failed("; ".join(f"volume {it.volume_id}: {it.error or it.awaits or why}" for it in left))
 
     async def _why_not_gone(self, found: Claimed, deadline: float) -> str:
         try:
@@ -578,18 +669,44 @@ class Holds:
             if not (holds := [hold for hold in self.every() if hold.key.kind == CONTAINER]):
                 continue
             try:
-                used = await self._paths.in_use({hold.target for hold in holds})
+                users = await self._paths.count_users({hold.target for hold in holds})
             except OSError as error:
                 log.warning("holds_not_checked", reason=str(error))
                 continue
-            for hold in holds:
-                if self.get(hold.key) is not hold:
-                    continue
-                if hold.target in used:
-                    self._unused.pop(hold.key, None)
-                elif self._closing or clock() - self._unused.setdefault(hold.key, clock()) >= UNUSED_SECONDS:
-                    self._drop(hold, 0)
+            self._end_surplus([hold for hold in holds if self.get(hold.key) is hold], users, clock())
+
+    def _end_surplus(self, holds: list[Hold], users: dict[str, int], now: float) -> None:
+        """Nothing says which container a hold belongs to. But a target that has long had more holds than users has one
+        that a killed engine left, and that one ends as soon as the last real user has gone."""
+        counts = Counter(hold.target for hold in holds)
+        self._surplus_since = {
+            target: self._surplus_since.get(target, now) for target, count in counts.items() if count > users[target]
+        }
+        for hold in holds:
+            if users[hold.target]:
+                continue
+            unused_since = max(self._surplus_since[hold.target], self._taken_at[hold.key])
+            if self._closing or now - unused_since >= UNUSED_SECONDS:
+                self._drop(hold, LINGER_SECONDS)
 
 
 def _claim_for(wanted: Wanted) -> Wanted:
     return dataclasses.replace(wanted, path="", attachment_mode=FILE_SYSTEM, for_holds=True)
+
+
+def _kept_claim(wanted: Wanted) -> Wanted:
+    """The claim of a volume that is mounted here, which must therefore never be created."""
+    return dataclasses.replace(_claim_for(wanted), volume_class="", options=())
+
+
+def _serves(wanted: Wanted, read_only: bool, *, exact: bool) -> bool:
+    """Whether a target with this mode serves a hold. A writable one serves a reader too, unless `exact`."""
+    return read_only == wanted.read_only or (wanted.read_only and not exact)
+
+
+def _suits(found: Claimed, wanted: Wanted, *, exact: bool) -> bool:
+    return (
+        found.attachment.attachment_mode == FILE_SYSTEM
+        and wanted.access_mode in ("", found.attachment.access_mode)
+        and _serves(wanted, found.claim.mode == READ, exact=exact)
+    )

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine
 from functools import partial
@@ -164,6 +165,18 @@ class Mounting:
         """Why a claim isn't as it should be, with a call that takes long; "" if nothing is wrong."""
         return self._with_call(found.key, self._why(found))
 
+    def awaited(self, namespace: str, what: str) -> str:
+        """What a request about a volume or a path is waiting for, if it has no reason of its own to tell."""
+        if (namespace, what) in self._claiming.creating:
+            return "the volume is being created"
+        found = self.claims.at(what) if what.startswith("/") else self.claims.of_volume(namespace, what)
+        for claimed in found if what else self.claims.all():
+            if why := str(self._reconciler.awaited(claimed.key) or "") or self._why(claimed):
+                return why
+            if claimed.claim.released or claimed.target is None or claimed.target.state != PUBLISHED:
+                return f"volume {claimed.claim.volume_id} is being {'un' * claimed.claim.released}mounted"
+        return "no server has answered yet"
+
     def _why(self, found: Claimed) -> str:
         own = found.target.error if found.target else ""
         if found.target is not None and found.target.state == PUBLISHED:
@@ -243,7 +256,7 @@ class Mounting:
                     if claimed:
                         self._unmounts.discard(allocation_id)
                     yield step
-            async for step in self._come_up(allocation_id, index, deadline):
+            async for step in self._come_up(allocation_id, index, deadline, wanted.patience):
                 yield step
             self._made.pop(allocation_id, None)
         except Failed as error:
@@ -251,7 +264,7 @@ class Mounting:
         finally:
             undoing = self._leave(wanted, allocation_id, stored=not isinstance(failure, NothingMade))
         if failure is not None:
-            raise Failed(f"{failure}{await self._left(allocation_id, undoing, claimed=claimed)}")
+            raise Failed(f"{failure}{await self._left(allocation_id, undoing, claimed=claimed)}", failure.reason)
 
     def _leaves(self, wanted: Wanted, allocation_id: str) -> bool:
         """Whether another claim on the volume is being unmounted here."""
@@ -338,7 +351,9 @@ class Mounting:
         except host.Refused as refusal:
             raise Failed(str(refusal)) from None
 
-    async def _come_up(self, allocation_id: str, index: int, deadline: float) -> AsyncIterator[Step]:
+    async def _come_up(
+        self, allocation_id: str, index: int, deadline: float, patience: float = 0
+    ) -> AsyncIterator[Step]:
         """Follow a claim that the registry took at `index`. Nothing is awaited between a look and the wait for news."""
         reasons, told, listed = _Reasons(self._reconciler), set[str](), False
         while True:
@@ -363,6 +378,9 @@ class Mounting:
                     continue
             elif listed or self._knows(index):
                 raise Failed("it was released meanwhile")
+            if left <= 0 and patience and found is not None and self._reconciler.awaited(found.key) is not None:
+                deadline, patience = deadline + patience, 0
+                continue
             if left <= 0:
                 raise Failed(reasons.last())
             await self._news(left)
@@ -498,6 +516,14 @@ class Mounting:
     async def release(self, wanted: Wanted, allocation_id: str) -> None:
         """Release a claim, and wait until the node agent's work shows that. Raises Failed."""
         index = await self._claiming.release(wanted, allocation_id, force=False)
+        while not self._knows(index):
+            await self._reconciler.news()
+
+    async def take_back(self, wanted: Wanted, allocation_id: str) -> None:
+        """Claim again what may have been released, and wait until the node agent's work shows that. Raises Failed."""
+        index = 0
+        async for step in self._claiming.claim(wanted, allocation_id, math.inf, resume=True):
+            index = step.index
         while not self._knows(index):
             await self._reconciler.news()
 

@@ -166,7 +166,7 @@ class Standbys:
                 if error.reason != NO_VOLUME or not may_create:
                     raise
                 for volume in run.paths:
-                    await self._holds.first_use.ask_to_create(dataclasses.replace(wanted, volume=volume), detach=False)
+                    await self._holds.first_use.ask_to_create(dataclasses.replace(wanted, volume=volume))
                 answer = await join()
         except Refused as error:
             if error.reason == NODE_UNREPORTED:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from volstore.linux import mount_points
+from volstore.linux.mount_points import AUTOMOUNT
 from volstore.node.host import hold_users, user_path
 from volstore.node.host.hold_users import Process
 from volstore.node.host.host import Host, Refused
@@ -23,8 +25,14 @@ class HoldPaths:
     def lives(self, owner: Process | None) -> bool:
         return owner is not None and hold_users.process(owner.pid) == owner
 
-    async def in_use(self, targets: Collection[str], *, open_files: bool = True) -> set[str]:
-        return await hold_users.in_use(self._host.table(), self._host.paths.base, targets, open_files=open_files)
+    async def count_users(self, targets: Collection[str]) -> dict[str, int]:
+        return await hold_users.count_users(self._host.table(), self._host.paths.base, targets)
+
+    async def in_containers(self, targets: Collection[str]) -> bool:
+        return any((await hold_users.mounted_by(self._host.table(), self._host.paths.base, targets)).values())
+
+    def is_read_only(self, target: str) -> bool:
+        return any(mount.read_only or mount.fs_read_only for mount in self._host.table().at(target)[-1:])
 
     async def origin(self, target: str, directory: str) -> Origin:
         """That of a directory which is about to be handed out. It must be the mounted volume's, and no link."""
@@ -39,15 +47,19 @@ class HoldPaths:
             await user_path.check_place(path, self._host.paths.base)
             return await user_path.is_missing(path)
         user_path.check_path(path, self._host.paths.base)
-        if self._host.table().at(path):
+        if any(mount.fs_type != AUTOMOUNT for mount in self._host.table().at(path)):
             raise Refused(f"something else is mounted at {path} already")
         return False
 
     async def bind(self, target: str, directory: str, path: str, *, read_only: bool) -> None:
         await user_path.show(self._host, target, path, block=False, read_only=read_only, directory=directory)
 
-    async def unbind(self, target: str, path: str, origin: Origin, *, made: bool, sealed: bool, force: bool) -> None:
-        """`made`: remove the mount point. `sealed`: keep services that still expect the volume from writing there."""
+    async def unbind(
+        self, target: str, path: str, origin: Origin, *, made: bool, sealed: bool, force: bool, of_fstab: bool
+    ) -> None:
+        """`made`: remove the mount point. `sealed`: keep services that still expect the volume from writing there.
+        A path in fstab or in a mount unit stays sealed in any case."""
+        sealed = sealed or (of_fstab and bool(await user_path.in_child_at(path, _configured)))
         if self.shows(path, origin):
             if not self._host.table().at(path)[-1].has_origin(origin):
                 raise Refused(f"something else is mounted over {path}: unmount that first")
@@ -61,3 +73,8 @@ class HoldPaths:
     async def give_back(self, path: str, *, made: bool) -> None:
         if not self._host.table().at(path):
             await user_path.give_back(path, made=made)
+
+
+def _configured(path: str) -> str:
+    """It runs in a child, as it resolves paths that may lie on a file system that hangs."""
+    return "configured" if path in mount_points.configured() else ""

@@ -39,8 +39,18 @@ def empty_cgroup(path: str) -> None:
         Path(path, "cgroup.kill").write_text("1")
 
 
-async def in_use(table: MountTable, base: str, targets: Collection[str], *, open_files: bool = True) -> set[str]:
-    """The targets that a container has mounted, or in which a process has a file open. Raises OSError."""
+async def count_users(table: MountTable, base: str, targets: Collection[str]) -> dict[str, int]:
+    """For each target, the number of containers that have mounted it. Without any, open files in it count as one user.
+    Raises OSError."""
+    counts = {target: len(users) for target, users in (await mounted_by(table, base, targets)).items()}
+    if rest := [target for target in targets if not counts[target]]:
+        files = await processes.open_files()
+        counts |= {target: 1 for target in rest if files.within(target)}
+    return counts
+
+
+async def mounted_by(table: MountTable, base: str, targets: Collection[str]) -> dict[str, list[Namespace]]:
+    """For each target, the other mount namespaces in which somebody has mounted it. Raises OSError."""
     by_origin: dict[tuple[str, str], list[str]] = {}
     for target in targets:
         for mount in table.at(target)[-1:]:
@@ -49,14 +59,11 @@ async def in_use(table: MountTable, base: str, targets: Collection[str], *, open
     for mount in table:
         for target in _shown_by(mount, by_origin):
             at_home[target].append(mount.point)
-    used: set[str] = set()
+    users: dict[str, list[Namespace]] = {target: [] for target in targets}
     async for namespace in namespaces.every():
-        if not namespace.is_home:
-            used.update(_mounted_in(namespace, base, by_origin, at_home))
-    if open_files and (rest := set(targets) - used):
-        files = await processes.open_files()
-        used.update(filter(files.within, rest))
-    return used
+        for target in () if namespace.is_home else _mounted_in(namespace, base, by_origin, at_home):
+            users[target].append(namespace)
+    return users
 
 
 def _mounted_in(

@@ -107,6 +107,14 @@ async def seal(path: str) -> None:
     _warn_if_unsealed(path, await in_child_at(path, _seal))
 
 
+def seal_here(path: str) -> str:
+    """As `seal`, for a short-lived process that may hang with the file system. Returns why it couldn't, or ""."""
+    try:
+        return _seal(path)
+    except Refused as refusal:
+        return str(refusal)
+
+
 def _warn_if_unsealed(path: str, reason: str) -> None:
     if reason:
         log.warning("mount_point_stays_writable", path=path, reason=reason)

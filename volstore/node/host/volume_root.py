@@ -32,6 +32,12 @@ async def prepare(target: str, root: Root, *, read_only: bool) -> str:
     return await in_child_at(target, partial(_why_not, root=root, read_only=read_only))
 
 
+async def restore_owner(directory: str, root: Root) -> None:
+    """Give an empty directory back to the volume's owner if root has taken it. Docker does that when it fills a new
+    volume from an empty directory of an image. Raises Refused."""
+    await in_child_at(directory, partial(_restore_owner, root=root))
+
+
 # These run in a child, which closes their descriptors after each call.
 
 
@@ -45,6 +51,19 @@ def _why_not(target: str, *, root: Root, read_only: bool) -> str:
             raise
         return f"the new volume's directory can't be made, or given its class's owner and mode: {error.strerror}"
     return ""
+
+
+def _restore_owner(path: str, *, root: Root) -> None:
+    directory = os.open(path, _FLAGS | os.O_NOFOLLOW)
+    found = os.fstat(directory)
+    with os.scandir(directory) as entries:
+        if (found.st_uid, found.st_gid) != (0, 0) or any(entry.name != "lost+found" for entry in entries):
+            return
+    with contextlib.suppress(_Unfit):  # The account was removed after the first mount, which has checked it.
+        owner = _number(root.owner, "user", lambda name: pwd.getpwnam(name).pw_uid)
+        os.fchown(directory, owner, _number(root.group, "group", lambda name: grp.getgrnam(name).gr_gid))
+    if root.mode:
+        os.fchmod(directory, int(root.mode, 8))
 
 
 def _prepare(top: int, root: Root, *, read_only: bool) -> None:

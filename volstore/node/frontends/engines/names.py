@@ -31,10 +31,11 @@ class VolumeClass(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class Order(msgspec.Struct, frozen=True):
-    """What a volume shall be made from. `size` is in bytes; 0: the class's default."""
+    """What a volume shall be made from. `size` is in bytes; 0: the class's default. `options` are as in Wanted."""
 
     volume_class: str
     size: int = 0
+    options: tuple[tuple[str, str], ...] = ()
 
 
 class _Copy(msgspec.Struct):
@@ -88,6 +89,10 @@ class Names:
 
     def __contains__(self, name: str) -> bool:
         return name in (self._copy.volumes or ()) or name in self._copy.ordered
+
+    def is_listed(self, name: str) -> bool:
+        """Whether the registry has the volume, which an order alone doesn't say."""
+        return name in (self._copy.volumes or ())
 
     def all(self) -> set[str]:
         return {*(self._copy.volumes or ()), *self._copy.ordered}

@@ -9,32 +9,55 @@ import re
 from typing import Any
 
 import msgspec
+import structlog
 
 from volstore.client import segment
+from volstore.common.refusals import NEVER
+from volstore.common.tasks import Supervisor
+from volstore.common.text import bytes_text
 from volstore.common.units import parse_size
+from volstore.common.volume_options import OF_ONE_VOLUME, first_use_fields
 from volstore.node.frontends.claiming import Failed, Wanted
 from volstore.node.frontends.engines import listener
 from volstore.node.frontends.engines.listener import Listening, NoAnswer, Request
 from volstore.node.frontends.engines.names import Names, Order
 from volstore.node.frontends.hold_store import CONTAINER, HoldKey
 from volstore.node.frontends.holds import Holds
+from volstore.node.frontends.refused import OTHER, RefusedUses, Use
+from volstore.node.frontends.used_names import UsedNames
+from volstore.node.host import host, volume_root
+from volstore.node.host.hold_stop import DOCKER, PODMAN
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
 
 MOUNT_SECONDS = 110.0
 """Docker waits 120 s for a Mount, and so does podman with our configuration."""
+ANSWER_SECONDS = 115.0
+"""A Mount is answered by then in any case."""
+PATIENT_SECONDS = 900.0
+"""How much longer a mount goes on, after its engine has been refused, for a driver that is still at work."""
+STATUS_SECONDS = 1.0
+"""The time limit for the details that `volume inspect` shows. Docker asks for them before each start, too."""
 CHANGE_SECONDS = 25.0
 """The time limit for each step of a Create or a Remove. Docker waits 60 s for a Remove."""
 ASK_SECONDS = 2.0
-"""That for asking the registry about a name that the copy lacks. Each new local volume of Docker waits for it."""
+"""How long to wait for the servers when an engine asks for a name that isn't in the local copy. Each new local volume
+of Docker waits so long while they are away."""
 RETRY_SECONDS = 60.0
 """Seconds for which a volume stays mounted for an engine that has stopped waiting, so that its next try succeeds."""
 DETACH_SECONDS = 0.5
 """The pause between two tries to delete a disk that is still leaving its node."""
 DEFAULT_CLASS = "default"
+READ_ONLY = ".read-only"
+"""Engines don't tell a plugin about `:ro`, and Docker passes no options for a volume that exists. So a reader says what
+it is by this ending of the volume's name."""
+_OPTIONS = ("class", "size", *OF_ONE_VOLUME)
+_WAYS_TO_SAY_READ_ONLY = ("ro", "readonly", "read-only", "read_only")
 _ANONYMOUS = re.compile(r"[0-9a-f]{64}")
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 """The names that both engines take."""
+
+log = structlog.get_logger()
 
 
 class _Body(msgspec.Struct, rename="pascal"):
@@ -44,7 +67,18 @@ class _Body(msgspec.Struct, rename="pascal"):
 
 
 class VolumePlugin:
-    def __init__(self, listening: Listening, registry: Registry, names: Names, holds: Holds) -> None:
+    def __init__(
+        self,
+        listening: Listening,
+        registry: Registry,
+        names: Names,
+        holds: Holds,
+        refused: RefusedUses,
+        used: UsedNames,
+    ) -> None:
+        self._refused = refused
+        self._used = used
+        self._mounts = Supervisor()
         self._listening = listening
         self._path = listening.socket.getsockname()
         self._registry = registry
@@ -63,9 +97,12 @@ class VolumePlugin:
 
     async def run(self) -> None:
         """Until cancelled."""
-        async with asyncio.TaskGroup() as group:
-            group.create_task(self._names.run())
-            await listener.serve(self._listening.socket, self._answer)
+        try:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._names.run())
+                await listener.serve(self._listening.socket, self._answer)
+        finally:
+            await self._mounts.stop()
 
     async def _answer(self, request: Request) -> dict[str, Any]:
         """Raises Failed and NoAnswer."""
@@ -79,22 +116,35 @@ class VolumePlugin:
             case "Get":
                 return {"Volume": await self._get(request)}
             case "Path":
-                return {"Mountpoint": self._holds.directory(self._namespace, _body(request).name)}
+                return {"Mountpoint": self._directory(_body(request).name)}
             case "Create":
                 await self._create(request)
             case "Mount":
                 return {"Mountpoint": await self._mount(request)}
             case "Unmount":
                 with contextlib.suppress(Failed):  # a repetition, without a body: the hold ends once it is unused
-                    self._holds.end(self._key(_body(request)))
+                    self._unmount(_body(request))
             case "Remove":
                 await self._remove(request)
             case other:
                 raise Failed(f"volstore's volume plugin has no method {other!r}")
         return {}
 
-    def _key(self, body: _Body) -> HoldKey:
-        return HoldKey(CONTAINER, body.id, self._namespace, body.name)
+    def _volume_of(self, name: str) -> str:
+        """The volume that an engine's name stands for. A real volume with a reader's ending keeps its name."""
+        is_own = name in self._names or self._used.since(self._namespace, name) is not None
+        return name if is_own else name.removesuffix(READ_ONLY) or name
+
+    def _key(self, body: _Body, volume: str) -> HoldKey:
+        """podman has one ID for all its mounts, so a reader's differs by the ending."""
+        return HoldKey(CONTAINER, body.id + body.name.removeprefix(volume), self._namespace, volume)
+
+    def _unmount(self, body: _Body) -> None:
+        self._holds.end(self._key(body, self._volume_of(body.name)))
+
+    def _directory(self, name: str) -> str:
+        volume = self._volume_of(name)
+        return self._holds.directory(self._namespace, volume, read_only=volume != name)
 
     def _wanted(self, name: str, order: Order | None, wait: float) -> Wanted:
         order = order or Order("")
@@ -107,17 +157,20 @@ class VolumePlugin:
             wait=wait,
             volume_class=order.volume_class,
             size=order.size,
+            options=order.options,
+            patience=PATIENT_SECONDS,
         )
 
     def _shown(self, name: str) -> dict[str, Any]:
-        return {"Name": name, "Mountpoint": self._holds.directory(self._namespace, name)}
+        return {"Name": name, "Mountpoint": self._directory(name)}
 
     async def _list(self, request: Request) -> list[str]:
         await self._names.catch_up(ASK_SECONDS)
         if not self._names.is_known:
             raise NoAnswer
         names = sorted(filter(_NAME.fullmatch, self._names.all()))
-        if request.by_podman:  # `podman volume reload`
+        if request.by_podman:  # `podman volume reload`, which forgets what isn't listed.
+            names += [name + READ_ONLY for name in names if self._names.podman_has(name + READ_ONLY)]
             self._names.note_podman(names, only=True)
         return names
 
@@ -130,15 +183,38 @@ class VolumePlugin:
             raise Failed(f"no such volume in namespace {self._namespace}")
         if request.by_podman and not self._names.podman_has(name):
             self._names.note_podman([name])
-        return self._shown(name)
+        return self._shown(name) | {"Status": await self._status_of(self._volume_of(name))}
+
+    async def _status_of(self, volume: str) -> dict[str, str]:
+        """What `volume inspect` shows. Get must succeed without it."""
+        unknown = {"Error": "the registry doesn't answer"}
+        if self._holds.first_use.problem():
+            return unknown
+        try:
+            async with asyncio.timeout(STATUS_SECONDS):
+                summary = await self._holds.first_use.summary(self._namespace, volume)
+        except (TimeoutError, RegistryUnavailable):
+            return unknown
+        except Refused as error:
+            return {"Error": str(error)}
+        if not summary.exists:
+            return {"Error": "it is being created" if self._names.being_created(volume) else "it isn't registered"}
+        size = summary.capacity_bytes
+        return {
+            "Class": summary.volume_class,
+            "Size": bytes_text(size) if size else "",
+            "Holder": ", ".join(summary.holders),
+        }
 
     async def _exists(self, name: str, *, by_podman: bool) -> bool:
-        """For Docker, all names with a class's prefix do, so that none of them becomes a local volume."""
+        """For Docker, all names with a class's prefix do, so that none of them becomes a local volume. The same goes
+        for a name that this host has used and the registry has lost: its Mount then says what is wrong."""
         names = self._names
 
         def is_known() -> bool:
+            volume = self._volume_of(name)
             promised = names.podman_has(name) if by_podman else names.class_by_prefix(name)
-            return bool(name in names or promised or self._holds.of(self._namespace, name))
+            return bool(volume in names or promised or self._holds.of(self._namespace, volume))
 
         if is_known():
             return True
@@ -147,7 +223,14 @@ class VolumePlugin:
         await names.catch_up(ASK_SECONDS)
         if not names.is_known:
             raise NoAnswer
-        return is_known() or names.being_created(name) is not None
+        volume = self._volume_of(name)
+        if is_known() or names.being_created(volume) is not None:
+            return True
+        try:
+            async with asyncio.timeout(ASK_SECONDS):
+                return not by_podman and await self._holds.first_use.is_lost(self._namespace, volume)
+        except (TimeoutError, RegistryUnavailable):
+            return True
 
     async def _create(self, request: Request) -> None:
         body = _body(request)
@@ -159,25 +242,35 @@ class VolumePlugin:
             )
         if not _NAME.fullmatch(name):
             raise Failed(f"{name!r} is no name for a volume: use letters, digits and _.-")
-        if unknown := sorted(options.keys() - {"class", "size"}):
-            raise Failed(f"volstore has no option {unknown[0]!r}: its options are class and size")
+        if unknown := sorted(options.keys() - {*_OPTIONS}):
+            hint = f"; to read a volume, use the name {name}{READ_ONLY}" if unknown[0] in _WAYS_TO_SAY_READ_ONLY else ""
+            raise Failed(f"volstore has no option {unknown[0]!r}: its options are {', '.join(_OPTIONS)}{hint}")
         try:
             size = parse_size(options["size"]) if "size" in options else 0
         except ValueError as error:
             raise Failed(f"option size: {error}") from None
+        try:
+            fields = first_use_fields(options)
+        except ValueError as error:
+            raise Failed(str(error)) from None
         current = await self._names.catch_up(ASK_SECONDS)
-        if name not in self._names:
-            order = Order(options.get("class") or self._class_for(name, current=current), size)
+        if (volume := self._volume_of(name)) != name:
+            if volume not in self._names:
+                raise Failed(f"{name} is a name for reading volume {volume}, which doesn't exist: create that first")
+        elif not self._names.is_listed(name):
+            volume_class = options.get("class") or self._names.class_by_prefix(name)
+            if not volume_class and not fields.keys() & {"Snapshot", "Clone"}:  # A copy gets its source's class.
+                volume_class = self._class_for(name, current=current)
+            order = Order(volume_class, size, tuple(fields.items()))
             await self._holds.first_use.create(self._wanted(name, order, CHANGE_SECONDS))
             self._names.note_order(name, order)
+            await self._names.catch_up(ASK_SECONDS)
         if request.by_podman:
             self._names.note_podman([name])
 
     def _class_for(self, name: str, *, current: bool) -> str:
-        """The class of a new volume for which none is named. Raises Failed."""
+        """The class of a new volume for which neither an option nor a prefix names one. Raises Failed."""
         classes = [one.name for one in self._names.classes]
-        if by_prefix := self._names.class_by_prefix(name):
-            return by_prefix
         if DEFAULT_CLASS in classes:
             return DEFAULT_CLASS
         if len(classes) == 1:
@@ -189,33 +282,72 @@ class VolumePlugin:
         raise Failed(f"volume {name} can't be made: {self._names.refusal or 'no server of the registry answers'}")
 
     async def _mount(self, request: Request) -> str:
-        body = _body(request)
-        order = self._names.ordered(body.name) or self._names.being_created(body.name)
-        if order is None and body.name not in self._names and not request.by_podman:
-            order = Order(self._names.class_by_prefix(body.name))
-        key, wanted = self._key(body), self._wanted(body.name, order, MOUNT_SECONDS)
+        """An engine waits two minutes at most. A driver that needs longer goes on, so that a later start succeeds."""
+        body, answered = _body(request), asyncio.Event()
+        mounting = self._mounts.start(self._hold(request, body, answered))
         try:
-            directory = await self._take(key, wanted)
-        except Failed:
-            # Neither engine says whether a container only reads.
-            if not await self._is_for_readers(body.name):
-                raise
-            directory = await self._take(key, dataclasses.replace(wanted, read_only=True))
-        if request.hung_up():
+            await asyncio.wait((mounting,), timeout=ANSWER_SECONDS)
+        finally:
+            answered.set()
+        slow = Failed("the volume isn't mounted yet, and the node agent goes on with it: start the container again")
+        outcome = mounting.result() if mounting.done() else slow
+        # Only a node agent that systemd runs for the host's engines may call them.
+        engine = OTHER if not self._listening.of_unit else PODMAN if request.by_podman else DOCKER
+        use = Use(engine, body.name, self._namespace, self._volume_of(body.name))
+        if isinstance(outcome, Failed):
+            self._refused.note(use, outcome)
+            raise outcome
+        self._refused.succeeded(use)
+        return outcome
+
+    async def _hold(self, request: Request, body: _Body, answered: asyncio.Event) -> str | Failed:
+        """Returns the volume's directory, or the failure."""
+        volume = self._volume_of(body.name)
+        order = self._names.ordered(volume) or self._names.being_created(volume)
+        if order is None and volume == body.name and volume not in self._names and not request.by_podman:
+            order = Order(self._names.class_by_prefix(volume))
+        key = self._key(body, volume)
+        wanted = dataclasses.replace(self._wanted(volume, order, MOUNT_SECONDS), read_only=volume != body.name)
+        try:
+            try:
+                directory = await self._take(key, wanted)
+            except Failed as failure:
+                if failure.reason != NEVER or wanted.read_only or not await self._is_for_readers(volume):
+                    raise
+                directory = await self._take(key, dataclasses.replace(wanted, read_only=True))
+        except Failed as failure:
+            return self._explained(failure, body.name, by_podman=request.by_podman)
+        if answered.is_set() or request.hung_up():
             self._holds.end(key, linger=RETRY_SECONDS)
         return directory
 
+    def _explained(self, failure: Failed, name: str, *, by_podman: bool) -> Failed:
+        """With the engine's command that helps, if the volume is missing."""
+        was_used = self._used.since(self._namespace, name) is not None
+        if self._names.is_listed(name) or not (was_used or self._names.ordered(name)):
+            return failure
+        command = f"{PODMAN if by_podman else DOCKER} volume rm {name}"
+        return Failed(f"{failure}; `{command}` lets you create it anew", failure.reason)
+
     async def _take(self, key: HoldKey, wanted: Wanted) -> str:
         async with contextlib.aclosing(self._holds.take(key, wanted)) as steps:
-            return [step.text async for step in steps][-1]
+            directory = [step.text async for step in steps][-1]
+        hold = self._holds.get(key)
+        root = self._holds.root_of(hold) if hold is not None and not wanted.read_only else None
+        if root is not None and (root.owner or root.group):
+            try:
+                await volume_root.restore_owner(directory, root)
+            except host.Refused as refusal:  # The container may do without.
+                log.warning("owner_not_restored", volume=key.volume, reason=str(refusal))
+        return directory
 
     async def _is_for_readers(self, name: str) -> bool:
-        """Whether the volume is known to have no mode for writers."""
+        """Whether the volume is known to have no mode for writers. Its containers then read it under its own name."""
         try:
             volume = await self._read(f"/v1/volume/csi/{segment(name)}", ASK_SECONDS)
         except (Refused, RegistryUnavailable):
             return False
-        return all(one["AccessMode"].endswith("reader-only") for one in volume["RequestedCapabilities"] or [volume])
+        return all(it["AccessMode"].endswith("reader-only") for it in volume["RequestedCapabilities"] or [volume])
 
     async def _read(self, path: str, seconds: float = CHANGE_SECONDS) -> Any:
         parameters = {"namespace": self._namespace}
@@ -224,7 +356,8 @@ class VolumePlugin:
     async def _remove(self, request: Request) -> None:
         """The engine forgets the volume. It is deleted only if the registry says now that its class allows that."""
         name = _body(request).name
-        await self._names.catch_up(ASK_SECONDS)
+        if await self._names.catch_up(ASK_SECONDS) and name not in self._names:
+            self._used.forget(self._namespace, name)  # Its user has given it up, so the name may be new again.
         if name in self._names and any(one.delete_on_remove for one in self._names.classes):
             try:
                 if await self._may_delete(name):

@@ -1,0 +1,244 @@
+"""Containers and fstab mounts through shutdowns, outages of the servers, fences and failovers, with real engines."""
+
+from __future__ import annotations
+
+import json
+import os
+
+from tests.hosts.lab import until
+
+QUIET = "--pull=never --network=none"
+WRITER = (
+    'sh -c \'trap "echo stopped > /data/last-words; exit" TERM;'
+    " while :; do echo $HOSTNAME >> /data/log; sleep 0.2; done'"
+)
+SHUTDOWNS = int(os.environ.get("LAB_SHUTDOWNS", "2"))
+SERVICE = """\
+[Unit]
+RequiresMountsFor=/srv/db
+
+[Service]
+WorkingDirectory=/srv/db
+ExecStart=/bin/sleep infinity
+
+[Install]
+WantedBy=multi-user.target
+"""
+IMPATIENT = """\
+[Service]
+ExecStart=
+ExecStart=/opt/volstore/bin/python -c "from volstore.node.frontends.engines import plugin; plugin.MOUNT_SECONDS = 3; \
+from volstore.cli import main; main(['node', 'run', '--config', '/etc/volstore/node.toml'])"
+"""
+"""A node agent that lets an engine wait for 3 s instead of 110."""
+FENCE = """\
+#!/bin/sh
+eval "$(grep -E '^(action|plug)=')"
+[ "$action" = off ] && touch /srv/shared/$plug.off
+[ "$action" = status ] && [ -e /srv/shared/$plug.off ] && exit 2
+exit 0
+"""
+
+
+def node_id(lab, host):
+    return next(node["ID"] for node in lab.api("GET", "/v1/nodes") if node["Name"] == host.name)
+
+
+def left_on(lab, host):
+    return lab.api("GET", f"/v1/node/{node_id(lab, host)}/volumes")["Attachments"]
+
+
+def shut_down_leaves_nothing(lab, host):
+    host.shut_down()
+    if left := left_on(lab, host):
+        host.boot()
+        journal = host.run("journalctl --no-pager --no-hostname -b -1 -n 120").stdout
+        raise AssertionError(f"{journal}\n{left}")
+
+
+def running(host, engine="docker"):
+    return sorted(host.sh(f"{engine} ps --format '{{{{.Names}}}}'").split())
+
+
+def set_up_docker(host, **settings):
+    host.write("/etc/docker/daemon.json", json.dumps(json.loads(host.sh("cat /etc/docker/daemon.json")) | settings))
+    host.sh("systemctl enable docker")
+    host.engine("docker")
+
+
+def test_clean_shutdowns_leave_no_volume_behind_also_with_live_restore(lab):
+    lab.start_server()
+    (a,) = lab.nodes("a")
+    for name in ("db1", "db2", "db3"):
+        lab.register(name)
+    a.write("/etc/fstab", "db1 /srv/db volstore _netdev,nofail 0 0\n")
+    a.sh("mkdir /srv/db; systemctl daemon-reload; systemctl start srv-db.mount")
+    set_up_docker(a, **{"live-restore": True})
+    a.sh(f"docker run -d {QUIET} --restart unless-stopped --name db --volume-driver volstore -v db2:/data bb {WRITER}")
+    a.engine("podman")
+    a.sh(f"podman volume create --driver volstore db3; podman run -d {QUIET} -v db3:/data bb {WRITER}")
+    a.sh("cd /srv/db; setsid sleep 999 > /dev/null 2>&1 &")
+
+    for number in range(SHUTDOWNS):
+        if number:
+            a.boot()
+        until(lambda: running(a) == ["db"] and a.run("mountpoint /srv/db").returncode == 0, "all is up")
+        assert a.sh("journalctl -b | grep 'ordering cycle' || true") == ""
+        shut_down_leaves_nothing(lab, a)
+        (lab.shared / "db2/last-words").unlink()
+    assert (lab.shared / "db3/last-words").exists()
+
+
+def test_a_shutdown_frees_the_volumes_of_a_driver_in_a_container(lab):
+    lab.start_server()
+    (a,) = lab.nodes("a")
+    set_up_docker(a)
+    shares = " ".join(
+        f"-v {path}:{path}" for path in ("/usr", "/lib64", "/opt", "/srv/shared", "/run/volstore/plugins")
+    )
+    a.sh(
+        f"systemctl disable --now csi-dir; docker run -d {QUIET} --name driver --cap-add SYS_ADMIN {shares}"
+        " -v /usr/lib:/lib -v /var/lib/volstore/csi:/var/lib/volstore/csi:rshared"
+        " bb /opt/volstore/bin/volstore plugin dir /srv/shared --shared"
+    )
+    for name in ("db1", "db2"):
+        lab.register(name)
+    a.sh("mkdir /srv/db; mount -t volstore db1 /srv/db")
+    stops_by_int = WRITER.replace("TERM", "INT")
+    a.sh(f"docker run -d {QUIET} --restart always --stop-signal INT -v db2:/data bb {stops_by_int}")
+    until((lab.shared / "db2/log").exists, "it writes")
+
+    shut_down_leaves_nothing(lab, a)
+
+    assert (lab.shared / "db2/last-words").exists()
+
+
+def test_what_a_boot_without_servers_refused_starts_when_they_are_back(lab):
+    lab.start_server()
+    (a,) = lab.nodes("a")
+    for name in ("db1", "db2", "db3"):
+        lab.register(name)
+    set_up_docker(a)
+    a.engine("podman")
+    a.sh("podman volume create --driver volstore db3; systemctl enable podman-restart")
+    for engine, name, volume in (("docker", "web", "db2"), ("docker", "idle", "db2"), ("podman", "pod", "db3")):
+        policy = "always" if engine == "podman" else "unless-stopped"
+        a.sh(f"{engine} run -d {QUIET} --restart {policy} --name {name} -v {volume}:/data bb {WRITER}")
+    a.sh("docker stop idle")
+
+    lab.kill_server()
+    a.sh("docker stop web; sleep 6; docker start web")
+    a.sh("podman stop pod; sleep 6; systemctl restart volstore-node; podman start pod")
+
+    a.write("/etc/fstab", "db1 /srv/db volstore _netdev,nofail,wait=3s 0 0\n")
+    a.write("/etc/systemd/system/db.service", SERVICE)
+    a.write("/etc/systemd/system/unwanted.service", SERVICE)
+    a.write("/etc/systemd/system/volstore-node.service.d/impatient.conf", IMPATIENT)
+    a.sh("mkdir /srv/db; systemctl enable db")
+    a.power_cut()
+    a.boot()
+    assert "Operation not permitted" in a.run("touch /srv/db/stray").stdout
+    assert (running(a), running(a, "podman"), a.run("systemctl is-active db").stdout) == ([], [], "inactive\n")
+    a.sh("systemctl restart volstore-node")
+
+    lab.start_server()
+
+    until(lambda: a.run("systemctl is-active db").returncode == 0, "the service runs")
+    until(lambda: (running(a), running(a, "podman")) == (["web"], ["pod"]), "the containers run")
+    assert a.run("systemctl is-active unwanted").stdout == "inactive\n"
+
+    # A refusal that lasts shows in health, and no empty disk takes the volume's place.
+    a.write("/etc/fstab", "db1 /srv/db volstore _netdev,nofail,class=fast 0 0\n")
+    lab.api("PUT", "/v1/class/fast", {"Name": "fast", "PluginID": "dir"})
+    a.sh("systemctl daemon-reload; systemctl stop srv-db.mount")
+    until(lambda: len(left_on(lab, a)) == 2, "db1 has left")
+    lab.volstore("volume", "deregister", "db1")
+    assert a.run("systemctl start srv-db.mount").returncode == 1
+    assert "Operation not permitted" in a.run("touch /srv/db/stray").stdout
+    problem = "unit srv-db.mount on node a can't start without volume db1"
+    until(lambda: problem in a.run("volstore operator health").stdout, "health says so")
+    (lab.shared / "db1").rmdir()
+    lab.register("db1")
+    until(lambda: a.run("mountpoint /srv/db").returncode == 0, "it is mounted", 120)
+    until(lambda: problem not in a.run("volstore operator health").stdout, "health is clean")
+
+
+def test_a_fenced_host_kills_the_users_of_its_volumes_and_nothing_else(lab):
+    lab.start_server()
+    (a,) = lab.nodes("a")
+    for name in ("db1", "db2"):
+        lab.register(name)
+    a.engine("docker")
+    a.sh("mkdir /srv/db /srv/db2; mount -t volstore db1 /srv/db")
+    a.sh(f"docker run -d {QUIET} --restart always --name db -v db2:/data bb {WRITER}")
+    a.sh(f"docker run -d {QUIET} --name by-path -v /srv/db:/data bb {WRITER}")
+    a.sh(f"docker run -d {QUIET} --name watcher -v /:/host:ro bb sleep 999")
+    for name, place in (("user", "/srv/db"), ("neighbour", "/srv/db2"), ("backup", "/srv/shared/db1")):
+        a.sh(f"systemd-run --unit {name} -p PrivateTmp=yes -p WorkingDirectory={place} sleep 999")
+
+    lab.api("PUT", f"/v1/node/{node_id(lab, a)}/fence", {"Force": True})
+
+    until(lambda: "/var/lib/volstore/csi/" not in a.sh("cat /proc/mounts"), "the volumes have left")
+    assert running(a) == ["watcher"]
+    assert a.run("systemctl is-active user neighbour backup").stdout.split() == ["failed", "active", "active"]
+
+
+def test_a_swarm_service_gets_its_volume_on_the_next_host(lab):
+    lab.start_server()
+    a, b = hosts = lab.nodes("a", "b")
+    for name in ("db1", "files"):
+        lab.register(name)
+    for host in hosts:
+        host.engine("docker")
+        host.write("/usr/sbin/fence_lab", FENCE, "755")
+    for host in hosts:
+        lab.volstore("node", "fence-device", "set", host.name, "fence_lab", f"plug={host.name}")
+    lab.volstore("volume", "failover", "db1", "automatic")
+    a.sh("volstore mount files /srv/files")
+    b.sh(f"docker swarm init --advertise-addr {b.address} --dispatcher-heartbeat 2s; yes | docker network rm ingress")
+    a.sh(f"docker swarm join --token {b.sh('docker swarm join-token -q worker').strip()} {b.address}:2377")
+    b.sh(
+        "docker node update --availability pause b; docker service create -d --no-resolve-image --name db"
+        f" --network host --hostname '{{{{.Node.Hostname}}}}'"
+        f" --mount src=db1,dst=/data,volume-driver=volstore bb {WRITER}"
+    )
+    log = lab.shared / "db1/log"
+    until(log.exists, "the service writes")
+    b.sh("docker node update --availability active b")
+
+    a.power_cut()
+
+    until(lambda: log.read_text().endswith("b\n"), "the service writes on b", 120)
+    assert (lab.shared / "a.off").exists()
+    assert "b\na\n" not in log.read_text()
+
+    (lab.shared / "a.off").unlink()
+    a.boot()
+    until(lambda: a.run("mountpoint /srv/files").returncode == 0, "the permanent mount is back", 120)
+
+
+def test_options_for_one_volume_and_readers_on_several_hosts(lab):
+    lab.start_server()
+    a, b = lab.nodes("a", "b")
+    modes = [{"AccessMode": "multi-node-single-writer", "AttachmentMode": "file-system"}]
+    lab.api("PUT", "/v1/class/fast", {"Name": "fast", "PluginID": "dir", "Capabilities": modes})
+    a.engine("docker")
+    b.engine("podman")
+    a.sh("docker volume create -d volstore -o owner=1000:1001 -o mode=0750 -o size=1GiB db1")
+    a.sh(f"docker run -d {QUIET} --name db -u 1000 -v db1:/tmp bb sh -c 'echo one > /tmp/file; sleep 999'")
+    until(lambda: a.run("docker exec db stat -c %u:%g:%a /tmp /tmp/file").stdout.startswith("1000:1001:750"), "owned")
+    status = json.loads(a.sh("docker volume inspect db1"))[0]["Status"]
+    assert status == {"Class": "fast", "Holder": "a", "Size": "1.0 GiB"}
+
+    b.sh("podman volume create --driver volstore db1.read-only")
+    for host, engine in ((a, "docker"), (b, "podman")):
+        said = host.container(engine, "-v", "db1.read-only:/data", "bb", "sh", "-c", "cat /data/file; touch /data/x")
+        assert "one\n" in said.stdout
+        assert "Read-only file system" in said.stdout
+
+    lab.volstore("volume", "snapshot", "create", "db1", "first")
+    a.sh("docker exec db sh -c 'echo two > /tmp/file'; docker volume create -d volstore -o snapshot=first old")
+    assert a.container("docker", "-v", "old:/data", "bb", "cat", "/data/file").stdout == "one\n"
+    b.sh("mkdir /srv/copy /srv/own; mount -t volstore -o clone=db1 copy /srv/copy")
+    b.sh("mount -t volstore -o class=fast,owner=daemon,group=5,strictatime own /srv/own")
+    assert b.sh("cat /srv/copy/file; stat -c %U:%g /srv/own") == "two\ndaemon:5\n"

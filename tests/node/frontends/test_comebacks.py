@@ -1,0 +1,118 @@
+"""Containers and fstab through outages, lost names and slow drivers, with a real registry, node agent and driver.
+tests/hosts/test_comebacks.py has the parts that need real engines and systemd."""
+
+from __future__ import annotations
+
+import json
+import signal
+import time
+
+import pytest
+
+from tests.csi.driver import Fault
+from tests.csi.fleet import fleet_of
+from tests.csi.world import needs_root, until
+from tests.node.frontends.test_engines import Engine, listed, node, put_class, start_agent
+from tests.node.frontends.test_holds import mount
+from volstore.node.frontends.hold_claims import LINGER_SECONDS
+
+pytestmark = needs_root
+
+
+@pytest.fixture
+def fleet(tmp_path):
+    with fleet_of(tmp_path) as made:
+        yield made
+
+
+def attachments(fleet, host):
+    return fleet.ask("GET", f"/v1/node/{host.id}/volumes")["Attachments"]
+
+
+def test_a_mounted_volume_serves_a_restart_without_servers_and_a_release_waits_for_the_registry(fleet):
+    host = node(fleet)
+    fleet.volume()
+    docker = Engine(host)
+    path = docker.mount("db1")
+    fleet.servers[0].kill()
+    docker.unmount("db1")
+    time.sleep(LINGER_SECONDS + 0.5)  # Its release begins, and nothing shows that without a server.
+    assert docker.mount("db1", "2") == path
+    docker.unmount("db1", "2")
+    host.kill_agent()
+    start_agent(host)
+    assert docker.mount("db1", "3") == path
+
+    fleet.serve()
+    until(lambda: [row["State"] for row in json.loads(host.run("mounts", "--json")[1])] == ["published"], host.text)
+    assert (path / "data").read_text() == "precious"
+    assert fleet.shown()["WriteAllocs"]
+
+    docker.unmount("db1", "3")
+    fleet.faults(Fault(call="ControllerUnpublishVolume", kind="delay", seconds=1))
+    assert host.run("node", "release", "--wait", "80s")[0] == 0
+    assert attachments(fleet, host) == []
+
+
+def test_a_used_name_gets_no_new_disk_until_its_volume_is_deleted(fleet):
+    host = node(fleet)
+    put_class(fleet, "fast", Prefix="fast-")
+    docker = Engine(host)
+    fleet.volume()
+    for name in ("db1", "fast-db"):
+        assert docker.has(name)
+        docker.mount(name)
+        docker.unmount(name)
+    assert host.run("node", "release", "--wait", "80s")[0] == 0
+    fleet.ask("DELETE", "/v1/volume/csi/db1")
+    fleet.ask("DELETE", "/v1/volume/csi/fast-db/delete")
+    assert listed(fleet) == []
+    host.kill_agent()
+    start_agent(host)
+
+    assert docker.has("db1")  # Otherwise Docker would make a local volume of that name.
+    assert "docker volume rm db1" in docker.call("Mount", {"Name": "db1", "ID": "1"})["Err"]
+    assert "this host has used it" in Engine(host, "podman").create("db1", **{"class": "fast"})["Err"]
+    code, _, said = mount(host, host.user / "db", "class=fast")
+    assert (code, "this host has used it" in said) == (32, True)
+    assert len(fleet.calls("CreateVolume")) == 1
+
+    docker.mount("fast-db")
+    assert len(fleet.calls("CreateVolume")) == 2
+
+
+def test_a_create_that_the_driver_refuses_leaves_no_order_behind(fleet):
+    host = node(fleet)
+    put_class(fleet, "fast")
+    docker = Engine(host)
+    for options, words in (
+        ({"ro": "true"}, "db1.read-only"),
+        ({"owner": "a b"}, "invalid owner"),
+        ({"owner": "1:2", "group": "3"}, "given twice"),
+        ({"clone": "none"}, 'no volume "none" to clone'),
+        ({"snapshot": "none"}, "no snapshot's name"),
+        ({"snapshot": "a", "clone": "b"}, "not both"),
+        ({"clone": ""}, "needs a value"),
+    ):
+        assert words in docker.create("db1", **options)["Err"]
+    assert "create that first" in docker.create("db1.read-only")["Err"]
+    fleet.faults(Fault(call="CreateVolume", kind="fails", code="INVALID_ARGUMENT", text="far too large"))
+    if "Err" in (answer := docker.create("db1", size="5TiB")):  # On a busy machine the refusal may come too late.
+        assert "far too large" in answer["Err"]
+        assert not docker.has("db1")
+    until(lambda: "failed" in str(fleet.ask("GET", "/v1/volumes/operations")), "the create fails")
+
+    assert docker.create("db1", size="1MiB", owner="7:8") == {}
+    found = docker.mount("db1").stat()
+    assert (found.st_uid, found.st_gid, fleet.shown()["RequestedCapacityMin"]) == (7, 8, 1 << 20)
+
+
+def test_a_command_says_what_it_waits_for_while_a_server_is_silent(fleet):
+    host = node(fleet)
+    fleet.volume()
+    fleet.servers[0].send(signal.SIGSTOP)
+    with host.popen("mount", "db1", str(host.user / "db")) as waiting:
+        said = waiting.stderr.readline()
+        fleet.servers[0].send(signal.SIGCONT)
+        waiting.communicate()
+    assert (said.startswith("waits: "), "answered yet" in said, waiting.returncode) == (True, True, 0)

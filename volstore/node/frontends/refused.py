@@ -1,0 +1,299 @@
+"""The containers and mounts that were refused their volumes: tells the servers of them, and starts them again.
+
+Engines and systemd take a failed mount for final. After a power cut, a host that boots before the servers would stay
+without its services until a person came. So the node agent notes each refusal that may pass, and has the engine or
+systemd start what it kept down. A volume that a living host has is no such refusal: the service runs there.
+
+The servers need the list for health, and because they switch a dead host off only for somebody who wants its volume.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+import structlog
+
+from volstore.client import segment
+from volstore.common.private_files import replace_private
+from volstore.common.refusals import TAKEN
+from volstore.common.retry import Backoff, Retry
+from volstore.common.tasks import Supervisor, wait_for
+from volstore.common.text import shortened
+from volstore.node.frontends.claiming import Claiming, Failed, Wanted
+from volstore.node.frontends.mounting import Mounting
+from volstore.node.host import hold_starters
+from volstore.node.host.hold_stop import DOCKER, PODMAN
+from volstore.node.reconcile.reconciler import Reconciler
+from volstore.node.registry import Refused, Registry
+from volstore.node.work import BLOCK_DEVICE, RegistryUnavailable
+
+SYSTEMD, PERMANENT, OTHER = "systemd", "permanent", "other"
+"""Who can start a refused use again, besides the two engines. PERMANENT: the node agent. OTHER: nobody that it
+knows."""
+LOOK_SECONDS = 1.0
+WANTED_SECONDS = 20.0
+"""How long a refused claim goes on wanting a failover. That bridges the pause until Swarm or systemd tries again."""
+KEPT_SECONDS = 60.0
+"""How long a refusal is kept while nothing is found that it keeps down. An engine may be slow to record its failure."""
+REPEAT_SECONDS = 60.0
+"""A list that isn't empty is sent again so often, as a restore of the registry loses it."""
+OFTEN = 3
+"""After so many refusals in a row, a container that its scheduler keeps replacing counts as down."""
+MOST_REPORTED = 1000
+_START_AGAIN = Backoff(2, 60)
+_REPORT_AGAIN = Backoff(0.5, 15)
+_MOUNT_SECONDS = 60.0
+
+log = structlog.get_logger()
+
+
+class Use(NamedTuple):
+    """`name` is what its starter calls it: an engine's name of the volume, a mount unit, or a permanent mount's
+    path."""
+
+    starter: str
+    name: str
+    namespace: str
+    volume: str
+    read_only: bool = False
+    block: bool = False
+
+
+class _Stored(msgspec.Struct):
+    boot_id: str
+    uses: list[tuple[Use, str]]
+
+
+@dataclass
+class _Refusal:
+    """`down`: the names of the containers or units that it keeps down. Times are on the event loop's clock."""
+
+    why: str
+    last_at: float
+    count: int = 1
+    down: list[str] = field(default_factory=list)
+    due: float = 0.0
+    retry: Retry = field(default_factory=lambda: Retry(_START_AGAIN))
+    is_starting: bool = False
+
+
+class RefusedUses:
+    def __init__(
+        self,
+        reconciler: Reconciler,
+        registry: Registry,
+        claiming: Claiming,
+        mounting: Mounting,
+        state_dir: Path,
+        boot_id: str,
+    ) -> None:
+        self._reconciler = reconciler
+        self._registry = registry
+        self._claiming = claiming
+        self._mounting = mounting
+        self._file = state_dir / "refused.json"
+        self._boot_id = boot_id
+        self._clock = asyncio.get_running_loop().time
+        self._refusals = {use: _Refusal(why, self._clock()) for use, why in self._load()}
+        self._wanted_until: dict[tuple[str, str], float] = {}
+        self._to_start, self._to_report = asyncio.Event(), asyncio.Event()
+
+    def _load(self) -> list[tuple[Use, str]]:
+        """A new boot tries its containers and mount units itself, so only permanent mounts outlast one."""
+        try:
+            stored = msgspec.json.decode(self._file.read_bytes(), type=_Stored)
+        except FileNotFoundError:
+            return []
+        except (OSError, msgspec.DecodeError) as error:
+            log.warning("refused_uses_unreadable", file=str(self._file), reason=str(error))
+            return []
+        return [(use, why) for use, why in stored.uses if stored.boot_id == self._boot_id or use.starter == PERMANENT]
+
+    def _changed(self) -> None:
+        self._to_start.set()
+        self._to_report.set()
+        stored = _Stored(self._boot_id, [(use, refusal.why) for use, refusal in self._refusals.items()])
+        try:
+            replace_private(self._file, msgspec.json.encode(stored))
+        except OSError as error:  # Only a restart of the node agent loses them.
+            log.warning("refused_uses_not_written", file=str(self._file), reason=error.strerror)
+
+    # What the front ends tell.
+
+    def note(self, use: Use, failure: Failed) -> None:
+        if failure.reason == TAKEN:
+            self.forget(use)
+            return
+        if (refusal := self._refusals.get(use)) is None:
+            self._refusals[use] = _Refusal(str(failure), self._clock(), due=self._clock() + _START_AGAIN.first)
+        else:
+            refusal.why, refusal.last_at, refusal.count = str(failure), self._clock(), refusal.count + 1
+        self._changed()
+
+    def succeeded(self, use: Use) -> None:
+        """Other containers of the volume may still be down, so the refusal stays until the engine has been asked."""
+        if (refusal := self._refusals.get(use)) is not None:
+            refusal.count, refusal.down, refusal.due = 0, [], 0.0
+            self._changed()
+
+    def forget(self, use: Use) -> None:
+        if self._refusals.pop(use, None) is not None:
+            self._changed()
+
+    def give_up_permanent(self, what: str, namespace: str) -> bool:
+        """`volstore unmount` of a path or a volume whose mount is to come back. Returns whether there was one."""
+        permanent = [use for use in self._refusals if use.starter == PERMANENT]
+        meant = [use for use in permanent if what == use.name or (namespace, what) == (use.namespace, use.volume)]
+        for use in meant:
+            self.forget(use)
+        return bool(meant)
+
+    def awaits_failover(self, wanted: Wanted, is_so: bool) -> None:
+        """The answer to a claim has said whether a dead host is in its way."""
+        volume = wanted.namespace, wanted.volume
+        if is_so != (volume in self._wanted_until):
+            self._to_report.set()
+        if is_so:
+            self._wanted_until[volume] = self._clock() + WANTED_SECONDS
+        else:
+            self._wanted_until.pop(volume, None)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._note_fenced_mounts())
+            group.create_task(self._keep_reporting())
+            await self._keep_starting()
+
+    async def _note_fenced_mounts(self) -> None:
+        """A fence device ends all of a host's mounts, although only its automatic volumes were wanted elsewhere. After
+        a fence by hand they stay away: the operator has decided that."""
+        noted: set[Use] = set()
+        while True:
+            await self._reconciler.news()
+            work, records = self._reconciler.work, self._reconciler.records
+            if work is None or work.fencing is None or not work.fencing.switched_off:
+                noted.clear()
+                continue
+            for record in filter(None, map(records.get, self._reconciler.revoked)):
+                for it in filter(self._mounting.is_expected, record.targets.values()):
+                    use = Use(PERMANENT, it.path, it.namespace, it.volume_id, it.read_only, record.block)
+                    if use not in noted:
+                        noted.add(use)
+                        self.note(use, Failed("the fence of this node has ended the mount"))
+
+    # Starting again.
+
+    async def _keep_starting(self) -> None:
+        starts = Supervisor()
+        try:
+            while True:
+                self._to_start.clear()
+                servers_answer = self._reconciler.work is not None and not self._claiming.problem()
+                for use, refusal in self._refusals.items():
+                    if not servers_answer:
+                        refusal.retry.succeeded()
+                        refusal.due = 0.0
+                    elif not refusal.is_starting and self._clock() >= refusal.due:
+                        refusal.is_starting = True
+                        starts.start(self._start(use, refusal))
+                await wait_for(self._to_start, LOOK_SECONDS if self._refusals else None)
+        finally:
+            await starts.stop()
+
+    async def _start(self, use: Use, refusal: _Refusal) -> None:
+        try:
+            refusal.down = await self._kept_down(use)
+            self._to_report.set()
+            if refusal.down:
+                log.info("starting_again", volume=use.volume, starter=use.starter, names=refusal.down)
+                await self._start_again(use, refusal.down)
+                self.forget(use)
+            elif self._clock() - refusal.last_at >= KEPT_SECONDS or not refusal.count:
+                self.forget(use)
+        except hold_starters.NotAnswered as error:
+            log.warning("not_started_again", volume=use.volume, starter=use.starter, reason=str(error))
+            if refusal.down and not refusal.count:  # It has got its volume, and fails for a reason of its own.
+                self.forget(use)
+        except Failed as failure:
+            self.note(use, failure)
+        finally:
+            refusal.is_starting, refusal.due = False, self._clock() + refusal.retry.failed()
+
+    async def _kept_down(self, use: Use) -> list[str]:
+        if use.starter in (DOCKER, PODMAN):
+            return await hold_starters.refused_containers(use.starter, use.name)
+        if use.starter == SYSTEMD:
+            return await hold_starters.refused_units(use.name)
+        return [use.name or use.volume] if use.starter == PERMANENT else []
+
+    async def _start_again(self, use: Use, names: list[str]) -> None:
+        """Raises NotAnswered and Failed."""
+        if use.starter == SYSTEMD:
+            await hold_starters.start_units(names)
+        elif use.starter != PERMANENT:
+            await hold_starters.start_containers(use.starter, names)
+        else:
+            wanted = Wanted(
+                namespace=use.namespace,
+                volume=use.volume,
+                path=use.name,
+                read_only=use.read_only,
+                job="mount",
+                wait=_MOUNT_SECONDS,
+                attachment_mode=BLOCK_DEVICE if use.block else "",
+                yields=True,
+            )
+            async with contextlib.aclosing(self._mounting.mount(wanted)) as steps:
+                async for _ in steps:
+                    if use not in self._refusals:  # Somebody has unmounted it meanwhile.
+                        return
+
+    # Reporting.
+
+    def _report(self) -> list[dict[str, Any]]:
+        now = self._clock()
+        self._wanted_until = {volume: until for volume, until in self._wanted_until.items() if until > now}
+        uses: list[dict[str, Any]] = [
+            {"Namespace": namespace, "VolumeID": volume, "AwaitsFailover": True}
+            for namespace, volume in self._wanted_until
+        ]
+        for use, refusal in self._refusals.items():
+            if user := shortened(_described(use, refusal), 200):
+                why = shortened(refusal.why, 500)
+                uses.append({"Namespace": use.namespace, "VolumeID": use.volume, "User": user, "Why": why})
+        return uses[:MOST_REPORTED]
+
+    async def _keep_reporting(self) -> None:
+        """The first report replaces what an earlier node agent of this boot has left."""
+        path, retry = f"/v1/node/{segment(self._registry.identity.id)}/refused", Retry(_REPORT_AGAIN)
+        sent, sent_at = None, 0.0
+        while True:
+            await self._registry.known.wait()
+            self._to_report.clear()
+            uses = self._report()
+            if uses != sent or (uses and self._clock() - sent_at >= REPEAT_SECONDS):
+                try:
+                    await self._registry.done("PUT", path, {"BootID": self._boot_id, "Uses": uses})
+                except RegistryUnavailable:  # The registration logs that.
+                    await retry.pause()
+                    continue
+                except Refused as error:  # Servers of 0.2.0 lack the route.
+                    if uses:
+                        log.warning("refused_uses_not_reported", reason=str(error))
+                retry.succeeded()
+                sent, sent_at = uses, self._clock()
+            await wait_for(self._to_report, LOOK_SECONDS if uses else None)
+
+
+def _described(use: Use, refusal: _Refusal) -> str:
+    """What the refusal keeps down, in words; "" if nothing is known to be down."""
+    if not refusal.down:
+        return "a container" if refusal.count >= OFTEN and use.starter in (DOCKER, PODMAN, OTHER) else ""
+    kind = {SYSTEMD: "unit", PERMANENT: "the permanent mount"}.get(use.starter, "container")
+    return f"{kind} {', '.join(refusal.down)}"

@@ -1,0 +1,100 @@
+"""Finds the containers and processes that use a held volume, so that the node agent can stop them.
+
+A wrong match would kill a stranger. So nothing here goes by a path's name or by a device alone: a directory volume lies
+on the host's own disk, and a path names different things in different mount namespaces. A process counts only through a
+mount that shows the volume.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import socket
+import struct
+from collections.abc import Collection, Iterable, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from volstore.linux import namespaces, processes
+from volstore.linux.mountinfo import MountTable
+from volstore.node.host import hold_users
+from volstore.node.host.hold_users import Process
+
+DOCKER, PODMAN = "docker", "podman"
+_CONTAINER_CGROUP = re.compile(r"\b(docker|libpod)(?:-payload)?[-/]([0-9a-f]{64})\b")
+_PEER = struct.Struct("3i")
+
+
+class Container(NamedTuple):
+    engine: str
+    id: str
+
+
+def cgroup_of(pid: int) -> str:
+    """The process's lines of /proc/PID/cgroup; "" if it has ended."""
+    try:
+        return Path(f"/proc/{pid}/cgroup").read_text(errors="replace")
+    except (FileNotFoundError, ProcessLookupError):
+        return ""
+
+
+def container_of(pid: int) -> Container | None:
+    """Both engines name a container's cgroup by its ID. The outermost name counts, as a container may run an engine."""
+    found = _CONTAINER_CGROUP.search(cgroup_of(pid))
+    return None if found is None else Container(DOCKER if found[1] == DOCKER else PODMAN, found[2])
+
+
+def container_behind(socket_path: str) -> Container | None:
+    """The container of the program that listens at a Unix socket; None if it runs on the host, or doesn't answer."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
+        if connection.connect_ex(socket_path):
+            return None
+        pid = _PEER.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))[0]
+    found = container_of(pid)
+    return found if found != container_of(os.getpid()) else None
+
+
+async def containers_using(table: MountTable, base: str, targets: Collection[str]) -> dict[Container, list[Process]]:
+    """The containers that have mounted one of the targets, each with its processes, oldest first. Raises OSError."""
+    own = container_of(os.getpid())
+    found: dict[Container, set[Process]] = {}
+    for users in (await hold_users.mounted_by(table, base, targets)).values():
+        for process in _processes(directory for namespace in users for directory in namespace.processes):
+            if (container := container_of(process.pid)) not in (None, own):
+                assert container is not None
+                found.setdefault(container, set()).add(process)
+    return {container: sorted(members, key=lambda it: (it.began, it.pid)) for container, members in found.items()}
+
+
+async def working_in(binds: Mapping[str, tuple[str, str]]) -> list[Process]:
+    """The processes that have a file or their directory open through one of these binds, which are given as paths with
+    their origins. A service with private mounts uses a copy of the bind. Raises OSError."""
+    mounts: set[tuple[str, int]] = set()
+    async for namespace in namespaces.every():
+        for path, origin in binds.items():
+            candidates = namespace.mounts(origin[0])
+            mounts |= {(it.device, it.id) for it in candidates if it.point == path and it.has_origin(origin)}
+    if not mounts:
+        return []
+    files = await processes.open_files()
+    return _processes(
+        {
+            process
+            for device in {device for device, _ in mounts}
+            for process, mount_id in files.on(device)
+            if (device, mount_id) in mounts
+        }
+    )
+
+
+def _processes(directories: Iterable[Path]) -> list[Process]:
+    pids = (int(directory.name) for directory in directories)
+    return [found for pid in pids if pid not in (1, os.getpid()) and (found := hold_users.process(pid)) is not None]
+
+
+def send(process: Process, number: int) -> None:
+    """Send a signal, unless the process has ended and its ID may belong to another one."""
+    if hold_users.process(process.pid) == process:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(process.pid, number)
