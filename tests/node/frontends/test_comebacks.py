@@ -107,6 +107,22 @@ def test_a_create_that_the_driver_refuses_leaves_no_order_behind(fleet):
     assert (found.st_uid, found.st_gid, fleet.shown()["RequestedCapacityMin"]) == (7, 8, 1 << 20)
 
 
+def test_refusals_that_repeat_are_a_problem_until_a_start_succeeds(fleet):
+    host = node(fleet)
+    docker = Engine(host)
+
+    def problems():
+        return [one for one in fleet.ask("GET", "/v1/operator/health")["Details"] if one["Kind"] == "start-refused"]
+
+    for name in ("x" * 300, "db1") * 3:
+        assert "Err" in docker.call("Mount", {"Name": name, "ID": "1"})
+    (problem,) = until(problems, host.text)
+    assert "a container on node h1 can't start without volume db1: volume not found" in problem["Text"]
+    fleet.volume()
+    docker.mount("db1")
+    until(lambda: not problems(), host.text)
+
+
 def test_a_command_says_what_it_waits_for_while_a_server_is_silent(fleet):
     host = node(fleet)
     fleet.volume()

@@ -31,6 +31,8 @@ _QUIET_SECONDS = 5.0
 """A wait is explained after so long, and at most so often."""
 _ENGINE_SOCKET = Path("/run/docker/plugins/volstore.sock")
 _UNITS, _PACKAGED = Path("/etc/systemd/system"), Path("/lib/systemd/system/volstore.service")
+_RELEASING = ("volstore-containers.service", "volstore-holds.service")
+"""The units that release volumes when they stop."""
 MARK = "# `volstore setup` replaces this file as long as it has this line.\n"
 """The last line of each unit, drop-in and helper that setup writes. `volstore setup remove` finds them by it."""
 _HIDDEN = ("/home", "/root", "/run/user", "/tmp", "/var/tmp")
@@ -206,13 +208,13 @@ class Systemd:
         running = _run("systemctl", "list-units", "--plain", "--no-legend", "volstore*").splitlines()
         names = {line.split()[0] for line in running} | {link.name for link in _UNITS.glob("*.wants/volstore*")}
         names |= {file.name for file in _UNITS.glob("*.*mount") if is_marked(file)}
-        first = ["volstore-holds.service", "volstore-engines.socket", "volstore-node.service"]
+        first = [*_RELEASING, "volstore-engines.socket", "volstore-node.service"]
         return [name for name in first if name in names] + sorted(
             names - set(first), key=lambda name: (name.endswith("mount"), name)
         )
 
     def remove(self, name: str) -> None:
-        if name == "volstore-holds.service":
+        if name in _RELEASING:
             _stop_holds(name)
         else:
             _run("systemctl", "stop", name)

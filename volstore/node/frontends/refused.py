@@ -45,6 +45,7 @@ REPEAT_SECONDS = 60.0
 OFTEN = 3
 """After so many refusals in a row, a container that its scheduler keeps replacing counts as down."""
 MOST_REPORTED = 1000
+_LONGEST_ID = 256
 _START_AGAIN = Backoff(2, 60)
 _REPORT_AGAIN = Backoff(0.5, 15)
 _MOUNT_SECONDS = 60.0
@@ -129,10 +130,13 @@ class RefusedUses:
         if failure.reason == TAKEN:
             self.forget(use)
             return
+        if not all(name.isprintable() and len(name.encode()) <= _LONGEST_ID for name in (use.namespace, use.volume)):
+            return  # No volume can have this name, and the servers would refuse the whole list because of it.
+        why = str(failure).encode(errors="replace").decode()  # It may quote a path that is no UTF-8.
         if (refusal := self._refusals.get(use)) is None:
-            self._refusals[use] = _Refusal(str(failure), self._clock(), due=self._clock() + _START_AGAIN.first)
+            self._refusals[use] = _Refusal(why, self._clock(), due=self._clock() + _START_AGAIN.first)
         else:
-            refusal.why, refusal.last_at, refusal.count = str(failure), self._clock(), refusal.count + 1
+            refusal.why, refusal.last_at, refusal.count = why, self._clock(), refusal.count + 1
         self._changed()
 
     def succeeded(self, use: Use) -> None:

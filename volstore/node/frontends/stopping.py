@@ -77,7 +77,7 @@ class Stopping:
     async def run(self) -> None:
         """Until cancelled. It looks again and again, because a restart policy may bring a killed container back."""
         while True:
-            if not (targets := self._targets(self._reconciler.revoked)):
+            if not self._reconciler.revoked or not (targets := self._targets(self._reconciler.revoked)):
                 await self._reconciler.news()
                 continue
             containers, others = await self._users(targets)

@@ -12,7 +12,7 @@ import msgspec
 import structlog
 
 from volstore.client import segment
-from volstore.common.refusals import NEVER
+from volstore.common.refusals import HAS_SNAPSHOTS, NEVER, PROTECTED
 from volstore.common.tasks import Supervisor
 from volstore.common.text import bytes_text
 from volstore.common.units import parse_size
@@ -391,7 +391,8 @@ class VolumePlugin:
                 await self._registry.done("DELETE", f"{path}/delete", parameters=parameters, seconds=MOUNT_SECONDS)
                 break
             except Refused as error:
-                if error.status != 409 or clock() >= deadline or _is_claimed(await self._read(path)):
+                is_final = error.status != 409 or error.reason in (PROTECTED, HAS_SNAPSHOTS)
+                if is_final or clock() >= deadline or _is_claimed(await self._read(path)):
                     raise
             await asyncio.sleep(DETACH_SECONDS)
         await self._names.catch_up(ASK_SECONDS)
