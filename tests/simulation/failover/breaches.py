@@ -9,6 +9,7 @@ from volstore.core.attachments import fences
 from volstore.core.failover import brakes, demand, devices, fencing, rules
 from volstore.core.failover.rows import Fence
 from volstore.core.failover.tables import Failover
+from volstore.core.standbys import one_writer
 from volstore.node.plugins.fence_programs import OFF
 from volstore.node.power import PowerCut
 from volstore.server.leader import fencing as planning
@@ -23,6 +24,7 @@ def _returning(owner, name, value):
 async def _without_status(self, group):
     for switch in group:
         await self._ask(switch, OFF)
+    return "it was asked to switch off"
 
 
 async def _only_the_first(self, group, _switch_off=PowerCut._switch_off):
@@ -39,6 +41,7 @@ BREACHES = {
     "off needs no status": ("no proof", (PowerCut, "_switch_off", _without_status)),
     "a suspended guest is off": ("no proof", _returning(PowerCut, "_doubts", False)),
     "one power supply is enough": ("no proof", (PowerCut, "_switch_off", _only_the_first)),
+    "a queue shares as its access mode does": ("two writers", _returning(one_writer, "is_guarded", False)),
     "a twin is used": ("off after its fence", _returning(devices, "unusable", "")),
     "the quorum doesn't count": ("quorum", _returning(planning, "quorum_brake", "")),
     "any number in a row": ("in a row", _returning(brakes, "many_switched_off", "")),

@@ -78,13 +78,14 @@ class Rules:
         self._demand(shut and shut[-1][1] > self.world.state.index, f"off after its fence: {host.name}")
 
     def holders(self):
-        return {(row.volume_id, row.node_id) for row in self.world.state.attachments.rows if row.claims}
+        rows = self.world.state.attachments.rows
+        return {(row.volume_id, row.node_id, claim.allocation_id) for row in rows for claim in row.claims}
 
     def applied(self, command, had):
         """A command was accepted; `had`: the `holders` before it."""
         state = self.world.state
-        for volume, name in sorted(had - self.holders()) if not isinstance(command, RestoreBackupV2) else ():
-            self._left(command, volume, self.world.hosts[name])
+        for volume, name, user in sorted(had - self.holders()) if not isinstance(command, RestoreBackupV2) else ():
+            self._left(command, volume, self.world.hosts[name], user)
         match command:
             case PauseFailover():
                 self.paused = command.paused
@@ -110,11 +111,13 @@ class Rules:
             case FenceNodeV3():
                 self._off.pop(command.node_id, None)
 
-    def _left(self, command, volume, host):
+    def _left(self, command, volume, host, user):
         said = isinstance(command, ReportAttachmentsV2) and command.node_id == host.name
         proven = isinstance(command, ReportFence) and command.result == "off"
         self._demand(said or proven or isinstance(command, FenceNodeV3), f"no proof: {volume} left {host.name}")
-        self._demand(volume not in host.mounted, f"no proof: {volume} left {host.name}, which can write it")
+        # A restore brings back claims of earlier boots, which their host ends while it has the volume anew.
+        writes = host.mounted.get(volume) == user if said else volume in host.mounted
+        self._demand(not writes, f"no proof: {volume} left {host.name}, which can write it")
 
     def _begun(self, host):
         world, state = self.world, self.world.state

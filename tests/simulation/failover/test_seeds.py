@@ -6,27 +6,52 @@ import pytest
 
 from tests.core.machine import node, put_node
 from tests.simulation.failover.breaches import BREACHES, made
-from tests.simulation.failover.hosts import FAILS, HANGS, LATE, WORKS
+from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS
 from tests.simulation.failover.rules import Broken
-from tests.simulation.failover.world import FALLBACK, GUEST, MOODS, PLAIN, RESTARTS, TWO_SUPPLIES, World
+from tests.simulation.failover.world import FALLBACK, GUEST, PLAIN, RESTARTS, TWO_SUPPLIES, World
 from volstore.core.failover.commands import DeleteFenceDevice, PauseFailover
 from volstore.core.failover.host_commands import ReportAgent, RequestPowerOff
 from volstore.core.failover.problems import of_failover
 from volstore.server.leader.heartbeats import HeartbeatSettings
 
 FOUND_BY = {
-    "a failed program frees": 3,
-    "off needs no status": 7,
-    "nobody needs to wait": 7,
-    "a host gets work during its fence": 8,
-    "a fence ends while a program may run": 3,
-    "manual volumes count": 4,
-    "several at a time": 8,
-    "the pause is ignored": 7,
-    "down in the state is enough": 9,
-    "a paused leader trusts its timers": 19,
+    "a suspended guest is off": 2,
+    "a queue shares as its access mode does": 3,
+    "the quorum doesn't count": 5,
+    "any number in a row": 3,
+    "no time to boot": 4,
+    "a stopped agent is a dead host": 3,
+    "several at a time": 3,
+    "a paused leader trusts its timers": 1,
 }
 """Where to begin, to save time. A change of the product may move a find to a later seed."""
+ONE_HOST = {"faults": ("one",), "moods": (WORKS,), "servers": 1}
+FOUND_WITH = {
+    "a failed program frees": {"faults": ("one",), "moods": (FAILS,)},
+    "off needs no status": {"faults": ("one",), "moods": (IDLE,)},
+    "a suspended guest is off": {**ONE_HOST, "devices": (GUEST,)},
+    "one power supply is enough": {**ONE_HOST, "devices": (TWO_SUPPLIES,)},
+    "a queue shares as its access mode does": {"faults": ("move", "move", "restore"), "hosts": 4},
+    "a twin is used": {**ONE_HOST, "faults": ("twin",)},
+    "the quorum doesn't count": {**ONE_HOST, "hosts": 3},
+    "any number in a row": {"faults": ("rollout",), "moods": (WORKS,), "hosts": 4, "servers": 1, "devices": (PLAIN,)},
+    "no time to boot": {"faults": ("cold start",), "hosts": 3},
+    "a stopped agent is a dead host": ONE_HOST,
+    "a late answer counts": {"faults": ("one",), "moods": (LATE,), "devices": (PLAIN,)},
+    "a host gets work during its fence": {"faults": ("one", "move"), "moods": (HANGS,)},
+    "a fence ends while a program may run": {"faults": ("one",), "moods": (HANGS,), "devices": (PLAIN,)},
+    "a fence is lifted without a new boot": ONE_HOST,
+    "manual volumes count": {**ONE_HOST, "hosts": 3},
+    "nobody needs to wait": {**ONE_HOST, "hosts": 7},
+    "several at a time": {"faults": ("two",), "moods": (HANGS,), "hosts": 7, "servers": 1},
+    "no brake": {"faults": ("many",), "hosts": 7, "servers": 1},
+    "only hosts that are down count as silent": {"faults": ("many",), "hosts": 7, "servers": 1},
+    "the pause is ignored": {**ONE_HOST, "faults": ("pause",)},
+    "down in the state is enough": {"faults": ("word",)},
+    "a paused leader trusts its timers": {"faults": ("server", "many"), "servers": 1, "hosts": 4, "moods": (WORKS,)},
+    "a new leader has no patience": {"faults": ("server", "leader"), "servers": 3},
+}
+"""The worlds in which each breach shows soon."""
 
 
 @pytest.mark.parametrize("seed", [0, 3, 4, 7])
@@ -38,9 +63,9 @@ def test_all_rules_hold(seed):
 def test_a_breach_is_found(name):
     first = FOUND_BY.get(name, 0)
     with made(name):
-        for seed in range(first, first + 80):
+        for seed in range(first, first + 40):
             try:
-                World(seed, moods=(LATE,) if name == "a late answer counts" else MOODS).run()
+                World(seed, **FOUND_WITH[name]).run()
             except Broken as broken:
                 if str(broken).startswith(BREACHES[name][0]):
                     return

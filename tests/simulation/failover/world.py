@@ -16,6 +16,7 @@ from tests.simulation.failover.rules import Rules
 from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.core.attachments.commands import FenceNodeV3, ReportAttachmentsV2
 from volstore.core.backups.commands import BeginRestore, RestoreBackupV2, RestorePiece
+from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.failover.commands import PauseFailover, PutFenceDevice, SetFailover
 from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.host_commands import RequestPowerOff
@@ -37,7 +38,7 @@ MODES = (
 )
 FAULTS = (
     *("one", "one", "one", "two", "many", "leader", "quorum", "server", "pause", "word"),
-    *("twin", "restore", "cold start", "rollout", "request"),
+    *("twin", "restore", "cold start", "rollout", "request", "move"),
 )
 
 
@@ -247,6 +248,8 @@ class World:
                 self.later(100, host.start_agent)
         elif kind == "request":
             self.operator(RequestPowerOff(draw.choice(hosts).name))
+        elif kind == "move" and (holder := self.writer(id := draw.choice(self.volumes))):
+            self.operator(ReleaseClaim("default", id, holder.boot_id, 3))
         if draw.random() < 0.2:
             self._backup = b"".join(self.machine.fsm.capture().chunks())
         if self.now < SETTLING + FAULTY - 100:
