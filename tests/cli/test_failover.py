@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from tests.cli.conftest import write
 from tests.cli.volumes.test_apply import block
 from tests.core.attachments.test_attachments import managed
 from tests.saved import SAVED
+from volstore.cli.nodes import fences
 
 
 @pytest.fixture
@@ -81,3 +84,44 @@ async def test_failover_is_paused_with_a_reason(registry, ok):
     assert "paused: new switches" in await ok("operator", "failover", "status")
     await ok("operator", "failover", "resume")
     assert "active" in await ok("operator", "failover", "status")
+
+
+async def test_devices_in_groups_with_their_limits_and_warnings(registry, cli, ok):
+    for id in ("n1", "n2"):
+        registry.apply(managed(id))
+    own = await cli("node", "fence-device", "set", "n1", "fence_mine", "plug=1", "--power-on", "--off-timeout=2m")
+    assert (own.code, "only when the host has no power" in own.stderr) == (0, True)
+    for plug in ("plug=1", "plug=2"):
+        await ok("node", "fence-device", "add", "--group=2", "n1", "fence_apc", "ip=pdu", plug)
+    assert "fence_mine, then fence_apc and fence_apc" in await ok("node", "fence-device", "list")
+    shown = await ok("node", "fence-device", "status", "n1")
+    assert ("120s" in shown, "switched on again" in shown) == (True, True)
+    for words, said in (
+        (("fence_apc", "ip=pdu", "plug=2"), "has this fence device already"),
+        (("fence_crosslink",), "switches nothing off"),
+        (("fence_apc", "--status-timeout=1h"), "a time limit is 1 to 600 seconds"),
+        (("fence_virsh", "plug=n2"), "is switched on, and then off"),
+    ):
+        assert said in (await cli("node", "fence-device", "set", "n2", *words)).stderr
+
+
+async def test_a_fence_by_hand_says_what_it_needs_and_asks_on_a_terminal(registry, cli, monkeypatch):
+    registry.apply(managed("n1"))
+    assert "it has no fence device" in (await cli("node", "fence", "--power-off", "n1")).stderr
+    questions = []
+    with monkeypatch.context() as terminal:
+        stream = SimpleNamespace(isatty=lambda: True)
+        terminal.setattr(fences, "sys", SimpleNamespace(stdin=stream, stderr=stream))
+        terminal.setattr(fences.click, "confirm", lambda question, err: questions.append(question))
+        assert (await cli("node", "fence", "--force", "n1")).code == 1
+    assert ("be reset before" in questions[0], registry.state.attachments.host("n1").fenced) == (True, False)
+    assert "be reset before" in (await cli("node", "fence", "--force", "n1")).stderr
+    assert registry.state.attachments.host("n1").fenced
+
+
+async def test_a_nodes_name_wins_over_the_beginning_of_an_id(registry, ok):
+    named = managed("n1")
+    registry.apply(replace(named, node=replace(named.node, name="a")))
+    registry.apply(managed("a1234"))
+    await ok("node", "fence-device", "set", "a", "fence_apc", "plug=1")
+    assert list(registry.state.failover.devices.rows) == ["n1"]

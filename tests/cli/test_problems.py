@@ -87,12 +87,10 @@ async def test_the_offered_fence_fences_a_node_whose_id_looks_like_an_option(reg
 )
 async def test_a_command_takes_a_nodes_name_unless_it_is_ambiguous(registry, cli, command, expected):
     registry.apply(named("n3", "web-2"))
-    registry.apply(named("n4", "n"))
-    for name, ids in (("web-2", ["n2", "n3"]), ("n", ["n2", "n3", "n4"])):
-        index = registry.state.index
-        refused = await cli(*command.replace("NODE", name).split())
-        assert (refused.code, registry.state.index) == (1, index)
-        assert all(f"{id} (" in refused.stderr for id in ids)
+    index = registry.state.index
+    refused = await cli(*command.replace("NODE", "web-2").split())
+    assert (refused.code, registry.state.index) == (1, index)
+    assert all(f"{id} (" in refused.stderr for id in ("n2", "n3"))
     done = await cli(*command.replace("NODE", "web-1").split())
     assert done.code == 0, done.stderr
     assert expected in done.stdout

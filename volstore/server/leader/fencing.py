@@ -108,9 +108,11 @@ class FencePlanner:
 
     def _may_be_innocent(self, state: State, node_id: str, log_now: int) -> bool:
         """The brakes that guess whether the fault is really this host's. An operator's request settles that."""
-        if self._heartbeats.now() < self._calm_at or self._is_braked(state, node_id):
+        if self._heartbeats.now() < self._calm_at:
             return True
-        return bool(brakes.of_host(state, node_id, log_now)) and not fencing.has_cut(state, node_id)
+        if brakes.of_host(state, node_id, log_now) and not fencing.has_cut(state, node_id):
+            return True
+        return self._is_braked(state, node_id)
 
     def _is_witness(self, node_id: str, victim: str) -> bool:
         """Whether the node is known to have lived on after the victim fell silent, if that has."""

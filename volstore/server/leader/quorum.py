@@ -42,11 +42,11 @@ def _marks(state: State, node_id: str) -> set[str]:
 
 def quorum_brake(state: State, node_id: str, servers: Iterable[ServerView]) -> str:
     """Why the host must stay on for the servers' sake; "" if it need not."""
-    # A mark that other nodes have too, such as the name "localhost", tells nothing about this one.
-    others = (_marks(state, id) for id in state.attachments.hosts.rows if id != node_id)
-    marks = _marks(state, node_id).difference(*others)
     voters = [server for server in servers if server.voter]
     answering = [server for server in voters if server.answers]
+    marks = _marks(state, node_id) & {mark for server in answering for mark in server.machine}
+    if marks:  # a mark that other nodes have too, such as the name "localhost", tells nothing about this one
+        marks = marks.difference(*(_marks(state, id) for id in state.attachments.hosts.rows if id != node_id))
     lost = [server.name for server in answering if server.machine & marks]
     left = len(answering) - len(lost)
     if not lost or 2 * left > len(voters):

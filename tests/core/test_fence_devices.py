@@ -1,0 +1,175 @@
+"""Which devices are accepted and used, and what stays when a node's row goes."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.attachments.test_attachments import managed, report
+from tests.core.test_failover import answer, backup, begin, begun, fence, fleet, holder, problems, restore
+from volstore.api.failover.work import fencing_view
+from volstore.common.fence_agents import targets
+from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
+from volstore.core.attachments.commands import FenceNodeV3
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.commands import fall_back_of
+from volstore.core.failover import devices
+from volstore.core.failover.commands import AssignCheckers, DeleteFenceDevice, PutFenceDevice, ReportCheck
+from volstore.core.failover.device_commands import SetFenceDevice
+from volstore.core.failover.host_commands import ReportAgent, RequestPowerOff
+from volstore.core.failover.rows import Switch
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.standbys.queue import next_up
+from volstore.server.leader.duties import steps
+
+
+def switch(program="fence_apc", **options):
+    return Switch(program=program, options=options)
+
+
+def register(machine, id):
+    told = managed(id, attaches=False)
+    machine.done(replace(told, node=replace(told.node, attributes={ATTRIBUTE: "/usr/sbin", GROUPS_ATTRIBUTE: "true"})))
+
+
+@pytest.fixture
+def machine():
+    """The node agents are of 0.2.0, and so are the devices of a and b."""
+    machine = fleet()
+    machine.done(AdoptLevel(10))
+    return machine
+
+
+@pytest.mark.parametrize("program", ["fence_crosslink", "fence_aws_vpc_net", "fence_dummy", "fence_docker"])
+def test_a_program_that_is_no_proof_is_refused_and_a_stored_one_is_never_run(machine, program):
+    assert "doesn't prove" in machine.do(SetFenceDevice("a", switch(program))).text
+    machine.done(PutFenceDevice("a", program))
+    machine.done(AssignCheckers("a", ("b",)))
+    assert "doesn't prove that the host is off" in problems(machine)
+    assert fencing_view(machine.state, "b", 0).checks == []
+    assert machine.do(RequestPowerOff("a")).status == 409
+    machine.done(SetNodeStatus("a", "down"))
+    assert "isn't used" in begin(machine).text
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "are_twins"),
+    [
+        ("fence_ipmilan ip=bmc password=x", "fence_idrac ipaddr=BMC login=u password=y ipport=623 lanplus=1", True),
+        ("fence_apc ip=pdu plug=1,2", "fence_apc_snmp ip=pdu port=2 community=c", True),
+        ("fence_own", "fence_own", True),
+        ("fence_own host=a token=x", "fence_own host=a token=y", True),
+        ("fence_own token=x", "fence_own token=y", False),
+        ("fence_apc ip=pdu plug=1", "fence_apc ip=pdu plug=11", False),
+        ("fence_ipmilan ip=vbmc ipport=6231", "fence_ipmilan ip=vbmc ipport=6232", False),
+        ("fence_ipmilan ip=chassis target=0x82", "fence_ipmilan ip=chassis target=0x84", False),
+        ("fence_redfish ip=c systems_uri=/1", "fence_redfish ip=c systems_uri=/2", False),
+        ("fence_azure_arm resourceGroup=x plug=db", "fence_azure_arm resourceGroup=y plug=db", False),
+    ],
+)
+def test_twins_are_told_by_what_they_switch(first, second, are_twins):
+    def switched(line):
+        program, *options = line.split()
+        return targets(program, dict(option.split("=") for option in options))
+
+    assert bool(switched(first) & switched(second)) == are_twins
+
+
+def test_a_twin_is_refused_in_any_group_and_stored_twins_are_both_unused(machine):
+    twin = switch("fence_ipmilan", ip="bmc-b")
+    for group in (0, 1, 2):
+        assert "has this fence device already" in machine.do(SetFenceDevice("a", twin, group)).text
+    begun(machine)
+    machine.done(PutFenceDevice("c", "fence_ipmilan", {"ip": "bmc-a"}))
+    assert fencing_view(machine.state, "b", 0).attempts == []
+    answer(machine)
+    assert (holder(machine), problems(machine.restored()).count("has the same one")) == ("a", 3)
+
+
+def test_groups_grow_from_a_device_of_the_release_and_need_a_new_agent(machine):
+    assert machine.do(SetFenceDevice("c", switch(plug="1"), 1)).status == 404
+    assert machine.do(SetFenceDevice("a", switch(plug="1"), 3)).status == 400
+    for plug, status in (("1", 200), ("2", 200), ("2", 409)):
+        assert machine.do(SetFenceDevice("a", switch(plug=plug), 2)).status == status
+    device = machine.restored().state.failover.devices.get("a")
+    assert [[part.program for part in group] for group in device.groups] == [["fence_ipmilan"], ["fence_apc"] * 2]
+    assert (devices.NO_RUNNER in problems(machine), "hunter2" in repr((device, device.groups))) == (True, False)
+    register(machine, "b")
+    assert problems(machine) == ""
+
+
+def test_an_old_agent_never_runs_a_hypervisors_program(machine):
+    machine.done(PutFenceDevice("a", "fence_virsh", {"plug": "a"}))
+    assert not devices.can_run(machine.state, "b", machine.state.failover.devices.get("a"))
+
+
+def test_older_servers_get_only_a_plain_device():
+    plain = SetFenceDevice("a", switch(plug="1"))
+    assert fall_back_of(plain) == PutFenceDevice("a", "fence_apc", {"plug": "1"})
+    limited = replace(plain, switch=replace(plain.switch, off_seconds=200))
+    assert not any(map(fall_back_of, (replace(plain, group=1), replace(plain, power_on=True), limited)))
+
+
+def test_checks_alone_do_not_disable_a_device(machine):
+    machine.done(AssignCheckers("a", ("b",)))
+    for again in (False, True):
+        machine.done(ReportCheck("b", "a", machine.state.failover.devices.get("a").revision, "off", again=again))
+    assert problems(machine) == ""
+
+
+def test_a_host_that_something_restarts_is_left_alone_for_a_while(machine):
+    machine.done(SetNodeStatus("a", "down"))
+    pauses = []
+    for _ in range(3):
+        begin(machine)
+        answer(machine, "on")
+        pauses.append((fence(machine).not_before - machine.state.log_time) // 10**9)
+    assert pauses == [1, 2, 600]
+
+
+def test_a_request_ends_when_its_device_keeps_failing(machine):
+    machine.done(RequestPowerOff("a"))
+    for _ in range(3):
+        assert begin(machine).status == 200
+        answer(machine, "failed", message="no route")
+    assert (begin(machine).status, holder(machine)) == (409, "a")
+    assert "no route" in machine.state.failover.notes_of("a").request_ending
+
+
+def test_a_node_agent_that_cannot_run_gets_no_turn_until_it_registers(machine):
+    machine.done(ReportAgent("b", "broken", "unknown key servrs"))
+    assert (next_up(machine.state, "default", "v", but="a"), "servrs" in problems(machine)) == (None, True)
+    register(machine, "b")
+    assert (next_up(machine.state, "default", "v", but="a").node_id, problems(machine)) == ("b", "")
+
+
+@pytest.mark.parametrize("restored", [False, True])
+def test_a_fence_and_a_device_outlast_their_nodes_row(machine, restored):
+    data = backup(machine)
+    machine.done(FenceNodeV3("a", True, "by hand", force=True))
+    machine.done(DeleteNode("a"))
+    if restored:
+        restore(machine, data)
+    machine = machine.restored()
+    register(machine, "a")
+    host = machine.state.attachments.host("a")
+    assert (host.fenced, host.reason, len(host.revoked), holder(machine)) == (True, "by hand", 1, "")
+    assert machine.state.failover.devices.get("a").options["ip"] == "bmc-a"
+    report(machine, "a")
+    machine.done(FenceNodeV3("a", False))
+    register(machine, "a")
+    assert (machine.state.attachments.host("a").fenced, len(machine.state.failover.notes)) == (False, 0)
+
+
+def test_a_kept_device_is_free_for_a_reinstalled_host_and_can_be_deleted(machine):
+    machine.done(DeleteNode("b"))
+    machine.done(SetFenceDevice("c", switch("fence_ipmilan", ip="bmc-b")))
+    machine.done(DeleteFenceDevice("b"))
+    assert not machine.state.failover.notes
+
+
+def test_a_fenced_node_is_not_swept(machine):
+    machine.done(SetNodeStatus("c", "down"))
+    assert any(steps(machine.state, -3600, running=False))
+    machine.done(FenceNodeV3("c", True))
+    assert not any(steps(machine.state, -3600, running=False))
