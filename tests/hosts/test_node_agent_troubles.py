@@ -104,6 +104,7 @@ def test_only_a_failure_of_the_host_or_a_request_switches_it_off(small_disk, lab
         assert (refused.returncode, "bring back c" in refused.stdout, fenced) == (1, True, [])
 
         c.boot()
+        assert '"state": "shut-down"' in c.journal("volstore-node")
         until(lambda: b.sh("volstore server members").count("alive") == 3, "the server on c is back")
         assert "fence_lab switched it off" in b.sh("volstore node fence --power-off a")
         until(lambda: holder() == ["b"], "b has the volume")

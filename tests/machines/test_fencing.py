@@ -1,4 +1,4 @@
-"""Real fence agents against guests with a real page cache: a host that is cut off, and a guest that is suspended.
+"""Real fence agents against guests with a real page cache: a guest that is suspended, and a host that is cut off.
 
 A service on ext4, on a disk that both guests have, appends a record, syncs it, and then reports it to the hub.
 """
@@ -65,11 +65,15 @@ def obey_vcenter(guest, state_file):
 
 def test_no_record_is_lost_and_no_writers_overlap(own_cluster):
     cluster, lab = own_cluster, own_cluster.lab
+    cluster.kill_server()  # emulated guests on a busy machine need longer time-outs
+    with (cluster.folder / "volstore.toml").open("a") as settings:
+        settings.write('min_heartbeat_ttl = "30s"\nheartbeat_grace = "30s"\n')
+    cluster.start_server()
     a, b = at_once(*(lambda name=name: set_up(cluster, name) for name in "ab"))
     a.sh(f"mkfs.ext4 -q {DISK}")
     told, machines = lab.work / "told", lab.work / "vcenter"
     machines.mkdir()
-    (machines / "b").write_text(vcenter.ON)
+    (machines / "a").write_text(vcenter.ON)
     with told.open("w") as file:
         lab.start_in_hub([sys.executable, "-c", COLLECTOR], stdout=file)
     lab.start_in_hub([sys.executable, "-m", "tests.vcenter", machines, HUB, "8080"], cwd=CHECKOUT)
@@ -88,8 +92,8 @@ def test_no_record_is_lost_and_no_writers_overlap(own_cluster):
     volume = {"ID": "db", "Name": "db", "ExternalID": "db", "PluginID": "dir", "RequestedCapabilities": [capability]}
     cluster.api("PUT", "/v1/volume/csi/db", {"Volumes": [volume]})
     cluster.sh(f"""
-        volstore node fence-device set a fence_ipmilan {a.bmc()} --status-timeout 90s --off-timeout 2m
-        volstore node fence-device set b fence_vmware_rest ip={HUB} ipport=8080 username=u password=p plug=b \\
+        volstore node fence-device set b fence_ipmilan {b.bmc()} --status-timeout 90s --off-timeout 2m
+        volstore node fence-device set a fence_vmware_rest ip={HUB} ipport=8080 username=u password=p plug=a \\
             shell_timeout=30 --status-timeout 90s --off-timeout 2m
         volstore volume failover db automatic""")
     a.sh("systemctl start db")
@@ -98,22 +102,24 @@ def test_no_record_is_lost_and_no_writers_overlap(own_cluster):
     until(standby_waits, "b waits")
     until(lambda: cluster.sh("volstore node fence-device list").count("works") == 2, "both devices work")
 
-    a.reach(HUB, False)  # it goes on writing to the disk
+    a.pause(True)
+    (machines / "a").write_text(vcenter.SUSPENDED)
+    hypervisor = threading.Thread(target=obey_vcenter, args=[a, machines / "a"])
+    hypervisor.start()
     until(lambda: writers().count("b") > 5, "b writes")
-    assert not a.is_on
-    assert "fence_ipmilan switched it off" in proofs()[0]
+    hypervisor.join()
+    assert (machines / "calls").read_text() == "start a\nstop a\n"
+    assert set(told.read_text().splitlines()) <= set(b.sh("cat /srv/db/records").splitlines())
 
+    (machines / "a").write_text(vcenter.ON)
     a.boot()
     a.sh("systemctl start db")
     until(standby_waits, "a waits")
     before = writers().count("a")
-    b.pause(True)
-    (machines / "b").write_text(vcenter.SUSPENDED)
-    hypervisor = threading.Thread(target=obey_vcenter, args=[b, machines / "b"])
-    hypervisor.start()
+    b.reach(HUB, False)  # it goes on writing to the disk
     until(lambda: writers().count("a") > before + 5, "a writes again")
-    hypervisor.join()
-    assert (machines / "calls").read_text() == "start b\nstop b\n"
+    assert not b.is_on
+    assert "fence_ipmilan switched it off" in proofs()[-1]
 
     reported = told.read_text().splitlines()
     stored = a.sh("cat /srv/db/records").splitlines()

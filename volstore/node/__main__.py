@@ -14,7 +14,7 @@ import structlog
 from volstore.common.settings import ConfigError
 from volstore.common.text import printable, with_commas
 from volstore.node import lifeline
-from volstore.node.daemon import CannotRun, run
+from volstore.node.daemon import CannotRun, RunsAlready, run
 from volstore.node.settings import load
 
 
@@ -32,6 +32,8 @@ def main() -> int:
         structlog.get_logger().warning("setting_doubtful", reason=warning)
     try:
         asyncio.run(run(settings))
+    except RunsAlready as error:
+        return _refuse(str(error), 1, is_alone=False)
     except CannotRun as error:
         return _refuse(str(error), 1)
     except Exception as error:
@@ -40,9 +42,10 @@ def main() -> int:
     return 0
 
 
-def _refuse(why: str, code: int) -> int:
+def _refuse(why: str, code: int, *, is_alone: bool = True) -> int:
     sys.stderr.write(f"Error: {printable(why)}\n")
-    _keep_host_alive(why, lifeline.LINGER_SECONDS)
+    if is_alone:  # otherwise the node has an agent that works
+        _keep_host_alive(why, lifeline.LINGER_SECONDS)
     return code
 
 

@@ -69,6 +69,10 @@ class CannotRun(Exception):
     """The node agent can't run here; the text says why."""
 
 
+class RunsAlready(CannotRun):
+    """Another node agent has this one's directories."""
+
+
 async def run(settings: NodeSettings) -> None:
     """Run until SIGTERM or SIGINT. Raises CannotRun."""
     _check_system()
@@ -281,7 +285,7 @@ def _lock(directory: Path, setting: str) -> int:
         fcntl.lockf(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except (BlockingIOError, PermissionError):
         os.close(descriptor)
-        raise CannotRun(
+        raise RunsAlready(
             f"another node agent runs with {directory}: stop it, or give this one another {setting}"
         ) from None
     return descriptor

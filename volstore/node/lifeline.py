@@ -119,8 +119,13 @@ async def _tell(registry: Registry, state: str, problem: str = "") -> str:
 
 async def say_goodbye(registry: Registry) -> None:
     """Call this when nothing else talks to the servers any more: a registration would take it back."""
-    if registry.known.is_set() and (why := await _tell(registry, "shut-down" if await _shuts_down() else "stopped")):
-        log.warning("stop_not_announced", reason=why)
+    if not registry.known.is_set():
+        return
+    state = "shut-down" if await _shuts_down() else "stopped"
+    if why := await _tell(registry, state):
+        log.warning("stop_not_announced", state=state, reason=why)
+    else:
+        log.info("stop_announced", state=state)
 
 
 async def _shuts_down() -> bool:
