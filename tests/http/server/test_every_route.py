@@ -99,6 +99,7 @@ REFUSED = {
     "readVolumeOperation": 404,
     "renewLease": 409,
     "forgetSnapshot": 404,
+    **dict.fromkeys(("deleteKeptVolume", "emptyBin", "forgetKeptVolume", "revertVolume"), 404),
     "putSnapshotSchedule": 501,
     **dict.fromkeys(("createVolume", "expandVolume", "deleteVolume"), 501),
     **dict.fromkeys(("createSnapshot", "listSnapshots", "deleteSnapshot"), 501),
