@@ -208,6 +208,8 @@ class Snapshot(Row, frozen=True, kw_only=True):
     create_time: int = 0
     is_ready: bool = False
     scheduled: bool = False
+    source_capacity: int = 0
+    source_deleted: bool = False
 
 
 class KeptVolume(Row, frozen=True, kw_only=True):

@@ -50,7 +50,11 @@ async def test_a_registered_disk_is_deleted_on_the_host_that_has_it(agent):
         disk = far._new(far.disks, "old", 10)
         assert (await agent.admin("PUT", "/v1/volume/csi/v", body(PluginID="local", ExternalID=disk.id)))[0] == 200
         await other.runs("local", topology={"host": "n2"}, healthy=False)
-        status, text = await agent.admin("DELETE", "/v1/volume/csi/v/delete")
+        status, text = await agent.admin("DELETE", "/v1/volume/csi/v/delete?wait=1ms")
+        assert (status, "waiting for its turn at a healthy controller" in text) == (503, True)
+        unchecked = body("w", PluginID="local", ExternalID="elsewhere")
+        assert (await agent.admin("PUT", "/v1/volume/csi/w", unchecked))[0] == 200
+        status, text = await agent.admin("DELETE", "/v1/volume/csi/w/delete")
         assert (status, "can't be asked" in text) == (409, True)
         await other.runs("local", topology={"host": "n2"})
         assert (await agent.admin("DELETE", "/v1/volume/csi/v/delete"))[0] == 200

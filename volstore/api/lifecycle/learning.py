@@ -7,7 +7,7 @@ snapshot, or say that it has deleted the disk. And an expansion to less than the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 from msgspec import Struct
@@ -80,13 +80,20 @@ async def _home(call: Call, volume: Volume, seconds: float = SECONDS, *, may_be_
     Raises ApiError if the disk may be where nobody can be asked, or is nowhere although it should be."""
     state = call.service.registry.state
     disk, (nodes, is_all) = state.lifecycle.disk_of(volume), to_ask(state, volume)
-    is_placed = bool(volume.topologies) or (disk is not None and bool(disk.csi_name or disk.home))
+    # If the home is away, another node may know the disk by now: a host that was set up again has a new ID.
+    is_at_home = disk is not None and any(
+        executor.node_id == disk.home for executor in able.executors(state, volume.plugin_id)
+    )
+    is_placed = bool(volume.topologies) or is_at_home or (disk is not None and bool(disk.csi_name))
     if is_placed or (is_all and len(nodes) < 2 and not _has_further_places(state, volume.plugin_id, nodes)):
         return ""
     answers = await ask(call, [validation(volume, node_id) for node_id in nodes], seconds)
     codes = [answer.code if answer is not None else "" for answer in answers]
     if "OK" in codes:
-        return "" if is_all and set(codes) == {"OK"} else nodes[codes.index("OK")]
+        is_everywhere = is_all and set(codes) == {"OK"} and not (disk is not None and disk.home)
+        return "" if is_everywhere else nodes[codes.index("OK")]
+    if disk is not None and disk.home:
+        return ""  # the operation waits for it
     if "NOT_FOUND" not in codes or (may_be_gone and is_all and set(codes) == {"NOT_FOUND"}):
         return ""
     text = f"volume {volume.id} may lie at a controller of plugin {volume.plugin_id} that can't be asked"
@@ -126,6 +133,14 @@ async def learn_homes(call: Call, volumes: Iterable[Volume], seconds: float = SE
         note = note_of(call.service.registry.state, volume)
         if home := await _home(call, volume, seconds):
             await commit(as_cluster(further(call)), replace(note, home=home))
+
+
+async def note_homes(call: Call, homes: Mapping[Key, str]) -> None:
+    """Record the homes that a register's check has found. A host can't be asked any more once it is switched off."""
+    for key, home in homes.items():
+        state = call.service.registry.state
+        if lives.in_force(state) and (volume := state.volume(*key)) is not None and not volume.topologies:
+            await commit(as_cluster(further(call)), replace(note_of(state, volume), home=home))
 
 
 # How large a disk is.

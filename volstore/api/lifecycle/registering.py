@@ -59,10 +59,11 @@ async def register(call: Call, whole: RegisterVolumesV4, facts: FactsByVolume) -
     strict, registry = call.query.flag("strict"), call.service.registry
     waiting = Waiting(call, WAIT_SECONDS if strict else _ALL_SECONDS)
     warnings: Warnings = []
+    homes: dict[Key, str] = {}
 
     async def prepare(call: Call, command: RegisterVolumesV4) -> RegisterVolumesV4:
         await unless(lambda state, it: rewriting_refusal(state, it) or merge_refusal(state, command))(call, command)
-        warnings.extend(await validate(call, command, strict=strict))
+        warnings.extend(await validate(call, command, strict=strict, homes=homes))
         warnings.extend(await _prepare_growth(call, command, strict=strict))
         growing = requests.grown_by_register(registry.state, command)
         if all(requests.raises_minimum(registry.state, given) for given in growing):
@@ -70,6 +71,7 @@ async def register(call: Call, whole: RegisterVolumesV4, facts: FactsByVolume) -
         return whole  # until all servers are upgraded, the other command would grow a disk for less
 
     done = await commit(call, RegisterAndExpand(*astuple(whole)), with_facts(prepare, facts))
+    await learning.note_homes(call, homes)
     ids = operations_in(done.outcome)
     keys = []
     for expansion in filter(None, map(registry.state.lifecycle.operations.get, ids)):
@@ -158,9 +160,12 @@ class _Validated(Struct):
     message: str = ""
 
 
-async def validate(call: Call, command: RegisterVolumesV4, *, strict: bool = True) -> Warnings:
+async def validate(
+    call: Call, command: RegisterVolumesV4, *, strict: bool = True, homes: dict[Key, str] | None = None
+) -> Warnings:
     """Ask the drivers about the volumes. A controller may know only its own host's disks, so one in each topology is
-    asked. Whatever leaves the question open is a warning. So is a driver's no, but if `strict` that raises ApiError."""
+    asked. Whatever leaves the question open is a warning. So is a driver's no, but if `strict` that raises ApiError.
+    `homes` gets the node of each disk that one controller knows and another doesn't."""
     state, warnings = call.service.registry.state, []
     asked: list[tuple[Volume, int, bool]] = []
     questions: list[Question] = []
@@ -179,6 +184,9 @@ async def validate(call: Call, command: RegisterVolumesV4, *, strict: bool = Tru
     answers = await ask(call, questions, learning.SECONDS if strict else _QUESTION_SECONDS) if questions else []
     for volume, count, is_all in asked:
         verdict = _judged(volume, answers[:count], is_all=is_all)
+        nodes_by_code = {answer.code: answer.node_id for answer in answers[:count] if answer is not None}
+        if homes is not None and nodes_by_code.keys() >= {"OK", "NOT_FOUND"}:
+            homes[volume.namespace, volume.id] = nodes_by_code["OK"]
         del answers[:count]
         if isinstance(verdict, Refusal) and strict:
             raise ApiError(*verdict)

@@ -188,7 +188,7 @@ def _note_disk(state: State, command: NoteDisk) -> Refusal | None:
     disk = lives.pin(state, volume)
     if command.capacity and disk.doubtful_size == command.doubtful_size and disk.expands_until <= state.log_time:
         disk = replace(disk, doubtful_size=0)
-    state.lifecycle.put_disk(replace(disk, home=disk.home or command.home))
+    state.lifecycle.put_disk(replace(disk, home=command.home or disk.home))
     if command.capacity > volume.capacity:
         expanding.take_capacity(state, volume.plugin_id, volume.external_id, command.capacity)
     return None
