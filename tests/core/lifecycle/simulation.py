@@ -36,20 +36,28 @@ _MISHAPS = ("slow", "lost", "late", "crash", "silent", "error", "busy", "refused
 
 
 class World(Fleet):
-    """A twin applies the same commands, and is loaded from a snapshot now and then, as a member after a restart."""
+    """A twin applies the same commands, and is loaded from a snapshot now and then, as a member after a restart.
 
-    def __init__(self, seed):
+    `favoured` narrows what the seed draws. Its words are quirks, users' acts, the class's `subDir`, and those below.
+    An act that is named twice is twice as likely.
+    """
+
+    def __init__(self, seed, favoured=()):
+        self.favoured = favoured
         self.draw = draw = Random(seed)
         self.twin = Machine()
-        self.local, self.restores = draw.random() < 0.4, draw.random() < 0.35
-        quirks = {name: draw.random() < 0.45 for name in _QUIRKS}
+        self.local, self.restores = self._has("local", 0.4), self._has("restores", 0.35)
+        quirks = {name: self._has(name, 0.45) for name in _QUIRKS}
         super().__init__(local=self.local, calls=draw.choice((1, 4)), polls=draw.choice((0, 0, 2)), **quirks)
         self.done(PutNamespaceV2("other"))
-        self.tried, self.late, self.saved = set(), [], None
-        self.fates = ("ok",) * draw.choice((7, 7, 60)) + _MISHAPS
-        self.haste, self.harms = draw.choice((1, 4, 4)), draw.choice((1, 3, 7))
+        self.tried, self.late, self.saved = set(), [], []
+        self.fates = ("ok",) * (60 if self._has("calm", 0.33) else 7) + _MISHAPS
+        self.haste, self.harms = draw.choice((1, 4, 4)), 7 if self._has("rough", 0.33) else draw.choice((1, 3))
         self.witness = Witness(self)
         self.users, self.seen = Users(self), self.witness.seen
+
+    def _has(self, word, chance):
+        return self.draw.random() < chance or word in self.favoured
 
     def do(self, command, **options):
         self.twin.clock = self.clock
@@ -155,7 +163,8 @@ class World(Fleet):
     def harm(self):
         draw, id = self.draw, self.draw.choice(NODES)
         is_idle = self.state.node(id) is not None and not any(on == id for on, _, _ in self.witness.mounted.values())
-        match draw.choice(("down", "up", "up", "up", "up", "ill", "restart", "fence", "purge", "restore", "restore")):
+        events = ("down", "up", "up", "up", "up", "ill", "restart", "fence", "purge", "restore", "restore")
+        match draw.choice(events + ("restore",) * 8 * self.restores + ("purge",) * 2 * self.local):
             case "down":
                 self.do(SetNodeStatus(id, "down"))
             case "up":
@@ -172,12 +181,12 @@ class World(Fleet):
             case "purge" if is_idle:  # it is only switched off, and keeps its disks
                 self.do(SetNodeStatus(id, "down"))
                 self.seen["purged"] += self.do(DeleteNode(id)).status == 200
-            case "restore" if self.restores and self.saved:
-                self.restore(self.saved)
-                self.saved = None
+            case "restore" if self.restores and self.saved and draw.random() < 0.5:
+                self.restore(draw.choice(self.saved))
+                self.witness.check(after_restore=True)
                 self.seen["restored"] += 1
-            case "restore":
-                self.saved = self.backup()
+            case "restore" if self.restores:
+                self.saved.append(self.backup())
 
     # The promises.
 

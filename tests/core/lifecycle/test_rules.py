@@ -147,6 +147,16 @@ def test_no_two_volumes_get_one_directory(first, second, words):
     assert "two volumes into the directory" in refusal(fleet.do(CreateVolumes(pair)))
 
 
+def test_a_plain_name_on_a_share_is_never_the_parent_of_other_disks():
+    fleet, share = Fleet(), {"server": "nas", "share": "/"}
+    fleet.create("a", parameters=share | {"subDir": "team/a"})
+    fleet.create("team", parameters=share)
+    fleet.create("plain", parameters=share)
+    assert [name.partition("-")[0] for name in fleet.driver.names()] == ["a", "plain", "vol"]
+    below = wanted("b", parameters=share | {"subDir": "plain/b"})
+    assert "directory of volume plain" in refusal(fleet.do(CreateVolumes((below,))))
+
+
 def test_volumes_that_the_release_put_into_one_directory_are_not_deleted():
     fleet = Fleet(level=9)
     fleet.done(PutClass(VolumeClass(name="fast", plugin_id="p", parameters={"subDir": BY_NAME})))

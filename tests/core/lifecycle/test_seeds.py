@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from tests.core.lifecycle.planted import FAULTS
 from tests.core.lifecycle.simulation import World
 
 pytestmark = pytest.mark.slow
@@ -16,3 +17,8 @@ _MUST_HAPPEN += ("reverted", "DeregisterVolume", "RestoreVolume", "EmptyBin", "C
 def test_no_bytes_are_lost_mixed_up_torn_or_left_unseen():
     seen = sum((World(seed).run() for seed in range(40)), Counter())
     assert [what for what in _MUST_HAPPEN if not seen[what]] == []
+
+
+@pytest.mark.parametrize("name", FAULTS)
+def test_a_planted_fault_is_noticed(monkeypatch, name):
+    assert FAULTS[name].finding_seed(monkeypatch) is not None

@@ -40,7 +40,10 @@ class Users:
         further += (self.bring_back, self.end_kept, self.revert, self.forget_snapshot)
         self._acts = (self.create, self.delete, *further)
         self._weights = [3, draw.choice((1, 3)), *(draw.choice((0, 1, 1, 4)) for _ in further)]
-        sub_dir = draw.choice(_SUB_DIRS)
+        if favourites := [act for act in self._acts if act.__name__ in world.favoured]:
+            self._acts, self._weights = favourites, [world.favoured.count(act.__name__) for act in favourites]
+            self._ids = self._ids[:2]
+        sub_dir = draw.choice([sub_dir for sub_dir in _SUB_DIRS if sub_dir in world.favoured] or _SUB_DIRS)
         row = GuardedClass(
             name="fast",
             plugin_id="p",

@@ -110,14 +110,14 @@ class Witness:
 
     # What the registry says.
 
-    def check(self):
+    def check(self, *, after_restore=False):
         self._note_deletes()
         volumes = self.volumes()
         disks = [disk for disk in map(self.disk_of, volumes) if disk is not None]
         places = [disk.directory or disk for disk in disks]
         assert len(places) == len(set(places)), "two volumes have one disk"
         for volume in volumes:
-            self._check_volume(volume, disks)
+            self._check_volume(volume, disks, after_restore)
         for row in self._fleet.state.lifecycle.snapshots:
             self._check_snapshot(row)
         self._check_reach(disks)
@@ -137,7 +137,7 @@ class Witness:
         assert grave is not None, "something is listed that never was"
         assert grave not in self._certainly_gone, "what was deleted is listed again"
 
-    def _check_volume(self, volume, registered):
+    def _check_volume(self, volume, registered, after_restore):
         disk, key = self.disk_of(volume), key_of(volume)
         if disk is None:
             self._check_missing(self._driver(volume.topologies), False, volume.external_id)
@@ -145,7 +145,7 @@ class Witness:
         names = self._names.setdefault(disk, [])
         if names and key not in names and (disk, key) not in self._given:
             # As in Nomad, a create from a file takes the disk that has its name, but only within the namespace.
-            is_taken_over = (volume.name, volume.namespace) == (disk.name, names[-1][0])
+            is_taken_over = not after_restore and (volume.name, volume.namespace) == (disk.name, names[-1][0])
             assert is_taken_over, "a volume shows another volume's bytes"
         if disk not in self.precious:
             self._check_new(volume, disk, registered)

@@ -233,6 +233,8 @@ def _keeps_name(state: State, one: VolumeOperation) -> bool:
         return False
     # Some drivers keep disks and snapshots in one directory, and older snapshots have their users' names.
     is_unfit = not names.suits_drivers(one.name) or lifecycle.has_csi_name(one.plugin_id, one.name)
+    # On a share, the name may be that of a directory that holds other disks.
+    is_unfit = is_unfit or bool(lifecycle.disks_around(one.plugin_id, parameters.directory_of_name(one)))
     if is_unfit and disk is None and lives.in_force(state):
         return False
     # Many drivers use the name as the ID, so a late delete of that ID would hit the new disk.
@@ -334,7 +336,8 @@ def _with_life(state: State, plan: VolumeOperation, made: Disk, kept: Disk | Non
     size = result.size or made.asked[0]
     is_known = result.size or not (create.copies or names.why_maybe_older(create))
     disk = lives.begun(state, made, kept, size if is_known else 0)
-    disk = replace(disk, directory=create.directory or disk.directory)
+    directory = create.directory or (parameters.directory_of_name(create) if create.csi_name == create.name else "")
+    disk = replace(disk, directory=directory or disk.directory)
     if create.must_grow or 0 < create.source_size < size:  # a copied file system keeps its size
         disk = replace(disk, expand_to=size)
     for earlier in _given_up(state, create) if create.csi_name == create.name else ():

@@ -96,10 +96,20 @@ def _filled(operation: VolumeOperation, value: str) -> str:
 def directory_of(create: FullOperation) -> str:
     """The share and the directory that a parameter chooses for the disk, as one path; "" if the driver chooses."""
     parameters = given_to(create)
-    if not (key := _directory_key(parameters)):
-        return ""
+    key = _directory_key(parameters)
+    return _on_the_share(parameters, _filled(create, parameters[key])) if key else ""
+
+
+def directory_of_name(create: VolumeOperation) -> str:
+    """The same for a disk that gets its plain name: on a share, that name is its directory. "" if it is on none."""
+    keys = {key.lower() for key, value in given_to(create).items() if value}
+    is_on_a_share = not keys.isdisjoint(_THE_SHARE) and keys.isdisjoint(_THE_DIRECTORY)
+    return _on_the_share(given_to(create), create.name) if is_on_a_share else ""
+
+
+def _on_the_share(parameters: Mapping[str, str], directory: str) -> str:
     lowered = {name.lower(): value for name, value in parameters.items()}
-    path = "/".join((*(lowered.get(name, "") for name in _THE_SHARE), _filled(create, parameters[key])))
+    path = "/".join((*(lowered.get(name, "") for name in _THE_SHARE), directory))
     return "/".join(step for step in path.split("/") if step not in ("", "."))
 
 

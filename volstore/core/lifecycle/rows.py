@@ -76,7 +76,7 @@ class FullDisk(Disk, frozen=True, kw_only=True):
     expands_until: int = 0
     """The log time until which an unanswered expansion may still set the disk to `doubtful_size`."""
     directory: str = ""
-    """Where on a share the disk lies, if a parameter chose that instead of the driver (parameters.py)."""
+    """Where on a share the disk lies, if a parameter or a plain name chose that (parameters.py)."""
 
 
 def full_disk(disk: Disk) -> FullDisk:

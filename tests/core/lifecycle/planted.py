@@ -1,0 +1,140 @@
+"""Faults that are planted in the rules, to show that the simulation would notice them. Release 0.2.0 had most of them.
+
+Each names the quirks and acts that show it, so that one of the first seeds does.
+`python -m tests.core.lifecycle.planted` prints which.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import NamedTuple
+
+import pytest
+
+from tests.core.lifecycle.simulation import World
+from volstore.core.kept import after_restore, bin, taken_names
+from volstore.core.lifecycle import creating, deleting, lives, names, operations, outcomes, parameters, placement, sizes
+from volstore.core.lifecycle.rows import CREATE
+from volstore.core.volumes import commands as volumes
+
+_SEEDS = 150
+_generated, _correct = names.generated, after_restore._correct
+
+
+class Fault(NamedTuple):
+    """`broken`: words of the promise that it breaks. `changes`: each a module, a name in it, and its stand-in.
+    `favoured`: the words for World."""
+
+    broken: str
+    favoured: str
+    changes: list
+
+    def finding_seed(self, monkeypatch):
+        for change in self.changes:
+            monkeypatch.setattr(*change)
+        for seed in range(_SEEDS):
+            try:
+                World(seed, self.favoured.split()).run()
+            except AssertionError as error:
+                if self.broken in str(error):
+                    return seed
+        return None
+
+
+def _gives(value):
+    return lambda *arguments, **options: value
+
+
+def _plain_for_snapshots(state, operation):
+    is_free = not state.lifecycle.has_csi_name(operation.plugin_id, operation.name)
+    return operation.name if operation.of_snapshot and is_free else _generated(state, operation)
+
+
+def _correct_only_unused(before, after, volume, **options):
+    if before.first_on_disk(volume.plugin_id, volume.external_id) is None:
+        _correct(before, after, volume, **options)
+
+
+def _but_snapshots(state, operation):
+    return operation.kind == CREATE and operation.copies
+
+
+_BY_ID_ALONE = [(lives, "has_source", _gives(True))]
+_BACKUP_AT_ITS_WORD = [(after_restore, "follow_storage", _gives(None))]
+_BACKUP_KEEPS_USED_IDS = [(after_restore, "_correct", _correct_only_unused)]
+_ANY_CONTROLLER = [(placement, "_is_served_from_afar", _gives(True))]
+_RESTORES = "restores rough calm create delete"
+_LOST_DISK, _LOST_SNAPSHOT = "a disk is gone that nobody deleted", "a snapshot is gone that nobody deleted"
+FAULTS = {
+    "a delete ignores claims": Fault(
+        "a claimed disk is deleted", "calm create mount delete", [(deleting, "in_use", _gives(""))]
+    ),
+    "a torn copy is repeated": Fault(
+        "a torn copy is trusted", "create copy delete", [(creating, "begin_again", operations.rest)]
+    ),
+    "no late call is expected": Fault(
+        "left that nothing shows", "create_from_class take_snapshot cancel delete", [(outcomes, "LATE", 0)]
+    ),
+    "a torn snapshot is repeated": Fault(
+        "half a snapshot is ready", "create schedule", [(outcomes, "_copies", _but_snapshots)]
+    ),
+    "a backup brings deleted volumes back": Fault("what was deleted is listed again", _RESTORES, _BACKUP_AT_ITS_WORD),
+    "a backup's row gets another disk": Fault(
+        "another volume's bytes", f"{_RESTORES} ids_are_names", _BACKUP_KEEPS_USED_IDS
+    ),
+    "a backup drops newer volumes": Fault("out of everybody's reach", _RESTORES, _BACKUP_AT_ITS_WORD),
+    "a new volume inherits snapshots": Fault(
+        "another disk's snapshot", "calm ids_are_names create take_snapshot delete", _BY_ID_ALONE
+    ),
+    "a new volume prunes inherited snapshots": Fault(
+        _LOST_SNAPSHOT, "calm ids_are_names delete" + " create schedule" * 5, _BY_ID_ALONE
+    ),
+    "a cancel deletes an older disk": Fault(_LOST_DISK, "create cancel", [(names, "why_maybe_older", _gives(""))]),
+    "a deregistered disk is forgotten": Fault(
+        "out of everybody's reach", "create deregister", [(volumes, "keep_deregistered", _gives(None))]
+    ),
+    "a kept name gets an empty disk": Fault(
+        "an empty disk stands in", "create_from_class deregister", [(taken_names, "create_refusal", _gives(None))]
+    ),
+    "another host deletes for a purged one": Fault(
+        "a disk is left that nothing shows", "local rough calm create delete", _ANY_CONTROLLER
+    ),
+    "another host takes an empty snapshot": Fault(
+        "never was", "local rough calm careless create schedule", _ANY_CONTROLLER
+    ),
+    "an unknown capacity counts as 0": Fault(
+        "a disk has shrunk", "shrinks register_old expand", [(sizes, "shrink_refusal", _gives(None))]
+    ),
+    "a doubtful expansion is forgotten": Fault(
+        "a disk has shrunk", "shrinks create_from_class expand cancel", [(sizes, "note_end", _gives(None))]
+    ),
+    "placeholders aren't filled": Fault(
+        "two volumes have one disk",
+        "${pv.metadata.name} create_from_class",
+        [(parameters, "for_the_driver", parameters.given_to), (parameters, "refusal", _gives(None))],
+    ),
+    "a clean-up deletes a chosen directory": Fault(
+        _LOST_DISK, "shared create_from_class cancel", [(parameters, "choosing_the_place", _gives(""))]
+    ),
+    "a snapshot has its user's name": Fault(
+        _LOST_DISK, "calm one_space create take_snapshot delete_snapshot", [(names, "generated", _plain_for_snapshots)]
+    ),
+    "a delete takes the snapshots": Fault(
+        _LOST_SNAPSHOT, "calm takes_snapshots create take_snapshot delete", [(bin, "snapshots_refusal", _gives(None))]
+    ),
+    "a restore asks for the bytes in use": Fault(
+        "smaller than its source",
+        "calm states_no_capacity create take_snapshot copy delete",
+        [(sizes, "of_source", _gives(0))],
+    ),
+    "a refused copy leaves its target": Fault(
+        "a disk is left that nothing shows", "careless copy", [(outcomes, "_MAY_LEAVE_A_PART", ())]
+    ),
+}
+
+
+if __name__ == "__main__":
+    for name, fault in FAULTS.items():
+        with pytest.MonkeyPatch.context() as patch:
+            sys.stdout.write(f"{name}: {fault.finding_seed(patch)}\n")
+            sys.stdout.flush()
