@@ -229,7 +229,7 @@ async def _plan(call: Call) -> Reply:
     if isinstance(new, Refusal):
         raise ApiError(*new)
     hidden = [name for name, value in _hidden(new).items() if old is not None and value != _hidden(old)[name]]
-    return Reply(json=Json(encode(ClassPlanView(hidden, class_view(new), old and class_view(old)))))
+    return Reply(json=Json(encode(ClassPlanView(hidden, class_view(new), None if old is None else class_view(old)))))
 
 
 def _hidden(row: VolumeClass) -> dict[str, object]:
