@@ -54,7 +54,7 @@ FOUND_WITH = {
 """The worlds in which each breach shows soon."""
 
 
-@pytest.mark.parametrize("seed", [0, 3, 4, 7])
+@pytest.mark.parametrize("seed", [0, 8, 33, 81])
 def test_all_rules_hold(seed):
     assert World(seed).run().state.failover.fences
 
