@@ -30,7 +30,7 @@ END
 systemctl daemon-reload; systemctl start volstore
 """
 _STATE = """
-find /etc /var/lib /var/log /usr/sbin /root/.config /run -xdev -ipath '*volstore*' 2>/dev/null | sort
+find /etc /var/lib /var/lib/volstore /var/log /usr/sbin /root/.config /run -xdev -ipath '*volstore*' 2>/dev/null | sort
 systemctl list-units --all --plain --no-legend 'volstore*'; systemctl --failed --no-legend
 getent passwd volstore; getent group volstore; grep volstore /proc/mounts
 pgrep -af 'volstor[e] (agent|plugin)|volstore[.]node$'
@@ -106,9 +106,10 @@ def test_every_server_is_replaced_and_removed_hosts_are_as_before(lab):
     typed(h1, "volstore setup node --plugin dir")  # as after installing the package again
     typed(h1, "volstore unmount db; volstore setup remove --yes")  # It knows only servers that came after it.
     assert h1.sh("cat /var/lib/volstore/volumes/*/data/file; rm -r /var/lib/volstore/volumes") == "data\n"
-    assert [line for line in state_of(h1) if line not in before[h1]] == ["/var/lib/volstore"]
+    assert state_of(h1) == before[h1]
 
     # The same machine starts over, as a cluster of its own.
     as_node = re.search(r"volstore setup node --join \S+", typed(h1, "volstore setup server"))[0]
-    typed(h1, f"{as_node} --plugin dir; volstore volume status; volstore setup remove --yes; rm -rf /var/lib/volstore")
+    typed(h1, f"{as_node} --plugin dir; volstore volume status; volstore setup remove --yes")
+    h1.sh("rm -rf /var/lib/volstore/volumes")
     assert state_of(h1) == before[h1]

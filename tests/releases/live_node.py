@@ -55,7 +55,7 @@ class LiveNode:
             for line in (f"plugin dir {self.folder}/volumes --socket {self.folder}/csi.sock", agent):
                 command, variables = [sys.executable, "-m", "volstore", *line.split()], trees.environment(tree)
                 self.processes.append(subprocess.Popen(command, cwd=self.folder, env=variables, stdout=log, stderr=log))
-        until(lambda: self.run(tree, f"node wait --wait 60s {self.socket}").returncode == 0, "the agent serves", 180)
+        until(lambda: self.run(tree, f"mounts {self.socket}").returncode == 0, "the agent serves", 180)
         schedulable = "plugin status -t {{.NodesHealthy}} dir"
         until(lambda: self.run(tree, schedulable).stdout.strip() == "1", "the plugin is healthy", 180)
 

@@ -110,7 +110,7 @@ async def serves_claims(session, server, id):
 
 SCRIPTED = (
     *("volume status", "volume status live", "volume status none", "volume history live", "volume deregister live"),
-    *("plugin status", "plugin status dir", "node status", "node status h1", "node volumes h1", "namespace list"),
+    *("plugin status", "plugin status dir", "node status", "namespace list"),
     *("server members", "operator raft list-peers", "status", "volume no-such-verb"),
 )
 """Common commands whose columns, names of fields and exit codes must stay. New columns may follow the old ones."""
@@ -118,8 +118,8 @@ SCRIPTED = (
 
 def scripted(node, tree, commit):
     """The two releases differ in `mounts` once a volume is measured, and the later one's columns hold."""
-    own = (f"mounts {node.socket}", "class list", "node status --output wide") if commit == LAST_RELEASE else ()
-    ended = {line: node.run(tree, line) for line in (*SCRIPTED, *own)}
+    later = (f"mounts {node.socket}", "class list", "node status --output wide", "node status h1", "node volumes h1")
+    ended = {line: node.run(tree, line) for line in (*SCRIPTED, *(later if commit == LAST_RELEASE else ()))}
     return {line: (done.returncode, *shape(done.stdout)) for line, done in ended.items()}
 
 
