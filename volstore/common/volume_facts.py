@@ -10,7 +10,11 @@ A fact's value is a text, and "" means that the volume doesn't have the fact. co
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable
 from typing import NamedTuple
+
+from volstore.common.units import format_duration, parse_duration
 
 TRUE, FALSE = "true", "false"
 """The values of a switch."""
@@ -27,6 +31,8 @@ class Fact(NamedTuple):
     """It describes the disk, so it outlasts a deregister, and only a register can state it."""
     longest: int = 256
     """The most characters of its value."""
+    normalized: Callable[[str], str] = str
+    """A given value as it is stored, so that `volume apply` finds no change between two spellings."""
 
     @property
     def api_name(self) -> str:
@@ -37,8 +43,19 @@ class Fact(NamedTuple):
         return value == TRUE if self.is_switch else value
 
 
+def _normal_schedule(text: str) -> str:
+    """A text that is no schedule stays as it is, and the server says what is wrong with it."""
+    found = SCHEDULE_WORDS(text)
+    try:
+        durations = [format_duration(parse_duration(duration)) for duration in found.groups()] if found else []
+    except ValueError:
+        return text
+    return "every {}, kept for {}".format(*durations) if durations else text
+
+
+SCHEDULE_WORDS = re.compile(r"every +(\S+), *kept for +(\S+)").fullmatch
 FAILOVER = Fact("failover", level=10)
-SCHEDULE = Fact("snapshot_schedule", level=10)
+SCHEDULE = Fact("snapshot_schedule", level=10, normalized=_normal_schedule)
 SNAPSHOT_PARAMETERS = Fact("snapshot_parameters", level=10, longest=1024)
 PROTECTED = Fact("protected", level=10, is_switch=True)
 CLASS = Fact("class", level=10, of_disk=True)

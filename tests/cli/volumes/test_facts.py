@@ -107,3 +107,11 @@ async def test_a_protected_class_protects_itself_and_its_volumes(run, cli, clust
     await run("unprotect db")
     await run("delete db")
     assert "class plain is protected" in (await cli("class", "delete", "plain")).stderr
+
+
+async def test_a_file_is_applied_once_however_it_spells_its_schedule(run, cluster):
+    file = FILE + 'snapshot_schedule = "every 360m,kept for 7d"\n'
+    assert "takes its owner from its class" in await run("create -", stdin=file + 'owner = "999"\n', code=1)
+    await run("create -", stdin=file)
+    assert await facts(cluster) == {"SnapshotSchedule": "every 6h, kept for 168h"}
+    assert "0 to create, 0 to change" in await run("apply --dry-run -", stdin=file)

@@ -25,6 +25,7 @@ from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.snapshot_survival import snapshots_survive
 from volstore.api.volumes.views import Sees, VolumeView, nobody, volume_view, weight_of_claims, without_claims
 from volstore.core.acl.callers import Rights, sees_allocation
+from volstore.core.facts.values import without_disk_facts
 from volstore.core.kept import bin
 from volstore.core.kept.commands import DeleteVolumeV2
 from volstore.core.lifecycle import expanding, lives, sizes
@@ -114,6 +115,10 @@ def _create_command(call: Call) -> tuple[CreateVolumes, FactsByVolume]:
         elif volume.id not in ("", path_id):
             raise path_disagrees("volume", path_id, volume.id)
     volumes, empty, failover, facts = placed([volume for volume, _ in read], call.query.namespace)
+    for volume in volumes:
+        given = facts.get((volume.namespace, volume.id), {})
+        if not volume.external_id and (of_disk := sorted(given.keys() - without_disk_facts(given).keys())):
+            raise ApiError(400, f"validation: a new disk takes its {of_disk[0]} from its class: leave that out")
     query = call.query
     return CreateVolumes(
         volumes,

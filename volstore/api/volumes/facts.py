@@ -46,11 +46,12 @@ class _Value:
     """Reads a fact as it is stored. null is "", which stands for no value."""
 
     def __init__(self, fact: Fact) -> None:
+        self._normalized = fact.normalized
         self._given = Boolean() if fact.is_switch else Text(longest=fact.longest)
 
     def read(self, value: object) -> str:
         read = "" if value is None else self._given.read(value)
-        return read if isinstance(read, str) else TRUE if read else FALSE
+        return self._normalized(read) if isinstance(read, str) else TRUE if read else FALSE
 
     def schema(self) -> dict[str, Any]:
         return self._given.schema()

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 from volstore.cli.common.output import Failed
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import shortened
-from volstore.common.volume_facts import for_the_api
+from volstore.common.volume_facts import FACTS, for_the_api
 from volstore.core.volumes.rows import READER_AS_INIT_WRITES, READER_ONLY, REDACTED, Topology, Volume, registered_modes
 from volstore.formats.hcl.volume_file import FILE_NAMES, definition
 
@@ -222,6 +222,9 @@ def _with_top_level_modes(volume: dict[str, Any]) -> dict[str, Any]:
 def _as_kept(given: dict[str, Any]) -> dict[str, Any]:
     """The definition as the registry would store it, with the mode of Nomad 1.1 replaced."""
     volume = definition(given)
+    for fact in FACTS:
+        if isinstance(value := volume.get(fact.api_name), str):
+            volume[fact.api_name] = fact.normalized(value)
     if "RequestedCapabilities" in volume:
         volume["RequestedCapabilities"] = [
             {**one, "AccessMode": READER_ONLY} if one.get("AccessMode") == READER_AS_INIT_WRITES else one

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import re
-
 from volstore.common.units import format_duration, parse_duration
+from volstore.common.volume_facts import SCHEDULE_WORDS
 from volstore.core.classes.rows import Schedule
 from volstore.core.classes.rules import schedule_fault
 from volstore.core.schedules.rows import OFF
 from volstore.core.state import State
-
-_WORDS = re.compile(r"every +(\S+), *kept for +(\S+)").fullmatch
 
 
 def own_schedule(state: State, namespace: str, volume_id: str) -> Schedule | None:
@@ -29,7 +26,7 @@ def schedule_of_words(words: str) -> Schedule | None:
     """The reverse of `schedule_words`. Raises ValueError, also for a schedule that isn't valid."""
     if words in ("", "off"):
         return OFF if words else None
-    found = _WORDS(words)
+    found = SCHEDULE_WORDS(words)
     if found is None:
         raise ValueError('write it like "every 6h, kept for 7d", or "off"')
     every, keep = (round(parse_duration(duration) * 10**9) for duration in found.groups())
