@@ -15,6 +15,7 @@ from volstore.core.classes.rows import GuardedClass, Schedule, VolumeClass
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.commands import quota_refusal
 from volstore.core.facts.commands import SetFacts
+from volstore.core.kept.commands import DeleteKept
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.requests import (
     CancelVolumeOperation,
@@ -28,8 +29,8 @@ from volstore.core.lifecycle.requests import (
 )
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
-from volstore.core.volumes.commands import RegisterVolumesV4
-from volstore.core.volumes.rows import Volume
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV4
+from volstore.core.volumes.rows import Topology, Volume
 
 BY_NAME = "${pvc.metadata.namespace}/${pvc.metadata.name}"
 
@@ -85,6 +86,22 @@ def test_a_volume_that_is_made_again_inherits_no_snapshot(level):
     finish(fleet, DELETE)
     assert lives.snapshots_of(fleet.state, fleet.create()) == []
     assert "an earlier disk of this volume" in refusal(fleet.do(SNAPSHOT))
+
+
+def test_no_second_disk_with_a_known_id_is_made_on_another_host():
+    fleet = Fleet(local=True, ids_are_names=True)
+    far = fleet.drivers["n2"]
+    old = far._new(far.disks, "v", 10)
+    fleet.done(RegisterVolumesV4((wanted("old", external_id=old.id, topologies=(Topology(far.topology),)),)))
+    fleet.done(DeregisterVolume("default", "old"))
+    assert (fleet.create().topologies[0].segments, fleet.driver.disks) == (far.topology, {})
+
+
+def test_a_kept_disk_is_not_deleted_while_a_create_takes_it_back():
+    fleet = Fleet()
+    fleet.create()
+    fleet.done(DeregisterVolume("default", "v"))
+    assert fleet.begun(CREATE) in refusal(fleet.do(DeleteKept("default", "v")))
 
 
 def test_the_id_of_a_disk_is_not_deleted_as_a_snapshot():

@@ -183,7 +183,8 @@ class Witness:
             self._check_missing(self._driver(row.place), True, row.id)
         elif row.ready:
             assert not snapshot.torn, "half a snapshot is ready"
-            assert snapshot.origin is not None, "an empty snapshot is ready"
+            is_of_nothing = (self._driver(row.place), False, snapshot.source) in self._graves  # after a doubtful delete
+            assert snapshot.origin is not None or is_of_nothing, "an empty snapshot is ready"
             self.seen["snapshot"] += snapshot not in self.precious
             self.precious.add(snapshot)
             if row.scheduled:

@@ -201,12 +201,46 @@ def name_place(state: State, one: VolumeOperation) -> VolumeOperation | None:
         return None
     kept = state.lifecycle.disk_named(one.plugin_id, one.name) or next(iter(_given_up(state, one)), None)
     if kept is None or not kept.home:
-        return replace(one, csi_name=one.name)
+        return _at_its_namesake(state, replace(one, csi_name=one.name))
     # A deregistered or leaked disk has the name, and only its own host may know it.
     there = placement.topology_of(state, kept.home, one.plugin_id)
     if there is None or (one.place and not reaches(there, one.place)):
         return None
     return replace(one, csi_name=one.name, home=kept.home, place=(there,))
+
+
+def _at_its_namesake(state: State, create: VolumeOperation) -> VolumeOperation | None:
+    """Many drivers use the name as the ID. If a registered disk has that ID, the create must go where that disk lies:
+    another host would make a second disk with the same ID, and the registry can't tell the two apart. None if the
+    create needs a generated name instead."""
+    place = _place_of(state, create.plugin_id, create.name) if lives.in_force(state) else ()
+    if not place:
+        return create
+    is_within = not create.place or any(reaches(topology, create.place) for topology in place)
+    if not is_within or lives.owner(state, create.plugin_id, create.name) != create.namespace:
+        return None
+    disk = state.lifecycle.disks.get((create.plugin_id, create.name))
+    return replace(create, place=place, home=disk.home if disk is not None else "")
+
+
+def _place_of(state: State, plugin_id: str, external_id: str) -> tuple[Topology, ...]:
+    """Where a disk that is registered or kept lies; () if anywhere, or if nobody knows."""
+    kept = (row.volume for row in state.kept.on_disk(plugin_id, external_id))
+    volume = state.first_on_disk(plugin_id, external_id) or next(kept, None)
+    disk = state.lifecycle.disks.get((plugin_id, external_id))
+    at_home = placement.topology_of(state, disk.home, plugin_id) if disk is not None else None
+    return (volume.topologies if volume is not None else ()) or ((at_home,) if at_home else ())
+
+
+def _is_a_second_disk(state: State, create: VolumeOperation, result: CallResult) -> bool:
+    """Whether the answer has the ID of a known disk, but lies somewhere else."""
+    known = _place_of(state, create.plugin_id, result.id) if lives.in_force(state) and result.topologies else ()
+    return bool(known) and not _overlap(known, result.topologies)
+
+
+def _overlap(some: tuple[Topology, ...], others: tuple[Topology, ...]) -> bool:
+    """A topology may have fewer segments than another of the same place, or more."""
+    return any(reaches(topology, others) for topology in some) or any(reaches(topology, some) for topology in others)
 
 
 def _given_up(state: State, create: VolumeOperation) -> list[VolumeOperation]:
@@ -251,7 +285,9 @@ def succeeded(state: State, one: VolumeOperation, result: CallResult) -> None:
     is_in_bin = any(row.in_bin for row in state.kept.on_disk(one.plugin_id, result.id))
     if lives.in_force(state) and _is_local(one, result):  # only this host can remove or find the disk
         one = replace(one, home=one.executor, place=result.topologies)
-    if one.cancelled:
+    if _is_a_second_disk(state, one, result):
+        clean_ups.leak(state, one, f"it has the ID {quoted(result.id)} of a disk in another place: choose another name")
+    elif one.cancelled:
         found = "" if owner else result.id
         if disk is not None and lives.in_force(state):
             state.lifecycle.put_disk(replace(disk, late_until=max(disk.late_until, one.late_until)))
@@ -285,12 +321,8 @@ def _is_local(create: VolumeOperation, result: CallResult) -> bool:
 
 
 def _is_outside(one: VolumeOperation, result: CallResult) -> bool:
-    """A disk's topology may have fewer segments than the request, or more."""
     required = one.topologies.required if one.topologies is not None else ()
-    if not (required and result.topologies):
-        return False
-    within = any(reaches(got, required) for got in result.topologies)
-    return not (within or any(reaches(wanted, result.topologies) for wanted in required))
+    return bool(required and result.topologies) and not _overlap(required, result.topologies)
 
 
 def _register(state: State, one: VolumeOperation, given: Volume, result: CallResult, kept: Disk | None) -> None:
@@ -337,7 +369,7 @@ def _with_life(state: State, plan: VolumeOperation, made: Disk, kept: Disk | Non
     is_known = result.size or not (create.copies or names.why_maybe_older(create))
     disk = lives.begun(state, made, kept, size if is_known else 0)
     directory = create.directory or (parameters.directory_of_name(create) if create.csi_name == create.name else "")
-    disk = replace(disk, directory=directory or disk.directory)
+    disk = replace(disk, directory=directory or disk.directory, home=made.home or disk.home)
     if create.must_grow or 0 < create.source_size < size:  # a copied file system keeps its size
         disk = replace(disk, expand_to=size)
     for earlier in _given_up(state, create) if create.csi_name == create.name else ():

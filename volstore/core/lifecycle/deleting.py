@@ -12,7 +12,16 @@ from volstore.core.history.changes import DELETED
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import Deletion, remember
 from volstore.core.lifecycle import clean_ups, lives, operations, parameters, placement, snapshots
-from volstore.core.lifecycle.rows import CLEAN_UP, CREATE_VOLUME, DELETE, DELETE_VOLUME, DONE, Disk, VolumeOperation
+from volstore.core.lifecycle.rows import (
+    CLEAN_UP,
+    CREATE,
+    CREATE_VOLUME,
+    DELETE,
+    DELETE_VOLUME,
+    DONE,
+    Disk,
+    VolumeOperation,
+)
 from volstore.core.nodes.executors import CREATE_DELETE
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -33,10 +42,21 @@ def in_use(state: State, volume: Volume) -> str:
         return why
     if node_id := silent_host(state, volume.plugin_id, controllers=False, but=""):
         return silence(state, node_id)
+    if (create := _taking_back(state, volume)) is not None:
+        return f"operation {create.id} makes its disk a volume again"
     for other in state.sharing_disk(volume, 1):
         which = f"volume {other.id}" if other.namespace == volume.namespace else "a volume of another namespace"
         return f"{which} names the same disk: deregister one of them first"
     return ""
+
+
+def _taking_back(state: State, volume: Volume) -> VolumeOperation | None:
+    """The running create that the driver will answer with this kept disk, since the disk has the create's name."""
+    disk = state.lifecycle.disk_of(volume)
+    if disk is None or not lives.in_force(state) or state.first_on_disk(disk.plugin_id, disk.external_id):
+        return None
+    named = state.lifecycle.holding_disk_name(disk.plugin_id, disk.csi_name or disk.external_id, state.log_time)
+    return next((operation for operation in named if operation.kind == CREATE and not operation.ended), None)
 
 
 def use_refusal(state: State, volume: Volume) -> Refusal | None:
