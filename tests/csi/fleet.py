@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import signal
 import subprocess
 import sys
@@ -265,3 +266,12 @@ def fleet(tmp_path: Path) -> Iterator[Fleet]:
     """One server; a driver that attaches and needs its secret on each call that may carry one."""
     with fleet_of(tmp_path, attaches=True, needs_secret=True) as made:
         yield made
+
+
+def first_reason(command: subprocess.Popen[str]) -> str:
+    """The first reason for waiting that a command prints, after those that only fill a silence on a busy machine."""
+    fillers = ("answered yet\n", "is being mounted\n", "is being unmounted\n", "is being created\n")
+    assert command.stderr is not None
+    while (line := command.stderr.readline()).endswith(fillers) or re.match(r"waits: it has waited [012] s", line):
+        pass
+    return line

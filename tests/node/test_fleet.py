@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.driver import SECRET, Fault
-from tests.csi.fleet import Fleet, Host, fleet_of
+from tests.csi.fleet import Fleet, Host, first_reason, fleet_of
 from tests.csi.world import PLUGIN, needs_root, remove_sealed, until
 
 pytestmark = needs_root
@@ -116,8 +116,7 @@ def test_the_second_host_waits_for_the_first(fleet: Fleet) -> None:
     one, two = two_hosts(fleet)
     one.mount()
     waiting = two.popen("mount", "db1", str(two.user / "db1"))
-    assert waiting.stderr is not None
-    assert "one node at a time" in waiting.stderr.readline()
+    assert "one node at a time" in first_reason(waiting)
     one.unmount()
     out, err = waiting.communicate(timeout=100)
     assert (waiting.returncode, out.strip()) == (0, str(two.user / "db1")), err
@@ -127,8 +126,7 @@ def test_a_mount_that_is_broken_off_leaves_nothing(fleet: Fleet) -> None:
     host = one_host(fleet)
     fleet.faults(Fault(call="NodePublishVolume", kind="fails", times=1000))
     mounting = host.popen("mount", "db1", str(host.user / "db1"))
-    assert mounting.stderr is not None
-    assert "a fault of the test" in mounting.stderr.readline()
+    assert "a fault of the test" in first_reason(mounting)
     mounting.send_signal(signal.SIGINT)
     mounting.wait(60)
     fleet.faults()

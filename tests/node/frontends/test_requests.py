@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.csi.driver import SECRET, Fault
-from tests.csi.fleet import Fleet, Host
+from tests.csi.fleet import Fleet, Host, first_reason
 from tests.csi.world import PLUGIN, needs_root, until
 from tests.node.test_fleet import nothing_left, one_host, two_hosts
 
@@ -48,8 +48,7 @@ def test_a_repeated_mount_that_fails_keeps_the_earlier_claim(fleet: Fleet) -> No
     host.start_agent()
     until(lambda: "the claim stays" in host.run("mount", "--wait", "0s", "db1", str(path))[2], host.text)
     waiting = host.popen("mount", "db1", str(path))
-    assert waiting.stderr is not None
-    assert "plugin dirs" in waiting.stderr.readline()
+    assert "plugin dirs" in first_reason(waiting)
     waiting.kill()
     assert "writable: unmount it first" in host.run("mount", "--ro", "db1", str(path))[2]
     host.start_driver()
@@ -62,8 +61,7 @@ def test_a_request_that_gives_up_leaves_the_mount_to_one_that_waits(fleet: Fleet
     fleet.faults(Fault(call="NodeStageVolume", kind="fails", times=1000))
     first, second = (host.popen("mount", "db1", str(host.user / "db1")) for _ in range(2))
     for one in (first, second):
-        assert one.stderr is not None
-        assert "a fault of the test" in one.stderr.readline()
+        assert "a fault of the test" in first_reason(one)
     first.kill()
     until(lambda: "a fault of the test" in host.run("mounts")[1], "the next attempt has failed")
     fleet.faults()
@@ -81,8 +79,7 @@ def test_force_gets_past_a_driver_that_is_alive(fleet: Fleet, call: str, kind: s
     one.mount()
     fleet.faults(Fault(call=call, kind=kind, times=1000))
     plain = one.popen("unmount", "db1")
-    assert plain.stderr is not None
-    assert call in plain.stderr.readline()
+    assert call in first_reason(plain)
     assert [(row["Volume"], call in row["Error"]) for row in json.loads(one.run("mounts", "--json")[1])] in (
         [("db1", True)],
         [("db1", kind == "hang")],  # between two tries
@@ -97,8 +94,7 @@ def test_force_ends_a_hanging_mount_but_others_must_wait_for_its_call(fleet: Fle
     one, two = two_hosts(fleet)
     fleet.faults(Fault(call="NodeStageVolume", kind="hang"))
     mounting = one.popen("mount", "db1", str(one.user / "db1"))
-    assert mounting.stderr is not None
-    assert " s for NodeStageVolume of plugin dirs" in mounting.stderr.readline()
+    assert " s for NodeStageVolume of plugin dirs" in first_reason(mounting)
     code, _, err = one.run("unmount", "--force", "--wait", "60s", "db1")
     assert (code, "may still mount it" in err) == (0, True), err
     assert "may still mount it" in two.run("mount", "--wait", "0s", "db1", str(two.user / "db1"))[2]
@@ -126,8 +122,7 @@ def test_a_mount_takes_back_an_unmount_that_was_refused(fleet: Fleet, at_path: b
     path = Path(host.run("mount", "db1", asked)[1])
     with (path / "data").open("a"):
         waiting = host.popen("unmount", "db1")
-        assert waiting.stderr is not None
-        assert "busy" in waiting.stderr.readline()
+        assert "busy" in first_reason(waiting)
         assert host.run("mount", "--wait", "60s", "db1", asked)[:2] == (0, str(path))
         assert "mounted again meanwhile" in waiting.communicate(timeout=60)[1]
     assert (len(fleet.shown()["WriteClaims"]), fleet.shown()["PastClaims"] or {}) == (1, {})
@@ -192,8 +187,7 @@ def test_a_wait_names_the_controllers_call_that_holds_it_up(fleet: Fleet) -> Non
     host.popen("mount", "db1", "-")
     until(lambda: fleet.calls("ControllerPublishVolume"), "the first attach hangs")
     waiting = host.popen("mount", "db2", "-")
-    assert waiting.stderr is not None
-    assert "ControllerPublishVolume of another volume (operation op-" in waiting.stderr.readline()
+    assert "ControllerPublishVolume of another volume (operation op-" in first_reason(waiting)
 
 
 def test_a_mounts_allocation_names_its_volume_and_ends_with_a_drain(fleet: Fleet) -> None:

@@ -175,6 +175,12 @@ class Mounting:
                 return why
             if claimed.claim.released or claimed.target is None or claimed.target.state != PUBLISHED:
                 return f"volume {claimed.claim.volume_id} is being {'un' * claimed.claim.released}mounted"
+        # After its claim has ended, a volume is still unstaged and detached. Its path is forgotten by then.
+        for key, attachment in self._reconciler.wanted.items():
+            is_meant = what[:1] in ("", "/") or (attachment.namespace, attachment.volume_id) == (namespace, what)
+            if is_meant and not attachment.claims and not found:
+                why = str(self._reconciler.awaited(key) or "") or self._reconciler.waits(key).get(STAGING)
+                return why or f"volume {attachment.volume_id} is being unmounted"
         return "no server has answered yet"
 
     def _why(self, found: Claimed) -> str:
