@@ -65,7 +65,8 @@ class Host:
             result["snapshot"]["creation_time"] = {"seconds": int(time.time())}
         outcome = {"Attempt": call["Attempt"], "Code": code, "Message": message, "Result": result}
         self.own(f"operation/{call['ID']}/outcome", outcome)
-        return call["Args"]
+        is_question = call["Kind"] == "ListVolumes"  # the servers ask for the capacity before an expansion
+        return self.answer(code, message) if is_question else call["Args"]
 
     def create(self, id: str, volume_class: str, size: int = 0) -> None:
         volume = {"ID": id, "Class": volume_class, "RequestedCapacityMin": size}

@@ -294,6 +294,7 @@ export interface Snapshot {
   Namespace: string
   PluginID: string
   SourceVolumeID: string
+  SourceDeleted: boolean
   SizeBytes: number
   /** Seconds since 1970. */
   CreateTime: number

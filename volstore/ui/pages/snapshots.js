@@ -34,7 +34,11 @@ const source = ({ Namespace: namespace, SourceVolumeID: id }) =>
   h('a', { href: volumeAddress({ Namespace: namespace, ID: id }) }, id)
 
 /** @param {Row} one */
-const taken = (one) => [ago(one.CreateTime * 1e9), one.Scheduled && ', by schedule']
+const taken = (one) => [
+  ago(one.CreateTime * 1e9),
+  one.Scheduled && ', by schedule',
+  one.SourceDeleted && ', of a deleted disk',
+]
 
 /** @param {Row} one */
 const unready = (one) => !one.IsReady && stateOf({ tone: 'wait', word: 'Not ready' })
