@@ -11,8 +11,9 @@ import msgspec
 import pytest
 
 from tests.csi.driver import Fault
-from tests.csi.world import needs_root, until
+from tests.csi.world import PLUGIN, needs_root, until
 from tests.node.frontends.test_run import pair, service  # noqa: F401  # fixtures
+from tests.process.builds import release
 
 pytestmark = [needs_root, pytest.mark.slow]
 # ruff: noqa: F811
@@ -140,6 +141,30 @@ def test_a_run_that_has_stood_still_asks_before_its_command_goes_on(pair, servic
     until(lambda: "running" in service.errors().partition("the command is frozen")[2], service.errors)
     run.send_signal(signal.SIGHUP)
     service.reaches("a:holding", "a starts", "a reloads")
+
+
+def test_a_run_of_version_0_2_and_a_node_agent_of_it_take_turns_with_this_one(pair, service):
+    a, old = pair[0], release("cc3796d3")
+    c = service.fleet.host("c")
+    c.start_driver()
+    flags = {"server": service.fleet.servers[0].url, "plugin": f"{PLUGIN}={c.driver_settings.socket}", "name": "c"}
+    flags |= {"state-dir": c.root / "state", "base-dir": c.paths.base, "socket": c.socket, "device-dir": c.root / "dev"}
+    agent = [sys.executable, "-m", "volstore", "node", "run", *(f"--{name}={value}" for name, value in flags.items())]
+    with subprocess.Popen(agent, cwd=old, stderr=subprocess.DEVNULL) as old_agent:
+        try:
+            c.ready()
+            service.start(a, cwd=old)
+            service.reaches("a:holding", "a starts")
+            new_run = service.start(c, "--health-cmd=true")
+            service.reaches("a:holding c:waiting", "a starts")
+            assert service.volstore("volume", "move", service.volume, "c").returncode == 0
+            service.reaches("c:holding a:waiting", "a starts", "a stops", "c starts")
+            assert service.volstore("volume", "move", service.volume, "a").returncode == 0
+            service.reaches("a:holding c:waiting", "a starts", "a stops", "c starts", "c stops", "a starts")
+            new_run.terminate()
+            until(lambda: service.queue() == "a:holding", service.queue)
+        finally:
+            old_agent.terminate()
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ Each check runs in a child, one at a time. A check that hangs must neither stop 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import math
 import mmap
@@ -17,6 +18,7 @@ from pathlib import Path
 
 from volstore.common.tasks import wait_for
 from volstore.common.text import shortened
+from volstore.linux import mountinfo
 from volstore.linux.workload import Account, Child, Children, ending_of, memory_file, text_in
 
 STORAGE_INTERVAL = 5.0
@@ -41,6 +43,7 @@ class StorageCheck:
         self._children = children
         self._volume = volume
         self._directory = directory
+        self._mount = mountinfo.read().holding(directory)
         self._seconds = seconds
         self._changed = changed
         self._clock = asyncio.get_running_loop().time
@@ -106,6 +109,20 @@ class StorageCheck:
         if self._child is not None:
             self._child.kill()
             await wait_for(self._child.ended, _SECOND_LOOK)
+
+    async def until_recovered(self) -> None:
+        """After `end`: withdraw a bad verdict if the storage comes back while something keeps the volume mounted here.
+        Otherwise a host that is well again would be switched off. Each look is short, not to hold up the unmount."""
+        while self.doubt:
+            await asyncio.sleep(STORAGE_INTERVAL)
+            is_mounted = mountinfo.read().holding(self._directory) == self._mount
+            if not is_mounted or (self._child is not None and self._child.status is None):
+                continue
+            with contextlib.suppress(OSError):  # no process can be made now
+                self._child = self._children.fork(partial(_write_a_block, self._directory))
+                if await wait_for(self._child.ended, 1) and self._child.status == 0:
+                    self._began, self._error = math.inf, 0
+                self._child.kill()
 
 
 def _write_a_block(directory: str) -> int:

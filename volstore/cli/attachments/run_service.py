@@ -52,6 +52,8 @@ class News:
         self.has_turn = False
         self.adopt: dict[str, str] = {}
         """By volume, the IDs of the holds that this turn takes over."""
+        self.in_place = False
+        """Whether the turn is offered because the volume doesn't leave this host."""
         self.is_fenced = False
         """Whether this node was fenced since the present turn began."""
         self.relief: str | None = None

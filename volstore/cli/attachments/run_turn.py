@@ -95,11 +95,12 @@ class Turn:
         self._killed_at = math.inf
         self._is_gone = True
         self._told = RECOVERED
+        self._served = asyncio.Event()
 
     @property
     def is_sick(self) -> bool:
-        """Whether the storage doesn't work, or the command doesn't die."""
-        return bool(self._storage_fault(alone=True)) or not self._is_gone
+        """Whether the storage doesn't work, or the command doesn't die, or the registry still believes so."""
+        return bool(self._storage_fault(alone=True)) or not self._is_gone or self._told != RECOVERED
 
     @property
     def has_told_stuck(self) -> bool:
@@ -126,6 +127,8 @@ class Turn:
         async with self._tasks() as tasks:
             tasks.start(self._keep_time())
             tasks.start(self._tell_sickness())
+            for check in self._storage:
+                tasks.start(self._follow_recovery(check))
             yield
 
     async def serve(self) -> End:
@@ -140,6 +143,7 @@ class Turn:
                 await self._look_at_storage()
         finally:
             await asyncio.gather(*(check.end() for check in self._storage))
+            self._served.set()
         if fault := self._storage_fault(alone=True):
             return End(end.status, FAILED, fault, end.is_taken)
         return end
@@ -311,6 +315,10 @@ class Turn:
         return next(
             (check.doubt for check in self._storage if check.is_broken or (hanging_counts and check.is_hung)), ""
         )
+
+    async def _follow_recovery(self, check: StorageCheck) -> None:
+        await self._served.wait()
+        await check.until_recovered()
 
     async def _look_at_storage(self) -> None:
         """Dead storage may be why the service has ended, and would keep the volume from leaving."""

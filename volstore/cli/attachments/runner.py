@@ -105,11 +105,8 @@ class Runner:
                     raise Failed("Error: --volume and --address need a node agent of 0.3.0 or later: restart it")
                 if line.get("Turn", news.turn) != news.turn:
                     continue  # it is about a turn that is over
-                news.has_turn, news.adopt, news.relief = (
-                    line["Kind"] == "turn",
-                    line.get("Adopt", {}),
-                    line.get("Relief"),
-                )
+                news.has_turn, news.relief = line["Kind"] == "turn", line.get("Relief")
+                news.adopt, news.in_place = line.get("Adopt", {}), line.get("InPlace", False)
             elif line["Kind"] == "fenced":
                 news.has_turn, news.is_fenced = False, True
             self._waits = f"standby: {line['Text']}"
@@ -209,10 +206,13 @@ class Runner:
                 )
                 if news.ending is None:
                     return
-            elif news.ending is None and news.agent_takes_reports and not is_sick():
-                # The offer of a turn says that something keeps the volume, so the next run shall start in place.
-                await news.until(lambda: releasing.done() or news.has_turn, RELEASE_SECONDS)
-                return
+            elif news.agent_takes_reports:
+                # A sick host stays, as only this run can tell the registry that it is stuck, or has recovered.
+                await news.until(lambda: releasing.done() or news.ending or not is_sick())
+                if news.ending is None:
+                    # If something keeps the volume, the next run shall start in place.
+                    await news.until(lambda: releasing.done() or (news.has_turn and news.in_place), RELEASE_SECONDS)
+                    return
             await news.until(releasing.done, RELEASE_SECONDS)
             if turn is not None and is_sick():  # nobody else would tell the registry
                 await news.until(lambda: releasing.done() or turn.has_told_stuck, UNKILLABLE_SECONDS + STUCK_SECONDS)

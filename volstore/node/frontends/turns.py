@@ -67,6 +67,8 @@ class Run:
     """The seconds after which its step may change without news from the registry."""
     adopted: dict[str, str] = field(default_factory=dict)
     """By volume, the IDs of the earlier holds that it takes over in this turn."""
+    in_place: bool = False
+    """Whether it has its turn because the volume doesn't leave."""
     patience: float = KEPT_SECONDS
     began: float = math.inf
     """When it got its turn."""
@@ -154,9 +156,12 @@ class Turns:
         if service is not None:
             await self._say_blocked(run, service, why, now)
         details = {"Turn": turn, "Adopt": run.adopted, "Relief": None if service is None else service.relief}
+        details["InPlace"] = run.in_place
         if why == NOT_ANSWERED:
             run.kept_since = min(run.kept_since, now)
             return Step("waits", why) if now - run.kept_since >= 1 else None
+        if is_serving and row is not None and not is_due and not self._are_taken(run):
+            why = _place(row)  # its volume is being taken away, and it must not ask for it again
         if why:
             return Step("waits" if row is None else "queued", why, details=details)
         return Step("turn", f"it is this host's turn for {run.wanted.volume}", details=details)
@@ -228,6 +233,7 @@ class Turns:
                 return _place(row)
             if now < max(run.quiet_until, self._work[1] + service.pause_ns / 1e9) and service.failures:
                 return f"the service has failed {service.failures} times in a row, and starts again after a pause"
+        run.in_place = bool(holds or leaving)
         run.adopted, run.kept_since = {hold.key.volume: hold.key.id for hold in holds}, math.inf
         return ""
 
