@@ -18,7 +18,7 @@ from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.core.acl.callers import Rights, may_mount
 from volstore.core.standbys.commands import JoinQueue, JoinQueueV2, LeaveQueue, MoveVolume
 from volstore.core.standbys.queue import volumes_of
-from volstore.core.standbys.rows import CALLED, HOLDING, STANDBY, Standby
+from volstore.core.standbys.rows import CALLED, HOLDING, STANDBY, Service, Standby
 from volstore.core.standbys.services import ReportService, pause_left, recent_failures
 from volstore.core.standbys.sickness import relief
 from volstore.core.state import State
@@ -127,8 +127,10 @@ def _list(call: Call) -> Query:
 
 def service_work(state: State, row: Standby) -> ServiceWorkView | None:
     """What a standby's node agent must know of its service."""
-    if (service := state.standbys.service((row.namespace, row.volume_id))) is None:
+    if state.level < 10:
         return None
+    key = row.namespace, row.volume_id
+    service = state.standbys.service(key) or Service(namespace=key[0], volume_id=key[1])  # a queue from before level 10
     now, sickness, shown = time.time_ns(), service.sickness, None
     if sickness is not None and sickness.node_id != row.node_id:
         shown = SicknessWorkView(
