@@ -197,7 +197,7 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
 
         with frozen_disk(b, image) as before_off["b"]:
             comes_to(c, 180)
-        assert fenced == ["b"]
+        assert set(fenced) == {"b"}  # a fence is repeated if its host ran the leader
         is_back(b, "c:holding a:waiting b:waiting")
 
         c.link(up=False)
@@ -212,4 +212,4 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
         told = [id for id, _ in commits()]
         assert len(set(told)) == len(told)
         assert set(told) <= stored
-        assert fenced == ["b", "c"]
+        assert set(fenced) == {"b", "c"}
