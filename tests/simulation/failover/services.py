@@ -16,7 +16,7 @@ from volstore.common.service_events import AILING, FAILED, KEPT, RECOVERED, STUC
 from volstore.core.standbys.services import ReportService
 from volstore.node.frontends.service_reports import Witness
 
-DOUBTS, STOPS, IS_STUCK = 10, 20, 31
+DOUBTS, STOPS, IS_STUCK = 10, 20, 27
 """Seconds after its storage has died at which a holder does so."""
 HEARD_WITHIN = 3
 FAULTS = ("path", "path", "outage", "outage", "checks", "server")

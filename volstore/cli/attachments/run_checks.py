@@ -21,7 +21,7 @@ from volstore.common.text import shortened
 from volstore.linux import mountinfo
 from volstore.linux.workload import Account, Child, Children, ending_of, memory_file, text_in
 
-STORAGE_INTERVAL = 5.0
+STORAGE_INTERVAL = 3.0
 _SECOND_LOOK = 0.5
 """Seconds after an error of the storage until the check that must confirm it."""
 _FIRST_HEALTH_INTERVAL = 1.0

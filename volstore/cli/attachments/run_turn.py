@@ -31,10 +31,12 @@ from volstore.linux.workload import Child, Children, ending_of
 CAN_NOT_RUN, NOT_FOUND = 126, 127
 WELL_SECONDS = 60.0
 """Seconds after which a running service's earlier failures are forgotten."""
-SICK_STOP_SECONDS = 3.0
+SICK_STOP_SECONDS = 2.0
 """The most seconds that a command gets for stopping while its storage doesn't work. It can't save anything then."""
-STUCK_SECONDS = 8.0
-"""Seconds after the kill from which a host with dead storage is stuck, if it still has the volume."""
+STUCK_SECONDS = 5.0
+"""Seconds after the kill from which a host whose storage hangs is stuck, if it still has the volume."""
+BROKEN_STUCK_SECONDS = 20.0
+"""The same with storage that gives errors. That is noticed sooner, and its unmount has a good chance."""
 UNKILLABLE_SECONDS = 30.0
 """The same with storage that seems to work. A process with much memory takes seconds to end."""
 STANDSTILL_SECONDS = 5.0
@@ -408,7 +410,8 @@ class Turn:
     def _sickness(self, heard_at: float) -> tuple[str, str]:
         now = self._clock()
         is_heard = now - heard_at >= STUCK_SECONDS
-        if is_heard and (fault := self._storage_fault(alone=True)) and now - self._killed_at >= STUCK_SECONDS:
+        patience = STUCK_SECONDS if any(check.is_hung for check in self._storage) else BROKEN_STUCK_SECONDS
+        if is_heard and (fault := self._storage_fault(alone=True)) and now - self._killed_at >= patience:
             return STUCK, fault
         if not self._is_gone and now - self._killed_at >= UNKILLABLE_SECONDS / 2:
             is_stuck = is_heard and now - self._killed_at >= UNKILLABLE_SECONDS
