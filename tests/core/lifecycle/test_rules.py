@@ -69,6 +69,13 @@ def test_drivers_get_short_generated_names_with_a_prefix_for_each_kind():
     assert re.fullmatch("snap-build-12-x{13}-[0-9a-f]{12}", last_request(fleet, "CreateSnapshot")["name"])
 
 
+def test_juicefs_gets_names_that_it_deletes():
+    fleet = Fleet()
+    fleet.state.put_plugin(replace(fleet.plugin("p"), provider="csi.juicefs.com"))
+    put_class(fleet)
+    assert re.fullmatch(r"pvc-\w{8}(-\w{4}){3}-\w{12}", fleet.operation(fleet.begun(of_class())).csi_name)
+
+
 @pytest.mark.parametrize(("name", "is_kept"), [("db[0]", True), ("n" * 129, False), ("a#b", False), ("../a", False)])
 def test_a_file_keeps_its_plain_name_if_drivers_can_take_it(name, is_kept):
     fleet = Fleet()

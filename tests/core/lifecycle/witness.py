@@ -147,7 +147,10 @@ class Witness:
             # As in Nomad, a create from a file takes the disk that has its name, but only within the namespace.
             is_taken_over = not after_restore and (volume.name, volume.namespace) == (disk.name, names[-1][0])
             assert is_taken_over, "a volume shows another volume's bytes"
-        if disk not in self.precious:
+        grave = self._graves.get((self._driver(volume.topologies), False, disk.id))
+        if disk not in self.precious and grave in self.condemned and grave not in self._certainly_gone:
+            self.condemn(disk)  # a late call has made it again, between two attempts of its delete
+        elif disk not in self.precious:
             self._check_new(volume, disk, registered)
         if names[-1:] != [key]:
             names.append(key)

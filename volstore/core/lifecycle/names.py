@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from hashlib import blake2b
-from uuid import UUID
 
 from volstore.core.lifecycle import lives, parameters
 from volstore.core.lifecycle.rows import VolumeOperation
@@ -39,7 +38,8 @@ def generated(state: State, operation: VolumeOperation) -> str:
         return f"{stem[:40].strip('-') or 'volume'}-{suffix}"
     plugin = state.plugin_row(operation.plugin_id)
     if not operation.of_snapshot and plugin is not None and plugin.provider in _WANT_KUBERNETES_NAMES:
-        return f"pvc-{UUID(bytes=blake2b(seed, digest_size=16).digest())}"
+        digits = blake2b(seed, digest_size=16).hexdigest()
+        return f"pvc-{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
     return "-".join(filter(None, (_SNAPSHOT if operation.of_snapshot else _DISK, stem[:_STEM].strip("-"), suffix)))
 
 
