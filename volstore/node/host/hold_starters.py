@@ -26,6 +26,7 @@ _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin
 _FACTS = "[{{json .Name}},{{json .HostConfig.RestartPolicy.Name}},{{json .State.Status}},{{json .State.StartedAt}},"
 _FACTS += "{{json .State.Error}}]"
 _STOP_FACTS = "[{{json .Config.StopSignal}},{{json .Config.StopTimeout}}]"
+_IN_OWN_UNIT = ("systemd-run", "--quiet", "--collect", "--service-type=oneshot", "--property=KillMode=process")
 _NEEDED_BY = ("RequiredBy", "BoundBy", "RequisiteOf")
 _UNIT_FACTS = ",".join(("Id", "ActiveState", "InactiveExitTimestampMonotonic", "WantedBy", *_NEEDED_BY))
 
@@ -89,8 +90,10 @@ def _boot_time() -> float:
 
 
 async def start_containers(engine: str, names: list[str]) -> None:
-    """Raises NotAnswered."""
-    await _output(engine, "start", *names, seconds=START_SECONDS)
+    """podman has no daemon, so its containers would inherit the limits of the node agent's unit, under which they can't
+    even set their host name. It therefore runs in a unit of its own. Raises NotAnswered."""
+    apart = () if engine == DOCKER else _IN_OWN_UNIT
+    await _output(*apart, engine, "start", *names, seconds=START_SECONDS)
 
 
 async def way_to_stop(container: Container) -> tuple[int, float | None]:
