@@ -10,7 +10,8 @@ def test_an_access_mounts_the_volume_and_a_refusal_leaves_no_bare_directory(clus
     assert a.run("touch /srv/auto/stray").returncode == 1
     a.sh("systemctl reset-failed srv-auto.mount")
 
-    cluster.sh("volstore volume create auto1 --class dir")
+    cluster.api("PUT", "/v1/class/auto", {"Name": "auto", "PluginID": "dir"})
+    cluster.sh("volstore volume create auto1 --class auto")
     assert a.sh("echo kept > /srv/auto/file; ls /srv/auto") == "file\n"
     a.sh("systemctl stop srv-auto.mount")
     until(lambda: not cluster.api("GET", "/v1/volume/csi/auto1")["WriteAllocs"], "the volume is released")

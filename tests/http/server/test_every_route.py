@@ -157,7 +157,7 @@ async def test_every_operation_answers_as_documented(api: Api, route: Route, met
             assert response.status == REFUSED[endpoint.name]
             assert response.status in statuses(endpoint)
             return
-        is_unsupported = 501 in statuses(endpoint) and endpoint.name != "listExternalVolumes"
+        is_unsupported = 501 in statuses(endpoint) and endpoint.name not in ("listExternalVolumes", "createAtFirstUse")
         assert response.status == (501 if is_unsupported else 200), text
         fresh = [name in response.headers for name in FRESHNESS]
         if isinstance(endpoint, Write) and route.path.startswith(INDEX_ONLY):
