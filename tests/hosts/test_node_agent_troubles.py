@@ -61,7 +61,7 @@ def test_only_a_failure_of_the_host_or_a_request_switches_it_off(small_disk, lab
             assert status("a") == "ready"
             time.sleep(0.5)
 
-    with power_switch(lab, before_off=lambda host: None) as fenced:
+    with power_switch(lab, before_off={}) as fenced:
         for node in lab.api("GET", "/v1/nodes"):
             device = {"Program": "fence_lab", "Options": {"plug": node["Name"]}}
             lab.api("PUT", f"/v1/node/{node['ID']}/fence-device", device)
