@@ -21,18 +21,18 @@ def test_snapshots_and_clones_are_of_one_moment_and_outlast_their_source(cluster
     host.sh("volstore mount t-source /srv/source; echo first >/srv/source/f")
     cluster.sh("volstore volume snapshot create t-source t-monday")
     host.sh("echo second >>/srv/source/f")
-    cluster.sh("volstore volume create t-clone --clone t-source --size 400MiB")
+    cluster.sh("volstore volume create t-clone --clone t-source --class lvm-own --size 400MiB")
     assert host.sh("volstore mount t-clone /srv/clone >/dev/null 2>&1; cat /srv/clone/f") == "first\nsecond\n"
     assert lvm.mebibytes(host, "/srv/clone") > 310
     host.sh("volstore unmount t-source; volstore unmount t-clone")
-    cluster.sh("volstore volume create t-back --from-snapshot t-monday")
+    cluster.sh("volstore volume create t-back --from-snapshot t-monday --class lvm-own")
     cluster.sh(
         "volstore volume delete t-source; volstore volume delete t-clone; volstore volume snapshot delete t-monday"
     )
     assert host.sh("volstore mount t-back /srv/back >/dev/null 2>&1; cat /srv/back/f") == "first\n"
     host.sh("volstore unmount t-back")
-    cluster.sh("volstore volume delete t-back")
-    assert lvm.logical_volumes(host, "own") == ["volstore-pool"]
+    cluster.sh("volstore volume delete t-back; volstore volume bin empty --yes t-clone t-back")
+    until(lambda: lvm.logical_volumes(host, "own") == ["volstore-pool"], "only the pool is left")
 
 
 def test_health_warns_before_the_pool_is_full_and_a_new_volume_shows_no_old_data(cluster, host):

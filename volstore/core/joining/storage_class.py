@@ -19,8 +19,9 @@ from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.volumes.rows import Capability
 
-_DEFAULT_SIZES = {"dir.csi.volstore": 0, "lvm.csi.volstore": 10 * 2**30}
-"""By provider. A directory needs no size, as none is enforced."""
+_DEFAULT_SIZES = {"dir.csi.volstore": 0, "lvm.csi.volstore": 2**30}
+"""By provider. A directory needs no size, as none is enforced. A shared volume group reserves and erases a volume's
+whole size, so it begins small, and can grow."""
 _KEEP_DELETED = 24 * 3600 * 10**9
 
 
