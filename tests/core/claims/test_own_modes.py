@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.machine import Machine, allocation, machine_with_plugin, volume
-from volstore.api.volumes.endpoints import _registering
+from volstore.api.volumes.restoring import _registering
 from volstore.core.claims.access_modes import is_used_as_stored
 from volstore.core.claims.allocation_commands import PutAllocationsV3
 from volstore.core.claims.commands import ClaimVolumeV3, ClaimVolumeV4, ReleaseClaim
