@@ -37,7 +37,7 @@ class Service:
         self.cluster, self.volume, self.nas = cluster, volume, cluster.nas()
         cluster.sh(f"volstore volume create {volume} --class nfs")
         disk = cluster.api("GET", f"/v1/volume/csi/{volume}")["ExternalID"]
-        self.folder = self.nas.sh(f"find {EXPORT} -maxdepth 2 -type d -name {disk}").split()[0]
+        self.folder = f"{EXPORT}/{disk}/data"  # a volume of a class keeps its files there
         self.nas.write(f"{self.folder}/writer", WRITER)
         for guest in guests:
             guest.write(f"/etc/systemd/system/{volume}.service", UNIT.format(command=command(guest)))
