@@ -7,6 +7,7 @@ import time
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from heapq import merge
 from typing import Any, NamedTuple
 
@@ -15,12 +16,12 @@ from msgspec import Struct
 from volstore.api.acl.views import go_time
 from volstore.api.common.paging import Order, PageRequest, answer
 from volstore.api.common.views import View, encode
-from volstore.api.events.summaries import change_words, shown, who_words
+from volstore.api.events.summaries import change_words, holders_in, shown, who_words
 from volstore.api.volumes.lists import VOLUME
 from volstore.api.volumes.views import nobody, volume_view
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.facts.protection import advice
-from volstore.core.history.changes import BINNED, DELETED, NODE, RESTORED, TOKEN, Change
+from volstore.core.history.changes import BINNED, DELETED, NODE, RESTORED, TOKEN, USERS, Change
 from volstore.core.history.reading import AllChanges, Forgotten, as_of, changes_of, end_of, index_at
 from volstore.core.history.table import RESTORES
 from volstore.core.state import State
@@ -66,10 +67,12 @@ class FieldView(View):
 
 
 class ChangeView(View):
-    """A change of a volume. `By` and `Summary` describe it in words."""
+    """A change of a volume. `By` and `Summary` describe it in words. `Holder` says whose claim it is about, as in
+    "container pg on db-a"; "" if it is about none."""
 
     by: str
     fields: list[FieldView]
+    holder: str
     id: str
     index: int
     namespace: str
@@ -83,19 +86,21 @@ class VolumeChange(NamedTuple):
     change: Change
 
 
-def _view(entry: VolumeChange) -> ChangeView:
+def _view(state: State, entry: VolumeChange) -> ChangeView:
     change, who = entry.change, entry.change.who
     fields = []
     for moved in change.fields:
-        old, new = shown(moved) or (None, None)
-        fields.append(FieldView(moved.name, new, old))
+        if moved.name != USERS:
+            old, new = shown(moved) or (None, None)
+            fields.append(FieldView(moved.name, new, old))
     return ChangeView(
-        by=who_words(who),
+        by=who_words(state, who),
         fields=fields,
+        holder=holders_in(state, change),
         id=entry.key[1],
         index=change.index,
         namespace=entry.key[0],
-        summary=change_words(change),
+        summary=change_words(state, change),
         time=go_time(change.date),
         who=None
         if who is None or who.kind not in (TOKEN, NODE)
@@ -166,7 +171,7 @@ def not_found(state: State, namespace: str, id: str) -> str:
     kept = state.kept.named(namespace, id)
     way_back = f"; its disk is still there: {advice('volume restore', kept[-1].volume)}" if kept else ""
     did = _ENDS.get(last.cause, "it was deregistered")
-    by = f" by {words}" if (words := who_words(last.who)) else ""
+    by = f" by {words}" if (words := who_words(state, last.who)) else ""
     return f"volume not found: {did} at {go_time(last.date)[:19]}Z{by} (index {last.index}){way_back}"
 
 
@@ -190,7 +195,7 @@ class ReadHistory(Struct, frozen=True):
         if not changes and state.volume(*key) is None:
             raise NotFound("volume not found")
         entries = [VolumeChange(key, change) for change in changes if self.since.before(change)]
-        return await answer(entries, self.want, _ORDER, _view, VOLUME)
+        return await answer(entries, self.want, _ORDER, partial(_view, state), VOLUME)
 
 
 class ListHistory(Struct, frozen=True):
@@ -229,7 +234,7 @@ class ListHistory(Struct, frozen=True):
         if self.restores:
             restores = filter(self.since.before, state.recorder.table.changes(RESTORES))
             found = list(merge(found, (VolumeChange(("", ""), one) for one in restores), key=_ORDER.key))
-        return await answer(found, want, _ORDER, _view, VOLUME)
+        return await answer(found, want, _ORDER, partial(_view, state), VOLUME)
 
     async def _in_order(self, state: State, visible: frozenset[str] | None) -> AsyncGenerator[VolumeChange]:
         """The changes from the page's start on. Other requests run in between. Changes that arrive meanwhile are left

@@ -11,13 +11,11 @@ from typing import Any, Protocol
 import msgspec
 
 from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
+from volstore.common.volume_users import HOLD_SUFFIX
 
 ATTACHING, ATTACHED, LEAVING, DETACHING = "attaching", "attached", "leaving", "detaching"
 FILE_SYSTEM, BLOCK_DEVICE = "file-system", "block-device"
 READ, WRITE = "read", "write"
-
-HOLD_SUFFIX = "-00000000401d"
-"""The end of the ID of each allocation that a node's holds share."""
 
 _CAPITALS = {"id": "ID", "ids": "IDs", "fs": "FS", "ns": "Ns"}
 

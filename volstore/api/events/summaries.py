@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
 
 from volstore.common.text import shortened
+from volstore.common.volume_users import User, listed, users_in_words, users_of
 from volstore.core.claims.rows import CONTROLLER_DETACHED, NODE_DETACHED, READY_TO_FREE, UNPUBLISHING, Claim
+from volstore.core.claims.users import holder_words, host_name, users_behind
 from volstore.core.events import PluginChanged, VolumeChanged
 from volstore.core.history.changes import (
     ALLOCATION_ENDED,
@@ -37,12 +39,16 @@ from volstore.core.history.changes import (
     SNAPSHOT_NAME,
     SWEPT,
     TOKEN,
+    USERS,
     Change,
+    ClaimMoved,
     FieldMoved,
     Who,
+    users_in,
     values,
 )
 from volstore.core.nodes.rows import Plugin
+from volstore.core.state import State
 from volstore.core.volumes.rows import REDACTED, Volume
 
 SHOWN = 3
@@ -59,14 +65,14 @@ _STEPS = {
 }
 
 
-def volume_words(event: VolumeChanged) -> str:
+def volume_words(state: State, event: VolumeChanged) -> str:
     old, new = event.old, event.new
     if old is None:
         return "registered"
     if new is None:
         return "deregistered"
     ids = list(_claimants(event, old, new))
-    said = [claim_words(id, _claims(old, id), _claims(new, id)) for id in ids[:SHOWN]]
+    said = [claim_words(state, id, _claims(old, id), _claims(new, id)) for id in ids[:SHOWN]]
     if len(ids) > SHOWN:
         said.append(f"{len(ids) - SHOWN} claims more")
     if not event.claimants and (fields := moved_fields(old, new)):
@@ -113,19 +119,22 @@ def _claims(volume: Volume, id: str) -> Claims:
     return volume.read_claims.get(id), volume.write_claims.get(id), volume.past_claims.get(id)
 
 
-def claim_words(id: str, old: Claims, new: Claims) -> str:
-    """The change of an allocation's claims, in words."""
+def claim_words(state: State, id: str, old: Claims, new: Claims, users: Sequence[User] | None = None) -> str:
+    """The change of an allocation's claims, in words. `users`: those of that time, if not the present ones."""
     before, held, past = old[1] or old[0] or old[2], new[1] or new[0], new[2]
     if past is not None and past != old[2]:
-        return f"{_STEPS.get(past.state, 'released')}: {_claimant(past)}"
+        return f"{_STEPS.get(past.state, 'released')}: {_claimant(state, past, users)}"
     if held is not None:
         use = "write" if new[1] is not None else "read"
         again = " again" if before == held else ""
-        return f"claimed{again} to {use} by {_claimant(held)}"
-    return f"released by {_claimant(before)}" if before is not None else f"released by alloc {id[:8]}"
+        return f"claimed{again} to {use} by {_claimant(state, held, users)}"
+    return f"released by {_claimant(state, before, users)}" if before is not None else f"released by alloc {id[:8]}"
 
 
-def _claimant(claim: Claim) -> str:
+def _claimant(state: State, claim: Claim, users: Sequence[User] | None) -> str:
+    """Whoever runs a scheduler knows its allocations, and can look them up by their IDs."""
+    if users := users_behind(state, claim) if users is None else users:
+        return holder_words(state, claim, claim.node_id, users)
     return f"alloc {claim.allocation_id[:8]}" + (f" (job {claim.job_id})" if claim.job_id else "")
 
 
@@ -173,8 +182,30 @@ _LONGEST_VALUE = 60
 """The most characters of a value in a text."""
 
 
-def change_words(change: Change) -> str:
-    """`updated: name "a" → "b", secrets changed`, `released by alloc a8198d79 (its allocation ended)`."""
+def _claim_in(moved: ClaimMoved) -> Claim:
+    return next(filter(None, (*moved.new, *moved.old)))
+
+
+def _users_then(state: State, change: Change, claim: Claim) -> list[User]:
+    """The users at the time of the change. If they weren't recorded, the present ones may be others: only the path of
+    a `volstore mount` belongs to its allocation for good."""
+    if (recorded := users_in(change).get(claim.allocation_id)) is not None:
+        return recorded[1]
+    allocation = state.allocation(claim.allocation_id)
+    return users_of(claim.allocation_id, claim.job_id, allocation and {"Job": allocation.stub.get("Job")})
+
+
+def holders_in(state: State, change: Change) -> str:
+    """Whose claims the change is about, in words; "" if it is about none."""
+    claims = map(_claim_in, change.claims[:SHOWN])
+    words = [holder_words(state, claim, claim.node_id, _users_then(state, change, claim)) for claim in claims]
+    recorded = users_in(change).values()
+    words = words or [f"{users_in_words(users)} on {host_name(state, node_id)}" for node_id, users in recorded]
+    return listed(words, len(change.claims))
+
+
+def change_words(state: State, change: Change) -> str:
+    """`updated: name "a" → "b", secrets changed`, `released by container pg on db-a (its node was fenced)`."""
     if change.cause in _BESIDE:
         return _BESIDE[change.cause]
     if change.fields and change.fields[0].name == CONDITION and (said_of_it := values(change.fields[0])):
@@ -185,10 +216,15 @@ def change_words(change: Change) -> str:
         return "restored" if change.cause == BROUGHT_BACK else "registered"
     if change.gone:
         return {DELETED: "deleted with its disk", BINNED: "deleted into the bin"}.get(change.cause, "deregistered")
-    said = [claim_words(moved.allocation_id, moved.old, moved.new) for moved in change.claims[:SHOWN]]
+    if not change.claims and users_in(change):
+        return f"used by {holders_in(state, change)}"
+    said = [
+        claim_words(state, moved.allocation_id, moved.old, moved.new, _users_then(state, change, _claim_in(moved)))
+        for moved in change.claims[:SHOWN]
+    ]
     if len(change.claims) > SHOWN:
         said.append(f"{len(change.claims) - SHOWN} claims more")
-    untold = (PROOF, "access_mode", "attachment_mode") if said else (PROOF,)
+    untold = (PROOF, USERS, "access_mode", "attachment_mode") if said else (PROOF, USERS)
     moved = [one for one in change.fields if one.name not in untold]
     if moved:
         said.append("updated: " + ", ".join(map(_field_words, moved)))
@@ -221,7 +257,7 @@ def _options(value: Any) -> Any:
     return None if value is None else {"FSType": value.fs_type, "MountFlags": [REDACTED] if value.mount_flags else None}
 
 
-def who_words(who: Who | None) -> str:
+def who_words(state: State, who: Who | None) -> str:
     """`token deploy (1b2c3d4e)`; "" while access control is off."""
     if who is None:
         return ""
@@ -231,4 +267,5 @@ def who_words(who: Who | None) -> str:
         return "somebody without a token"
     if who.kind == TOKEN:
         return f"token {who.name} ({who.id[:8]})" if who.name else f"token {who.id[:8]}"
-    return f"node {who.id[:8]}"
+    node = state.node(who.id)
+    return f"node {node.name if node is not None and node.name else who.id[:8]}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from itertools import compress
 from operator import itemgetter
 from typing import Any
@@ -20,9 +20,11 @@ from volstore.api.common.parameters import NODE_ID, PLUGIN_ID
 from volstore.api.common.views import View, encode
 from volstore.api.volumes.catalog import Block, Turn, VolumeCatalog, in_blocks, searched_text
 from volstore.api.volumes.lists import Page, rows_of_one_moment
+from volstore.api.volumes.overview import OverviewView, class_of, overview_of, usage_of, why_stuck
 from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.core.usage.board import Board
 from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
 from volstore.core.volumes.rows import Capability, Volume, dates, shown_modes
 from volstore.http.auth.caller import HttpCaller
@@ -56,6 +58,9 @@ SORTS: dict[str, Callable[[Volume], Any] | None] = {
 }
 """The sort keys; None: the tables' own order, by namespace and ID."""
 
+STUCK, FULL = "stuck", "full"
+"""The troubles by which a search can filter. They aren't states, as counting them would slow every search."""
+
 
 class Wanted(Struct, frozen=True):
     """The search: volumes with all `words` in ID, name or external ID, and with all of `states` (bits)."""
@@ -65,6 +70,8 @@ class Wanted(Struct, frozen=True):
     words: tuple[str, ...] = ()
     states: int = 0
     access_mode: str = ""
+    class_name: str = ""
+    trouble: str = ""
     sort: str = "id"
     reverse: bool = False
     size: int = 50
@@ -90,10 +97,16 @@ def _traits(volume: Volume) -> _Traits:
 
 
 async def matching(
-    blocks: list[Block], plugins: Mapping[str, Plugin], wanted: Wanted, namespaces: frozenset[str] | None, turn: Turn
+    blocks: list[Block],
+    plugins: Mapping[str, Plugin],
+    wanted: Wanted,
+    namespaces: frozenset[str] | None,
+    turn: Turn,
+    passes: Callable[[Volume], bool] | None = None,
 ) -> tuple[list[Volume], Counter[int]]:
     """The page, and the number of volumes for each combination of states. `namespaces`: those to search; None: all.
-    The caller has applied the filters for node and allocation."""
+    The caller has applied the filters for node and allocation. `passes` is a filter by facts outside of the volumes'
+    rows, which no column can keep."""
 
     @cache
     def states_of(traits: _Traits) -> int:
@@ -115,6 +128,8 @@ async def matching(
         if namespaces is not None and first == last and first not in namespaces:
             continue
         hits, column, taken = _hits(block, wanted.words), block.column(_traits), set()
+        if passes is not None:
+            hits = [hit and passes(volume) for hit, volume in zip(hits, block.rows, strict=True)]
         for traits, count in Counter(compress(column, hits)).items():
             if states := states_of(traits):
                 counts[states] += count
@@ -188,8 +203,8 @@ class HolderView(View):
 
 
 class FoundVolumeView(View):
-    """`HeldOn`: the nodes with claims, null for callers that may only list. `AccessModes`: the modes in which it may be
-    used. `Capacity`: the provider's if `CapacityKnown`, otherwise the requested minimum.
+    """`HeldOn`: the nodes with claims, null like `Overview` for callers that may only list. `AccessModes`: the modes in
+    which it may be used. `Capacity`: the provider's if `CapacityKnown`, otherwise the requested minimum.
     """
 
     access_mode: str
@@ -209,6 +224,7 @@ class FoundVolumeView(View):
     namespace: str
     nodes_expected: int
     nodes_healthy: int
+    overview: OverviewView | None
     plugin_id: str
     provider: str
     readers: int
@@ -238,7 +254,8 @@ class FoundVolumesView(View):
 class FindVolumes:
     """The query of a search (`declaration.Query`)."""
 
-    def __init__(self, wanted: Wanted, caller: HttpCaller, catalog: VolumeCatalog) -> None:
+    def __init__(self, wanted: Wanted, caller: HttpCaller, catalog: VolumeCatalog, board: Board) -> None:
+        self._board = board
         self._catalog = catalog
         self._wanted = wanted
         self._caller = caller
@@ -254,19 +271,27 @@ class FindVolumes:
         namespace = wanted.query.namespace
         visible = visible_namespaces(state, acl, LIST_VOLUMES) if namespace is None else (namespace,)
         readable = visible_namespaces(state, acl, READ_VOLUME)
+        passes = None
+        if wanted.class_name or wanted.trouble:
+            passes = partial(self._passes, state)
+            if readable is not None:  # The result would tell these facts to a caller that may only list.
+                visible = tuple(name for name in readable if visible is None or name in visible)
         turn = Turn()
         async with await self._candidates(state, turn) as blocks:
             plugins = state.plugin_rows()
             page, counts = await matching(
-                blocks, plugins, wanted, None if visible is None else frozenset(visible), turn
+                blocks, plugins, wanted, None if visible is None else frozenset(visible), turn, passes
             )
         names = acl.allows_area("node", "read")
-
-        def holders(volume: Volume) -> list[HolderView] | None:
-            if readable is not None and volume.namespace not in readable:
-                return None
-            nodes = sorted(claimed_nodes(volume))[:MOST_NODES]
-            return [HolderView(id, row.name if names and (row := state.node(id)) else "") for id in nodes]
+        volumes = []
+        for volume in page:
+            holders, overview = None, None
+            if readable is None or volume.namespace in readable:
+                nodes = sorted(claimed_nodes(volume))[:MOST_NODES]
+                holders = [HolderView(id, row.name if names and (row := state.node(id)) else "") for id in nodes]
+                overview = overview_of(state, self._board, volume)
+            volumes.append(_found(volume, plugins.get(volume.plugin_id), holders, overview))
+            await turn.share()
 
         found = FoundVolumesView(
             counts=CountsView(
@@ -277,9 +302,17 @@ class FindVolumes:
                 unschedulable=_having(counts, UNSCHEDULABLE),
             ),
             total=_having(counts, wanted.states),
-            volumes=[_found(volume, plugins.get(volume.plugin_id), holders(volume)) for volume in page],
+            volumes=volumes,
         )
         return Reply(json=Json(encode(found)))
+
+    def _passes(self, state: State, volume: Volume) -> bool:
+        wanted = self._wanted
+        if wanted.class_name and class_of(state, volume) != wanted.class_name:
+            return False
+        if wanted.trouble == FULL:
+            return (usage := usage_of(state, self._board, volume)) is not None and usage.nearly_full
+        return wanted.trouble != STUCK or bool(why_stuck(state, volume))
 
     async def _candidates(self, state: State, turn: Turn) -> AbstractAsyncContextManager[list[Block]]:
         """The volumes of the wanted allocation or node, which the tables index; otherwise all."""
@@ -296,7 +329,9 @@ def _having(counts: Counter[int], states: int) -> int:
     return sum(count for combination, count in counts.items() if combination & states == states)
 
 
-def _found(volume: Volume, plugin: Plugin | None, holders: list[HolderView] | None) -> FoundVolumeView:
+def _found(
+    volume: Volume, plugin: Plugin | None, holders: list[HolderView] | None, overview: OverviewView | None
+) -> FoundVolumeView:
     shown = plugin or Plugin(id=volume.plugin_id, provider=volume.provider)
     created, modified = dates(volume)
     return FoundVolumeView(
@@ -317,6 +352,7 @@ def _found(volume: Volume, plugin: Plugin | None, holders: list[HolderView] | No
         namespace=volume.namespace,
         nodes_expected=shown.nodes_expected,
         nodes_healthy=shown.nodes_healthy,
+        overview=overview,
         plugin_id=volume.plugin_id,
         provider=shown.provider,
         readers=len(volume.read_claims),
@@ -345,6 +381,8 @@ def _find(call: Call) -> FindVolumes:
     namespace, sort = query.namespace, query.text("sort") or "id"
     if sort not in SORTS:
         raise ApiError(400, f'validation: sort is "{printable(sort, 64)}"; expected one of {", ".join(SORTS)}')
+    if (trouble := query.text("trouble")) not in ("", STUCK, FULL):
+        raise ApiError(400, f'validation: trouble is "{printable(trouble, 64)}"; expected {STUCK} or {FULL}')
     return FindVolumes(
         Wanted(
             query=VolumeQuery(
@@ -356,6 +394,8 @@ def _find(call: Call) -> FindVolumes:
             words=words,
             states=_states(query),
             access_mode=query.text("access_mode"),
+            class_name=query.text("class"),
+            trouble=trouble,
             sort=sort,
             reverse=query.reverse,
             size=size,
@@ -363,6 +403,7 @@ def _find(call: Call) -> FindVolumes:
         ),
         call.caller,
         call.service.caches.of(VolumeCatalog),
+        call.service.registry.usage,
     )
 
 
@@ -386,6 +427,8 @@ FIND = Read(
         Parameter("search", "Only volumes with all these words in ID, name or external ID, in any case."),
         Parameter("state", "Only volumes in all of these states: in-use, free, releasing, unschedulable; with commas."),
         Parameter("access_mode", "Only volumes that may be used in this mode."),
+        Parameter("class", "Only volumes of this class."),
+        Parameter("trouble", "Only volumes that are stuck on a node (stuck), or at least 90% full (full)."),
         PLUGIN_ID,
         NODE_ID,
         Parameter("allocation_id", "Only volumes that this allocation claims."),

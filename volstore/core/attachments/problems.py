@@ -58,10 +58,10 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     if attachments.used and (why := unchecked(state)):
         yield Problem(NODE_UNCHECKED, why)
     for id in attachments.unheard():
-        if _is_lost(state, id):
+        if is_lost(state, id):
             yield Problem(NODE_UNCHECKED, for_people(state, silence(state, id)), id)
     for node in state.nodes():
-        if _is_lost(state, node.id) and (held := _held_by(state, node.id)):
+        if is_lost(state, node.id) and (held := _held_by(state, node.id)):
             yield _node_down(state, node.id, held)
     for _, plugin in sorted(state.plugin_rows().items()):
         yield from _of_plugin(state, plugin)
@@ -78,7 +78,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
         yield from _of_queue(state, key)
     yield from (Problem(*found) for found in of_services(state, now))
     for volume in state.host_volumes.all():
-        if volume.state == UNAVAILABLE and not volume.leaving and not _is_lost(state, volume.node_id):
+        if volume.state == UNAVAILABLE and not volume.leaving and not is_lost(state, volume.node_id):
             yield _unavailable(state, volume)
 
 
@@ -87,7 +87,7 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
     key = volume.namespace, volume.id
     rows = [row for row in state.attachments.of_volume(volume.plugin_id, volume.external_id) if key in row.volumes]
     for id in sorted({*state.claimed_nodes(volume), *(row.node_id for row in rows)}):
-        if _is_lost(state, id):
+        if is_lost(state, id):
             yield _node_down(state, id, [key])
     if (plugin := state.plugin_row(volume.plugin_id)) is not None:
         yield from _of_plugin(state, plugin)
@@ -113,7 +113,7 @@ def _of_queue(state: State, key: Key) -> Iterator[Problem]:
 # Nodes and plugins.
 
 
-def _is_lost(state: State, node_id: str) -> bool:
+def is_lost(state: State, node_id: str) -> bool:
     """Whether the node is down, and nobody has dealt with that by a fence."""
     node, host = state.node(node_id), state.attachments.host(node_id)
     return node is not None and node.status == "down" and not (host is not None and host.fenced)
@@ -185,11 +185,11 @@ def _of_hosts(state: State) -> Iterator[Problem]:
 def _of_attachment(state: State, row: Attachment, now: int, only: Key | None = None) -> Iterator[Problem]:
     """A volume has at most one problem of its mounts on a node. The reports of a node that is down are outdated."""
     first = only or (row.namespace, row.volume_id)
-    if _is_stuck(row):
+    if is_stuck(row):
         why = row.error or next(claim.error for claim in row.claims if claim.error)
         text = f"volume {_label(first)} ({row.external_id}) doesn't leave node {row.node_id}: {shortened(why, _SHOWN)}"
         yield _about(state, UNMOUNT_STUCK, text, row, first)
-    if (why := state.attachments.condition(row.key)) and not _is_lost(state, row.node_id):
+    if (why := state.attachments.condition(row.key)) and not is_lost(state, row.node_id):
         text = f"volume {_label(first)} is abnormal on node {row.node_id}, says its plugin: {why}"
         yield _about(state, VOLUME_ABNORMAL, text, row, first)
     told: set[Key] = set()
@@ -202,7 +202,7 @@ def _of_attachment(state: State, row: Attachment, now: int, only: Key | None = N
             yield problem
 
 
-def _is_stuck(row: Attachment) -> bool:
+def is_stuck(row: Attachment) -> bool:
     """Whether the volume should leave its node, but its node or controller reported an error."""
     return row.state in (LEAVING, DETACHING) and bool(row.error or any(claim.error for claim in row.claims))
 
@@ -210,7 +210,7 @@ def _is_stuck(row: Attachment) -> bool:
 def _of_claim(state: State, row: Attachment, claim: HostClaim, now: int) -> Problem | None:
     key = claim.namespace, claim.volume_id
     error, published = claim.error or row.error, claim.target_state == "published"
-    if (published and not error) or _is_lost(state, row.node_id):
+    if (published and not error) or is_lost(state, row.node_id):
         return None
     place = f"on node {row.node_id}" + (f" at {claim.path}" if claim.path else "")
     if published:

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
+from volstore.common.volume_users import USED_BY, reported_users
 from volstore.core import quota
 from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all
 from volstore.core.claims import counts
@@ -15,6 +16,7 @@ from volstore.core.claims.holders import claims_of, holders
 from volstore.core.claims.rows import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.history.changes import ALLOCATION_ENDED, REQUEST
+from volstore.core.history.recorder import USERS_LEVEL
 from volstore.core.host_volumes import commands as host_volumes
 from volstore.core.host_volumes.tables import volume_ids
 from volstore.core.nodes.plugins import put_plugin
@@ -142,8 +144,11 @@ def _store_allocations(state: State, command: PutAllocationsV3) -> Refusal | Non
 
 def put_allocations(state: State, allocations: Iterable[Allocation]) -> None:
     changes = ClaimChanges(state)
+    with_new_users = []
     for allocation in allocations:
         old = state.allocation(allocation.id)
+        if old is not None and state.level >= USERS_LEVEL and _has_new_users(old, allocation):
+            with_new_users.append(allocation.id)
         state.put_allocation(
             replace(
                 allocation,
@@ -153,6 +158,13 @@ def put_allocations(state: State, allocations: Iterable[Allocation]) -> None:
         )
         _follow_allocation(state, allocation, changes)
     changes.put()
+    for allocation_id in with_new_users:
+        for volume in state.volumes_claimed_by(allocation_id):
+            state.recorder.users(state, (volume.namespace, volume.id), allocation_id)
+
+
+def _has_new_users(old: Allocation, new: Allocation) -> bool:
+    return USED_BY in new.stub and not set(reported_users(new.stub)) <= set(reported_users(old.stub))
 
 
 def _follow_allocation(state: State, allocation: Allocation, changes: ClaimChanges) -> None:

@@ -6,7 +6,7 @@ Changes contain no secrets, only that they changed. A change of more than MOST_B
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
 from itertools import compress
 from operator import ne
@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from volstore.common.volume_facts import BY_NAME
+from volstore.common.volume_users import User
 from volstore.core.claims.rows import Claim
 from volstore.core.store.frozen import NOTHING, Frozen
 from volstore.core.volumes.rows import DatedVolume, StatedVolume, Volume, dated
@@ -56,7 +57,14 @@ ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME = "condition", "proof", "snapshot_schedule", "snapshot"
 """Texts in changes that the volume's row doesn't have: why its plugin finds it abnormal, how it is known that the host
 of the ended claims is off, its own schedule, and a snapshot that was taken or deleted."""
-_NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, *BY_NAME))
+USERS = "users"
+"""From level 10 on: who was behind the allocations at the time of the change. A node uses one allocation for one
+container after another, and allocations are forgotten, so a reader can't look that up later."""
+Users = dict[str, tuple[str, list[User]]]
+"""The value of USERS: by allocation ID, its node's ID and its users."""
+MOST_WITH_USERS = 3
+"""The most claims of one change whose users are recorded."""
+_NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, USERS, *BY_NAME))
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """Fields that aren't recorded: they follow from the others."""
@@ -129,8 +137,15 @@ def addition(context: Context) -> bytes:
     return _encode((context.index, context.date, context.at, context.cause, context.who, True))
 
 
-def difference(context: Context, old: Volume, new: Volume | None, claimants: Collection[str] | None) -> bytes | None:
-    """The encoded change; None if there is nothing to record. `claimants` as in events.VolumeChanged."""
+def difference(
+    context: Context,
+    old: Volume,
+    new: Volume | None,
+    claimants: Collection[str] | None,
+    users_of: Callable[[list[str]], Users] | None = None,
+) -> bytes | None:
+    """The encoded change; None if there is nothing to record. `claimants` as in events.VolumeChanged. `users_of` gives
+    the users of allocations, if they shall be recorded."""
     index, date, at, cause, who = context.index, context.date, context.at, context.cause, context.who
     if new is None:
         row: Any = replace(dated(old), secrets=NOTHING)  # with the fields of its own level alone
@@ -141,6 +156,8 @@ def difference(context: Context, old: Volume, new: Volume | None, claimants: Col
     claims, more = _claims_moved(old, new, claimants)
     if not fields and not claims:
         return None
+    if claims and users_of and (users := users_of([moved.allocation_id for moved in claims[:MOST_WITH_USERS]])):
+        fields += _users_moved(users)
     if context.proof:
         fields += (FieldMoved(PROOF, msgspec.Raw(_encode("")), msgspec.Raw(_encode(context.proof))),)
     if more:
@@ -169,6 +186,30 @@ def noted(context: Context, moves: Mapping[str, tuple[str, str]]) -> bytes:
         return whole
     names = tuple(FieldMoved(name, _NIL, _NIL) for name in moves)
     return _encode((context.index, context.date, context.at, context.cause, context.who, False, names))
+
+
+def users_changed(context: Context, users: Users) -> bytes | None:
+    """A change of those who use a claim that stays; None if they can't be recorded."""
+    fields = _users_moved(users)
+    return (
+        _encode((context.index, context.date, context.at, context.cause, context.who, False, fields))
+        if fields
+        else None
+    )
+
+
+def _users_moved(users: Users) -> tuple[FieldMoved, ...]:
+    """Very long paths are left out, as a change that is cut can't be undone."""
+    encoded = _encode(users)
+    return (FieldMoved(USERS, _NIL, msgspec.Raw(encoded)),) if len(encoded) <= MOST_BYTES // 2 else ()
+
+
+_decode_users = msgspec.msgpack.Decoder(Users | None).decode
+
+
+def users_in(change: Change) -> Users:
+    """The users that were recorded with a change."""
+    return next((_decode_users(moved.new) or {} for moved in change.fields if moved.name == USERS), {})
 
 
 def _fields_moved(before: tuple[Any, ...], after: tuple[Any, ...]) -> Iterator[FieldMoved]:

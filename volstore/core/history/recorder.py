@@ -7,12 +7,15 @@ History is of level 3 (levels.py). Commands of earlier levels are recorded, too,
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from functools import partial
 from typing import Protocol
 
 from msgspec.structs import replace
 
+from volstore.common.volume_users import reported_users
 from volstore.core.acl.rows import Caller
 from volstore.core.acl.tables import Access
+from volstore.core.claims.rows import Allocation
 from volstore.core.history import table as bounds
 from volstore.core.history.changes import (
     ANYBODY,
@@ -26,17 +29,20 @@ from volstore.core.history.changes import (
     SWEPT,
     TOKEN,
     Context,
+    Users,
     Who,
     addition,
     beside,
     difference,
     noted,
+    users_changed,
 )
 from volstore.core.history.table import PLUGINS, RESTORES, Histories, HistoryBounds
 from volstore.core.nodes.rows import Plugin
 from volstore.core.volumes.rows import Volume
 
 LEVEL = 3
+USERS_LEVEL = 10
 _SECOND = 10**9
 
 
@@ -48,6 +54,13 @@ class Present(Protocol):
     log_time: int
     stamp: int
     access: Access
+
+    def allocation(self, id: str) -> Allocation | None: ...
+
+
+def _users_of(state: Present, allocation_ids: list[str]) -> Users:
+    allocations = filter(None, map(state.allocation, allocation_ids))
+    return {row.id: (row.node_id, users) for row in allocations if (users := reported_users(row.stub))}
 
 
 class Recorder:
@@ -96,7 +109,8 @@ class Recorder:
             self.added(state, (volume,))
             return
         context = self._context_of(state)
-        change = difference(context, old, new, claimants)
+        users_of = partial(_users_of, state) if state.level >= USERS_LEVEL else None
+        change = difference(context, old, new, claimants, users_of)
         if change is not None:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at, gone=new is None)
 
@@ -123,6 +137,14 @@ class Recorder:
         changes, context = self.table.changes(key), self._context_of(state)
         if not changes or changes[-1].index != state.index:
             self.table.add(key, noted(context, moves), context.index, context.at)
+
+    def users(self, state: Present, key: tuple[str, str], allocation_id: str) -> None:
+        """Record that an allocation which claims the volume has new users, unless the command has changed the volume
+        already. Only for USERS_LEVEL and later."""
+        changes, context = self.table.changes(key), self._context_of(state)
+        change = users_changed(context, _users_of(state, [allocation_id]))
+        if change is not None and (not changes or changes[-1].index != state.index):
+            self.table.add(key, change, context.index, context.at)
 
     def plugin(self, state: Present, old: Plugin | None, new: Plugin | None) -> None:
         """Record that the plugin's volumes can no longer be mounted, or can again."""

@@ -28,9 +28,10 @@ from volstore.common.refusals import (
 )
 from volstore.common.retry import Backoff, until_done
 from volstore.common.text import command_line
+from volstore.common.volume_users import HOLD_SUFFIX
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.registry import ANSWER_SECONDS, OperationRuns, Refused, Registry
-from volstore.node.work import HOLD_SUFFIX, READ, WRITE, Claim, RegistryUnavailable, is_hold
+from volstore.node.work import READ, WRITE, Claim, RegistryUnavailable, is_hold
 
 # The allocations of `volstore mount`: each mount is one of this node's own.
 #

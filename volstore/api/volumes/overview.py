@@ -1,0 +1,256 @@
+"""What a volume's owner wants to know at a glance: its size, use, class, holder and last snapshot.
+
+Nomad's answers have none of these but the size, and must stay as they are. So the console's search and the routes here
+gather the facts from the tables of disks, snapshots, attachments and allocations, only for the volumes of one page.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from functools import partial
+from itertools import chain, islice
+
+from msgspec import Struct
+
+from volstore.api.common.paging import NEXT, rendered
+from volstore.api.common.resource import immediate
+from volstore.api.common.views import View
+from volstore.common.volume_users import listed
+from volstore.core.attachments.problems import is_lost, is_stuck
+from volstore.core.attachments.rows import ATTACHING, Attachment, HostClaim
+from volstore.core.claims.rows import WRITE, Claim
+from volstore.core.claims.users import holder_words, host_name, users_behind
+from volstore.core.lifecycle.lives import has_source, known_size
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.usage.board import Board, Usage
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Key, Volume
+from volstore.http.auth.rights import EVERY, READ_VOLUME, Need
+from volstore.http.json.parameters import NAMESPACE, NEXT_TOKEN, PER_PAGE, READS
+from volstore.http.json.replies import Json, Reply
+from volstore.http.server.call import Call
+from volstore.http.server.declaration import AtOnce, NotFound, Query, Read
+from volstore.http.server.registry import Contact
+
+PAGE = 500
+MOST_HOLDERS = 200
+"""The most holders in the answer about one volume; thousands may share it."""
+_HOLDERS_IN_A_LIST = 3
+
+
+class UseView(View):
+    """As the node measured it last. `Percent` is that of the bytes or of the inodes, whichever is higher."""
+
+    nearly_full: bool
+    percent: int
+    total_bytes: int
+    used_bytes: int
+
+
+class LastSnapshotView(View):
+    """`CreateTime` is in nanoseconds since 1970; 0 if the driver has given no date."""
+
+    create_time: int
+    name: str
+
+
+class OverviewView(View):
+    """`Holder` says in words who has the volume; "" if nobody has. `LocalTo` names the node whose own storage holds the
+    disk; "" if the disk isn't tied to one. `Size` is in bytes; 0 if unknown. `Stuck` says why the volume can't leave a
+    node; "" if it can. `Use` is null unless the volume is mounted and measured."""
+
+    class_: str
+    holder: str
+    id: str
+    last_snapshot: LastSnapshotView | None
+    local_to: str
+    namespace: str
+    size: int
+    stuck: str
+    use: UseView | None
+
+
+class UserView(View):
+    """`Kind`: container, service, fstab, mount or unknown. `Name` and `Path` are "" if it has none that is known."""
+
+    kind: str
+    name: str
+    path: str
+
+
+class ClaimHolderView(View):
+    """Who is behind one claim. `Leaving`: the claim is released, but its node may still have the volume. `Users` is
+    empty for the allocation of a scheduler. `Words`: "container pg on db-a"."""
+
+    allocation_id: str
+    leaving: bool
+    node_id: str
+    node_name: str
+    users: list[UserView]
+    words: str
+    writes: bool
+
+
+class VolumeOverviewView(View):
+    """`Holders` has 200 entries at most, writers first."""
+
+    holders: list[ClaimHolderView]
+    overview: OverviewView
+
+
+class _Holder(Struct, frozen=True):
+    claim: Claim | HostClaim
+    node_id: str
+    leaving: bool
+
+
+def _attachments(state: State, volume: Volume) -> list[Attachment]:
+    """Another volume may name the same disk, and its reader may be another."""
+    rows = state.attachments.of_volume(volume.plugin_id, volume.external_id)
+    return [row for row in rows if (volume.namespace, volume.id) in row.volumes]
+
+
+def _holders(volume: Volume, attachments: list[Attachment]) -> Iterator[_Holder]:
+    """Each allocation once. An attachment remembers a claim until its node has unmounted the volume."""
+    key = volume.namespace, volume.id
+    live = chain(volume.write_claims.values(), volume.read_claims.values())
+    on_nodes = ((claim, row.node_id) for row in attachments for claim in row.claims)
+    seen = set()
+    for holder in chain(
+        (_Holder(claim, claim.node_id, claim.allocation_id in volume.past_claims) for claim in live),
+        (_Holder(claim, claim.node_id, True) for claim in volume.past_claims.values()),
+        (_Holder(claim, node_id, True) for claim, node_id in on_nodes if (claim.namespace, claim.volume_id) == key),
+    ):
+        if holder.claim.allocation_id not in seen:
+            seen.add(holder.claim.allocation_id)
+            yield holder
+
+
+def _holder_text(state: State, volume: Volume, attachments: list[Attachment]) -> str:
+    words = [
+        holder_words(state, holder.claim, holder.node_id) + (" (leaving)" if holder.leaving else "")
+        for holder in islice(_holders(volume, attachments), _HOLDERS_IN_A_LIST)
+    ]
+    if words:
+        return listed(words, len(volume.write_claims) + len(volume.read_claims))
+    # Nobody claims the volume, but it isn't free before its disk is detached.
+    moving = (("being attached to" if row.state == ATTACHING else "leaving", row.node_id) for row in attachments)
+    return listed([f"{how} {host_name(state, node_id)}" for how, node_id in moving])
+
+
+def why_stuck(state: State, volume: Volume) -> str:
+    """Why the volume can't leave a node without somebody's help; "" if it can. The volume's problems say more."""
+    attachments = _attachments(state, volume)
+    for node_id in chain(state.claimed_nodes(volume) if volume.in_use else (), (row.node_id for row in attachments)):
+        if is_lost(state, node_id):
+            return f"{host_name(state, node_id)} is down and keeps it"
+    return next((f"it doesn't leave {host_name(state, row.node_id)}" for row in attachments if is_stuck(row)), "")
+
+
+def usage_of(state: State, board: Board, volume: Volume) -> Usage | None:
+    """The latest figures. Of a block device, a node knows only the size, which says nothing about its use."""
+    now = time.monotonic()
+    figures = (measured for row in _attachments(state, volume) if (measured := board.get(row.key, now)))
+    latest = max(figures, key=lambda measured: measured.at, default=None)
+    return latest.usage if latest is not None and (latest.usage.used_bytes or latest.usage.available_bytes) else None
+
+
+def class_of(state: State, volume: Volume) -> str:
+    disk = state.lifecycle.disk_of(volume)
+    return disk.class_name if disk is not None else ""
+
+
+def _last_snapshot(state: State, volume: Volume) -> LastSnapshotView | None:
+    snapshots = reversed(state.lifecycle.snapshots_on(volume.plugin_id, volume.external_id))
+    usable = (row for row in snapshots if row.ready and row.namespace == volume.namespace and has_source(state, row))
+    last = next(usable, None)
+    return last and LastSnapshotView(create_time=last.created * 10**9, name=last.name)
+
+
+def _local_to(state: State, volume: Volume) -> str:
+    disk = state.lifecycle.disk_of(volume)
+    return host_name(state, disk.home) if disk is not None and disk.home else ""
+
+
+def overview_of(state: State, board: Board, volume: Volume) -> OverviewView:
+    usage = usage_of(state, board, volume)
+    return OverviewView(
+        class_=class_of(state, volume),
+        holder=_holder_text(state, volume, _attachments(state, volume)),
+        id=volume.id,
+        last_snapshot=_last_snapshot(state, volume),
+        local_to=_local_to(state, volume),
+        namespace=volume.namespace,
+        size=known_size(state, volume) or volume.requested_capacity_min,
+        stuck=why_stuck(state, volume),
+        use=usage and UseView(usage.nearly_full, int(usage.fullness * 100), usage.total_bytes, usage.used_bytes),
+    )
+
+
+def _of_volume(board: Board, key: Key, state: State) -> VolumeOverviewView:
+    volume = state.volume(*key)
+    if volume is None:
+        raise NotFound("volume not found")
+    holders = [
+        ClaimHolderView(
+            allocation_id=holder.claim.allocation_id,
+            leaving=holder.leaving,
+            node_id=holder.node_id,
+            node_name=host_name(state, holder.node_id),
+            users=[UserView(*user) for user in users_behind(state, holder.claim)],
+            words=holder_words(state, holder.claim, holder.node_id),
+            writes=holder.claim.mode == WRITE,
+        )
+        for holder in islice(_holders(volume, _attachments(state, volume)), MOST_HOLDERS)
+    ]
+    return VolumeOverviewView(holders=holders, overview=overview_of(state, board, volume))
+
+
+class ListOverviews(AtOnce):
+    """`first`: the ID at which the page begins."""
+
+    def __init__(self, board: Board, namespace: str, first: str, most: int) -> None:
+        self._board, self._namespace, self._first, self._most = board, namespace, first, most
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        key = self._namespace, self._first
+        volumes = chain(filter(None, [state.volume(*key)]), state.volumes(VolumeQuery(self._namespace), key))
+        rows = list(islice(volumes, self._most + 1))
+        views = ([overview_of(state, self._board, row)] for row in rows[: self._most])
+        return Reply(json=Json(await rendered(views)), headers={NEXT: rows[-1].id} if rows[self._most :] else {})
+
+
+def _list(call: Call) -> Query:
+    query = call.query
+    if query.namespace == EVERY:
+        raise ApiError(400, "validation: overviews are of one namespace: ask for each")
+    most = min(query.per_page or PAGE, PAGE)
+    return ListOverviews(call.service.registry.usage, query.namespace, query.text("next_token"), most)
+
+
+READ = Read(
+    route="GET /v1/volume/csi/{id}/overview",
+    name="readVolumeOverview",
+    need=Need(READ_VOLUME),
+    summary="A volume's size, use, class and last snapshot, and the containers, services and mounts that hold it",
+    answer=VolumeOverviewView,
+    parameters=(NAMESPACE, *READS),
+    statuses=(404,),
+    ask=lambda call: immediate(
+        partial(_of_volume, call.service.registry.usage, (call.query.namespace, call.path_id("missing volume ID")))
+    ),
+    blocking=False,
+)
+LIST = Read(
+    route="GET /v1/volumes/overview",
+    name="listVolumeOverviews",
+    need=Need(READ_VOLUME),
+    summary="Size, use, class, holder and last snapshot of a namespace's volumes; next_token is the first ID",
+    answer=list[OverviewView],
+    parameters=(NAMESPACE, PER_PAGE, NEXT_TOKEN, *READS),
+    statuses=(400,),
+    ask=_list,
+    blocking=False,
+)
