@@ -16,6 +16,8 @@ def test_a_container_finds_its_data_on_another_host(own_cluster):
 
     def prepare(guest):
         guest.import_busybox()
+        # A guest needs long for its first container, and a volume that no container takes within a minute is released.
+        guest.sh("podman run --rm busybox true")
         return guest.sh(setup)
 
     for printed in at_once(*(lambda guest=guest: prepare(guest) for guest in guests)):
