@@ -14,7 +14,7 @@ from tests.machines.lab import SAN, at_once
 # Stops the next lvcreate after it has read the metadata and before it writes: LVM archives the old metadata in between.
 STOPPING_LVM = """#!/bin/sh
 if [ "$1" = lvcreate ] && rm /run/stop-next 2>/dev/null; then
-  exec strace -o /run/stopped -e trace=link,rename -e inject=link,rename:signal=STOP:when=1 /usr/sbin/lvm "$@"
+  exec strace -o /run/stopped -e trace=link -e inject=link:signal=STOP:when=1 /usr/sbin/lvm "$@"
 fi
 exec /usr/sbin/lvm "$@"
 """
