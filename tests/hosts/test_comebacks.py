@@ -190,6 +190,7 @@ def test_a_swarm_service_gets_its_volume_on_the_next_host(lab):
         lab.register(name)
     for host in hosts:
         host.engine("docker")
+        host.sh("docker volume ls")  # Swarm uses only hosts whose Docker has loaded the plugin.
         host.write("/usr/sbin/fence_lab", FENCE, "755")
     for host in hosts:
         lab.volstore("node", "fence-device", "set", host.name, "fence_lab", f"plug={host.name}")
@@ -231,8 +232,10 @@ def test_options_for_one_volume_and_readers_on_several_hosts(lab):
     assert status == {"Class": "fast", "Holder": "a", "Size": "1.0 GiB"}
 
     b.sh("podman volume create --driver volstore db1.read-only")
-    for host, engine in ((a, "docker"), (b, "podman")):
-        said = host.container(engine, "-v", "db1.read-only:/data", "bb", "sh", "-c", "cat /data/file; touch /data/x")
+    assert "podman makes a read-only mount" in b.container("podman", "-v", "db1.read-only:/data", "bb", "true").stdout
+    b.engine("docker")
+    for host in (a, b):
+        said = host.container("docker", "-v", "db1.read-only:/data", "bb", "sh", "-c", "cat /data/file; touch /data/x")
         assert "one\n" in said.stdout
         assert "Read-only file system" in said.stdout
 

@@ -284,6 +284,11 @@ class VolumePlugin:
     async def _mount(self, request: Request) -> str:
         """An engine waits two minutes at most. A driver that needs longer goes on, so that a later start succeeds."""
         body, answered = _body(request), asyncio.Event()
+        if request.by_podman and (volume := self._volume_of(body.name)) != body.name:
+            raise Failed(
+                f"podman makes a read-only mount writable, so it can't use {body.name}: mount {volume} with ro in "
+                "fstab, and give the container that path with :ro"
+            )
         mounting = self._mounts.start(self._hold(request, body, answered))
         try:
             await asyncio.wait((mounting,), timeout=ANSWER_SECONDS)
