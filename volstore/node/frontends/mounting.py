@@ -179,7 +179,7 @@ class Mounting:
         for key, attachment in self._reconciler.wanted.items():
             is_meant = what[:1] in ("", "/") or (attachment.namespace, attachment.volume_id) == (namespace, what)
             if is_meant and not attachment.claims and not found:
-                why = str(self._reconciler.awaited(key) or "") or self._reconciler.waits(key).get(STAGING)
+                why = str(self._reconciler.awaited(key) or "") or self._reconciler.waits(key).get(STAGING, "")
                 return why or f"volume {attachment.volume_id} is being unmounted"
         return "no server has answered yet"
 
