@@ -102,7 +102,7 @@ def stop_within_lvcreate(guest, name):
     guest.write("/usr/local/sbin/lvm", STOPPING_LVM, "755")
     guest.sh(f"rm -f /run/stopped; touch /run/stop-next; ({lvm.calling('san', [lvm.create_call(name)])}) >/dev/null &")
     until(lambda: guest.run("grep -q 'stopped by SIGSTOP' /run/stopped").returncode == 0, "lvcreate has stopped")
-    return guest.sh("rm /usr/local/sbin/lvm; sync; pgrep -x lvm").strip()
+    return guest.sh("rm /usr/local/sbin/lvm; sync -f /usr/local/sbin; pgrep -x lvm").strip()
 
 
 def begin_create(guest, name):

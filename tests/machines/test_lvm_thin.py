@@ -55,6 +55,17 @@ def test_a_second_host_cannot_take_the_group(cluster, host):
     for options, said in {"": "the group of another host", "--shared": "can't be shared"}.items():
         refused = other.run(f"volstore setup node --join {cluster.join_token} --lvm own {options}")
         assert (refused.returncode, said in refused.stdout) == (1, True), refused.stdout
+    assert "own-" not in other.sh("vgchange -aay own >/dev/null; ls /dev/mapper")  # as its next boot would
+
+
+def test_the_plugin_activates_its_pool_after_a_boot(cluster, host):
+    cluster.sh("volstore volume create t-boot --class lvm-own --size 16MiB")
+    host.sh("volstore mount t-boot /srv/boot; echo first >/srv/boot/f; volstore unmount t-boot")
+    host.reboot()
+    until(lambda: host.sh("lvs --noheadings -o data_percent own/volstore-pool").strip(), "the pool can be measured")
+    assert host.sh("volstore mount t-boot /srv/boot >/dev/null 2>&1; cat /srv/boot/f") == "first\n"
+    host.sh("volstore unmount t-boot")
+    cluster.sh("volstore volume delete t-boot; volstore volume bin empty --yes t-boot")
 
 
 @pytest.mark.skipif("LAB_DRIVERS" not in os.environ, reason="there is no csi-sanity: name its folder in LAB_DRIVERS")

@@ -27,6 +27,7 @@ class Volume:
     is_open: bool = False
     zeroes: bool = True
     percent: float = 0
+    is_skipped: bool = False
 
 
 class Model:
@@ -38,6 +39,7 @@ class Model:
         self.system_id = self.lock_type = ""
         self.data = ["old data"] * 1024
         self.is_away, self.dies_after, self.writes = False, None, []
+        self.activated = set()
         self.may_write = lambda: True
 
     def free(self):
@@ -101,6 +103,12 @@ class Model:
 
     def _lvrename(self, options, words):
         self.volumes[words[2]] = self.volumes.pop(words[1])
+
+    def _lvchange(self, options, words):
+        volume = self.volumes[words[0]]
+        volume.is_skipped |= options.get("--setactivationskip") == "y"
+        if options.get("--activate") == "y" and (not volume.is_skipped or "--ignoreactivationskip" in options):
+            self.activated.add(words[0])
 
     def _vgchange(self, options, words):
         self.tags += options["tags"]

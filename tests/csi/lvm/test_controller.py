@@ -229,3 +229,15 @@ async def test_a_pool_that_fills_up_warns_first_and_then_takes_no_more(host, mod
     await host.create()
     model.volumes[group.POOL].percent = 96
     assert "nearly full" in await refusal(host.create("more"))
+
+
+@pytest.mark.parametrize("by_hand", [False, True])
+async def test_only_the_plugin_activates_its_pool_so_another_host_that_sees_the_disk_does_not(host, model, by_hand):
+    if by_hand:
+        model.volumes[group.POOL] = Volume(100 * EXTENT, ["volstore"], "thin-pool")
+    await host.start(shared=False)
+    assert model.volumes[group.POOL].is_skipped
+    host.server.close()
+    model.activated.clear()  # a boot
+    await host.start(shared=False)
+    assert model.activated == {group.POOL}

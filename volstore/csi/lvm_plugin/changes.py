@@ -59,12 +59,22 @@ class Changes:
             self.group = await groups.read(self.group.name)
 
     async def declare(self) -> None:
-        """Give a group of one host its thin pool, and then any group its tag."""
+        """Give a group of one host its thin pool, and then any group its tag.
+
+        Other hosts may see the group's disks all the same. They would activate the pool at each boot, and two kernels
+        that have one thin pool destroy its metadata. So the pool is flagged to be skipped, like our volumes.
+        """
         if not self._shared and POOL not in self.group.volumes:
             options = ("--type=thin-pool", f"--extents={POOL_SHARE}", "--zero=y", f"--addtag={OWN_TAG}")
             await self._lvm("lvcreate", "--yes", *options, f"--name={POOL}", self.group.name)
         if (declared := own_tag(shared=self._shared)) not in self.group.tags:
+            if not self._shared:
+                await self._lvm("lvchange", "--setactivationskip=y", self.group.path(POOL))
             await self._lvm("vgchange", f"--addtag={declared}", self.group.name)
+
+    async def activate_pool(self) -> None:
+        """No boot activates the thin pool, and LVM can only say how full a pool is while it is active."""
+        await devices.activate(self.group.name, POOL, self._lock)
 
     async def create(self, requested: str, size: int, content: str) -> str:
         """Make an empty volume, and return its name."""

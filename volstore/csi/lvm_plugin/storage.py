@@ -54,6 +54,8 @@ class Storage:
                     self._why_closed = f"volume group {self.name} is being set up"
                     await self._change(Changes.declare)
                     await self._read()
+                if not self.shared:
+                    await self._change(Changes.activate_pool)
             except (Refusal, OSError) as error:
                 self._why_closed, self._latest = _in_words(error), None
                 await asyncio.sleep(OPEN_AGAIN_SECONDS)
