@@ -1,1 +1,1 @@
-"""volstore: a highly available registry of CSI storage volumes."""
+"""volstore: disks that follow their containers and services from host to host."""

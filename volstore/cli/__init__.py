@@ -94,7 +94,7 @@ def _print_version(ctx: click.Context, parameter: click.Parameter | None, value:
     help="Print volstore's version.",
 )
 def volstore() -> None:
-    """A highly available registry of storage volumes that speaks Nomad's Volumes API."""
+    """Give containers and services a disk that follows them from host to host."""
 
 
 @click.command(cls=SingleDash, examples=["volstore version"])

@@ -58,6 +58,6 @@ def _clock(time: str) -> str:
 
 
 def in_words(event: dict[str, Any]) -> str:
-    """An event as one line: `CSIVolume default/db: released by alloc a8198d79 (job example)`."""
+    """An event as one line: `CSIVolume default/db: released by container pg on db-a`."""
     key = f"{event['Namespace']}/{event['Key']}" if event["Topic"] in ("CSIVolume", "Allocation") else event["Key"]
     return printable(f"{event['Topic']} {key}: {event['Summary']}")

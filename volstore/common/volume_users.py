@@ -7,6 +7,8 @@ list is only shown to people: no rule may depend on it, as it can lag behind the
 
 from __future__ import annotations
 
+import re
+import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -27,25 +29,44 @@ MOST_USERS = 5
 _LONGEST_NAME = 128
 _LONGEST_PATH = 1024
 _NAMED = 3
+_ENGINES = ("docker", "podman")
+_PLAIN_NAME = re.compile(r"\w[\w.@:\\-]{0,126}", re.ASCII)
 
 
 class User(NamedTuple):
-    """`name` is that of a container, or a service's systemd unit or program; "" if it isn't known. `path` is where the
-    volume is mounted on the host; "" if the user has no path of its own."""
+    """`name` is that of a container, or a service's systemd unit; "" if it isn't known. `path` is where the volume is
+    mounted on the host; "" if the user has no path of its own. `engine` is a container's: docker or podman."""
 
     kind: str
     name: str = ""
     path: str = ""
+    engine: str = ""
 
     def __str__(self) -> str:
-        if self.kind in (CONTAINER, SERVICE):
-            return f"{self.kind} {self.name.removesuffix('.service')}" if self.name else f"a {self.kind}"
+        if self.kind == CONTAINER:
+            return f"container {self.name}" if self.name else "a container"
+        if self.kind == SERVICE and self.name:
+            return f"service {self.name.removesuffix('.service')}"
+        if self.kind == SERVICE:
+            return f"volstore run at {self.path}" if self.path else "volstore run"
         if self.kind in (FSTAB, MOUNT):
             return f"mount {self.path}" if self.path else "a mount"
         return "a container, service or mount"
 
     def reported(self) -> dict[str, str]:
-        return {"Kind": self.kind, "Name": shortened(self.name, _LONGEST_NAME), "Path": self.path}
+        return {"Kind": self.kind, "Name": self.name, "Path": self.path, "Engine": self.engine}
+
+    def ending(self) -> str:
+        """The command that ends this use on its host; "" if none is known. People paste it, so it is quoted, and a name
+        that could be taken for an option, or was shortened, gives none."""
+        has_name, has_path = _PLAIN_NAME.fullmatch(self.name), self.path[:1] == "/" and len(self.path) < _LONGEST_PATH
+        if self.kind == CONTAINER and has_name and self.engine:
+            return shlex.join([self.engine, "stop", self.name])
+        if self.kind == SERVICE and has_name:
+            return shlex.join(["systemctl", "stop", self.name])
+        if self.kind in (FSTAB, MOUNT) and has_path:
+            return f"{'umount' if self.kind == FSTAB else 'volstore unmount'} {shlex.quote(self.path)}"
+        return ""
 
 
 def reported_users(stub: Mapping[str, Any]) -> list[User]:
@@ -55,7 +76,8 @@ def reported_users(stub: Mapping[str, Any]) -> list[User]:
         match entry:
             case {"Kind": str(kind), "Name": str(name), "Path": str(path)}:
                 kind = kind if kind in (CONTAINER, SERVICE, FSTAB, MOUNT) else UNKNOWN
-                users.append(User(kind, shortened(name, _LONGEST_NAME), shortened(path, _LONGEST_PATH)))
+                engine = entry["Engine"] if entry.get("Engine") in _ENGINES else ""
+                users.append(User(kind, shortened(name, _LONGEST_NAME), shortened(path, _LONGEST_PATH), engine))
     return users
 
 

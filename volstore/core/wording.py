@@ -1,16 +1,20 @@
 """Words the state machine's texts for people, at the moment when they are shown.
 
 The state machine's refusals and errors are stored, as outcomes and in rows, so they are part of the digest and can't
-change. They name nodes by ID and know nothing of the present. Here they get the nodes' names and states, commands that
-are safe to paste, and advice that fits now. A command must never store a text from this module.
+change. They name nodes and allocations by ID, and know nothing of the present. Here they get the names of nodes,
+containers and services, commands that are safe to paste, and advice that fits now. A command must never store a text
+from this module.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from functools import partial
 
 from volstore.common.text import command_line, shortened
+from volstore.common.volume_users import UNKNOWN, User, listed, users_in_words, users_of
+from volstore.core.claims.rows import Allocation
 from volstore.core.nodes.rows import Node
 from volstore.core.state import State
 from volstore.core.volumes.rows import Topology
@@ -21,6 +25,15 @@ _SHELL_WORD = r"""(?:[\w@%+=:,./-]+|'[^']*'(?:"'"'[^']*')*)"""
 _FREEING = re.compile(
     rf"(free it with: volstore volume (?:release|detach)(?: -namespace=[\w-]+)?) ({_SHELL_WORD} {_SHELL_WORD}\))"
 )
+_HOLDER = re.compile(
+    r"allocation (?P<id>[\w-]+) \(job .{0,300}?, node \S+, since (?P<since>[\dT:-]+Z); free it with: "
+    r"(?:(?P<unmounting>nothing, its node is unmounting it); if that host is off for good, volstore node fence \S+"
+    rf"|volstore volume (?:release|detach)(?: {_SHELL_WORD}){{2,3}})\)"
+)
+_FOR_ALLOCATIONS = re.compile(r"\bfor allocation ([\w-]+(?:, [0-9a-f-]{36})*)")
+_OWN_ALLOCATION = re.compile(r"^allocation ([\w-]+)(?= (?:has this disk|is still unmounting|holds volume) )")
+_UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_SET_ASIDE = re.compile("\0(\\d+)\0")
 _FENCE = re.compile(r"(; |, or, )if that host is off for good[:,] volstore node fence (?!-- )(\S+)")
 _ENDING = re.compile(r"volstore (node (?:fence|drain) -off) (\S+)(?= ends that)")
 _CANCEL = re.compile(r"volstore node cancel (op-\d+-\d+)")
@@ -63,7 +76,29 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
         stop = all(one is not None and one.desired_status == "stop" for one in holders)
         return f"node {found[1]} is about to release it for allocation {found[2]}" if stop else found[0]
 
-    text = _HAS.sub(has, text)
+    # Users' names and paths are put in last, so that none of the patterns changes them.
+    set_aside: list[str] = []
+
+    def aside(words: str) -> str:
+        set_aside.append(words)
+        return f"\0{len(set_aside) - 1}\0"
+
+    def holder(found: re.Match[str]) -> str:
+        allocation = state.allocation(found["id"])
+        if allocation is None or not (users := _users(state, allocation.id, namespace)):
+            return found[0]
+        advice = _how_to_free(state, allocation, users, unmounting=bool(found["unmounting"]))
+        place = f"{users_in_words(users)} on {node_name(state, allocation.node_id)}"
+        return aside(f"{place} (since {found['since']}; {advice})")
+
+    def users_for(lead: str, found: re.Match[str]) -> str:
+        each = [_users(state, allocation_id, namespace) for allocation_id in found[1].split(", ")]
+        return lead + aside(listed([users_in_words(users) for users in each])) if all(each) else found[0]
+
+    text = _HAS.sub(has, text.replace("\0", "\\x00"))
+    text = _HOLDER.sub(holder, text)
+    text = _FOR_ALLOCATIONS.sub(partial(users_for, "for "), text)
+    text = _OWN_ALLOCATION.sub(partial(users_for, ""), text)
     text = _FREEING.sub(lambda found: f"{found[1].replace(' -n', ' --n')} -- {found[2]}", text)
     text = _FENCE.sub(fence, text)
     text = _ENDING.sub(lambda found: command_line(found[1].replace("-off", "--off"), found[2]), text)
@@ -71,7 +106,29 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
     text = _MOVING.sub(moving, text)
     text = _FULL.sub(r"has reached the limit of plugin \2, which allows \1 volumes there: unmount one first", text)
     text = _TOPOLOGY.sub(lambda found: _unreachable(state, namespace, found[1], found[2]), text)
-    return _with_names(state, text)
+    return _SET_ASIDE.sub(lambda found: set_aside[int(found[1])], _with_names(state, text))
+
+
+def _users(state: State, allocation_id: str, namespace: str) -> list[User]:
+    """Empty for a scheduler's allocation, and for one of another namespace, which the reader may not see."""
+    allocation = state.allocation(allocation_id)
+    if allocation is None or namespace not in ("", allocation.namespace):
+        return []
+    return users_of(allocation.id, allocation.job_id, allocation.stub)
+
+
+def _how_to_free(state: State, allocation: Allocation, users: list[User], *, unmounting: bool) -> str:
+    """What ends a claim that a node agent has made. `volume release` would only take the volume from under its user."""
+    node = state.node(allocation.node_id)
+    if node is not None and node.status == "down":
+        return f"that host is down: start it again{fence_advice(state, node.id)}"
+    if unmounting:
+        return "it is being unmounted there"
+    if allocation.desired_status == "stop":
+        return "it is about to be released"
+    if all(commands := [user.ending() for user in users]):
+        return f"free it on that host with: {' && '.join(commands)}"
+    return "volstore mounts on that host shows what to stop" if users[0].kind == UNKNOWN else "stop that to free it"
 
 
 def _with_names(state: State, text: str) -> str:
@@ -86,7 +143,11 @@ def _with_names(state: State, text: str) -> str:
         if node.id in mentioned:
             return f"node {name}{rest}"
         mentioned.add(node.id)
-        facts = ("" if name == node.id else f"{node.id}, ") + ("down" if node.status == "down" else "up")
+        # A node agent draws its ID, whose beginning is enough to tell namesakes apart.
+        is_drawn = state.attachments.host(node.id) is not None and _UUID.fullmatch(node.id)
+        facts = ("" if name == node.id else f"{node.id[:8] if is_drawn else node.id}, ") + (
+            "down" if node.status == "down" else "up"
+        )
         return f"node {name} ({facts}){rest}"
 
     return _NODE.sub(named, text)

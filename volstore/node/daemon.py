@@ -29,6 +29,7 @@ from volstore.node.frontends.engines.listener import open_socket
 from volstore.node.frontends.engines.names import Names
 from volstore.node.frontends.engines.plugin import VolumePlugin
 from volstore.node.frontends.hold_claims import ThisBoot
+from volstore.node.frontends.hold_names import HoldNames
 from volstore.node.frontends.hold_store import HoldStore
 from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
@@ -214,6 +215,7 @@ async def run(settings: NodeSettings) -> None:
             turns.run(),
             mounting.run(),
             holds.run(),
+            HoldNames(reconciler, holds).run(),
             used_names.run(),
             refused.run(),
             stopping_users.run(),

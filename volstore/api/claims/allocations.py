@@ -17,6 +17,7 @@ from volstore.api.common.paging import SORTED, answer, by_index_and, wanted
 from volstore.api.common.parameters import RESOURCES
 from volstore.api.common.resource import Events, Resource, Right, Search, Watched
 from volstore.api.common.views import View, encode
+from volstore.common.volume_users import reported_users, users_in_words
 from volstore.core.acl.callers import READ_JOB, Rights
 from volstore.core.acl.commands import name_errors
 from volstore.core.claims.allocation_commands import (
@@ -115,6 +116,8 @@ def _summary(event: RowChanged[Allocation]) -> str:
     if event.new is None:
         return "forgotten"
     job = f" (job {row.job_id})" if row.job_id else ""
+    if (users := reported_users(row.stub)) and (host := row.stub.get("NodeName")):
+        return f"{row.client_status} for {users_in_words(users)} on {host}"
     if event.old is None or event.old.client_status == row.client_status:
         return f"{row.client_status or 'reported'} on node {row.node_id[:8]}{job}"
     return f"{event.old.client_status or 'unknown'} → {row.client_status}{job}"

@@ -38,6 +38,8 @@ PAGE = 500
 MOST_HOLDERS = 200
 """The most holders in the answer about one volume; thousands may share it."""
 _HOLDERS_IN_A_LIST = 3
+_KEYS_OF_ONE_HOST = ("/node", "/nodename", "/host", "/hostname", "lvm.csi.volstore/pool")
+"""The endings of the topology keys by which drivers mean a single host. CSI itself gives no key a meaning."""
 
 
 class UseView(View):
@@ -170,8 +172,11 @@ def _last_snapshot(state: State, volume: Volume) -> LastSnapshotView | None:
 
 
 def _local_to(state: State, volume: Volume) -> str:
+    """The node that made the disk, if the disk's topology is that of one host. A topology may also be a whole zone."""
     disk = state.lifecycle.disk_of(volume)
-    return host_name(state, disk.home) if disk is not None and disk.home else ""
+    keys = (key.lower() for topology in volume.topologies for key in topology.segments or ())
+    is_local = any(key.endswith(_KEYS_OF_ONE_HOST) for key in keys)
+    return host_name(state, disk.home) if is_local and disk is not None and disk.home else ""
 
 
 def overview_of(state: State, board: Board, volume: Volume) -> OverviewView:
@@ -199,7 +204,7 @@ def _of_volume(board: Board, key: Key, state: State) -> VolumeOverviewView:
             leaving=holder.leaving,
             node_id=holder.node_id,
             node_name=host_name(state, holder.node_id),
-            users=[UserView(*user) for user in users_behind(state, holder.claim)],
+            users=[UserView(user.kind, user.name, user.path) for user in users_behind(state, holder.claim)],
             words=holder_words(state, holder.claim, holder.node_id),
             writes=holder.claim.mode == WRITE,
         )

@@ -28,6 +28,7 @@ from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.history import history, show_latest
 from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
+from volstore.cli.volumes import overview
 from volstore.cli.volumes.apply import apply, export
 from volstore.cli.volumes.facts import VERBS as FACT_VERBS
 from volstore.cli.volumes.facts import show_facts
@@ -114,6 +115,9 @@ def status(
     """Show a volume, or list all volumes.
 
     ID may be the beginning of an ID. If several volumes match, they are listed, with exit code 1.
+
+    On a terminal, the list shows each volume's size, use, class, holder and last snapshot. In a pipe it has Nomad's
+    columns, and --output wide has both.
     """
     if volume_id is not None:
         if plugin_id or node_id or node_pool or paging.given:
@@ -136,7 +140,7 @@ def status(
         options = {"node_id": node_id or "", "node_pool": node_pool or "", "plugin_id": plugin_id or ""}
         volumes = list_volumes(client, paging, type=one, **options)
         if not form.prints(volumes) and (volumes or one == kinds[-1]):
-            _print_list(one, volumes, verbose=verbose or form.wide, wide=form.wide)
+            _print_list(client, one, volumes, verbose=verbose or form.wide, wide=form.wide)
             if verbose and one == "csi" and client.of_volstore:
                 show_external(client, volumes, every=not (node_id or paging.given))
 
@@ -147,8 +151,11 @@ def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bo
         try:
             shown = find_volume(client, volume_id, list_matches=form.for_people)
             if not form.prints(shown):
-                show_volume(shown, short=short, verbose=verbose)
+                held = None if short else overview.read_overview(client, shown["ID"], shown["Namespace"])
+                is_plain = overview.on_terminal() and not verbose and overview.is_without_scheduler(held)
+                show_volume(shown, short=short, verbose=verbose, claims=not is_plain)
                 if not short:
+                    overview.show_holders(held)
                     show_usage(client, shown)
                     show_failover(client, shown)
                     show_facts(client, shown)
@@ -173,11 +180,15 @@ def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bo
         show_host_volume(shown, short=short, verbose=verbose)
 
 
-def _print_list(kind: str, volumes: Sequence[dict[str, Any]], *, verbose: bool, wide: bool) -> None:
+def _print_list(client: SyncClient, kind: str, volumes: Sequence[dict[str, Any]], *, verbose: bool, wide: bool) -> None:
     if kind == "csi":
+        overviews = overview.read_overviews(client, volumes) if wide or (overview.on_terminal() and not verbose) else {}
+        if overviews and not wide:
+            overview.owners_table(volumes, overviews)
+            return
         echo("Container Storage Interface")
         if volumes:
-            volume_table(volumes, wide=wide)
+            volume_table(volumes, wide=wide, overviews=overviews)
         else:
             complain("No CSI volumes")
         return

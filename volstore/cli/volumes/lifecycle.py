@@ -14,6 +14,7 @@ from volstore.cli.host_volumes import create_host_volume, delete_host_volume, ho
 from volstore.cli.volumes.facts import facts_if_known
 from volstore.cli.volumes.kept import asks, confirm, despite_snapshots_option, kept_volumes, tell_of_bin, yes_option
 from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option, wait_for
+from volstore.cli.volumes.overview import read_overview
 from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table
 from volstore.cli.volumes.views import show_volume
 from volstore.client import ClientError, HttpError, OperationFailed, SyncClient, segment
@@ -146,6 +147,8 @@ def _create(
             echo(f"Created external volume {external_id} with ID {id}")  # scripts read Nomad's line, also of a repeat
             if (namespace, id) in unchanged:
                 complain(f'Volume "{id}" exists already, and keeps its disk')
+        if (found := read_overview(client, id, namespace)) and (local_to := found["Overview"]["LocalTo"]):
+            complain(f'The disk of volume "{id}" is on node {local_to}')
         if verbose:
             with failing("querying volume"):
                 show_volume(client.get(_path(id), namespace=namespace), verbose=True)

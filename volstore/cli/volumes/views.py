@@ -10,6 +10,7 @@ from volstore.cli.claims import show_claims
 from volstore.cli.common.output import NONE, NotFound, ago, bytes_text, echo, failing, fields, only_match, table
 from volstore.cli.common.paging import NOT_PAGED, Paging
 from volstore.cli.common.usage import inodes_text, space_text
+from volstore.cli.volumes.overview import COLUMNS, Overview, cells
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import printable
 
@@ -19,7 +20,10 @@ def list_volumes(client: SyncClient, paging: Paging = NOT_PAGED, **parameters: s
         return paging.fetch(client, "/v1/volumes", **parameters)
 
 
-def volume_table(volumes: Sequence[dict[str, Any]], *, wide: bool = False) -> None:
+def volume_table(
+    volumes: Sequence[dict[str, Any]], *, wide: bool = False, overviews: dict[tuple[str, str], Overview] | None = None
+) -> None:
+    """The columns of the overviews come last, so that the others keep their places."""
     columns = {
         "ID": "ID",
         "Name": "Name",
@@ -30,7 +34,11 @@ def volume_table(volumes: Sequence[dict[str, Any]], *, wide: bool = False) -> No
     }
     if wide:
         columns |= {"External ID": "ExternalID", "Readers": "CurrentReaders", "Writers": "CurrentWriters"}
-    table(list(columns), [[item.get(key) for key in columns.values()] for item in volumes])
+    rows = [[item.get(key) for key in columns.values()] for item in volumes]
+    if overviews:
+        for row, item in zip(rows, volumes, strict=True):
+            row += cells(overviews.get((item["Namespace"], item["ID"])))
+    table([*columns, *(COLUMNS if overviews else ())], rows)
 
 
 def find_volume(client: SyncClient, volume_id: str, *, list_matches: bool) -> Any:
@@ -62,8 +70,8 @@ def _read(client: SyncClient, volume_id: str, namespace: str | None = None) -> A
     return client.get(f"/v1/volume/csi/{segment(volume_id)}", **parameters)
 
 
-def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = False) -> None:
-    """Print a volume, in Nomad's order."""
+def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = False, claims: bool = True) -> None:
+    """Print a volume, in Nomad's order. `claims`: with the tables of its allocations and claims."""
     is_unknown = not item.get("Capacity") and _requested_size(item)  # a driver's 0 says nothing
     fields(
         [
@@ -90,8 +98,9 @@ def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = Fa
         return
     _show_topologies(item.get("Topologies"))
     show_capabilities(item.get("RequestedCapabilities"))
-    show_allocations(item.get("Allocations"), verbose=verbose)
-    show_claims(item, verbose=verbose)
+    if claims:
+        show_allocations(item.get("Allocations"), verbose=verbose)
+        show_claims(item, verbose=verbose)
 
 
 def _requested_size(item: dict[str, Any]) -> list[tuple[str, str]]:

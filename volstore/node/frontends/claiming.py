@@ -28,7 +28,7 @@ from volstore.common.refusals import (
 )
 from volstore.common.retry import Backoff, until_done
 from volstore.common.text import command_line
-from volstore.common.volume_users import HOLD_SUFFIX
+from volstore.common.volume_users import HOLD_SUFFIX, MOST_USERS, MOUNT, MOUNT_JOB, USED_BY, User, reported_users
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.registry import ANSWER_SECONDS, OperationRuns, Refused, Registry
 from volstore.node.work import READ, WRITE, Claim, RegistryUnavailable, is_hold
@@ -40,7 +40,6 @@ from volstore.node.work import READ, WRITE, Claim, RegistryUnavailable, is_hold
 
 
 _SPACE = uuid.UUID("6f4e5f0c-5b0f-4f0e-8a1c-0d6a7c9d1e55")
-_TASK = "mount"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,7 +48,8 @@ class Wanted:
     Empty modes: the first of the volume's that fit. `volume_class`: create the volume from it if it doesn't exist, with
     `size` bytes or the class's default. `options` are those of the new volume, as /v1/volume/csi/ID/first-use names
     them. `for_holds`: it is the claim that this boot's holds share. `yields`: like a hold, it fails at once if another
-    host keeps the volume. `patience`: further seconds for a driver whose call is running when `wait` is over."""
+    host keeps the volume. `patience`: further seconds for a driver whose call is running when `wait` is over.
+    `user`: who asks for a hold, as far as that is known yet."""
 
     namespace: str
     volume: str
@@ -65,6 +65,7 @@ class Wanted:
     for_holds: bool = False
     yields: bool = False
     patience: float = 0
+    user: User | None = None
 
 
 def wanted_by(claim: Claim) -> Wanted:
@@ -87,6 +88,8 @@ class Allocations:
         self._node_name = node_name
         self._began: dict[str, int] = {}
         """When the running ones began, in nanoseconds since 1970."""
+        self.users: dict[str, list[User]] = {}
+        """The users that the registry knows for each running allocation of holds."""
 
     def id(self, wanted: Wanted) -> str:
         """The same for the same volume, path and node, so that a repeated request joins the first. That of holds
@@ -104,12 +107,17 @@ class Allocations:
         """Whether it is the claim of an earlier boot's holds."""
         return is_hold(claim.allocation_id) and claim.allocation_id != self.id(wanted_by(claim))
 
-    async def start(self, id: str, wanted: Wanted, *, stopping: bool = False) -> None:
-        """`stopping`: its claim is about to be released, so other nodes should wait for that."""
-        await self._put(id, wanted, self._began.get(id) or time.time_ns(), running=True, stopping=stopping)
+    async def start(self, id: str, wanted: Wanted, *, stopping: bool = False, users: list[User] | None = None) -> None:
+        """`stopping`: its claim is about to be released, so other nodes should wait for that. `users`: those of its
+        holds, if they have changed."""
+        users = users or ([wanted.user] if wanted.user else self.users.get(id, []))
+        await self._put(id, wanted, users, running=True, stopping=stopping)
+        if users:
+            self.users[id] = users
 
     async def complete(self, id: str, wanted: Wanted) -> None:
-        await self._put(id, wanted, self._began.get(id) or time.time_ns(), running=False)
+        await self._put(id, wanted, self.users.get(id, []), running=False)
+        self.users.pop(id, None)
         self._began.pop(id, None)
 
     async def running(self) -> dict[str, Wanted]:
@@ -121,10 +129,14 @@ class Allocations:
             if wanted is not None and self.is_own(one["ID"], wanted) and one["ClientStatus"] == "running":
                 found[one["ID"]] = wanted
                 self._began.setdefault(one["ID"], one["CreateTime"])
+                if is_hold(one["ID"]):
+                    self.users.setdefault(one["ID"], reported_users(one))
         return found
 
-    async def _put(self, id: str, wanted: Wanted, began: int, *, running: bool, stopping: bool = False) -> None:
+    async def _put(self, id: str, wanted: Wanted, users: list[User], *, running: bool, stopping: bool = False) -> None:
         now = time.time_ns()
+        began = self._began.get(id) or now
+        users = users if is_hold(id) else [User(MOUNT, path=wanted.path)]
         task = {"State": "running" if running else "dead", "StartedAt": _date(began)}
         stub = {
             "ID": id,
@@ -135,11 +147,12 @@ class Allocations:
             "JobID": wanted.job,
             "Job": {"TaskGroups": [_group(wanted)]},
             "TaskGroup": wanted.volume,
-            "TaskStates": {_TASK: task if running else {**task, "FinishedAt": _date(now)}},
+            "TaskStates": {MOUNT_JOB: task if running else {**task, "FinishedAt": _date(now)}},
             "ClientStatus": "running" if running else "complete",
             "DesiredStatus": "run" if running and not stopping else "stop",
             "CreateTime": began,
             "ModifyTime": now,
+            USED_BY: [user.reported() for user in users[:MOST_USERS]],
         }
         await self._registry.done("PUT", "/v1/allocations", {"Allocations": [stub]})
         self._began[id] = began
@@ -158,7 +171,7 @@ def _group(wanted: Wanted) -> dict[str, Any]:
         "Name": name,
         "Count": 1,
         "Volumes": {name: {"Name": name, "Type": "csi", "Source": name, "ReadOnly": read_only}},
-        "Tasks": [{"Name": _TASK, "VolumeMounts": [mount]}],
+        "Tasks": [{"Name": MOUNT_JOB, "VolumeMounts": [mount]}],
     }
 
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import grp
 import json
 import os
@@ -20,6 +21,7 @@ from volstore.csi.sockets import make_room
 from volstore.linux.addresses import parse as parse_address
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Failed, Step, Wanted
+from volstore.node.frontends.hold_names import user_of_process
 from volstore.node.frontends.hold_store import FSTAB, RUN, HoldKey
 from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
@@ -175,6 +177,7 @@ class Control:
         if not wanted.volume or (key.kind == FSTAB and not wanted.path):
             raise ValueError("its volume or its path is missing")
         addresses = tuple(str(parse_address(str(text))) for text in asked.get("Addresses") or ())
+        wanted = dataclasses.replace(wanted, user=user_of_process(key.kind, owner.pid, wanted.path))
         steps = self._holds.take(key, wanted, owner=owner, cgroup=cgroup, addresses=addresses)
         unit = mount_unit_of(owner.pid) if key.kind == FSTAB else ""
         return self._noting(Use(SYSTEMD, unit, wanted.namespace, wanted.volume), steps) if unit else steps

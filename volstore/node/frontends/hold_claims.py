@@ -11,12 +11,15 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from volstore.common.volume_users import User
 from volstore.node.frontends.claiming import Allocations, Claiming, Wanted, wanted_by
 from volstore.node.frontends.mounting import Mounting, once
 from volstore.node.work import Attachment, Claim, Work, WorkSource, is_hold
 
 LINGER_SECONDS = 5.0
 """Seconds for which a claim outlasts its last hold, so that a service that restarts doesn't lose its volume."""
+NAMES_SECONDS = 30.0
+"""Seconds after which the names of a claim's users are sent again, if no server has taken them."""
 
 
 class ThisBoot:
@@ -51,12 +54,18 @@ class HoldClaims:
         self._stopping: set[str] = set()
         """Those of which the registry was told that they are about to be released."""
         self._telling: dict[str, asyncio.Task[None]] = {}
+        self._names: dict[str, tuple[list[User], float]] = {}
+        """The users of which the registry may not know yet, and when they are due to be sent."""
         self.releasing: dict[str, asyncio.Task[None]] = {}
         self.taking_back: dict[str, asyncio.Task[None]] = {}
 
     def keep(self, allocation_id: str, seconds: float) -> None:
         """Its last hold has ended."""
         self._due[allocation_id] = asyncio.get_running_loop().time() + seconds
+
+    def name_users(self, allocation_id: str, users: list[User]) -> None:
+        self._names[allocation_id] = users, 0
+        self._wake()
 
     def look(self) -> float:
         """Release what is due. Returns the time for the next look."""
@@ -77,14 +86,25 @@ class HoldClaims:
             else:
                 if unused != (id in self._stopping):
                     self._tell(claim, stopping=unused)
+                elif not unused and id in self._names:
+                    self._tell_names(claim, now)
                 stopping |= {id} & due.keys()
         self._due, self._stopping = due, stopping
+        self._names = {id: names for id, names in self._names.items() if self._is_used(id)}
         return min(due.values(), default=math.inf)
 
-    def _tell(self, claim: Claim, *, stopping: bool) -> None:
+    def _tell_names(self, claim: Claim, now: float) -> None:
+        users, due = self._names[claim.allocation_id]
+        if users == self._allocations.users.get(claim.allocation_id):
+            del self._names[claim.allocation_id]
+        elif due <= now:
+            self._names[claim.allocation_id] = users, now + NAMES_SECONDS
+            self._tell(claim, stopping=False, users=users)
+
+    def _tell(self, claim: Claim, *, stopping: bool, users: list[User] | None = None) -> None:
         """It only decides whether other nodes wait or fail, so it is tried once."""
         id, wanted = claim.allocation_id, wanted_by(claim)
-        task = once(self._telling, id, lambda: self._allocations.start(id, wanted, stopping=stopping))
+        task = once(self._telling, id, lambda: self._allocations.start(id, wanted, stopping=stopping, users=users))
         task.add_done_callback(lambda _: self._wake())
 
     def release(self, claim: Claim) -> asyncio.Task[None]:

@@ -76,6 +76,9 @@ class Holds:
         self._boot_id = boot_id
         self._changed, self._ready, self._to_search = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._shared = HoldClaims(mounting, claiming, self._is_used, self._changed.set)
+        self.name_users = self._shared.name_users
+        self.came_or_went = asyncio.Event()
+        """It is set when a hold begins or ends (hold_names.py)."""
         self._by_volume: dict[tuple[str, str], dict[HoldKey, Hold]] = {}
         self._by_path: dict[str, HoldKey] = {}
         self._uses: Counter[str] = Counter()
@@ -374,6 +377,7 @@ class Holds:
     def _add(self, hold: Hold) -> None:
         self._by_volume.setdefault((hold.key.namespace, hold.key.volume), {})[hold.key] = hold
         self._uses[hold.allocation_id] += 1
+        self.came_or_went.set()
         self._taken_at[hold.key] = asyncio.get_running_loop().time()
         if hold.path:
             self._by_path[hold.path] = hold.key
@@ -384,6 +388,7 @@ class Holds:
         if not self._by_volume[volume]:
             del self._by_volume[volume]
         self._unuse(hold.allocation_id)
+        self.came_or_went.set()
         self._by_path.pop(hold.path, None)
         for facts in (self._taken_at, self._ending, self._busy):
             facts.pop(hold.key, None)

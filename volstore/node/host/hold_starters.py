@@ -96,6 +96,14 @@ async def start_containers(engine: str, names: list[str]) -> None:
     await _output(*apart, engine, "start", *names, seconds=START_SECONDS)
 
 
+async def container_name(container: Container) -> str:
+    """Raises NotAnswered."""
+    if container.engine == DOCKER and not _docker_runs():
+        raise NotAnswered("Docker has ended")
+    (name,) = (await _inspected(container.engine, "[{{json .Name}}]", [container.id]))[0]
+    return str(name).lstrip("/")
+
+
 async def way_to_stop(container: Container) -> tuple[int, float | None]:
     """The signal by which the container's engine would stop it, and the seconds that it would wait, if those are set.
     Raises NotAnswered."""

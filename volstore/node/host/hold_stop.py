@@ -67,6 +67,15 @@ async def containers_using(table: MountTable, base: str, targets: Collection[str
     return {container: sorted(members, key=lambda it: (it.began, it.pid)) for container, members in found.items()}
 
 
+async def containers_by_target(table: MountTable, base: str, targets: Collection[str]) -> dict[str, set[Container]]:
+    """For each target, the containers that have mounted it. Raises OSError."""
+    own, found = container_of(os.getpid()), {}
+    for target, users in (await hold_users.mounted_by(table, base, targets)).items():
+        pids = (int(directory.name) for namespace in users for directory in namespace.processes)
+        found[target] = {container for container in map(container_of, pids) if container and container != own}
+    return found
+
+
 async def working_in(binds: Mapping[str, tuple[str, str]]) -> list[Process]:
     """The processes that have a file or their directory open through one of these binds, which are given as paths with
     their origins. A service with private mounts uses a copy of the bind. Raises OSError."""

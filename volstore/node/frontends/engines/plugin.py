@@ -17,6 +17,7 @@ from volstore.common.tasks import Supervisor
 from volstore.common.text import bytes_text
 from volstore.common.units import parse_size
 from volstore.common.volume_options import OF_ONE_VOLUME, first_use_fields
+from volstore.common.volume_users import User
 from volstore.node.frontends.claiming import Failed, Wanted
 from volstore.node.frontends.engines import listener
 from volstore.node.frontends.engines.listener import Listening, NoAnswer, Request
@@ -159,6 +160,7 @@ class VolumePlugin:
             size=order.size,
             options=order.options,
             patience=PATIENT_SECONDS,
+            user=User(CONTAINER),
         )
 
     def _shown(self, name: str) -> dict[str, Any]:

@@ -1,0 +1,36 @@
+"""`volume status` for an owner on a terminal, and unchanged for a script."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.cli.test_claims import ALLOCATION, registry  # noqa: F401  # a fixture
+from volstore.cli.volumes import overview
+from volstore.common.volume_users import USED_BY, User
+from volstore.core.claims.allocation_commands import PutAllocationsV4
+from volstore.core.nodes.commands import SetNodeStatus
+
+
+@pytest.fixture
+async def held(registry, cli):  # noqa: F811
+    allocation = registry.state.allocation(ALLOCATION)
+    stub = {**allocation.stub, USED_BY: [User("container", "pg\x1b").reported()]}
+    registry.apply(PutAllocationsV4((replace(allocation, stub=stub),)))
+    assert (await cli("volume", "claim", "--mode=write", "disk", ALLOCATION)).code == 0
+    return registry
+
+
+async def test_a_script_gets_the_further_columns_only_if_it_asks(held, cli):
+    assert "Holder" not in (await cli("volume", "status")).stdout
+    heading, row = (await cli("volume", "status", "--output", "wide")).stdout.splitlines()[-2:]
+    assert heading.split()[-8:] == ["Readers", "Writers", "Size", "Used", "Class", "Holder", "Last", "Snapshot"]
+    assert "container pg\\x1b on first" in row
+
+
+async def test_a_terminal_shows_holders_in_place_of_allocations(held, cli, monkeypatch):
+    monkeypatch.setattr(overview, "on_terminal", lambda: True)
+    shown = (await cli("volume", "status", "disk")).stdout
+    assert "\nHeld By\ncontainer pg\\x1b on first (writes)\n" in shown
+    assert ALLOCATION[:8] not in shown.partition("\nHistory")[0]
+    assert ALLOCATION in (await cli("volume", "status", "--verbose", "disk")).stdout
+    held.apply(SetNodeStatus(held.state.allocation(ALLOCATION).node_id, "down"))
+    assert "container pg\\x1b on first (stuck)" in (await cli("volume", "status")).stdout

@@ -1,0 +1,67 @@
+"""The names of holds' users: found beside the mount, and shown by a real server."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from tests.csi.world import needs_root, until
+from tests.node.frontends.test_holds import mount, run_hold, umount
+from tests.node.test_fleet import one_host
+from volstore.common.volume_users import HOLD_SUFFIX, User
+from volstore.node.frontends import hold_names
+from volstore.node.frontends.hold_store import Hold, HoldKey
+from volstore.node.host import hold_starters, hold_stop
+
+CONTAINER = hold_stop.Container("docker", "c" * 64)
+
+
+@pytest.mark.parametrize(
+    ("starts_in_round", "name", "expected"),
+    [
+        (2, "pg", User("container", "pg", engine="docker")),
+        (0, None, User("container", "c" * 12, engine="docker")),
+        (99, "pg", User("container")),
+    ],
+)
+def test_a_container_is_looked_for_until_it_runs_and_then_no_more(monkeypatch, starts_in_round, name, expected):
+    key = HoldKey("container", "m", "default", "db")
+    hold = Hold(key=key, boot_id="b", allocation_id=HOLD_SUFFIX, target="/t", directory="/t", origin=("", ""))
+    searches, told = [], []
+
+    async def search(table, base, targets):
+        searches.append(targets)
+        return {"/t": {CONTAINER} if len(searches) > starts_in_round else set()}
+
+    async def container_name(container):
+        if name is None:
+            raise hold_starters.NotAnswered("Docker has ended")
+        return name
+
+    monkeypatch.setattr(hold_stop, "containers_by_target", search)
+    monkeypatch.setattr(hold_starters, "container_name", container_name)
+    reconciler = SimpleNamespace(table=list, paths=SimpleNamespace(base="/"), plugins=SimpleNamespace(all=list))
+    holds = SimpleNamespace(every=lambda: [hold], name_users=lambda allocation_id, users: told.append(users))
+    names = hold_names.HoldNames(reconciler, holds)
+    for _ in range(hold_names.TRIES + 2):
+        asyncio.run(names.look())
+    assert (told, len(searches)) == ([[expected]], min(starts_in_round + 1, hold_names.TRIES))
+
+
+@needs_root
+@pytest.mark.slow
+def test_the_servers_learn_who_comes_and_goes(fleet):
+    host = one_host(fleet)
+    first, second = host.user / "first", host.user / "second"
+
+    def holder():
+        return fleet.ask("GET", "/v1/volume/csi/db1/overview")["Overview"]["Holder"]
+
+    assert mount(host, first)[0] == 0
+    assert holder() == f"mount {first} on {host.name}"
+    run_hold(host, Path=str(second))
+    until(lambda: holder() == f"mount {first}, volstore run at {second} on {host.name}", host.text)
+    assert umount(host, first)[0] == 0
+    until(lambda: holder() == f"volstore run at {second} on {host.name}", host.text)
+    run_hold(host, "end-hold", AtOnce=True)
+    until(lambda: holder() == "", host.text)

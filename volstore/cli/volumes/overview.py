@@ -1,0 +1,115 @@
+"""Prints what an owner wants to know about volumes: size, use, class, holder and last snapshot.
+
+Scripts read the columns of earlier releases, so these facts replace them only on a terminal. Nomad, an older server and
+a token that may only list give no overviews; then the output is the one for scripts.
+"""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any
+
+from volstore.cli.common.output import ago, bytes_text, echo, failing, fields, table
+from volstore.client import HttpError, SyncClient, segment
+from volstore.common.text import printable
+
+Overview = dict[str, Any]
+COLUMNS = ("Size", "Used", "Class", "Holder", "Last Snapshot")
+_NOTHING = "-"
+_NOT_OFFERED = (403, 404, 405)
+
+
+def on_terminal() -> bool:
+    return sys.stdout.isatty()
+
+
+def read_overview(client: SyncClient, volume_id: str, namespace: str) -> dict[str, Any] | None:
+    """One volume's `Overview` and `Holders`; None if the server doesn't give them."""
+    if not client.of_volstore:
+        return None
+    with failing("querying volume"):
+        try:
+            found: dict[str, Any] = client.get(f"/v1/volume/csi/{segment(volume_id)}/overview", namespace=namespace)
+        except HttpError as error:
+            if error.status not in _NOT_OFFERED:
+                raise
+            return None
+    return found if "Overview" in found else None
+
+
+def read_overviews(client: SyncClient, volumes: Sequence[dict[str, Any]]) -> dict[tuple[str, str], Overview]:
+    """By namespace and ID. Each page begins at the next volume that is still missing, so a filter's few results take
+    few requests."""
+    wanted = defaultdict[str, list[str]](list)
+    for volume in volumes if client.of_volstore else ():
+        wanted[volume["Namespace"]].append(volume["ID"])
+    found = {}
+    for namespace, ids in wanted.items():
+        ids.sort(reverse=True)
+        while ids and (page := _page(client, namespace, ids[-1], len(ids))):
+            found |= {(namespace, overview["ID"]): overview for overview in page}
+            ids.pop()
+            while ids and ids[-1] <= page[-1]["ID"]:
+                ids.pop()
+    return found
+
+
+def _page(client: SyncClient, namespace: str, first: str, missing: int) -> list[Overview]:
+    with failing("querying volumes"):
+        try:
+            size = str(max(missing, 50))
+            return list(client.get("/v1/volumes/overview", namespace=namespace, next_token=first, per_page=size))
+        except HttpError as error:
+            if error.status not in _NOT_OFFERED:
+                raise
+            return []
+
+
+def cells(overview: Overview | None) -> list[str]:
+    """The values of COLUMNS."""
+    if overview is None:
+        return [_NOTHING] * len(COLUMNS)
+    use, snapshot = overview["Use"], overview["LastSnapshot"]
+    texts = (
+        bytes_text(overview["Size"]) if overview["Size"] else "",
+        f"{use['Percent']}%{' (full)' if use['NearlyFull'] else ''}" if use else "",
+        overview["Class"],
+        overview["Holder"] + (" (stuck)" if overview["Stuck"] else ""),
+        (ago(snapshot["CreateTime"], time.time()) if snapshot["CreateTime"] else snapshot["Name"]) if snapshot else "",
+    )
+    return [text or _NOTHING for text in texts]
+
+
+def owners_table(volumes: Sequence[dict[str, Any]], overviews: dict[tuple[str, str], Overview]) -> None:
+    """The list on a terminal. It has columns for the namespace and the plugin's health only where they tell much."""
+    extra = ["Namespace"] if len({volume["Namespace"] for volume in volumes}) > 1 else []
+    extra += [] if all(volume["Schedulable"] for volume in volumes) else ["Schedulable"]
+    rows = [
+        [volume["ID"], *(volume[name] for name in extra), *cells(overviews.get((volume["Namespace"], volume["ID"])))]
+        for volume in volumes
+    ]
+    table(["ID", *extra, *COLUMNS], rows)
+
+
+def show_holders(found: dict[str, Any] | None) -> None:
+    """Print where a volume's disk lies and who holds it, if there is something to say. `found`: see `read_overview`."""
+    if found is None:
+        return
+    if local_to := found["Overview"]["LocalTo"]:
+        echo()
+        fields([("Stored On", local_to)])
+    # Under a scheduler, scripts may expect the table of claims to end the output.
+    if any(holder["Users"] or on_terminal() for holder in found["Holders"]):
+        echo("\nHeld By")
+        for holder in found["Holders"]:
+            use = "leaving" if holder["Leaving"] else "writes" if holder["Writes"] else "reads"
+            paths = [user["Path"] for user in holder["Users"] if user["Path"] and user["Path"] not in holder["Words"]]
+            echo(f"{printable(holder['Words'])} ({printable(' at '.join([use, *paths[:1]]))})")
+
+
+def is_without_scheduler(found: dict[str, Any] | None) -> bool:
+    """Whether no scheduler's allocation claims the volume, so that IDs of allocations would tell a person nothing."""
+    return found is not None and all(holder["Users"] for holder in found["Holders"])
