@@ -57,6 +57,8 @@ class Witness:
         self.let_go.add(stored)
 
     def condemn(self, stored, *, with_snapshots=False):
+        if stored is None:  # the driver doesn't have it
+            return
         self.condemned.add(stored)
         if with_snapshots:
             self.with_snapshots.add(stored)

@@ -335,6 +335,10 @@ class HostSide:
     def busy(self, path: str) -> str:
         return f"{path} is busy"
 
+    def why_busy(self, path: str) -> str:
+        """There are no processes."""
+        return ""
+
     def shows_block_device(self, path: str) -> bool:
         return False
 
