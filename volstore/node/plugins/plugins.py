@@ -196,13 +196,14 @@ class Plugin:
         """Keep `fingerprint` and `why_not` up to date, until cancelled."""
         retry = Retry(Backoff(DIAL_SECONDS, LONGEST_DIAL_SECONDS))
         while True:
+            fingerprint = None
             try:
                 fingerprint = await take_fingerprint(
                     self.driver, as_controller=self.settings.controller, as_node=self.settings.node
                 )
                 ready = await probe(self.driver)
             except (CallFailed, BadDriver) as error:
-                self._is(f"plugin {self.id} can't be used: {error}", error=error)
+                self._is(f"plugin {self.id} can't be used: {error}", fingerprint, error=error)
             else:
                 self._is("" if ready else f"plugin {self.id} is still starting", fingerprint)
                 if ready:
@@ -238,13 +239,15 @@ class Plugin:
                 self._is("" if ready else f"plugin {self.id} is starting again")
 
     def _is(self, why_not: str, fingerprint: Fingerprint | None = None, *, error: Exception | None = None) -> None:
-        """A driver that itself answers a probe with UNAVAILABLE says that it runs, but doesn't reach its storage."""
-        answer = (error.call, error.code) if isinstance(error, CallFailed) and error.answered else None
-        self._lacks_storage = answer == ("Probe", "UNAVAILABLE")
+        """A driver that itself answers a probe with an error runs, but lacks something such as its storage or its
+        cloud's API. Drivers say that with any code, and an unmount needs neither."""
+        lacks_storage = (
+            isinstance(error, CallFailed) and error.call == "Probe" and error.answered and error.code != "NOT_SENT"
+        )
         if fingerprint is None:
             fingerprint = self.fingerprint
-        if (why_not, fingerprint) != (self.why_not, self.fingerprint):
-            self.why_not, self.fingerprint = why_not, fingerprint
+        if (why_not, fingerprint, lacks_storage) != (self.why_not, self.fingerprint, self._lacks_storage):
+            self.why_not, self.fingerprint, self._lacks_storage = why_not, fingerprint, lacks_storage
             self._on_change(self.id)
 
     def close(self) -> None:

@@ -1,0 +1,44 @@
+"""A driver that runs, and fails its probe, still unmounts."""
+
+import asyncio
+
+import pytest
+
+from tests.node.test_real_drivers import Family
+from volstore.csi.calls import CallFailed
+from volstore.node.plugins.plugins import Plugin
+from volstore.node.settings import PluginSettings
+
+
+class FailsItsProbe(Family):
+    def __init__(self, failure):
+        super().__init__("democratic")
+        self.failure = failure
+
+    async def call(self, name, request, *, timeout_seconds):
+        if name == "Probe":
+            raise self.failure
+        return await super().call(name, request, timeout_seconds=timeout_seconds)
+
+
+@pytest.mark.parametrize(
+    ("code", "answered", "unmounts"),
+    [
+        ("FAILED_PRECONDITION", True, True),
+        ("INTERNAL", True, True),
+        ("UNAVAILABLE", True, True),
+        ("UNAVAILABLE", False, False),
+        ("DEADLINE_EXCEEDED", False, False),
+        ("NOT_SENT", True, False),
+    ],
+)
+async def test_a_failed_probe_stops_unmounts_only_if_the_driver_does_not_answer(code, answered, unmounts):
+    changed = asyncio.Event()
+    plugin = Plugin("p", PluginSettings("/nowhere.sock"), lambda plugin_id: changed.set())
+    plugin.driver = FailsItsProbe(CallFailed("Probe", code, "no route to the storage", answered=answered))
+    async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        watching = tasks.create_task(plugin.watch())
+        await changed.wait()
+        watching.cancel()
+    view = plugin.view()
+    assert ("no route" in view.why_not, view.stages, not view.why_no_unmount) == (True, True, unmounts)
