@@ -188,3 +188,23 @@ def test_a_dropped_volume_that_a_host_has_is_neither_forgotten_nor_deleted(site)
     site.hosts_report(unexpected=(UnexpectedMount("/srv/db", "p", disk),))
     assert site.do(ForgetKept(*DB)).status == site.do(DeleteKept(*DB)).status == 409
     assert "volume restore -- db, then" in next(of_registry(site.state, site.clock)).text
+
+
+@pytest.mark.parametrize(("was_created", "namespace"), [(True, "lab"), (True, "default"), (False, "lab")])
+def test_what_release_0_2_deleted_never_comes_back_on_the_disk_that_has_its_id_now(was_created, namespace):
+    site = Site(level=9, ids_are_names=True)
+    site.done(PutNamespaceV2("lab"))
+    if was_created:
+        site.create("tmp", name="data", namespace=namespace)
+    else:
+        site.driver._new(site.driver.disks, "data", 10)
+        site.done(RegisterVolumesV4((wanted("tmp", namespace=namespace, external_id="data"),)))
+    backup = site.backup()
+    site.ask(DeleteVolume(namespace, "tmp"))
+    site.create("prod", name="data")
+    site.write("prod's", "prod")
+    site.done(AdoptLevel(10))
+    site.back_to(backup)
+    assert (site.state.volume(namespace, "tmp"), site.kept()) == (None, [("prod", "dropped")])
+    site.done(RestoreVolume("default", "prod"))
+    assert site.read("prod") == "prod's"

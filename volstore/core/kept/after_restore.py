@@ -18,6 +18,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.belongings import remove_volume
+from volstore.core.history.changes import DELETED
 from volstore.core.history.recorder import Recorder
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import DROPPED, Deletion, KeptVolume, remember
@@ -70,8 +71,11 @@ def _new_deletions(known: Table[DiskKey, Deletion], of_backup: Table[DiskKey, De
 def _drop_deleted(before: State, after: State, *, knows_all: bool) -> set[DiskKey]:
     """Returns the backup's disks that are gone. Another disk may have such an ID by now."""
     deleted = _new_deletions(before.deletions.disks, after.deletions.disks)
+    deleted |= {_disk(volume) for volume in after.oldest_volumes() if _history_says_deleted(before, volume)}
     for key, disk in list(after.lifecycle.disks.rows.items()):
-        if key in deleted or (knows_all and key not in before.lifecycle.disks.rows):
+        present = before.lifecycle.disks.get(key)
+        # A disk never changes its namespace, so one of another namespace is a later disk with the same ID.
+        if key in deleted or (knows_all and (present is None or present.namespace != disk.namespace)):
             deleted.add(key)
             after.lifecycle.remove_disk(disk)
     deleted_snapshots = _new_deletions(before.deletions.snapshots, after.deletions.snapshots)
@@ -80,6 +84,20 @@ def _drop_deleted(before: State, after: State, *, knows_all: bool) -> set[DiskKe
         if key in deleted_snapshots or (knows_all and before.lifecycle.snapshot(*key) is None):
             after.lifecycle.remove_snapshot(snapshot, after.index)
     return deleted
+
+
+def _history_says_deleted(before: State, volume: Volume) -> bool:
+    """Whether this very volume was deleted with its disk. Release 0.2.0 noted that nowhere else."""
+    key: Key = volume.namespace, volume.id
+    if (present := before.volume(*key)) is not None and _is_same_volume(volume, present):
+        return False
+    deleted = (change.row for change in before.recorder.table.changes(key) if change.gone and change.cause == DELETED)
+    return any(row is not None and _is_same_volume(volume, row) and _disk(row) == _disk(volume) for row in deleted)
+
+
+def _is_same_volume(volume: Volume, other: Volume) -> bool:
+    """Whether two rows of one name stem from the same register or create."""
+    return (volume.create_index, dates(volume)[0]) == (other.create_index, dates(other)[0])
 
 
 def _merge_kept(before: State, after: State, deleted: set[DiskKey]) -> None:
@@ -131,9 +149,8 @@ def _correct(before: State, after: State, volume: Volume, *, is_deleted: bool) -
 def _was_reverted(after: State, old: Volume, present: Volume) -> bool:
     """Only a revert gives a volume another disk without a new registration. If the backup knows that disk, the backup
     is the later of the two."""
-    is_same_volume = (old.create_index, dates(old)[0]) == (present.create_index, dates(present)[0])
     is_known = lives.born(after, *_disk(present)) or _disk(present) in after.deletions.disks.rows
-    return is_same_volume and _disk(present) != _disk(old) and not is_known
+    return _is_same_volume(old, present) and _disk(present) != _disk(old) and not is_known
 
 
 def _is_anothers(before: State, after: State, volume: Volume, kept: list[KeptVolume]) -> bool:
