@@ -17,6 +17,7 @@ from volstore.core.commands import quota_refusal
 from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import DeleteKept
 from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.clean_ups import MOST_LEAKED_SNAPSHOTS
 from volstore.core.lifecycle.requests import (
     CancelVolumeOperation,
     CreateVolumes,
@@ -234,6 +235,20 @@ def test_a_schedule_whose_snapshots_fail_shows_that_prunes_nothing_and_lets_the_
             fleet.done(fleet.call(operation)) if operation.id == delete else fleet.fail(operation.id, "INTERNAL")
         fleet.pass_(10)
     assert fleet.operation(delete).state == "done"
+
+
+def test_a_schedule_that_fails_for_ever_lists_only_its_latest_leaks():
+    fleet = Fleet()
+    fleet.create()
+    fleet.done(SetFacts("default", "v", {"snapshot_parameters": "bucket=b"}))  # no clean-up deletes in such a place
+    fleet.done(SetSchedule("default", "v", Schedule(10 * SECOND, 10 * SECOND)))
+    for _ in range(30):
+        fleet.done(RunSchedules())
+        (latest,) = fleet.assigned()
+        fleet.fail(latest.id, "INTERNAL")
+        fleet.pass_(10)
+    assert len(fleet.state.lifecycle.leaked()) == MOST_LEAKED_SNAPSHOTS
+    assert "more such snapshots" in fleet.operation(latest.id).error
 
 
 def test_schedules_leave_calls_to_those_who_wait():

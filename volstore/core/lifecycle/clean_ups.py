@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from volstore.core.lifecycle import lives, names, operations
 from volstore.core.lifecycle.rows import (
+    CANCELLED,
     CLEAN_UP,
     CREATE_VOLUME,
     CUT_SNAPSHOT,
@@ -29,6 +30,8 @@ from volstore.core.lifecycle.rows import (
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 
+MOST_LEAKED_SNAPSHOTS = 10
+"""So many are listed for one volume. A schedule that keeps failing may leak one every five minutes, for ever."""
 _FIRST_PAUSE = 5 * SECOND
 _ABSENT = ("INVALID_ARGUMENT", "OUT_OF_RANGE", "NOT_FOUND", "RESOURCE_EXHAUSTED")
 """A driver that had the thing would have answered with it instead."""
@@ -122,8 +125,21 @@ def leak(state: State, one: VolumeOperation, why: str) -> None:
     id = one.snapshot_id if one.of_snapshot else one.external_id
     what = f"a {'snapshot' if one.of_snapshot else 'disk'} named {quoted(one.csi_name)}"
     text = f"plugin {one.plugin_id} may have {what}{f' with the ID {quoted(id)}' if id else ''} that nothing lists"
+    if one.of_snapshot and lives.in_force(state) and _dismiss_oldest(state, one):
+        text += ", and more such snapshots of this volume than are shown"
     operations.end(state, one, LEAKED, Refusal(409, f"{text}: {why}"))
     _resume(state, one)
+
+
+def _dismiss_oldest(state: State, newest: VolumeOperation) -> bool:
+    """Make room for one more leaked snapshot of a volume. Returns whether another had to go."""
+    of_volume = state.lifecycle.about(newest.namespace, newest.volume_id)
+    leaks = [other for other in of_volume if other.state == LEAKED and other.of_snapshot]
+    if len(leaks) < MOST_LEAKED_SNAPSHOTS:
+        return False
+    oldest = min(leaks, key=lambda other: (other.create_index, other.id))
+    operations.end(state, oldest, CANCELLED, Refusal(oldest.status, oldest.error))
+    return True
 
 
 def _end_round(state: State, one: VolumeOperation) -> None:
