@@ -65,8 +65,10 @@ class SyncClient:
     def watch_all(self, kind: type[Kind], **filters: str) -> Iterator[list[Kind]]:
         return _each(self._client.watch_all(kind, **filters))
 
-    def register(self, *volumes: Mapping[str, Any], namespace: str = "", create_only: bool = False) -> None:
-        result_of(self._client.register(*volumes, namespace=namespace, create_only=create_only))
+    def register(
+        self, *volumes: Mapping[str, Any], namespace: str = "", create_only: bool = False, strict: bool = False
+    ) -> None:
+        result_of(self._client.register(*volumes, namespace=namespace, create_only=create_only, strict=strict))
 
     def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "") -> None:
         result_of(self._client.deregister(volume_id, force=force, namespace=namespace))

@@ -132,16 +132,18 @@ class Client:
                 last = rows
                 yield list(rows.values())
 
-    async def register(self, *volumes: Mapping[str, Any], namespace: str = "", create_only: bool = False) -> None:
+    async def register(
+        self, *volumes: Mapping[str, Any], namespace: str = "", create_only: bool = False, strict: bool = False
+    ) -> None:
         """Register volumes or change them, all or none. Their fields are the API's: `{"ID": "db1", …}`.
 
-        `create_only`: change none, and raise HttpError 412 if one exists.
+        `create_only`: change none, and raise HttpError 412 if one exists. `strict`: wait for the plugin, and raise
+        HttpError if it objects to a volume or doesn't grow its disk.
         """
         if volumes:
             path = f"/v1/volume/csi/{segment(volumes[0]['ID'])}"  # it names one, the body all
-            await self.ask(
-                "PUT", path, _within(namespace), {"Volumes": volumes}, headers=CREATE_ONLY if create_only else None
-            )
+            parameters = {**_within(namespace), "strict": "true" * strict}
+            await self.ask("PUT", path, parameters, {"Volumes": volumes}, headers=CREATE_ONLY if create_only else None)
 
     async def deregister(self, volume_id: str, *, force: bool = False, namespace: str = "") -> None:
         """`force`: even if it is claimed, by allocations that have ended or are gone."""

@@ -81,7 +81,7 @@ def apply(state: State, stamped: Stamped) -> Outcome:
     if state.level < LEVEL and (level := level_of(command)) > state.level:
         was_in_force, state.level = lives.in_force(state), level
         if lives.in_force(state) and not was_in_force:
-            keeping.keep_orphans(state)
+            keeping.take_in_older_disks(state)
     state.recorder.begin(stamped.caller, declared.cause)
     state.outcomes.forget_expired(state.log_time)
     state.upload.forget_expired(state.log_time)

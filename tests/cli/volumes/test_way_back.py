@@ -10,6 +10,8 @@ from volstore.client import HttpError, KeptVolume, SyncClient
 
 __all__ = ["quiet_log"]
 
+WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}
+
 
 async def history(cluster):
     return [change["Summary"] for change in (await cluster.admin("GET", "/v1/volume/csi/db/history"))[1]]
@@ -52,6 +54,28 @@ async def test_a_revert_is_in_the_history(run, cluster):
     await run("revert db monday")
     assert (await history(cluster))[-1] == 'updated: external_id "pid-1" → "pid-3" (it was reverted to a snapshot)'
     assert (cluster.driver.disks["pid-3"].data, "reverted" in await run("bin list")) == ("monday's", True)
+
+
+@pytest.mark.parametrize(("kind", "is_detached"), [("freenas-nfs", True), ("zfs-generic-iscsi", True), ("", False)])
+async def test_a_revert_on_zfs_makes_no_clone_of_the_disk_that_goes_to_the_bin(cluster, kind, is_detached):
+    def revert():
+        client = SyncClient()
+        client.put_class({"Name": "nas", "PluginID": "p", "Parameters": {"provisioner_driver": kind}})
+        client.create({"ID": "db", "Class": "nas"})  # the model driver answers with the parameters as the context
+        client.create_snapshot("db", "monday")
+        client.revert("db", "monday")
+
+    await asyncio.to_thread(revert)
+    assert cluster.api.registry.state.volume("default", "db").parameters == {"provisioner_driver": kind}
+    _, request = cluster.driver.calls[-1]
+    assert ("detachedVolumesFromSnapshots" in request["parameters"]) == is_detached
+
+
+async def test_the_python_client_registers_strictly(cluster):
+    volume = {"ID": "db", "PluginID": "p", "ExternalID": "nowhere", **WRITABLE}
+    with pytest.raises(HttpError, match="could not be found"):
+        await asyncio.to_thread(SyncClient().register, volume, strict=True)
+    await asyncio.to_thread(SyncClient().register, volume)
 
 
 async def test_snapshots_of_an_unknown_plugin_need_a_word(run, cluster):

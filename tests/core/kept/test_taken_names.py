@@ -95,6 +95,29 @@ def test_disks_that_release_0_2_left_behind_are_kept_from_the_upgrade_on():
     assert site.read() == "rows"
 
 
+def test_of_the_disks_that_release_0_2_left_under_one_name_the_last_comes_back():
+    site = Site(level=9)
+    for number in range(1, 11):  # "id-10" sorts before "id-9"
+        site.made(f"life {number}", class_name="plain")
+        site.done(DeregisterVolume(*DB))
+    site.done(AdoptLevel(10))
+    site.done(RestoreVolume(*DB))
+    assert site.read() == "life 10"
+
+
+def test_a_file_that_gets_another_disk_than_the_kept_one_is_refused():
+    site = Site()
+    site.create("db", parameters={"share": "/old"})
+    site.write("rows")
+    site.done(DeregisterVolume(*DB))
+    site.driver.disks["id-1"].name = "on the old share"
+    id = site.begun(CreateVolumes((wanted("db", parameters={"share": "/new"}),)))
+    site.work()
+    assert (site.state.volume(*DB), "volume restore" in site.operation(id).error) == (None, True)
+    site.done(RestoreVolume(*DB))
+    assert site.read() == "rows"
+
+
 def test_a_registry_without_node_agents_keeps_nothing():
     machine = Machine()
     machine.done(AdoptLevel(10))

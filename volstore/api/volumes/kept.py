@@ -26,7 +26,7 @@ from volstore.api.lifecycle.volumes import (
 )
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.restoring import EXTERNAL_ID
-from volstore.api.volumes.snapshot_survival import snapshots_survive
+from volstore.api.volumes.snapshot_survival import independent_copy_parameters, snapshots_survive
 from volstore.core.acl.callers import WRITE_VOLUME
 from volstore.core.facts.protection import protects
 from volstore.core.kept import bin
@@ -168,7 +168,11 @@ async def _knowing_the_plugin(call: Call, command: RevertVolume) -> RevertVolume
     await call.barrier()
     state = call.service.registry.state
     volume = state.volume(command.namespace, command.id)
-    return replace(command, snapshots_survive=volume is not None and snapshots_survive(state, volume))
+    if volume is None:
+        return command
+    return replace(
+        command, snapshots_survive=snapshots_survive(state, volume), copy_parameters=independent_copy_parameters(volume)
+    )
 
 
 async def _revert(call: Call) -> Reply:

@@ -11,7 +11,7 @@ from volstore.core.facts.protection import advice, protection_refusal
 from volstore.core.history.changes import BROUGHT_BACK, REQUEST
 from volstore.core.kept import bin, keeping
 from volstore.core.kept.rows import KeptVolume
-from volstore.core.lifecycle import creating, deleting, guards, lives, operations, placement, snapshots
+from volstore.core.lifecycle import creating, deleting, guards, lives, operations, parameters, placement, snapshots
 from volstore.core.lifecycle.requests import DeleteVolume, delete_volume, may_write
 from volstore.core.lifecycle.rights import may_change_disk
 from volstore.core.lifecycle.rows import SECOND, Root, full_operation
@@ -232,12 +232,14 @@ Declaration(
 
 class RevertVolume(Command, frozen=True, tag="revert-volume"):
     """Begin to give a volume a copy of one of its snapshots as its disk (reverting.py), or join that. `snapshot`: a
-    name or the plugin's ID. `snapshots_survive`: the former disk may be destroyed although it has snapshots."""
+    name or the plugin's ID. `snapshots_survive`: the former disk may be destroyed although it has snapshots.
+    `copy_parameters` go to the plugin with the volume's own, for this copy alone."""
 
     namespace: str
     id: str
     snapshot: str
     snapshots_survive: bool = False
+    copy_parameters: dict[str, str] = field(default_factory=dict)
 
 
 def _snapshot_id(state: State, volume: Volume, wanted: str) -> str | Refusal:
@@ -267,9 +269,10 @@ def _revert(state: State, command: RevertVolume) -> Refusal | None:
         refusal := protection_refusal(state, volume)
         or guards.use_refusal(state, volume)
         or deleting.use_refusal(state, volume)
+        or parameters.revert_refusal(volume)
     ):
         return refusal
-    plan = creating.planned(state, _copy_of(state, volume, snapshot_id), "", (), "")
+    plan = creating.planned(state, _copy_of(state, volume, snapshot_id, command.copy_parameters), "", (), "")
     if isinstance(plan, Refusal):
         return plan
     needs = placement.abilities(plan)
@@ -291,7 +294,7 @@ def _revert(state: State, command: RevertVolume) -> Refusal | None:
     return Refusal(200, id)
 
 
-def _copy_of(state: State, volume: Volume, snapshot_id: str) -> Volume:
+def _copy_of(state: State, volume: Volume, snapshot_id: str, copy_parameters: dict[str, str]) -> Volume:
     """The definition of the new disk. It is as large as the volume is now, as volumes never shrink."""
     size = max(lives.known_size(state, volume), volume.requested_capacity_min)
     return Volume(
@@ -301,7 +304,7 @@ def _copy_of(state: State, volume: Volume, snapshot_id: str) -> Volume:
         plugin_id=volume.plugin_id,
         mount_options=volume.mount_options,
         secrets=volume.secrets,
-        parameters=volume.parameters,
+        parameters=volume.parameters | copy_parameters,
         requested_capabilities=modes_and_capabilities(volume)[2],
         requested_capacity_min=size,
         requested_capacity_max=volume.requested_capacity_max and max(size, volume.requested_capacity_max),

@@ -10,7 +10,7 @@ from volstore.common.volume_facts import PROTECTED
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.values import own_facts, set_facts
 from volstore.core.kept.rows import DEREGISTERED, KeptVolume
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle import lives, parameters, placement
 from volstore.core.lifecycle.rows import Disk
 from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin
@@ -113,7 +113,13 @@ def in_remade_namespace(state: State, row: KeptVolume) -> bool:
     return namespace is None or 0 < row.volume.create_index < namespace.create_index
 
 
-def keep_orphans(state: State) -> None:
+def take_in_older_disks(state: State) -> None:
+    """Add what level 10 must know to the disks that an earlier level, or a backup of it, has left."""
+    _keep_orphans(state)
+    parameters.note_directories(state)
+
+
+def _keep_orphans(state: State) -> None:
     """Before level 10 a deregister left only the disk's row. Give each such disk a kept volume."""
     for disk in list(state.lifecycle.disks):
         key = disk.plugin_id, disk.external_id
@@ -136,6 +142,7 @@ def _last_known(state: State, disk: Disk) -> tuple[StatedVolume, int]:
         ):
             return without_claims(replace(change.row, secrets=secrets)), change.date
     capabilities = volume_class.capabilities if volume_class else (Capability("single-node-writer", "file-system"),)
+    at_home = placement.topology_of(state, disk.home, disk.plugin_id)
     volume = StatedVolume(
         disk.volume_id,
         namespace=disk.namespace,
@@ -149,5 +156,6 @@ def _last_known(state: State, disk: Disk) -> tuple[StatedVolume, int]:
         parameters=volume_class.parameters if volume_class else NOTHING,
         requested_capabilities=capabilities,
         requested_capacity_min=disk.asked[0],
+        topologies=(at_home,) if at_home is not None else (),
     )
     return volume, 0

@@ -88,7 +88,7 @@ class KeptVolumes(Rows[KeptVolume]):
         return self._in_order(self._by_disk.get((plugin_id, external_id), set()))
 
     def _in_order(self, ids: set[str]) -> list[KeptVolume]:
-        return sorted((self.rows[id] for id in ids), key=attrgetter("create_index", "id"))
+        return sorted((self.rows[id] for id in ids), key=attrgetter("create_index", "date", "id"))
 
     def failing(self) -> list[KeptVolume]:
         return [row for row in (self.rows[id] for _, id in self._due) if row.is_failing]

@@ -37,6 +37,15 @@ def create_refusal(state: State, create: VolumeOperation, *, at_first_use: bool,
     return kept_refusal(state, row)
 
 
+def answer_refusal(state: State, create: VolumeOperation, external_id: str) -> Refusal | None:
+    """The refusal of a create that was to take a kept disk back, if the driver has answered with another disk. It does
+    so if the file's parameters have changed, such as the share."""
+    if create.copies or create.csi_name != create.name:
+        return None
+    row = kept_under(state, create.namespace, create.volume_id)
+    return kept_refusal(state, row) if row is not None and row.disk != (create.plugin_id, external_id) else None
+
+
 def kept_refusal(state: State, row: KeptVolume) -> Refusal:
     """The word "validation" keeps Terraform from repeating the request for minutes."""
     volume = row.volume

@@ -305,7 +305,7 @@ def succeeded(state: State, one: VolumeOperation, result: CallResult) -> None:
             operations.end(state, one, FAILED, Refusal(400, text))
         else:
             clean_ups.leak(state, replace(one, external_id=result.id), f"{text}; it may be older, so it isn't deleted")
-    elif refusal := reverting.late_refusal(state, one):
+    elif refusal := reverting.late_refusal(state, one) or taken_names.answer_refusal(state, one, result.id):
         clean_ups.abandon(state, one, FAILED, refusal, result.id)
     else:
         _register(state, one, given, result, disk)
@@ -368,7 +368,8 @@ def _with_life(state: State, plan: VolumeOperation, made: Disk, kept: Disk | Non
     size = result.size or made.asked[0]
     is_known = result.size or not (create.copies or names.why_maybe_older(create))
     disk = lives.begun(state, made, kept, size if is_known else 0)
-    directory = create.directory or (parameters.directory_of_name(create) if create.csi_name == create.name else "")
+    chosen = create.directory if plan is create else parameters.unfilled_directory(parameters.given_to(plan))
+    directory = chosen or (parameters.directory_of_name(create) if create.csi_name == create.name else "")
     disk = replace(disk, directory=directory or disk.directory, home=made.home or disk.home)
     if create.must_grow or 0 < create.source_size < size:  # a copied file system keeps its size
         disk = replace(disk, expand_to=size)

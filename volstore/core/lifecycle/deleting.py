@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from volstore.common.text import command_line
 from volstore.core.attachments import claiming
 from volstore.core.backups.restored import silence, silent_host, unchecked
 from volstore.core.belongings import remove_volume
@@ -11,7 +12,7 @@ from volstore.core.claims.holders import holders
 from volstore.core.history.changes import DELETED
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import Deletion, remember
-from volstore.core.lifecycle import clean_ups, lives, operations, parameters, placement, snapshots
+from volstore.core.lifecycle import clean_ups, lives, names, operations, parameters, placement, snapshots
 from volstore.core.lifecycle.rows import (
     CLEAN_UP,
     CREATE,
@@ -23,7 +24,7 @@ from volstore.core.lifecycle.rows import (
     VolumeOperation,
 )
 from volstore.core.nodes.executors import CREATE_DELETE
-from volstore.core.rules import Refusal
+from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.rows import TopologyRequest, Volume
@@ -71,6 +72,22 @@ def use_refusal(state: State, volume: Volume) -> Refusal | None:
     return None
 
 
+def _directory_refusal(state: State, volume: Volume) -> Refusal | None:
+    """The driver would erase the disk's directory with all that release 0.2.0 has put there."""
+    if (other := parameters.sharing_directory(state, volume)) is not None:
+        which = f"volume {other.id}" if other.namespace == volume.namespace else "a volume of another namespace"
+        return Refusal(409, f"volume in use: {volume.id}: {which} lies in the same directory: deregister it instead")
+    disk = state.lifecycle.disk_of(volume)
+    if disk is None or names.provider_of(state, volume) not in names.ONE_DIRECTORY:
+        return None
+    if not state.lifecycle.has_csi_name(disk.plugin_id, disk.csi_name):
+        return None
+    text = f"plugin {disk.plugin_id} keeps snapshot {quoted(disk.csi_name)} in the directory of volume {volume.id}"
+    forget = command_line("volume snapshot forget", disk.csi_name)
+    remedy = f"create a volume from the snapshot if you need it, then run {forget}"
+    return Refusal(409, f"validation: {text}, and would delete both: {remedy}")
+
+
 def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> str | Refusal:
     """Queue the delete, or join the running one. `secrets` override the volume's. `home` as in DeleteVolume."""
     lifecycle, disk = state.lifecycle, state.lifecycle.disk_of(volume)
@@ -87,9 +104,8 @@ def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> s
         return one.id
     for one in lifecycle.cloning(volume.plugin_id, volume.external_id):
         return Refusal(409, f"volume in use: {volume.id}: operation {one.id} clones it")
-    if lives.in_force(state) and (other := parameters.sharing_directory(state, volume)) is not None:
-        which = f"volume {other.id}" if other.namespace == volume.namespace else "a volume of another namespace"
-        return Refusal(409, f"volume in use: {volume.id}: {which} lies in the same directory: deregister it instead")
+    if lives.in_force(state) and (in_the_way := _directory_refusal(state, volume)):
+        return in_the_way
     refusal = placement.plugin_refusal(
         state,
         volume.plugin_id,

@@ -13,6 +13,7 @@ from hashlib import blake2b
 from volstore.core.lifecycle import lives, parameters
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
 
 LONGEST = 128
 """The bytes that CSI allows a name."""
@@ -41,6 +42,13 @@ def generated(state: State, operation: VolumeOperation) -> str:
         digits = blake2b(seed, digest_size=16).hexdigest()
         return f"pvc-{digits[:8]}-{digits[8:12]}-{digits[12:16]}-{digits[16:20]}-{digits[20:]}"
     return "-".join(filter(None, (_SNAPSHOT if operation.of_snapshot else _DISK, stem[:_STEM].strip("-"), suffix)))
+
+
+def provider_of(state: State, volume: Volume) -> str:
+    """The driver that gets the volume's calls. The volume's own row has that of its register, or none if the row
+    was pieced together from a disk."""
+    plugin = state.plugin_row(volume.plugin_id)
+    return (plugin.provider if plugin is not None else "") or volume.provider
 
 
 def suits_drivers(name: str) -> bool:

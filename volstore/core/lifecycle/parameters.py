@@ -11,8 +11,10 @@ import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from volstore.core.lifecycle import lives
-from volstore.core.lifecycle.rows import Disk, FullOperation, VolumeOperation
+from volstore.core.lifecycle.rows import Disk, FullDisk, FullOperation, VolumeOperation
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
@@ -28,9 +30,10 @@ class _Placeholder(NamedTuple):
 
 _PREFIX = "csi.storage.k8s.io/"
 _DRIVERS_NAME = _Placeholder(("${pv.metadata.name}", "${.PV.name}", ".PVName"), _PREFIX + "pv/name", "csi_name")
+_VOLUMES_ID = _Placeholder(("${pvc.metadata.name}", "${.PVC.name}", ".PVCName"), _PREFIX + "pvc/name", "volume_id")
 _OF_DISKS = (
     _DRIVERS_NAME,
-    _Placeholder(("${pvc.metadata.name}", "${.PVC.name}", ".PVCName"), _PREFIX + "pvc/name", "volume_id"),
+    _VOLUMES_ID,
     _Placeholder(
         ("${pvc.metadata.namespace}", "${.PVC.namespace}", ".PVCNamespace"), _PREFIX + "pvc/namespace", "namespace"
     ),
@@ -41,8 +44,12 @@ _OF_SNAPSHOTS = (
     _Placeholder((".VolumeSnapshotNamespace",), _PREFIX + "volumesnapshot/namespace", "namespace"),
 )
 _ANY_PLACEHOLDER = re.compile(r"\$\{[^}]*\}")
-_CHOOSES_A_PLACE = re.compile("dir|path|folder|bucket|sharename|containername", re.IGNORECASE).search
-"""Drivers name such parameters as they like. A false match only makes a clean-up report what it would have deleted."""
+_CHOOSES_A_PLACE = re.compile(
+    "dir|path|folder|bucket|(share|container)name|(vol|volume)[-_]?name$|name[-_]?(template|pattern)|subvolume$",
+    re.IGNORECASE,
+).search
+"""Drivers name such parameters as they like. A false match destroys nothing: a clean-up reports what it would have
+deleted, and a revert is refused."""
 _THE_DIRECTORY = ("subdir", "sub-dir")
 """These name the disk's own directory, and no parent of it."""
 _THE_SHARE = ("server", "share", "source")
@@ -80,9 +87,24 @@ def choosing_the_place(parameters: Mapping[str, str]) -> str:
     return next((key for key in chosen if not _has_the_drivers_name(parameters, parameters[key])), "")
 
 
+def _directory_keys(parameters: Mapping[str, str]) -> list[str]:
+    """The parameters that name the disk's own directory. A place with the volume's ID in it can be no other."""
+    return [
+        key
+        for key, value in sorted(parameters.items())
+        if value and (key.lower() in _THE_DIRECTORY or (_CHOOSES_A_PLACE(key) and _has_the_volumes_id(value)))
+    ]
+
+
+def _has_the_volumes_id(value: str) -> bool:
+    return any(text in value.replace(".PVCNamespace", "") for text in _VOLUMES_ID.spellings)
+
+
 def _directory_key(parameters: Mapping[str, str]) -> str:
-    keys = (key for key, value in parameters.items() if value and key.lower() in _THE_DIRECTORY)
-    return next((key for key in keys if not _has_the_drivers_name(parameters, parameters[key])), "")
+    """The key of the parameter that gives the disk a directory which another disk could get too; "" if none does."""
+    return next(
+        (key for key in _directory_keys(parameters) if not _has_the_drivers_name(parameters, parameters[key])), ""
+    )
 
 
 def _filled(operation: VolumeOperation, value: str) -> str:
@@ -102,9 +124,29 @@ def directory_of(create: FullOperation) -> str:
 
 def directory_of_name(create: VolumeOperation) -> str:
     """The same for a disk that gets its plain name: on a share, that name is its directory. "" if it is on none."""
-    keys = {key.lower() for key, value in given_to(create).items() if value}
+    return _named_on_a_share(given_to(create), create.name)
+
+
+def _named_on_a_share(parameters: Mapping[str, str], name: str) -> str:
+    keys = {key.lower() for key, value in parameters.items() if value}
     is_on_a_share = not keys.isdisjoint(_THE_SHARE) and keys.isdisjoint(_THE_DIRECTORY)
-    return _on_the_share(given_to(create), create.name) if is_on_a_share else ""
+    return _on_the_share(parameters, name) if is_on_a_share else ""
+
+
+def unfilled_directory(parameters: Mapping[str, str]) -> str:
+    """The directory that these parameters chose for a create from before level 10, which filled no placeholder."""
+    return next((_on_the_share(parameters, parameters[key]) for key in _directory_keys(parameters)), "")
+
+
+def note_directories(state: State) -> None:
+    """Write down where the disks from before level 10 lie, so that no create or delete reaches into their
+    directories."""
+    for disk in list(state.lifecycle.disks):
+        if isinstance(disk, FullDisk) or not disk.csi_name or (volume := _volume_on(state, disk)) is None:
+            continue
+        by_name = _named_on_a_share(volume.parameters, disk.csi_name) if disk.csi_name == volume.name else ""
+        if directory := unfilled_directory(volume.parameters) or by_name:
+            state.lifecycle.put_disk(replace(lives.pin(state, volume), directory=directory))
 
 
 def _on_the_share(parameters: Mapping[str, str], directory: str) -> str:
@@ -122,7 +164,7 @@ def refusal(state: State, create: FullOperation) -> Refusal | None:
             known = ", ".join(placeholder.spellings[0] for placeholder in _OF_DISKS)
             text = f"parameter {short(key)} has the placeholder {short(unknown[0])}, and volstore fills only {known}"
             return Refusal(400, f"validation: {text}")
-        if any(text in value for text in _OF_DISKS[1].spellings) and not _ONE_STEP(create.volume_id):
+        if _has_the_volumes_id(value) and not _ONE_STEP(create.volume_id):
             text = f"parameter {short(key)} makes a directory of the volume's ID, and {quoted(create.volume_id)} can't"
             return Refusal(400, f"validation: {text} name one: use letters, digits, - _ and .")
     if not (other := _neighbour(state, create)):
@@ -141,8 +183,6 @@ def _neighbour(state: State, create: FullOperation) -> str:
         return ""
     lifecycle, key = state.lifecycle, (create.namespace, create.volume_id)
     disks = lifecycle.disks_around(create.plugin_id, create.directory)
-    if create.class_name and not _asked_for(create):  # rows from before level 10 don't have their directory
-        disks += [disk for disk in lifecycle.disks_of_class(create.class_name) if _has_the_same(state, disk, create)]
     creates = lifecycle.creates_around(create.plugin_id, create.directory)
     others: list[Disk | VolumeOperation] = [
         *(disk for disk in disks if not _takes_back(state, create, disk)),
@@ -159,11 +199,6 @@ def _volume_on(state: State, disk: Disk) -> Volume | None:
     return state.first_on_disk(disk.plugin_id, disk.external_id) or (kept[-1].volume if kept else None)
 
 
-def _has_the_same(state: State, disk: Disk, create: FullOperation) -> bool:
-    volume = _volume_on(state, disk)
-    return volume is not None and volume.parameters == given_to(create)
-
-
 def _takes_back(state: State, create: FullOperation, disk: Disk) -> bool:
     is_its_own = (disk.namespace, disk.csi_name) == (create.namespace, create.name) and not create.copies
     is_in_bin = any(row.in_bin for row in state.kept.on_disk(disk.plugin_id, disk.external_id))
@@ -171,24 +206,24 @@ def _takes_back(state: State, create: FullOperation, disk: Disk) -> bool:
 
 
 def sharing_directory(state: State, volume: Volume) -> Volume | None:
-    """Another volume of the class that release 0.2.0 put into the same directory, since it filled no placeholder."""
-    disk, chosen = (
-        state.lifecycle.disk_of(volume),
-        (value for key, value in volume.parameters.items() if key.lower() in _THE_DIRECTORY),
-    )
-    if disk is None or not any(chosen) or not _is_from_level_9(state, disk):
+    """Another volume whose files lie in the volume's directory, or below it. Release 0.2.0 made such disks."""
+    disk = state.lifecycle.disk_of(volume)
+    if not isinstance(disk, FullDisk) or not disk.directory:
         return None
-    for other in state.lifecycle.disks_of_class(disk.class_name):
-        neighbour = _volume_on(state, other)
-        if (
-            other is not disk
-            and neighbour
-            and neighbour.parameters == volume.parameters
-            and _is_from_level_9(state, other)
-        ):
+    for other in state.lifecycle.disks_around(disk.plugin_id, disk.directory):
+        is_inside = isinstance(other, FullDisk) and f"{other.directory}/".startswith(f"{disk.directory}/")
+        if is_inside and other.external_id != disk.external_id and (neighbour := _volume_on(state, other)):
             return neighbour
     return None
 
 
-def _is_from_level_9(state: State, disk: Disk) -> bool:
-    return lives.born(state, disk.plugin_id, disk.external_id) == lives.LONG_AGO
+def revert_refusal(volume: Volume) -> Refusal | None:
+    """A revert needs a second disk beside the first. In the first one's place, the copy would overwrite the present
+    data, and the bin would later erase the reverted volume with its former disk."""
+    if not (key := choosing_the_place(volume.parameters)):
+        return None
+    return Refusal(
+        409,
+        f"validation: volume {volume.id} can't be reverted: its parameter {short(key)} may put the new disk into the "
+        "place of the present one; create another volume from the snapshot instead",
+    )

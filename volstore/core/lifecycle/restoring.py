@@ -45,7 +45,7 @@ def keep(before: State, after: State, *, knows_all: bool) -> None:
             _stop(after, one, why, may_have_run=one.state == ASSIGNED)
     _forget_questions(after)
     if in_force:
-        keeping.keep_orphans(after)
+        keeping.take_in_older_disks(after)
 
 
 def stop_all(state: State) -> None:
