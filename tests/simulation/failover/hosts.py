@@ -34,6 +34,7 @@ from volstore.node.plugins.fence_programs import FAILED, OFF, ON, STATUS, Found
 from volstore.node.registry import Refused
 from volstore.node.work import RegistryUnavailable, Work
 from volstore.server.leader.duties import hear
+from volstore.server.leader.quorum import ANSWERS_WITHIN
 
 WORKS, FAILS, HANGS, LATE, IDLE = "works", "fails", "hangs", "answers late", "does nothing"
 """A fence device's moods. IDLE: `off` succeeds without an effect."""
@@ -55,6 +56,8 @@ class Host:
         self.agent = self.server = None
         self.troubled_at = 0.0
         """When it last had a fault of its own."""
+        self.missed_at = 0.0
+        """When the leader can first notice that a fence device has switched its server off."""
 
     @property
     def boot_id(self):
@@ -146,6 +149,8 @@ class Programs:
             return Found(FAILED, "no answer")
         already = action == OFF and host.suspended
         if action == OFF and mood != IDLE and not already:
+            if host.server is not None and host.server.answers:
+                host.missed_at = world.now + ANSWERS_WITHIN
             world.switch_off(host, world.random.uniform(0, seconds) if mood == HANGS else 0.1, outlet)
         if action == ON:
             host.suspend(False) if host.suspended else host.power_on(boot_seconds=3)

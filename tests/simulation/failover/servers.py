@@ -68,7 +68,7 @@ class Server:
                 name=f"server-{host.name}",
                 voter=True,
                 machine=frozenset({host.boot_id}),
-                answers=host.server is not None and host.server.answers,
+                answers=(host.server is not None and host.server.answers) or self.world.now < host.missed_at,
             )
             for host in self.world.members
         ]

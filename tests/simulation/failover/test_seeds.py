@@ -176,6 +176,50 @@ def test_no_fence_takes_the_quorum_not_even_on_request():
         assert (fenced(world), world.state.failover.notes_of("h1").quorum_brake) == (["h1"], "")
 
 
+@pytest.mark.parametrize("on_request", [False, True])
+def test_a_server_that_was_just_switched_off_does_not_count_for_the_next_fence(on_request):
+    with story(hosts=7) as world:
+        for host in world.members:
+            if host is world.leader.host:
+                continue
+            if on_request:
+                assert world.operator(RequestPowerOff(host.name))
+            else:
+                host.stop_agent()
+        world.pass_(60)
+        assert (len(fenced(world)), sum(host.powered for host in world.members)) == (1, 2)
+
+
+@pytest.mark.parametrize("servers", [1, 3])
+def test_a_host_gets_time_to_boot_after_the_site_was_shut_down_in_order(servers):
+    """The last host to shut down finds no quorum, so it keeps its volumes and can't say that it shuts down."""
+    with story(hosts=3 if servers == 3 else 4, servers=servers) as world:
+        last, others = world.hosts["h1"], [host for name, host in world.hosts.items() if name != "h1"]
+        for host in others:
+            host.stop_agent()
+            assert world.operator(ReportAgent(host.name, "shut-down"))
+        for host in world.hosts.values():
+            host.power_off()
+        world.pass_(60)
+        for host in others:
+            host.power_on()
+        last.power_on(200)
+        world.pass_(230)
+        assert (len(world.state.failover.fences), last.boots) == (0, 2)
+
+
+def test_a_second_cold_start_gives_the_time_to_boot_again():
+    with story(hosts=4, servers=1) as world:
+        for seconds, others_boot in ((400, 10_000), (150, 1)):
+            for name in ("h1", "h2", "h3"):
+                world.hosts[name].power_off()
+            world.pass_(20)
+            for name, boot_seconds in (("h1", 10_000), ("h2", others_boot), ("h3", 1)):
+                world.hosts[name].power_on(boot_seconds)
+            world.pass_(seconds)
+        assert not world.state.failover.fences
+
+
 @pytest.mark.parametrize(("boot_seconds", "is_fenced"), [(200, False), (10_000, True)])
 def test_after_a_cold_start_a_host_gets_time_to_boot_whoever_leads(boot_seconds, is_fenced):
     with story() as world:

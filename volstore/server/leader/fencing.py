@@ -20,7 +20,7 @@ from volstore.core.nodes.rows import Node
 from volstore.core.state import State
 from volstore.http.server.registry import ServerView
 from volstore.server.leader.heartbeats import FINDING_A_LEADER, Heartbeats
-from volstore.server.leader.quorum import quorum_brake
+from volstore.server.leader.quorum import RecentAttempts, quorum_brake
 from volstore.server.leader.witness import ColdStarts, WrongDevices
 
 CHECKERS = 2
@@ -36,6 +36,8 @@ class FencePlanner:
         self._heartbeats = heartbeats
         self._servers = servers
         self._wrong_devices, self._cold_starts = WrongDevices(heartbeats), ColdStarts(heartbeats)
+        self._recent_attempts = RecentAttempts()
+        self._switched: list[str] = []
         self._calm_at = 0.0
         """When an outage of many hosts counts as over, by the heartbeats' clock."""
         self._checkers_fit = 0
@@ -46,6 +48,7 @@ class FencePlanner:
         if not (state.failover.devices or state.failover.fences or state.failover.notes):
             return None
         self.look_for_outage(state)
+        self._switched = self._recent_attempts.nodes(state, self._heartbeats.now())
         reviews = (ReviewFence(fence.id) for fence in state.failover.present() if fencing.needs_review(state, fence))
         notes = self._notes(state) if state.level >= FENCES_IN_GROUPS else ()
         return next(chain(reviews, notes, self._attempts(state, log_now), self._assignments(state)), None)
@@ -53,8 +56,11 @@ class FencePlanner:
     def look_for_outage(self, state: State) -> None:
         """When a network is back, its hosts are heard one by one. The last one must not be fenced for being last."""
         hosts = brakes.expected_hosts(state)
-        if too_many_silent(sum(map(self._heartbeats.is_overdue, hosts)), len(hosts)):
+        silent = sum(map(self._heartbeats.is_overdue, hosts))
+        if many := too_many_silent(silent, len(hosts)):
             self._calm_at = self._heartbeats.now() + FINDING_A_LEADER
+        # When a site was shut down in order, few hosts are expected: only those that could no longer say so.
+        if many or silent == len(hosts):
             self._cold_starts.note_outage(state)
 
     def _notes(self, state: State) -> Iterator[Command]:
@@ -71,7 +77,10 @@ class FencePlanner:
         host = state.attachments.host(node_id)
         if host is not None and host.boot_id != state.failover.notes_of(node_id).request_boot:
             return "the host has restarted meanwhile"
-        return fencing.request_obstacle(state, node_id) or quorum_brake(state, node_id, self._servers())
+        return fencing.request_obstacle(state, node_id) or self._quorum_brake(state, node_id)
+
+    def _quorum_brake(self, state: State, node_id: str) -> str:
+        return quorum_brake(state, node_id, self._servers(), self._switched)
 
     def _attempts(self, state: State, log_now: int) -> Iterator[Command]:
         """The host that was tried longest ago comes first, so that a broken device holds up no other."""
@@ -82,7 +91,7 @@ class FencePlanner:
 
         nodes = filter(None, map(state.node, state.failover.devices.rows))
         for node in sorted((node for node in nodes if self._is_due(state, node, log_now)), key=tried):
-            why = quorum_brake(state, node.id, self._servers())
+            why = self._quorum_brake(state, node.id)
             if state.level >= FENCES_IN_GROUPS and why != state.failover.notes_of(node.id).quorum_brake:
                 yield NoteQuorumBrake(node.id, why)
             if why or (not _is_requested(state, node.id) and self._may_be_innocent(state, node.id, log_now)):

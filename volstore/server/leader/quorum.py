@@ -8,7 +8,7 @@ and a node agent each say which machine they are on, and this module compares th
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -40,17 +40,45 @@ def _marks(state: State, node_id: str) -> set[str]:
     return {node.name, host.boot_id, reported(node).attributes.get("unique.hostname", "")}
 
 
-def quorum_brake(state: State, node_id: str, servers: Iterable[ServerView]) -> str:
-    """Why the host must stay on for the servers' sake; "" if it need not."""
-    voters = [server for server in servers if server.voter]
-    answering = [server for server in voters if server.answers]
-    marks = _marks(state, node_id) & {mark for server in answering for mark in server.machine}
+def _running_on(state: State, node_id: str, servers: list[ServerView]) -> list[str]:
+    """The names of those servers that run on the node's host."""
+    marks = _marks(state, node_id) & {mark for server in servers for mark in server.machine}
     if marks:  # a mark that other nodes have too, such as the name "localhost", tells nothing about this one
         marks = marks.difference(*(_marks(state, id) for id in state.attachments.hosts.rows if id != node_id))
-    lost = [server.name for server in answering if server.machine & marks]
+    return [server.name for server in servers if server.machine & marks]
+
+
+def quorum_brake(state: State, node_id: str, servers: Iterable[ServerView], switched: Collection[str] = ()) -> str:
+    """Why the host must stay on for the servers' sake; "" if it need not. `switched`: the nodes whose hosts may just
+    have been switched off, so that their servers only seem to answer."""
+    voters = [server for server in servers if server.voter]
+    gone = {name for id in switched if id != node_id for name in _running_on(state, id, voters)}
+    answering = [server for server in voters if server.answers and server.name not in gone]
+    lost = _running_on(state, node_id, answering)
     left = len(answering) - len(lost)
     if not lost or 2 * left > len(voters):
         return ""
-    away = ", ".join(server.name for server in voters if not server.answers)
+    away = ", ".join(server.name for server in voters if server not in answering)
     advice = f"bring back {away}" if away else "run three servers on three hosts"
     return f"it runs the server {lost[0]}, without which only {left} of {len(voters)} servers would be left: {advice}"
+
+
+class RecentAttempts:
+    """Knows which hosts a fence may have switched off so recently that the leader hasn't missed their servers yet.
+    Without it, the next fence would begin at once, and count on a server that has no power."""
+
+    def __init__(self) -> None:
+        self._seen: dict[str, tuple[int, float]] = {}
+        """For each node with a fence: the index of the fence's last change, and when this leader first saw that."""
+
+    def nodes(self, state: State, now: float) -> list[str]:
+        fences, earlier = state.failover.present(), self._seen
+        self._seen = {}
+        for fence in fences:
+            index, seen_at = earlier.get(fence.node_id, (0, now))
+            self._seen[fence.node_id] = fence.modify_index, seen_at if index == fence.modify_index else now
+        return [
+            fence.node_id
+            for fence in fences
+            if fence.open_until or now <= self._seen[fence.node_id][1] + ANSWERS_WITHIN
+        ]

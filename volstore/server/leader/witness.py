@@ -63,11 +63,13 @@ class ColdStarts:
         self._heartbeats = heartbeats
         self._boots: dict[str, str] = {}
         """The boots that the hosts had when the outage began; empty if there is none."""
+        self._boots_index = 0
         self._outage_until = 0.0
 
     def note_outage(self, state: State) -> None:
         """Many hosts are silent now. A fenced host's new boot is to be expected, and says nothing about the others."""
-        if self._heartbeats.now() > self._outage_until:
+        if self._heartbeats.now() > self._outage_until or not self._boots:
+            self._boots_index = state.index
             self._boots = {
                 host.id: host.boot_id for host in state.attachments.hosts if host.boot_id and not host.fenced
             }
@@ -85,7 +87,8 @@ class ColdStarts:
         hosts = [host for host in state.attachments.hosts if host.id in self._boots and not host.fenced]
         if any(host.boot_id != self._boots[host.id] for host in hosts):
             unheard = (host.id for host in hosts if host.boot_id == self._boots[host.id] and is_overdue(host.id))
-            if late := tuple(id for id in unheard if not state.failover.notes_of(id).boot_until):
+            # The time that a host got in an earlier outage may be used up.
+            if late := tuple(id for id in unheard if state.failover.notes_of(id).awaited_index <= self._boots_index):
                 yield AwaitBoot(late)
             else:
                 self._boots = {}  # a host that falls silent from now on has failed
