@@ -44,6 +44,7 @@ CALL_SECONDS = 120.0
 """The time limit of a call, in seconds, as in Nomad and kubelet."""
 SLOT_SECONDS = 10.0
 """Seconds for which a call counts among a plugin's parallel ones. Calls that hang mustn't hold up other volumes."""
+_TAKING_AWAY = frozenset({UNBIND, HIDE, UNSTACK, UNPUBLISH, UNSTAGE, CLEAN_UP, TELL, CHECK_FREE})
 
 log = structlog.get_logger()
 
@@ -81,7 +82,7 @@ class Worker:
     ) -> tuple[Record, Outcome]:
         """Execute a step. Returns the new record, already written, and the outcome. Raises NotWritten. `on_begin` gets
         the record before the call: from then on the node must report that the call may have been made. This record is
-        on disk already, in case this is cancelled or the process dies.
+        on disk already, in case this is cancelled or the process dies; `_write_for` has the exception.
         """
         begun = self._with_disks(transitions.begin(record, step, desired, seen), step)
         if step.kind == BIND:
@@ -92,7 +93,7 @@ class Worker:
             return record, Outcome(UNKNOWN, str(refusal))  # nothing has begun, so the unmount can be taken back
         except OSError as error:
             return record, Outcome(UNKNOWN, f"{error.strerror or error}")
-        self._write(begun, record)
+        self._write_for(step, begun, record)
         on_begin(begun)
         try:
             outcome = await self._perform(step, begun, desired, plugin)
@@ -108,7 +109,7 @@ class Worker:
                 outcome = Outcome(UNKNOWN, held)
             elif step == Step(TELL) and outcome.kind != DONE:  # it takes the place of the check, and its pace
                 outcome = Outcome(UNKNOWN, f"{held}; {outcome.text}")
-        self._write(finished, finished)
+        self._write_for(step, finished, finished)
         return finished, outcome
 
     def _with_disks(self, record: Record, step: Step) -> Record:
@@ -125,6 +126,16 @@ class Worker:
             self.store.write(record)
         except OSError as error:
             raise NotWritten(otherwise, error) from error
+
+    def _write_for(self, step: Step, record: Record, otherwise: Record) -> None:
+        """A volume must be able to leave a host whose own disk is full, or its service could run nowhere. A step that
+        only takes away needs no new record: the one on disk still includes everything that may exist."""
+        try:
+            self._write(record, otherwise)
+        except NotWritten as error:
+            if step.kind not in _TAKING_AWAY:
+                raise
+            log.warning("record_not_written", plugin=record.plugin_id, volume=record.external_id, reason=str(error))
 
     async def _must_be_unused(self, step: Step, record: Record, desired: Attachment | None) -> None:
         """Raises Refused if the step would take a target from its users."""
