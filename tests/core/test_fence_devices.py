@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from tests.core.attachments.test_attachments import managed, report
 from tests.core.test_failover import answer, backup, begin, begun, fence, fleet, holder, problems, restore
 from volstore.api.failover.work import fencing_view
+from volstore.backup.differences import differences
 from volstore.common.fence_agents import targets
 from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.core.attachments.commands import FenceNodeV3
@@ -15,7 +16,7 @@ from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.commands import fall_back_of
 from volstore.core.failover import devices
 from volstore.core.failover.commands import AssignCheckers, DeleteFenceDevice, PutFenceDevice, ReportCheck
-from volstore.core.failover.device_commands import SetFenceDevice
+from volstore.core.failover.device_commands import DistrustDevice, SetFenceDevice
 from volstore.core.failover.host_commands import ReportAgent, RequestPowerOff
 from volstore.core.failover.rows import Switch
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
@@ -173,3 +174,48 @@ def test_a_fenced_node_is_not_swept(machine):
     assert any(steps(machine.state, -3600, running=False))
     machine.done(FenceNodeV3("c", True))
     assert not any(steps(machine.state, -3600, running=False))
+
+
+def test_a_restore_keeps_the_present_devices_and_brings_back_a_deleted_one(machine):
+    data = backup(machine)
+    machine.done(SetFenceDevice("a", switch(plug="2"), 1))
+    machine.done(DistrustDevice("a", machine.state.failover.devices.get("a").revision, "it hit another machine"))
+    machine.done(DeleteFenceDevice("b"))
+    register(machine, "d")
+    machine.done(SetFenceDevice("d", switch(plug="4")))
+    restore(machine, data)
+    machine = machine.restored()
+    register(machine, "d")
+    found = machine.state.failover.devices
+    assert {device.node_id: len(device.switches) for device in found} == {"a": 2, "b": 1, "d": 1}
+    assert "it hit another machine" in devices.unusable(machine.state, found.get("a"))
+
+
+def test_a_purged_node_that_a_backup_brings_back_is_fenced_before_it_registers(machine):
+    data = backup(machine)
+    machine.done(SetFenceDevice("a", switch(plug="1")))
+    machine.done(FenceNodeV3("a", True, "by hand", force=True))
+    machine.done(DeleteNode("a"))
+    restore(machine, data)
+    assert (machine.state.attachments.host("a").fenced, holder(machine)) == (True, "")
+    assert machine.state.failover.devices.get("a").program == "fence_apc"
+
+
+def test_a_further_device_does_not_end_the_distrust_of_the_first(machine):
+    machine.done(DistrustDevice("a", machine.state.failover.devices.get("a").revision))
+    machine.done(SetFenceDevice("a", switch(plug="1"), 2))
+    assert "although it was heard" in problems(machine)
+
+
+def test_an_old_agent_gets_no_attempt_for_a_group_that_has_just_grown(machine):
+    machine.done(SetNodeStatus("a", "down"))
+    machine.done(SetFenceDevice("a", switch(plug="2"), 1))
+    assert "can't run a fence program" in begin(machine).text
+
+
+def test_the_differences_of_two_backups_show_no_option_of_a_group(machine):
+    machine.done(SetFenceDevice("a", switch(plug="1", password="old secret"), 1))
+    before = machine.restored()
+    machine.done(SetFenceDevice("a", switch(plug="2", password="new secret"), 1))
+    shown = repr(list(differences(before.state, machine.state)))
+    assert ("groups" in shown, "secret" in shown) == (True, False)

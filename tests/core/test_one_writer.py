@@ -87,3 +87,35 @@ def test_a_restore_from_before_the_queue_lets_no_standby_in_beside_the_holder():
     restore(machine, backup)
     machine.done(join("b"))
     assert "node a has it, though the registry doesn't list that" in machine.do(claim("b")).text
+
+
+@pytest.mark.parametrize("side_by_side", [False, True])
+def test_a_plain_mount_from_before_the_queue_does_not_come_back_beside_the_service(side_by_side):
+    machine = adopted(queued="")
+    takes(machine, "c")
+    if side_by_side:
+        takes(machine, "a")
+    backup = backup_of(machine)
+    machine.done(ReleaseClaim(*KEY, "c", 3))
+    report(machine, "c")
+    machine.done(join("a"))
+    takes(machine, "a")
+    for _ in range(2):
+        restore(machine, backup)
+        machine = machine.restored()
+        report(machine, "c")
+        assert "node a has it" in waits(machine.state, machine.state.attachments.get(("p", "ext-v", "c")))
+    if side_by_side:
+        assert waits(machine.state, machine.state.attachments.get(("p", "ext-v", "a"))) == ""
+        machine.done(ReleaseClaim(*KEY, "a", 3))
+    report(machine, "a")
+    assert waits(machine.state, machine.state.attachments.get(("p", "ext-v", "c"))) == ""
+
+
+def test_plain_mounts_without_a_queue_come_back_side_by_side():
+    machine = adopted(queued="")
+    takes(machine, "c")
+    backup = backup_of(machine)
+    takes(machine, "a")
+    restore(machine, backup)
+    assert waits(machine.state, machine.state.attachments.get(("p", "ext-v", "c"))) == ""

@@ -9,6 +9,7 @@ from volstore.core.attachments import fences
 from volstore.core.backups import recovery, unlisted
 from volstore.core.backups.upload import Rebuilding
 from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.failover import restoring as failover
 from volstore.core.history.changes import REQUEST
 from volstore.core.lifecycle import restoring
 from volstore.core.nodes.commands import carry_over
@@ -193,6 +194,7 @@ def _restore_backup(
             ):
                 carry_over(state, after, host.id)
             unlisted.remember(state, after, host)
+        failover.keep(state, after)
         recovery.keep(state, after)
         if foreign:
             recovery.begin(after, recovered=False, checked=checked, leaps=leaps)

@@ -96,7 +96,11 @@ def _mounted_elsewhere(state: State, row: Attachment) -> str:
 
 def set_up_waits(state: State, row: Attachment) -> str:
     """The reason why a volume of the backup can't be attached or mounted on its node yet; "" if it can."""
-    if row.epoch > state.attachments.restored_at or _is_shared(state, row):
+    if row.epoch > state.attachments.restored_at:
+        return ""
+    if id := one_writer.displaced_by(state, row):
+        return f"{cause(state)}, and node {id} has it under volstore run: release this claim{_or_fence(id)}"
+    if _is_shared(state, row):
         return ""
     for id in state.attachments.unlisted_on(row.plugin_id, row.external_id):
         if id != row.node_id:

@@ -56,6 +56,7 @@ def _set_device(state: State, command: SetFenceDevice) -> Refusal | None:
         options=groups[0][0].options,
         groups=groups,
         power_on=command.power_on if kept is None else kept.power_on,
+        lies=kept is not None and kept.lies,
         wrong="" if kept is None else kept.wrong,
         revision=state.index,
         checks=tuple(Check(node_id=check.node_id) for check in (old.checks if old is not None else ())),

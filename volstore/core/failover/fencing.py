@@ -146,7 +146,10 @@ def begin(state: State, node_id: str, node_index: int, executor: str) -> Refusal
         return Refusal(409, f"node {short(node_id)} can't be fenced: {why}")
     if node.modify_index != node_index:
         return Refusal(409, f"node {node_id} has changed meanwhile")
-    if not can_execute(state, executor):
+    # The leader chose the executor for the devices that it saw. A node agent of 0.2.0 runs only the first of a group.
+    if not can_execute(state, executor) or (
+        state.level >= FENCES_IN_GROUPS and not devices.can_run(state, executor, device)
+    ):
         return Refusal(409, f"node {short(executor)} can't run a fence program")
     fence = state.failover.fence_of(node_id) or Fence(
         id=f"fence-{state.index}",

@@ -36,9 +36,16 @@ def agent_registered(state: State, node_id: str) -> None:
     notes = state.failover.notes.get(node_id)
     if notes is None:
         return
-    state.failover.put_notes(replace(notes, agent="", agent_problem="", kept_device=None, kept_fence=None))
+    state.failover.put_notes(replace(notes, agent="", agent_problem=""))
     if notes.agent:
         wake_checkers(state, node_id)
+    give_back(state, node_id)
+
+
+def give_back(state: State, node_id: str) -> None:
+    """The node has a row again, and gets the devices and the fence that were kept for it."""
+    notes = state.failover.notes_of(node_id)
+    state.failover.put_notes(replace(notes, kept_device=None, kept_fence=None))
     if notes.kept_device is not None and node_id not in state.failover.devices.rows:
         state.failover.put_device(replace(notes.kept_device, revision=state.index, modify_index=state.index))
         state.attachments.touch(node_id, state.index)

@@ -183,6 +183,7 @@ class HostNotes(Frozen, frozen=True, kw_only=True):
     boot `request_boot` switched off; `request_ending`: why the last request ended without that. `quorum_brake`: why
     its fence would cost the servers their majority. `boot_until`: the log time until which it may be booting after a
     cold start, noted at `awaited_index`. `kept_device` and `kept_fence`: what it had when its node's row was removed.
+    `served_disks`: the disks, as plugin ID and external ID, that it wrote under a queue when a backup was restored.
     """
 
     node_id: str
@@ -196,6 +197,7 @@ class HostNotes(Frozen, frozen=True, kw_only=True):
     awaited_index: int = 0
     kept_device: GroupedDevice | None = None
     kept_fence: Host | None = None
+    served_disks: tuple[tuple[str, str], ...] = ()
 
 
 class VolumeFailover(Frozen, frozen=True, kw_only=True):

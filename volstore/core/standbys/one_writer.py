@@ -19,13 +19,42 @@ _MOST_ALIASES = 100
 
 def is_guarded(state: State, use: Volume | Attachment) -> bool:
     """Whether the access mode admits many writers, but the queue of a volume on this disk allows only one."""
-    if use.access_mode != _MANY_WRITERS or state.level < _LEVEL or not state.standbys.rows:
+    if use.access_mode != _MANY_WRITERS or state.level < _LEVEL:
+        return False
+    disk = use.plugin_id, use.external_id
+    # A backup from before the queue began has no standbys, until their hosts join again.
+    if any(disk in state.failover.notes_of(id).served_disks for id in state.attachments.unlisted_on(*disk)):
+        return True
+    if not state.standbys.rows:
         return False
     first = state.first_on_disk(use.plugin_id, use.external_id)
     if first is None:
         return False
     volumes = [use if isinstance(use, Volume) else first, first, *state.sharing_disk(first, _MOST_ALIASES)]
     return any(state.standbys.has_queue((volume.namespace, volume.id)) for volume in volumes)
+
+
+def served_by(state: State, node_id: str) -> tuple[tuple[str, str], ...]:
+    """The guarded disks that a host may write, as plugin ID and external ID. A restore notes them."""
+    earlier = state.failover.notes_of(node_id).served_disks  # their queues may still be missing since the last restore
+    disks = {disk for disk in earlier if node_id in state.attachments.unlisted_on(*disk)}
+    for row in state.attachments.on_node(node_id):
+        disk = row.plugin_id, row.external_id
+        is_from_backup = disk in earlier and row.epoch <= state.attachments.restored_at
+        if may_still_write(state, row) and (is_from_backup or is_guarded(state, row)):
+            disks.add(disk)
+    return tuple(sorted(disks))
+
+
+def displaced_by(state: State, attachment: Attachment) -> str:
+    """For a writer that a backup has brought back: the node that had its disk under a queue at the restore, and still
+    has it; "" if there is none. The backup may list both, from the time when they wrote side by side."""
+    disk = attachment.plugin_id, attachment.external_id
+    if attachment.access_mode != _MANY_WRITERS or not may_still_write(state, attachment):
+        return ""
+    writers = (row.node_id for row in state.attachments.of_volume(*disk) if may_still_write(state, row))
+    serving = [id for id in writers if disk in state.failover.notes_of(id).served_disks]
+    return "" if attachment.node_id in serving else min(serving, default="")
 
 
 def may_still_write(state: State, attachment: Attachment) -> bool:
