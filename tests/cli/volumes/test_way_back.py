@@ -71,6 +71,15 @@ async def test_a_revert_on_zfs_makes_no_clone_of_the_disk_that_goes_to_the_bin(c
     assert ("detachedVolumesFromSnapshots" in request["parameters"]) == is_detached
 
 
+async def test_the_cancel_of_a_detach_leaves_a_create_alone(run, cli, cluster):
+    cluster.open.clear()
+    operation_id = (await run("create db --class plain --detach")).strip()
+    refused = await cli("node", "cancel", operation_id)
+    assert (refused.code, "volstore volume operation cancel" in refused.stderr) == (1, True)
+    cluster.open.set()
+    await run(f"operation wait {operation_id}")
+
+
 async def test_the_python_client_registers_strictly(cluster):
     volume = {"ID": "db", "PluginID": "p", "ExternalID": "nowhere", **WRITABLE}
     with pytest.raises(HttpError, match="could not be found"):

@@ -29,6 +29,7 @@ from volstore.cli.nodes.drain import whole_node_id
 from volstore.cli.nodes.fences import fence
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.client import ClientError, SyncClient, segment
+from volstore.common.text import command_line
 from volstore.common.text_files import parse_json
 from volstore.node.settings import SETTINGS
 
@@ -253,6 +254,9 @@ def cancel(client: SyncClient, operation_id: str) -> None:
     You vouch that the node doesn't have the volume any more. `volstore operator health` names operations that fail
     again and again.
     """
+    if operation_id.startswith("vop-"):  # the same route would cancel it, which is the opposite of "done"
+        instead = command_line("volume operation cancel", operation_id)
+        raise Failed(f"Error: operation {operation_id} is no detach; to cancel it, run {instead}")
     try:
         client.request("DELETE", f"/v1/operation/{segment(operation_id)}", {})
     except ClientError as error:
