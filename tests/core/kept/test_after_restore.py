@@ -11,6 +11,7 @@ from volstore.core.claims.rows import READY_TO_FREE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import DeleteKept, DeleteVolumeV2, ForgetKept, RestoreVolume, RevertVolume
+from volstore.core.lifecycle.reports import ReportExpansion
 from volstore.core.lifecycle.requests import DeleteSnapshot, DeleteVolume, ExpandVolume
 from volstore.core.namespaces.commands import PutNamespaceV2
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumesV4
@@ -208,3 +209,17 @@ def test_what_release_0_2_deleted_never_comes_back_on_the_disk_that_has_its_id_n
     assert (site.state.volume(namespace, "tmp"), site.kept()) == (None, [("prod", "dropped")])
     site.done(RestoreVolume("default", "prod"))
     assert site.read("prod") == "prod's"
+
+
+def test_a_registered_disk_that_release_0_2_was_growing_is_not_taken_for_deleted():
+    site = Site(level=9)
+    disk = site.driver._new(site.driver.disks, "imported", 10, data="rows")
+    site.done(RegisterVolumesV4((wanted("db", external_id=disk.id),)))
+    site.ask(ExpandVolume(*DB, 20))
+    backup = site.backup()
+    assert site.take("db").status == 200
+    site.done(ReportExpansion("n1", "p", disk.id, 20))
+    assert not site.state.lifecycle.disks
+    site.done(AdoptLevel(10))
+    site.back_to(backup)
+    assert (site.read(), site.kept()) == ("rows", [])

@@ -23,7 +23,7 @@ from volstore.core.history.recorder import Recorder
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import DROPPED, Deletion, KeptVolume, remember
 from volstore.core.lifecycle import lives
-from volstore.core.lifecycle.rows import DELETE, Disk, full_disk
+from volstore.core.lifecycle.rows import DELETE, Disk, FullDisk, full_disk
 from volstore.core.schedules import giving
 from volstore.core.state import State
 from volstore.core.store.tables import Table
@@ -73,9 +73,7 @@ def _drop_deleted(before: State, after: State, *, knows_all: bool) -> set[DiskKe
     deleted = _new_deletions(before.deletions.disks, after.deletions.disks)
     deleted |= {_disk(volume) for volume in after.oldest_volumes() if _history_says_deleted(before, volume)}
     for key, disk in list(after.lifecycle.disks.rows.items()):
-        present = before.lifecycle.disks.get(key)
-        # A disk never changes its namespace, so one of another namespace is a later disk with the same ID.
-        if key in deleted or (knows_all and (present is None or present.namespace != disk.namespace)):
+        if key in deleted or (knows_all and _row_is_gone(disk, before.lifecycle.disks.get(key))):
             deleted.add(key)
             after.lifecycle.remove_disk(disk)
     deleted_snapshots = _new_deletions(before.deletions.snapshots, after.deletions.snapshots)
@@ -84,6 +82,13 @@ def _drop_deleted(before: State, after: State, *, knows_all: bool) -> set[DiskKe
         if key in deleted_snapshots or (knows_all and before.lifecycle.snapshot(*key) is None):
             after.lifecycle.remove_snapshot(snapshot, after.index)
     return deleted
+
+
+def _row_is_gone(of_backup: Disk, present: Disk | None) -> bool:
+    """A disk's row goes only with the disk, and never changes its namespace. But before level 10, a disk that was only
+    registered had a row just while its file system had to grow."""
+    is_lasting = bool(of_backup.csi_name) or isinstance(of_backup, FullDisk)
+    return is_lasting and (present is None or present.namespace != of_backup.namespace)
 
 
 def _history_says_deleted(before: State, volume: Volume) -> bool:
