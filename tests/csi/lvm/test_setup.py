@@ -47,3 +47,16 @@ def test_setup_writes_one_file_that_its_removal_finds_and_leaves_the_group_to_th
     assert [file.read_text() for file in storage.files()] == [f"OPTIONS=--shared\n{MARK}"]
     assert model.writes == []
     assert checked(tmp_path, shared=False).prepare({})
+
+
+@pytest.mark.parametrize(("place", "warns"), [("host3/rport-3:0-1/sdb", True), ("ata1/sdb", False)])
+def test_a_hosts_own_group_on_a_storage_network_gets_a_warning_also_through_multipath(
+    model, tmp_path, monkeypatch, capsys, place, warns
+):
+    (tmp_path / place).mkdir(parents=True)
+    (tmp_path / "block/dm-3/slaves/sdb").mkdir(parents=True)
+    (tmp_path / "block/sdb").symlink_to(tmp_path / place)
+    monkeypatch.setattr("volstore.cli.setup.lvm._BLOCK_DEVICES", tmp_path / "block")
+    model.disk = "/dev/dm-3"
+    checked(tmp_path, shared=False)
+    assert ("is reached over a storage network" in capsys.readouterr().err) == warns

@@ -22,6 +22,8 @@ from volstore.csi.lvm_plugin import group as groups
 from volstore.csi.lvm_plugin.controller import LOCAL_KEY, NAME, SHARED_KEY
 from volstore.csi.lvm_plugin.group import Group
 
+_BLOCK_DEVICES = Path("/sys/class/block")
+
 
 def from_options(machine: Machine, group_names: Sequence[str], *, shared: bool) -> list[LvmStorage]:
     """Raises click.UsageError."""
@@ -103,6 +105,9 @@ class LvmStorage:
 
 
 def _is_on_a_network(disk: str) -> bool:
-    """Whether the disk's place in sysfs shows an iSCSI session, a Fibre Channel port, or NVMe over fabrics."""
-    place = str(Path("/sys/class/block", Path(disk).resolve().name).resolve())
-    return any(part in place for part in ("/session", "/rport-", "/nvme-fabrics/"))
+    """Whether the disk's place in sysfs shows an iSCSI session, a Fibre Channel port, or NVMe over fabrics. For a
+    multipath or encrypted device, the disks below it tell."""
+    place = (_BLOCK_DEVICES / Path(disk).resolve().name).resolve()
+    if any(part in str(place) for part in ("/session", "/rport-", "/nvme-fabrics/")):
+        return True
+    return any(_is_on_a_network(f"/dev/{lower.name}") for lower in place.glob("slaves/*"))
