@@ -219,3 +219,14 @@ def test_the_differences_of_two_backups_show_no_option_of_a_group(machine):
     machine.done(SetFenceDevice("a", switch(plug="2", password="new secret"), 1))
     shown = repr(list(differences(before.state, machine.state)))
     assert ("groups" in shown, "secret" in shown) == (True, False)
+
+
+@pytest.mark.parametrize(("boot", "was_cut"), [("boot", True), ("next", False)])
+def test_a_power_cut_says_nothing_about_the_next_boot(machine, boot, was_cut):
+    """That boot may be suspended, so its "off" must be doubted again."""
+    begun(machine)
+    machine.done(SetNodeStatus("a", "ready"))
+    answer(machine, unanswered=True)
+    report(machine, "a", "a", staged=True, boot=boot)
+    begun(machine)
+    assert [attempt.was_cut for attempt in fencing_view(machine.state, "b", 0).attempts] == [was_cut]

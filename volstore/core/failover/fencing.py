@@ -182,13 +182,15 @@ def begin(state: State, node_id: str, node_index: int, executor: str) -> Refusal
 
 
 def _with_cause(state: State, fence: CausedFence, *, heard: bool) -> CausedFence:
-    cut = has_cut(state, fence.node_id)
+    boot_id = state.attachments.hosts.rows[fence.node_id].boot_id
+    cut = has_cut(state, fence.node_id) and boot_id == fence.boot_id  # a later boot may be suspended, and not off
     return replace(
         fence,
+        cut_revision=fence.cut_revision if cut else 0,
         cause=cause_while_heard(state, fence.node_id) or (fence.cause if cut else SILENT),
         requested=bool(state.failover.notes_of(fence.node_id).request) or (cut and fence.requested),
         heard=heard,
-        boot_id=state.attachments.hosts.rows[fence.node_id].boot_id,
+        boot_id=boot_id,
     )
 
 
