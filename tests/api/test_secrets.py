@@ -1,4 +1,4 @@
-"""Every way to an answer with secrets, and the rights that it needs (docs/access.md)."""
+"""Every way to an answer with secrets, and the rights that it needs (volstore/http/README.md)."""
 
 from __future__ import annotations
 

@@ -1,12 +1,13 @@
 """Measures the tables of docs/performance.md: all of them, or the parts that are named. Most parts need root.
 
-A missed budget shows in the table but is no failure: other work on the machine affects the figures. A refused request
+A missed budget is printed, but is no failure: other work on the machine affects the figures. A refused request
 ends its part with an error. The other parts still run, and the exit code is 1.
 """
 
 from __future__ import annotations
 
 import argparse
+import os
 import resource
 import signal
 import subprocess
@@ -66,11 +67,11 @@ def _measure(name: str, options: Options, *, write: bool) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that it stops its servers, and unmounts
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    part, machine = PARTS[name], report.machine()
-    text = f"{machine}.\n\n{report.table(list(part.rows(options)), part.beside)}"
-    print(f"## {name}\n\n{text}", flush=True)
+    part, machine, load = PARTS[name], report.machine(), os.getloadavg()[0]
+    rows = list(part.rows(options))
+    print(f"## {name}\n\n{machine}; load before {load:.1f}.\n\n{report.table(rows, part.beside)}", flush=True)
     if write:
-        report.write(name, text)
+        report.write(name, f"{machine}.\n\n{report.table(rows, part.beside, budgets=False)}")
 
 
 def main() -> int:
@@ -80,7 +81,7 @@ def main() -> int:
     if unknown := [name for name in names if name not in PARTS]:
         parser.error(f"there is no part {unknown[0]}; the parts are {', '.join(PARTS)}")
     if write and given["scale"] != 1:
-        parser.error("--write takes no --scale: the budgets are those of the full sizes")
+        parser.error("--write takes no --scale: the page has the figures of the full sizes")
     if here:
         _measure(here, Options(**given), write=write)
         return 0

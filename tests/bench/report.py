@@ -1,11 +1,11 @@
-"""Figures with their budgets, as the tables of docs/performance.md."""
+"""Figures as tables: with their budgets for the terminal, and without them for docs/performance.md."""
 
 from __future__ import annotations
 
 import os
 import platform
-import subprocess
 from dataclasses import dataclass
+from importlib.metadata import version
 from pathlib import Path
 
 PAGE = Path(__file__).parents[2] / "docs/performance.md"
@@ -51,26 +51,19 @@ def short(value: float) -> str:
 
 
 def machine() -> str:
-    """The commit and the machine. Call it before a bench, which adds to the load."""
+    """The release and the machine."""
     lines = Path("/proc/cpuinfo").read_text().splitlines()
     models = [line.partition(":")[2].strip() for line in lines if line.startswith("model name")]
-    commit = _git("rev-parse", "--short", "HEAD") or "unknown"
-    changed = " with changes" if _git("status", "--porcelain", "-uno", "--", ".", ":!docs") else ""
-    return (
-        f"Commit {commit}{changed}; {os.cpu_count()} cores, {models[0] if models else platform.machine()}; "
-        f"Python {platform.python_version()}; load before {os.getloadavg()[0]:.1f}"
-    )
+    processor = models[0] if models else platform.machine()
+    return f"Release {version('volstore')}; {os.cpu_count()} cores, {processor}; Python {platform.python_version()}"
 
 
-def _git(*arguments: str) -> str:
-    command = ["git", "-C", str(Path(__file__).parents[2]), *arguments]
-    return subprocess.run(command, capture_output=True, text=True).stdout.strip()
-
-
-def table(rows: list[Row], beside: str) -> str:
+def table(rows: list[Row], beside: str, *, budgets: bool = True) -> str:
     """`beside`: the heading of the figures that ours are held against. Empty columns are left out."""
     lines = [["case", "volstore", beside, "ratio", "budget", "also"], *(row.cells() for row in rows)]
     filled = [place for place in range(len(lines[0])) if any(line[place] for line in lines[1:])]
+    if not budgets:
+        filled = [place for place in filled if lines[0][place] != "budget"]
     head, *body = ("| " + " | ".join(line[place] for place in filled) + " |\n" for line in lines)
     return "".join([head, "|---" * len(filled) + "|\n", *body])
 

@@ -29,3 +29,11 @@ def test_a_budget_is_that_of_the_ratio_if_there_is_a_peer_and_else_of_the_figure
         "| memory | 72.4 MiB |  |  | ≤ 300 MiB, met |",
         "| restart | 1.5 s |  |  |  |",
     ]
+
+
+def test_the_table_for_the_manual_has_no_budgets():
+    assert report.table([Row("reads", 1500, "/s", 2000, least=1)], "Nomad", budgets=False).splitlines() == [
+        "| case | volstore | Nomad | ratio |",
+        "|---|---|---|---|",
+        "| reads | 1,500/s | 2,000/s | 0.75 |",
+    ]

@@ -106,7 +106,7 @@ def test_the_servers_unit_allows_the_system_calls_that_the_server_makes() -> Non
 
 
 def test_the_servers_unit_lets_it_write_the_audit_log_of_the_guide() -> None:
-    (folder,) = re.findall(r'audit_file = "/var/log/(\w+)/', (DEPLOY.parent / "docs/access.md").read_text())
+    (folder,) = re.findall(r'audit_file = "/var/log/(\w+)/', (DEPLOY.parent / "docs/security.md").read_text())
     assert f"LogsDirectory={folder}" in (DEPLOY / "systemd/volstore.service").read_text().splitlines()
 
 

@@ -20,16 +20,14 @@ from volstore.drill.targets.namespaces import missing
 DOCS = ROOT / "docs"
 WALKED = [
     ("install", "The Debian package"),
-    ("init", "Create a cluster"),
-    ("init", "A backup every hour"),
-    ("backups", "A backup every hour"),
-    ("init", "Renew certificates"),
-    ("init", "Add a server"),
-    ("cluster", "Replace or remove a server"),
-    ("init", "Revoke a removed server's certificate"),
+    ("cluster", "Write the servers' files"),
+    ("cluster", "Set up the backup timer"),
+    ("backups", "Check the last backup"),
+    ("cluster", "Renew the servers' certificates"),
+    ("cluster", "Add and replace a server by hand"),
 ]
 if os.environ.get("WHOLE_GUIDE"):  # `make try-guide`: each start of a server costs seconds of the processor
-    WALKED[2:2] = [("upgrades", "Restart all servers"), ("recovery", "A lost disk")]
+    WALKED[2:2] = [("cluster", "Restart all servers"), ("backups", "A lost disk")]
 _BLOCK = re.compile(r"^```(sh)?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "-- done\n"
 _HOME = "/home/you"
@@ -39,9 +37,9 @@ _SERVED = "import ssl; print(ssl.get_server_certificate(('10.0.0.1', 4646)))"
 def blocks(*sections: tuple[str, str]) -> Iterator[tuple[bool, str]]:
     """The blocks of these pages' sections: whether each one is commands, and its text."""
     for page, section in sections:
-        _, found, rest = (DOCS / f"{page}.md").read_text().partition(f"\n## {section}\n")
+        _, found, rest = (DOCS / f"{page}.md").read_text().partition(f"## {section}\n")
         assert found, f"{page}.md has no section {section!r}"
-        for kind, text in _BLOCK.findall(rest.partition("\n## ")[0]):
+        for kind, text in _BLOCK.findall(rest.partition("\n##")[0]):
             yield kind == "sh", text
 
 

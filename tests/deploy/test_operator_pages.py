@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
+from itertools import takewhile
 from pathlib import Path
 
 import click
@@ -17,10 +18,11 @@ from volstore.cli import volstore
 
 ROOT = Path(__file__).parents[2]
 PAGES = (
-    *("install", "cluster", "init", "upgrades", "recovery", "backups", "certificates"),
-    *("access", "security", "monitoring", "drills", "performance"),
+    *(f"docs/{page.name}" for page in sorted((ROOT / "docs").glob("*.md"))),
+    *("README.md", "CHANGELOG.md", "volstore/drill/README.md"),
 )
 _COMMAND = re.compile(r"(?:`|^ *|^\$ |\| |-- )volstore ([a-z][^`|#;\n]*)", re.MULTILINE)
+_CODE = re.compile(r"^ *```.*?^ *```$|`[^`]*`", re.MULTILINE | re.DOTALL)
 _BOOTSTRAP = """\
 timeout 60 sh -c 'until curl -sf $VOLSTORE_ADDR/v1/agent/health/ready; do sleep 0.1; done'
 volstore acl bootstrap --secret-file token && export VOLSTORE_TOKEN=$(cat token)"""
@@ -30,7 +32,7 @@ def text_of(page: str) -> str:
     return (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("page", ["access", "backups"])
+@pytest.mark.parametrize("page", ["security", "backups"])
 def test_sessions_show_what_a_server_with_access_control_answers(page: str, tmp_path: Path) -> None:
     port, raft = free_ports(2)
     command = [sys.executable, "-m", "volstore", "agent", "--name", "s1", "--data-dir", "data"]
@@ -56,14 +58,15 @@ def unknown_in(words: list[str]) -> list[str]:
         if (found := command.get_command(context, name)) is None:
             return [name]
         command = found
-    options = {option for parameter in command.get_params(context) for option in parameter.opts}
-    return [word for word in words if word.startswith("--") and word not in options]
+    options = {option for flag in command.get_params(context) for option in (*flag.opts, *flag.secondary_opts)}
+    own = takewhile(lambda word: word != "--", words)
+    return [word for word in own if word.startswith("--") and word.partition("=")[0] not in options]
 
 
-@pytest.mark.parametrize("file", [*(f"docs/{page}.md" for page in PAGES), "CHANGELOG.md"])
+@pytest.mark.parametrize("file", PAGES)
 def test_commands_and_their_options_exist(file: str) -> None:
-    for line in _COMMAND.findall((ROOT / file).read_text(encoding="utf-8").replace("\\\n", "")):
-        assert not unknown_in(line.split()), line
+    code = "\n".join(_CODE.findall((ROOT / file).read_text(encoding="utf-8"))).replace("\\\n", "")
+    assert [line for line in _COMMAND.findall(code) if unknown_in(line.split())] == []
 
 
 def test_wrong_commands_and_options_are_found() -> None:

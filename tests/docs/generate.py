@@ -1,18 +1,16 @@
-"""Writes the manual's pages of commands, settings and metrics from the code: `make docs`."""
+"""Writes the manual's pages of settings and metrics from the code: `make docs`."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-import click
 from prometheus_client.core import Metric
 
 from tests.core.attachments.test_attachments import fleet
 from volstore.api.attachments import health, usage
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.metrics import Figures, families
-from volstore.cli import volstore
 from volstore.common.settings import Setting
 from volstore.core.usage.board import Board
 from volstore.http.limits.capacity import Admission, Outgoing
@@ -24,13 +22,6 @@ from volstore.server.config.settings import SETTINGS
 
 DOCS = Path(__file__).parents[2] / "docs"
 _MARK = "<!-- Written by `make docs` from the code. Change the code's texts, not this file. -->"
-
-_COMMANDS = """\
-# Commands
-
-Each command begins with `volstore`. Add `--help` for its flags and an example. [The command line](cli.md) has what they
-share: addresses, output, times and exit codes.
-"""
 
 _SETTINGS = """\
 # Settings
@@ -69,7 +60,6 @@ backup, or with the first node agent.
 def pages() -> dict[str, str]:
     """The text of each page, by the name of its file."""
     parts = {
-        "commands.md": (_COMMANDS, *_commands()),
         "settings.md": (_SETTINGS, _SERVER, _settings(SETTINGS), _NODE_AGENT, _settings(NODE_SETTINGS)),
         "metrics.md": (_METRICS, _table(("metric", "type", "labels", "meaning"), map(_metric_row, _metrics()))),
     }
@@ -80,32 +70,6 @@ def _table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     lines = ["| " + " | ".join(cell.replace("|", r"\|") for cell in row) + " |" for row in (head, *rows)]
     lines.insert(1, "|---" * len(head) + "|")
     return "\n".join(lines) + "\n"
-
-
-def _commands() -> Iterator[str]:
-    """A section for the commands of one word, and one for each group."""
-    head, top = ("command", "what it does"), _inside(volstore)
-    groups = {name: command for name, command in top.items() if isinstance(command, click.Group)}
-    yield "## Single commands\n"
-    yield _table(head, (row for name, command in top.items() if name not in groups for row in _rows(name, command)))
-    for name, group in groups.items():
-        yield f"## {name}\n"
-        yield _table(head, _rows(name, group))
-
-
-def _inside(group: click.Group) -> dict[str, click.Command]:
-    context = click.Context(group)
-    found = {name: group.get_command(context, name) for name in group.list_commands(context)}
-    return {name: command for name, command in found.items() if command is not None and not command.hidden}
-
-
-def _rows(words: str, command: click.Command) -> Iterator[tuple[str, str]]:
-    if isinstance(command, click.Group):
-        for name, inner in _inside(command).items():
-            yield from _rows(f"{words} {name}", inner)
-        return
-    arguments = [piece for piece in command.collect_usage_pieces(click.Context(command)) if piece != "[OPTIONS]"]
-    yield f"`{' '.join((words, *arguments))}`", command.get_short_help_str(limit=1000)
 
 
 def _key(name: str, flag: str) -> str:

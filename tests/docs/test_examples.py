@@ -19,20 +19,10 @@ from tests.pasted import PORT, Step, outputs, steps
 from tests.process.agents import free_ports, until
 
 ROOT = Path(__file__).parents[2]
-BESIDE_MAKE_RUN = (
-    "README.md",
-    "docs/tutorial.md",
-    "docs/api.md",
-    "docs/classes.md",
-    "docs/cli.md",
-    "docs/events.md",
-    "docs/plugins.md",
-    "docs/volume-files.md",
-)
+BESIDE_MAKE_RUN = ("README.md", "docs/api.md", "docs/cli.md", "docs/storage.md", "docs/volumes.md")
 AS_ROOT = {
     "README.md": ("volstore volume restore ", "volstore volume create ", "volstore mount "),
-    "docs/tutorial.md": ("volstore volume restore ", "volstore volume create ", "volstore mount "),
-    "docs/host-volumes.md": ("volstore volume create ",),
+    "docs/nomad.md": ("volstore volume create ",),
 }
 """Pages that start a node agent, each with the commands that its walk must contain."""
 
@@ -104,8 +94,16 @@ def test_from_top_to_bottom_on_one_data_directory(page, tmp_path):
     compare(session, outputs(session, f"127.0.0.1:{PORT}", tmp_path, _APART))
 
 
+def test_the_quick_start_has_the_commands_that_run_on_guests():
+    """tests/machines/test_readme.py runs the README's lines for nodes, so the quick start must have the same ones."""
+    for_nodes = re.compile(r"^(.*?) +# on (each node|a|b)$", re.MULTILINE)
+    tested = for_nodes.findall((ROOT / "README.md").read_text(encoding="utf-8"))
+    assert tested
+    assert for_nodes.findall((ROOT / "docs/quickstart.md").read_text(encoding="utf-8"))[: len(tested)] == tested
+
+
 async def test_the_examples_in_python(started, capsys):
-    page = ROOT / "docs/python.md"
+    page = ROOT / "docs/api.md"
     names: dict[str, Any] = {}
     examples = _PYTHON.findall(page.read_text(encoding="utf-8"))
     assert examples
@@ -120,7 +118,7 @@ async def test_the_examples_in_python(started, capsys):
 
 
 def test_the_public_modules_can_be_imported():
-    table = (ROOT / "docs/python.md").read_text(encoding="utf-8").partition("## Public modules")[2]
+    table = (ROOT / "docs/api.md").read_text(encoding="utf-8").partition("## Public modules")[2]
     modules = re.findall(r"`((?:volstore|cluster)\.[\w.]+)`", table)
     assert "volstore.client" in modules
     assert [module for module in modules if importlib.util.find_spec(module) is None] == []

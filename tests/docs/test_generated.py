@@ -1,4 +1,4 @@
-"""The pages of commands, settings and metrics say what the code does."""
+"""The pages of settings and metrics say what the code does."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.docs.generate import DOCS, pages
 from volstore.node.settings import SETTINGS
 
 
-@pytest.mark.parametrize("name", ["commands.md", "settings.md", "metrics.md"])
+@pytest.mark.parametrize("name", ["settings.md", "metrics.md"])
 def test_the_page_is_current(name):
     assert (DOCS / name).read_text(encoding="utf-8") == pages()[name], "run `make docs`"
 

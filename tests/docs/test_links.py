@@ -8,8 +8,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-import pytest
-
 from tests.checkout import tracked
 
 ROOT = Path(__file__).parents[2]
@@ -87,7 +85,6 @@ def test_a_missing_file_or_heading_is_found(tmp_path):
     assert list(broken(page)) == bad
 
 
-@pytest.mark.parametrize(("index", "folder"), [("README.md", "docs/"), ("docs/README.md", "")])
-def test_the_index_names_every_page(index, folder):
-    pages = {folder + page.name for page in (ROOT / "docs").glob("*.md") if page.name != "README.md"}
-    assert pages - set(links(ROOT / index)) == set()
+def test_the_readme_names_every_page():
+    pages = {f"docs/{page.name}" for page in (ROOT / "docs").glob("*.md")}
+    assert pages - set(links(ROOT / "README.md")) == set()

@@ -1,4 +1,4 @@
-"""A client of the HTTP API, for volstore and for Nomad: docs/python.md shows how to use it."""
+"""A client of the HTTP API, for volstore and for Nomad: docs/api.md shows how to use it."""
 
 from __future__ import annotations
 

@@ -49,7 +49,7 @@ class Operator:
 
 class Replace:
     """Kills a server and wipes its disk. Healing replaces it with an empty server of its name, as in
-    docs/recovery.md."""
+    docs/backups.md."""
 
     def __init__(self, servers: Mapping[str, LocalServer], operator: Operator) -> None:
         self._servers = servers

@@ -2,7 +2,7 @@
 JSON.
 
 The decoder's rules are those of Nomad's command/volume_register_csi.go. Nomad silently drops parts of some files. Here
-nothing is dropped: repeated blocks are merged, and unknown parts are refused (docs/volume-files.md).
+nothing is dropped: repeated blocks are merged, and unknown parts are refused (docs/volumes.md).
 """
 
 from __future__ import annotations
