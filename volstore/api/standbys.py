@@ -81,7 +81,7 @@ def _summary(event: RowChanged[Standby]) -> str:
     else:
         does = {HOLDING: "holds", CALLED: "is called to take"}.get(row.state, "waits for")
     why = f" ({row.obstacle})" if row.obstacle and event.new is not None else ""
-    return f"node {row.node_id[:8]} {does} volume {row.volume_id}{why}"
+    return f"node {row.node_id} {does} volume {row.volume_id}{why}"
 
 
 def _key(token: str) -> tuple[str, str, int]:
@@ -104,7 +104,13 @@ STANDBYS = Resource[Standby](
     order=Order(attrgetter("namespace", "volume_id", "place"), lambda key: f"{key[2]}.{key[0]}.{key[1]}", _key, True),
     missing_id="missing standby ID",
     not_found="standby not found",
-    events=Events(topic="Standby", right=_READS, keys=attrgetter("volume_id", "node_id"), summary=_summary),
+    events=Events(
+        topic="Standby",
+        right=_READS,
+        keys=attrgetter("volume_id", "node_id"),
+        summary=_summary,
+        node=attrgetter("node_id"),
+    ),
     search=None,
 )
 

@@ -60,4 +60,6 @@ def _clock(time: str) -> str:
 def in_words(event: dict[str, Any]) -> str:
     """An event as one line: `CSIVolume default/db: released by container pg on db-a`."""
     key = f"{event['Namespace']}/{event['Key']}" if event["Topic"] in ("CSIVolume", "Allocation") else event["Key"]
+    if event["Topic"] == "Node":
+        key = event.get("Payload", {}).get("Node", {}).get("Name") or key
     return printable(f"{event['Topic']} {key}: {event['Summary']}")

@@ -1,8 +1,11 @@
 """What an owner reads about a volume: who holds it in words, in the search, the overviews and the history."""
 
 import pytest
+from msgspec.structs import replace
 
 from volstore.common.volume_users import HOLD_SUFFIX
+from volstore.core.lifecycle.rows import Disk
+from volstore.core.nodes.commands import SetNodeStatus
 
 HOLD = f"8ca83f60-0000-0000-0000{HOLD_SUFFIX}"
 
@@ -86,3 +89,27 @@ async def test_the_history_keeps_the_users_of_each_time(api):
     ]
     assert all(field["Name"] != "users" for change in changes for field in change["Fields"])
     assert list((await read(api, f"/v1/volume/csi/db?as_of={changes[0]['Index']}"))["WriteAllocs"]) == [HOLD]
+
+
+async def test_a_search_filters_by_class_and_by_trouble(api):
+    await held(api)
+    await api.report_node("node-2")
+    await api.register("local", ExternalID="disk-2", Topologies=[{"Segments": {"dir.csi.volstore/node": "node-2"}}])
+    state = api.registry.state
+    disk = Disk(plugin_id="plugin-id1", external_id="disk-2", namespace="default", volume_id="local")
+    state.lifecycle.put_disk(replace(disk, class_name="fast", home="node-2"))
+
+    async def found(query, fact):
+        answer = await read(api, f"/v1/volumes/find?{query}")
+        assert answer["Total"] == len(answer["Volumes"])
+        return {row["ID"]: row["Overview"][fact] for row in answer["Volumes"]}
+
+    assert await found("class=fast", "LocalTo") == {"local": "node-2"}
+    assert await found("class=fas", "Class") == await found("trouble=stuck", "Stuck") == {}
+    for node_id in ("node-1", "node-2"):
+        assert api.registry.apply(SetNodeStatus(node_id, "down")).status == 200
+    assert await found("trouble=stuck", "Stuck") == {
+        "db": "node-1 is down and keeps it",
+        "local": "node-2, which has its disk, is down",
+    }
+    assert (await api.get("/v1/volumes/find?trouble=any"))[0] == 400

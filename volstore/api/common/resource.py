@@ -112,6 +112,8 @@ class Events(Generic[Row]):
     """The event's type, if it isn't the topic with `Upserted` or `Deleted`. It also gets the type of the command's
     first event."""
     summary: Callable[[RowChanged[Row]], str] = _what_happened
+    node: Callable[[Row], str] = lambda row: ""
+    """The ID of the node that the summary calls "node ID". The stream shows that node's name in its place."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -32,6 +32,7 @@ from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Volume
+from volstore.core.wording import node_name
 
 SLICE_BYTES = 128 * 1024
 """Bytes of one entry that are rendered in one turn of the loop. One event may exceed them."""
@@ -224,6 +225,7 @@ def _row(event: RowChanged[Any], state: State, cause: str) -> _Draft | None:
     done = "Deleted" if event.new is None else "Upserted"
     kind = events.type(event, cause) if events.type else events.topic + done
     payload = {events.payload or events.topic: events.view(row) if events.view else resource.view(state, row)}
-    return _Draft(
-        events.topic, kind, event.id, events.summary(event), payload, resource.namespace(row), events.keys(row)
-    )
+    summary = events.summary(event)
+    if node_id := events.node(row):
+        summary = summary.replace(f"node {node_id}", f"node {node_name(state, node_id)}", 1)
+    return _Draft(events.topic, kind, event.id, summary, payload, resource.namespace(row), events.keys(row))

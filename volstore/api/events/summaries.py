@@ -192,7 +192,8 @@ def _users_then(state: State, change: Change, claim: Claim) -> list[User]:
     if (recorded := users_in(change).get(claim.allocation_id)) is not None:
         return recorded[1]
     allocation = state.allocation(claim.allocation_id)
-    return users_of(claim.allocation_id, claim.job_id, allocation and {"Job": allocation.stub.get("Job")})
+    lasting = None if allocation is None else {"Job": allocation.stub.get("Job")}
+    return users_of(claim.allocation_id, claim.job_id, lasting)
 
 
 def holders_in(state: State, change: Change) -> str:

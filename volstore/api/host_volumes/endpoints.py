@@ -333,6 +333,7 @@ HOST_VOLUMES = Resource[HostVolume](
         keys=lambda volume: tuple(dict.fromkeys((volume.id, volume.name, volume.plugin_id))),
         type=_event_type,
         summary=_summary,
+        node=attrgetter("node_id"),
     ),
     search=Search(
         context="host_volumes",

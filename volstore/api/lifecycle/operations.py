@@ -161,6 +161,7 @@ OPERATIONS = Resource[VolumeOperation](
         view=operation_view,
         keys=lambda one: tuple(dict.fromkeys(filter(None, (one.volume_id, one.plugin_id)))),
         summary=lambda event: f"{event.row.kind} of {event.row.volume_id}: {_step(event.row, event.row.executor)}",
+        node=lambda operation: operation.executor,
     ),
     search=None,
 )

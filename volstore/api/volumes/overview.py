@@ -148,6 +148,9 @@ def why_stuck(state: State, volume: Volume) -> str:
     for node_id in chain(state.claimed_nodes(volume) if volume.in_use else (), (row.node_id for row in attachments)):
         if is_lost(state, node_id):
             return f"{host_name(state, node_id)} is down and keeps it"
+    home = state.node(_home_of(state, volume))
+    if home is not None and home.status == "down":
+        return f"{host_name(state, home.id)}, which has its disk, is down"
     return next((f"it doesn't leave {host_name(state, row.node_id)}" for row in attachments if is_stuck(row)), "")
 
 
@@ -168,15 +171,20 @@ def _last_snapshot(state: State, volume: Volume) -> LastSnapshotView | None:
     snapshots = reversed(state.lifecycle.snapshots_on(volume.plugin_id, volume.external_id))
     usable = (row for row in snapshots if row.ready and row.namespace == volume.namespace and has_source(state, row))
     last = next(usable, None)
-    return last and LastSnapshotView(create_time=last.created * 10**9, name=last.name)
+    return None if last is None else LastSnapshotView(create_time=last.created * 10**9, name=last.name)
 
 
-def _local_to(state: State, volume: Volume) -> str:
-    """The node that made the disk, if the disk's topology is that of one host. A topology may also be a whole zone."""
+def _home_of(state: State, volume: Volume) -> str:
+    """The ID of the node that made the disk, if the disk's topology is that of one host and not of a whole zone."""
     disk = state.lifecycle.disk_of(volume)
+    if disk is None or not disk.home:
+        return ""
     keys = (key.lower() for topology in volume.topologies for key in topology.segments or ())
-    is_local = any(key.endswith(_KEYS_OF_ONE_HOST) for key in keys)
-    return host_name(state, disk.home) if is_local and disk is not None and disk.home else ""
+    return disk.home if any(key.endswith(_KEYS_OF_ONE_HOST) for key in keys) else ""
+
+
+def _use_view(usage: Usage) -> UseView:
+    return UseView(usage.nearly_full, int(usage.fullness * 100), usage.total_bytes, usage.used_bytes)
 
 
 def overview_of(state: State, board: Board, volume: Volume) -> OverviewView:
@@ -186,11 +194,11 @@ def overview_of(state: State, board: Board, volume: Volume) -> OverviewView:
         holder=_holder_text(state, volume, _attachments(state, volume)),
         id=volume.id,
         last_snapshot=_last_snapshot(state, volume),
-        local_to=_local_to(state, volume),
+        local_to=host_name(state, home) if (home := _home_of(state, volume)) else "",
         namespace=volume.namespace,
         size=known_size(state, volume) or volume.requested_capacity_min,
         stuck=why_stuck(state, volume),
-        use=usage and UseView(usage.nearly_full, int(usage.fullness * 100), usage.total_bytes, usage.used_bytes),
+        use=None if usage is None else _use_view(usage),
     )
 
 

@@ -151,7 +151,7 @@ def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bo
         try:
             shown = find_volume(client, volume_id, list_matches=form.for_people)
             if not form.prints(shown):
-                held = None if short else overview.read_overview(client, shown["ID"], shown["Namespace"])
+                held = None if short else overview.read_overview(client, shown["ID"], shown.get("Namespace", ""))
                 is_plain = overview.on_terminal() and not verbose and overview.is_without_scheduler(held)
                 show_volume(shown, short=short, verbose=verbose, claims=not is_plain)
                 if not short:

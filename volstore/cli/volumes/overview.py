@@ -46,7 +46,7 @@ def read_overviews(client: SyncClient, volumes: Sequence[dict[str, Any]]) -> dic
     wanted = defaultdict[str, list[str]](list)
     for volume in volumes if client.of_volstore else ():
         wanted[volume["Namespace"]].append(volume["ID"])
-    found = {}
+    found: dict[tuple[str, str], Overview] = {}
     for namespace, ids in wanted.items():
         ids.sort(reverse=True)
         while ids and (page := _page(client, namespace, ids[-1], len(ids))):
