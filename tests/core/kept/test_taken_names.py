@@ -5,6 +5,8 @@ from tests.core.lifecycle.fleet import wanted
 from tests.core.machine import Machine, fingerprint
 from volstore.common import refusals
 from volstore.core.attachments.rows import UnexpectedMount
+from volstore.core.classes.commands import PutClass
+from volstore.core.classes.rows import VolumeClass
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
 from volstore.core.facts.values import own_facts
@@ -103,6 +105,16 @@ def test_of_the_disks_that_release_0_2_left_under_one_name_the_last_comes_back()
     site.done(AdoptLevel(10))
     site.done(RestoreVolume(*DB))
     assert site.read() == "life 10"
+
+
+def test_a_disk_of_release_0_2_whose_history_is_gone_comes_back_on_its_own_host():
+    site = Site(level=9, local=True)
+    site.done(PutClass(VolumeClass(name="plain", plugin_id="p", default_size=10, parameters={"long": "x" * 9000})))
+    volume = site.made("rows", class_name="plain")  # the history stores no row of that size
+    site.done(DeregisterVolume(*DB))
+    site.done(AdoptLevel(10))
+    site.done(RestoreVolume(*DB))
+    assert (site.volume("db").context, site.volume("db").topologies, site.read()) == ({}, volume.topologies, "rows")
 
 
 def test_a_file_that_gets_another_disk_than_the_kept_one_is_refused():
