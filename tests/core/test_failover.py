@@ -111,9 +111,7 @@ def test_a_confirmed_off_frees_the_volume_and_a_new_empty_boot_lifts_the_fence()
     answer(machine)
     assert (holder(machine), machine.state.standbys.get(*KEY, "b").state) == ("", "called")
     last = changes_of(machine.state, *KEY)[-1]
-    assert change_words(machine.state, last).endswith(
-        f"(node a was fenced by {fence(machine).id}: {fence(machine).proof})"
-    )
+    assert change_words(last).endswith(f"(node a was fenced by {fence(machine).id}: {fence(machine).proof})")
     assert list(undone(machine.volume("v"), last).write_claims) == ["a"]
     machine.done(SetNodeStatus("a", "ready"))
     report(machine, "a")
@@ -261,9 +259,7 @@ def test_the_setting_outlasts_a_register_and_ends_with_its_volume():
     machine = fleet(claimed=False)
     machine.register(volume("v", access_mode="single-node-writer", secrets={"k": "s"}))
     assert is_automatic(machine.state, machine.volume("v"))
-    assert "updated: failover is automatic" in [
-        change_words(machine.state, change) for change in changes_of(machine.state, *KEY)
-    ]
+    assert "updated: failover is automatic" in [change_words(change) for change in changes_of(machine.state, *KEY)]
     assert machine.do(SetFailover(*KEY, "auto")).status == 400
     machine.done(DeregisterVolume(*KEY))
     assert not machine.state.failover.volumes

@@ -40,9 +40,7 @@ def test_changes_of_a_condition_show_in_health_and_history():
     say(machine, "")
     say(machine, "")
     assert not list(of_registry(machine.state, 0))
-    words = [
-        change_words(machine.state, one) for one in changes_of(machine.state, "default", "v") if one.index > before
-    ]
+    words = [change_words(one) for one in changes_of(machine.state, "default", "v") if one.index > before]
     assert words == ["abnormal, says its plugin: 3 bad sectors", "normal again, says its plugin"]
     assert as_of(machine.state, "default", "v", before).write_claims == row.write_claims
 

@@ -67,8 +67,9 @@ class FieldView(View):
 
 
 class ChangeView(View):
-    """A change of a volume. `By` and `Summary` describe it in words. `Holder` says whose claim it is about, as in
-    "container pg on db-a"; "" if it is about none."""
+    """A change of a volume. `By` and `Summary` describe it in words, with IDs. `PlainBy` and `PlainSummary` name
+    hosts, containers, services and paths instead. `Holder` says whose claim it is about, as in "container pg on db-a";
+    "" if it is about none."""
 
     by: str
     fields: list[FieldView]
@@ -76,6 +77,8 @@ class ChangeView(View):
     id: str
     index: int
     namespace: str
+    plain_by: str
+    plain_summary: str
     summary: str
     time: str
     who: WhoView | None
@@ -94,13 +97,15 @@ def _view(state: State, entry: VolumeChange) -> ChangeView:
             old, new = shown(moved) or (None, None)
             fields.append(FieldView(moved.name, new, old))
     return ChangeView(
-        by=who_words(state, who),
+        by=who_words(who),
         fields=fields,
         holder=holders_in(state, change),
         id=entry.key[1],
         index=change.index,
         namespace=entry.key[0],
-        summary=change_words(state, change),
+        plain_by=who_words(who, state),
+        plain_summary=change_words(change, state),
+        summary=change_words(change),
         time=go_time(change.date),
         who=None
         if who is None or who.kind not in (TOKEN, NODE)
@@ -171,7 +176,7 @@ def not_found(state: State, namespace: str, id: str) -> str:
     kept = state.kept.named(namespace, id)
     way_back = f"; its disk is still there: {advice('volume restore', kept[-1].volume)}" if kept else ""
     did = _ENDS.get(last.cause, "it was deregistered")
-    by = f" by {words}" if (words := who_words(state, last.who)) else ""
+    by = f" by {words}" if (words := who_words(last.who)) else ""
     return f"volume not found: {did} at {go_time(last.date)[:19]}Z{by} (index {last.index}){way_back}"
 
 

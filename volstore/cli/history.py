@@ -59,12 +59,12 @@ def in_words(change: dict[str, Any], *, named: bool = False) -> str:
     """`2026-12-18 14:05:11  deregistered, by token deploy (1b2c3d4e)`, in the time of this place."""
     at = datetime.fromisoformat(f"{change['Time'][:19]}+00:00").astimezone()
     volume = f"{change['Namespace']}/{change['ID']}: " if named else ""
+    # An older server has only the texts with IDs.
+    summary, caller = change.get("PlainSummary", change["Summary"]), change.get("PlainBy", change["By"])
     # "by container pg on db-a, by node db-a" would say the same twice.
-    is_told = (
-        change["By"].startswith("node ") and f" on {change['By'].removeprefix('node ')} " in f"{change['Summary']} "
-    )
-    by = f", by {change['By']}" if change["By"] and not is_told else ""
-    return printable(f"{at:%Y-%m-%d %H:%M:%S}  {volume}{change['Summary']}{by}")
+    is_told = caller.startswith("node ") and f" on {caller.removeprefix('node ')} " in f"{summary} "
+    by = f", by {caller}" if caller and not is_told else ""
+    return printable(f"{at:%Y-%m-%d %H:%M:%S}  {volume}{summary}{by}")
 
 
 def show_latest(client: SyncClient, volume: dict[str, Any]) -> None:

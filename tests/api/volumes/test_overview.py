@@ -82,10 +82,15 @@ async def test_the_history_keeps_the_users_of_each_time(api):
     await api.claim("db", HOLD, "release")
     await report(api, UsedBy=[container("later")], ClientStatus="complete")
     changes = (await read(api, "/v1/volume/csi/db/history"))[2:]
-    assert [change["Summary"] for change in changes] == [
+    assert [change["PlainSummary"] for change in changes] == [
         "claimed to write by container pg on node-1",
         "used by container pg, container dump on node-1",
         "released by container dump on node-1",
+    ]
+    assert [change["Summary"] for change in changes] == [
+        "claimed to write by alloc 8ca83f60 (job mount)",
+        "new users of alloc 8ca83f60",
+        "released by alloc 8ca83f60 (job mount)",
     ]
     assert all(field["Name"] != "users" for change in changes for field in change["Fields"])
     assert list((await read(api, f"/v1/volume/csi/db?as_of={changes[0]['Index']}"))["WriteAllocs"]) == [HOLD]

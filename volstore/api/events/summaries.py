@@ -119,8 +119,9 @@ def _claims(volume: Volume, id: str) -> Claims:
     return volume.read_claims.get(id), volume.write_claims.get(id), volume.past_claims.get(id)
 
 
-def claim_words(state: State, id: str, old: Claims, new: Claims, users: Sequence[User] | None = None) -> str:
-    """The change of an allocation's claims, in words. `users`: those of that time, if not the present ones."""
+def claim_words(state: State | None, id: str, old: Claims, new: Claims, users: Sequence[User] | None = None) -> str:
+    """The change of an allocation's claims, in words. `users`: those of that time, if not the present ones.
+    Without `state`, the text has IDs in place of names."""
     before, held, past = old[1] or old[0] or old[2], new[1] or new[0], new[2]
     if past is not None and past != old[2]:
         return f"{_STEPS.get(past.state, 'released')}: {_claimant(state, past, users)}"
@@ -131,9 +132,9 @@ def claim_words(state: State, id: str, old: Claims, new: Claims, users: Sequence
     return f"released by {_claimant(state, before, users)}" if before is not None else f"released by alloc {id[:8]}"
 
 
-def _claimant(state: State, claim: Claim, users: Sequence[User] | None) -> str:
+def _claimant(state: State | None, claim: Claim, users: Sequence[User] | None) -> str:
     """Whoever runs a scheduler knows its allocations, and can look them up by their IDs."""
-    if users := users_behind(state, claim) if users is None else users:
+    if state is not None and (users := users_behind(state, claim) if users is None else users):
         return holder_words(state, claim, claim.node_id, users)
     return f"alloc {claim.allocation_id[:8]}" + (f" (job {claim.job_id})" if claim.job_id else "")
 
@@ -205,8 +206,11 @@ def holders_in(state: State, change: Change) -> str:
     return listed(words, len(change.claims))
 
 
-def change_words(state: State, change: Change) -> str:
-    """`updated: name "a" → "b", secrets changed`, `released by container pg on db-a (its node was fenced)`."""
+def change_words(change: Change, state: State | None = None) -> str:
+    """`updated: name "a" → "b", secrets changed`, `released by container pg on db-a (its node was fenced)`.
+
+    Without `state` it is the text that programs know from earlier releases, with allocations in place of their users.
+    """
     if change.cause in _BESIDE:
         return _BESIDE[change.cause]
     if change.fields and change.fields[0].name == CONDITION and (said_of_it := values(change.fields[0])):
@@ -218,11 +222,13 @@ def change_words(state: State, change: Change) -> str:
     if change.gone:
         return {DELETED: "deleted with its disk", BINNED: "deleted into the bin"}.get(change.cause, "deregistered")
     if not change.claims and users_in(change):
+        if state is None:
+            return f"new users of alloc {next(iter(users_in(change)))[:8]}"
         return f"used by {holders_in(state, change)}"
-    said = [
-        claim_words(state, moved.allocation_id, moved.old, moved.new, _users_then(state, change, _claim_in(moved)))
-        for moved in change.claims[:SHOWN]
-    ]
+    said = []
+    for claims in change.claims[:SHOWN]:
+        users = None if state is None else _users_then(state, change, _claim_in(claims))
+        said.append(claim_words(state, claims.allocation_id, claims.old, claims.new, users))
     if len(change.claims) > SHOWN:
         said.append(f"{len(change.claims) - SHOWN} claims more")
     untold = (PROOF, USERS, "access_mode", "attachment_mode") if said else (PROOF, USERS)
@@ -258,8 +264,8 @@ def _options(value: Any) -> Any:
     return None if value is None else {"FSType": value.fs_type, "MountFlags": [REDACTED] if value.mount_flags else None}
 
 
-def who_words(state: State, who: Who | None) -> str:
-    """`token deploy (1b2c3d4e)`; "" while access control is off."""
+def who_words(who: Who | None, state: State | None = None) -> str:
+    """`token deploy (1b2c3d4e)`; "" while access control is off. With `state`, a node goes by its name."""
     if who is None:
         return ""
     if who.kind == CLUSTER:
@@ -268,5 +274,5 @@ def who_words(state: State, who: Who | None) -> str:
         return "somebody without a token"
     if who.kind == TOKEN:
         return f"token {who.name} ({who.id[:8]})" if who.name else f"token {who.id[:8]}"
-    node = state.node(who.id)
+    node = None if state is None else state.node(who.id)
     return f"node {node.name if node is not None and node.name else who.id[:8]}"
