@@ -26,6 +26,7 @@ from volstore.linux.proc_stat import life_of, parse_life
 
 USER = "volstore"
 WAIT_SECONDS = 180.0
+_LONGEST_PAUSE = 10.0
 _STOP_SECONDS = 30.0
 _QUIET_SECONDS = 5.0
 """A wait is explained after so long, and at most so often."""
@@ -118,7 +119,7 @@ def wait_for(services: Services, service: Service, why_not: Callable[[], str]) -
                 f"{services.log(service)}, and repeat this command"
             )
         # On a slow machine, asking systemd all the time would take the processor from the service that is starting.
-        time.sleep(max(0.25, 10 * (time.monotonic() - asked)))
+        time.sleep(min(_LONGEST_PAUSE, max(0.25, 10 * (time.monotonic() - asked))))
 
 
 def is_marked(path: Path) -> bool:
