@@ -12,6 +12,7 @@ from volstore.api.attachments.health import problem_view
 from volstore.api.backups import backup_endpoints
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import ZERO_TIME, View, encode
+from volstore.api.operator.causes import causes_of
 from volstore.api.operator.cluster_admin import ClusterAdmin, NewPeer, PeerView, ServerStatus
 from volstore.api.operator.health import Report, judge, waiting
 from volstore.api.volumes.restoring import restore_volume
@@ -381,6 +382,7 @@ class _On:
         return _json(
             msgspec.to_builtins(
                 {
+                    "Causes": causes_of(call.service.registry.state, problems, found.silent),
                     "Details": [problem_view(one) for one in problems],
                     "FailureTolerance": found.tolerance,
                     "Healthy": not faults,

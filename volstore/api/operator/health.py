@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from volstore.api.operator import safeguards
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
@@ -34,11 +34,13 @@ class Report(Struct, frozen=True):
 
 
 class ClusterHealth(Struct, frozen=True):
-    """`tolerance`: how many more voters may fail before writes stop. `problems` is empty in a healthy cluster."""
+    """`tolerance`: how many more voters may fail before writes stop. `problems` is empty in a healthy cluster.
+    `silent` maps each problem that follows from a server's silence to the name of that server."""
 
     healthy: bool
     tolerance: int
     problems: tuple[str, ...]
+    silent: dict[str, str] = field(default_factory=dict)
 
 
 def judge(asked: ServerStatus, reports: Sequence[Report]) -> ClusterHealth:
@@ -47,6 +49,7 @@ def judge(asked: ServerStatus, reports: Sequence[Report]) -> ClusterHealth:
     if not asked.peers:
         return ClusterHealth(False, 0, (f"{asked.name} {waiting(asked)}", *_of_server(asked)))
     problems: list[str] = []
+    silent: dict[str, str] = {}
     voters = [peer.server for peer in asked.peers if peer.server.voter]
     said = {report.name: report.status for report in reports if report.status is not None}
     quorum = majority(len(voters))
@@ -60,19 +63,26 @@ def judge(asked: ServerStatus, reports: Sequence[Report]) -> ClusterHealth:
     for report in reports:
         if report.status is None:
             problems.append(f"{report.name} does not answer: {report.why}")
+            silent[problems[-1]] = report.name
         else:
             problems += _of_server(report.status)
     if leader is not None:
         for peer in leader.peers:
-            problems += _of_peer(peer)
+            problems += (of_peer := _of_peer(peer))
+            if peer.server.name not in said:
+                silent |= dict.fromkeys(of_peer, peer.server.name)
             if peer.server.name in said and not peer.refused and len(leader.peers) > 1:
                 problems += _of_address(said[peer.server.name], leader.name, peer)
-    problems += _of_links(said, leader)
+    links = _of_links(said, leader)
+    problems += links
+    silent |= {text: name for text, name in links.items() if name not in said}
     problems += _differences(said)
     problems += safeguards.differences(said.values())
     if tolerance <= 0 and len(voters) > 1 and leader is not None:
         problems.append(f"no other voter may be lost: {len(able)} of {len(voters)} can be asked, {quorum} are needed")
-    return ClusterHealth(not problems, max(tolerance, 0), tuple(problems))
+        if missing := [server.name for server in voters if server.name not in said]:
+            silent[problems[-1]] = missing[0]
+    return ClusterHealth(not problems, max(tolerance, 0), tuple(problems), silent)
 
 
 def waiting(server: ServerStatus) -> str:
@@ -96,8 +106,9 @@ def _of_address(server: ServerStatus, leader: str, peer: PeerView) -> list[str]:
     return [text]
 
 
-def _of_links(said: Mapping[str, ServerStatus], leader: ServerStatus | None) -> list[str]:
-    """Why connections are missing. While a server leads, those between two other members that answer don't count."""
+def _of_links(said: Mapping[str, ServerStatus], leader: ServerStatus | None) -> dict[str, str]:
+    """Why connections are missing, each with the server that isn't reached. While a server leads, connections between
+    two other members that answer don't count."""
     refused = {peer.server.name for peer in leader.peers if peer.refused} if leader else set()
     found: dict[tuple[str, str], list[str]] = {}
     for server in said.values():
@@ -106,7 +117,7 @@ def _of_links(said: Mapping[str, ServerStatus], leader: ServerStatus | None) -> 
             counts = leader is None or (not ends & refused and (leader.name in ends or peer.server.name not in said))
             if counts and peer.server.status != "alive" and (reason := peer.refused or peer.obstacle):
                 found.setdefault((peer.server.name, reason), []).append(server.name)
-    return [f"no connection from {' and '.join(names)} to {to}: {reason}" for (to, reason), names in found.items()]
+    return {f"no connection from {' and '.join(names)} to {to}: {why}": to for (to, why), names in found.items()}
 
 
 def _of_server(server: ServerStatus) -> list[str]:

@@ -75,7 +75,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     yield from _of_hosts(state)
     yield from (Problem(*found) for found in of_turns(state, now))
     for key in state.standbys.queues():
-        yield from _of_queue(state, key)
+        yield from of_queue(state, key)
     yield from (Problem(*found) for found in of_services(state, now))
     for volume in state.host_volumes.all():
         if volume.state == UNAVAILABLE and not volume.leaving and not is_lost(state, volume.node_id):
@@ -96,13 +96,13 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
         yield from _of_attachment(state, row, now, only=key)
         if (call := state.attachments.call(row.operation_id)) is not None:
             yield from _of_call(state, call)
-    yield from _of_queue(state, key)
+    yield from of_queue(state, key)
     yield from (Problem(*found) for found in of_service(state, key, now))
     yield from (Problem(*found) for found in of_operations.of_one(state, volume))
     yield from (Problem(*found) for found in of_schedules(state, [state.schedules.of(*key)]))
 
 
-def _of_queue(state: State, key: Key) -> Iterator[Problem]:
+def of_queue(state: State, key: Key) -> Iterator[Problem]:
     """A service that runs nowhere, as none of its standbys can take the volume."""
     rows = state.standbys.of_volume(*key)
     if rows and all(row.state == WAITING and row.obstacle for row in rows):
@@ -132,9 +132,9 @@ def _some_volumes(keys: Sequence[Key]) -> str:
 
 
 def _unreachable(state: State, volumes: Iterable[Volume]) -> Iterator[Problem]:
-    for plugin_id, keys, why in unreachable.among(state, volumes):
+    for plugin_id, keys, why, node_id in unreachable.among(state, volumes):
         about = keys[0] if len(keys) == 1 else ("", "")
-        yield Problem(VOLUME_UNREACHABLE, f"no node can mount {_some_volumes(keys)}: {why}", "", plugin_id, *about)
+        yield Problem(VOLUME_UNREACHABLE, f"no node can mount {_some_volumes(keys)}: {why}", node_id, plugin_id, *about)
 
 
 def _node_down(state: State, id: str, held: Sequence[Key]) -> Problem:

@@ -18,11 +18,13 @@ _NAMED = 3
 
 
 class Unreachable(NamedTuple):
-    """Volumes of one plugin with one topology. `why` says who would reach them, and what to do."""
+    """Volumes of one plugin with one topology. `why` says who would reach them, and what to do. `node_id` is the only
+    node that would reach them; "" if there are several or none."""
 
     plugin_id: str
     volumes: list[Key]
     why: str
+    node_id: str
 
 
 class _Places:
@@ -69,7 +71,8 @@ def among(state: State, volumes: Iterable[Volume]) -> Iterator[Unreachable]:
         healthy, reaching = places[first.plugin_id].healthy, places[first.plugin_id].reaching(first.topologies)
         if healthy and healthy.isdisjoint(reaching):
             keys = [(volume.namespace, volume.id) for volume in group]
-            yield Unreachable(first.plugin_id, keys, _why(state, first, sorted(reaching)))
+            only = min(reaching) if len(reaching) == 1 else ""
+            yield Unreachable(first.plugin_id, keys, _why(state, first, sorted(reaching)), only)
 
 
 def _why(state: State, volume: Volume, reaching: list[str]) -> str:

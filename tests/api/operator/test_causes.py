@@ -1,0 +1,55 @@
+"""A dead host is one problem of health, with its effects below it."""
+
+from __future__ import annotations
+
+from tests.api.attachments.test_node_agents import fleet, put
+from tests.api.operator.test_health import judged, status
+from tests.api.test_standbys import join
+from tests.http.guarded import MANAGEMENT
+from volstore.api.attachments.health import Flapping, details
+from volstore.api.operator.causes import causes_of
+from volstore.core.attachments.problems import PLUGIN_UNHEALTHY, SERVER, Problem
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.wording import node_name
+
+__all__ = ["fleet"]
+
+
+def grouped(state, problems, silent):
+    causes = causes_of(state, problems, silent)
+    return [(cause.text, [problems[position].kind for position in cause.effects]) for cause in causes]
+
+
+def test_the_problems_of_a_silent_server_are_known_as_its_own():
+    found = judged(status("s1", fault="its disk fails"), status("s2"), "s3")
+    assert len(found.problems) == 3
+    assert found.silent == {text: "s3" for text in found.problems if "its disk fails" not in text}
+
+
+async def test_a_dead_host_explains_the_problems_of_its_server_its_node_and_its_service(fleet):
+    fleet.registry.apply(AdoptLevel(10))
+    await join(fleet, "n1", "n2")
+    assert (await put(fleet, "/v1/node/n1/status", {"Status": "down"}, MANAGEMENT))[0] == 200
+    state = fleet.registry.state
+    name, of_node = node_name(state, "n1"), details(state, Flapping())
+    problems = [Problem(SERVER, "slow disk"), Problem(SERVER, "no answer"), *of_node]
+    (text, kinds), alone = grouped(state, problems, {"no answer": name})
+    assert text == f"host {name} is down"
+    assert {SERVER, "node-down", "service-down"} <= set(kinds) and len(kinds) == len(problems) - 1
+    assert alone == ("slow disk", [])
+
+
+async def test_a_server_and_a_plugin_are_causes_too_and_nothing_is_left_out(fleet):
+    problems = [
+        Problem("mount-missing", "not mounted", "n1", "nfs"),
+        Problem(PLUGIN_UNHEALTHY, "nfs mounts nothing", plugin_id="nfs"),
+        Problem(PLUGIN_UNHEALTHY, "more aren't listed"),
+        Problem("mount-broken", "broken", "n1", "lvm"),
+        Problem(SERVER, "no answer"),
+    ]
+    assert grouped(fleet.registry.state, problems, {"no answer": "s3"}) == [
+        ("server s3 does not answer", [SERVER]),
+        ("nfs mounts nothing", ["mount-missing"]),
+        ("more aren't listed", []),
+        ("broken", []),
+    ]

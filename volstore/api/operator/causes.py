@@ -1,0 +1,94 @@
+"""Groups the problems of health by their cause, so that a dead host reads as one problem.
+
+Each check reports what it sees, and a dead host is seen by many: by the other servers, by its volumes, and by its
+services. A reader who gets these reports side by side looks for several faults. The grouping goes by the IDs that
+problems carry, never by their sentences, and no problem is left out: one without a known cause stands alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from volstore.api.common.views import View
+from volstore.core.attachments.problems import PLUGIN_UNHEALTHY, SERVER, STANDBYS_BLOCKED, Problem
+from volstore.core.standbys.problems import NO_STANDBY
+from volstore.core.standbys.rows import HOLDING
+from volstore.core.state import State
+from volstore.core.wording import node_name
+
+HOST_DOWN = "host-down"
+
+
+class CauseView(View):
+    """One thing to mend. `Effects` are the positions in `Details` of the problems that follow from it. The cause is
+    either a problem of `Details` itself, or of the kind host-down. The other fields are those of a problem."""
+
+    effects: list[int]
+    kind: str
+    namespace: str
+    node_id: str
+    plugin_id: str
+    text: str
+    volume_id: str
+
+
+def causes_of(state: State, problems: Sequence[Problem], silent: Mapping[str, str]) -> list[CauseView]:
+    """Dead hosts come first. `silent` maps a problem's text to the server whose silence explains it."""
+    down = {node.id for node in state.nodes() if node.status == "down"}
+    down_by_name = {node_name(state, node_id): node_id for node_id in sorted(down)}
+    hosts: dict[tuple[str, str], list[int]] = {}
+    others: list[int] = []
+    for position, problem in enumerate(problems):
+        if problem.kind == SERVER and (server := silent.get(problem.text)):
+            hosts.setdefault((server, down_by_name.get(server, "")), []).append(position)
+        elif node_id := _dead_node_behind(state, problem, down):
+            hosts.setdefault((node_name(state, node_id), node_id), []).append(position)
+        else:
+            others.append(position)
+    causes = []
+    for (name, node_id), effects in hosts.items():
+        text = f"host {name} is down" if node_id else f"server {name} does not answer"
+        causes.append(_view(Problem(HOST_DOWN, text, node_id), effects))
+    return causes + _by_plugin(problems, others)
+
+
+def _view(problem: Problem, effects: list[int]) -> CauseView:
+    return CauseView(effects=effects, **problem._asdict())
+
+
+def _by_plugin(problems: Sequence[Problem], positions: list[int]) -> list[CauseView]:
+    """A plugin that can mount nothing explains the other problems that name it."""
+    unhealthy = {
+        problems[position].plugin_id: _view(problems[position], [])
+        for position in positions
+        if problems[position].kind == PLUGIN_UNHEALTHY and problems[position].plugin_id
+    }
+    causes = list(unhealthy.values())
+    for position in positions:
+        problem = problems[position]
+        if problem.plugin_id not in unhealthy:
+            causes.append(_view(problem, []))
+        elif problem.kind != PLUGIN_UNHEALTHY:
+            unhealthy[problem.plugin_id].effects.append(position)
+    return causes
+
+
+def _dead_node_behind(state: State, problem: Problem, down: set[str]) -> str:
+    """The node that is down and explains the problem; "" if there is none."""
+    for needed in _needed_nodes(state, problem) if down else ():
+        nodes = set(needed)
+        if nodes and nodes <= down:
+            return min(nodes)
+    return ""
+
+
+def _needed_nodes(state: State, problem: Problem) -> Iterator[Iterable[str]]:
+    """Groups of nodes. If all nodes of one group are down, the problem follows from that."""
+    yield [problem.node_id]
+    if problem.kind in (NO_STANDBY, STANDBYS_BLOCKED):
+        queue = state.standbys.of_volume(*state.standbys.queue_of((problem.namespace, problem.volume_id)))
+        yield (standby.node_id for standby in queue if standby.state != HOLDING)
+    if not problem.node_id and (volume := state.volume(problem.namespace, problem.volume_id)) is not None:
+        yield (attachment.node_id for attachment in state.attachments.of_volume(volume.plugin_id, volume.external_id))
+    if problem.kind == PLUGIN_UNHEALTHY:
+        yield from state.instances.node_ids(problem.plugin_id)
