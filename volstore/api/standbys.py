@@ -57,7 +57,7 @@ class StandbyView(View):
     volume_id: str
 
 
-def _view(state: State, row: Standby) -> StandbyView:
+def standby_view(state: State, row: Standby) -> StandbyView:
     return StandbyView(
         create_index=row.create_index,
         holder_id=row.holder,
@@ -99,7 +99,7 @@ STANDBYS = Resource[Standby](
     id=attrgetter("id"),
     namespace=attrgetter("namespace"),
     right=_READS,
-    view=_view,
+    view=standby_view,
     schema=schema_of(StandbyView, "Standby"),
     order=Order(attrgetter("namespace", "volume_id", "place"), lambda key: f"{key[2]}.{key[0]}.{key[1]}", _key, True),
     missing_id="missing standby ID",

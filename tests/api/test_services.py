@@ -1,0 +1,42 @@
+"""The list of services: their states, and who may see them."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.api.attachments.test_node_agents import fleet, put
+from tests.api.test_standbys import READS, join
+from tests.http.guarded import MANAGEMENT, client, with_token
+from volstore.core.cluster_commands import AdoptLevel
+
+__all__ = ["fleet"]
+
+
+async def listed(api, query="", secret=MANAGEMENT):
+    status, _, rows = await api.get(f"/v1/volumes/services{query}", **with_token(secret))
+    assert status == 200, rows
+    return rows
+
+
+@pytest.mark.parametrize(("level", "kinds"), [(9, []), (10, ["service-down"])])
+async def test_a_service_shows_its_queue_and_is_down_with_its_holder(fleet, level, kinds):
+    fleet.registry.apply(AdoptLevel(level))
+    assert await listed(fleet) == []
+    await join(fleet, "n1", "n2")
+    (service,) = await listed(fleet)
+    assert (service["VolumeID"], service["State"], service["Problems"]) == ("of-default", "running", [])
+    assert [(row["NodeID"], row["State"]) for row in service["Standbys"]] == [("n1", "holding"), ("n2", "waiting")]
+    assert (await put(fleet, "/v1/node/n1/status", {"Status": "down"}, MANAGEMENT))[0] == 200
+    assert await listed(fleet, '?filter=State=="running"') == []
+    (service,) = await listed(fleet, "?namespace=*&next_token=default.of-default")
+    assert (service["State"], [problem["Kind"] for problem in service["Problems"]]) == ("down", kinds)
+
+
+async def test_a_service_is_seen_only_by_those_who_may_read_its_volume(fleet):
+    await join(fleet, "n1")
+    assert len(await listed(fleet, "?namespace=*", client(fleet, 1, READS))) == 1
+    elsewhere = 'namespace "*" { policy = "read" } namespace "default" { policy = "deny" }'
+    assert (await put(fleet, "/v1/namespace/other", {}, MANAGEMENT))[0] == 200
+    stranger = client(fleet, 2, elsewhere)
+    assert await listed(fleet, "?namespace=*", stranger) == []
+    assert (await fleet.get("/v1/volumes/services", **with_token(stranger)))[0] == 403

@@ -1,0 +1,109 @@
+"""Lists the services of `volstore run`: whether each one runs, where, and which hosts would take over.
+
+The list of standbys can't answer that. It lacks a service's further volumes and failures, and it has no row at all for
+a service whose hosts have all left its queue. The route isn't /v1/services, which has another meaning in Nomad.
+"""
+
+from __future__ import annotations
+
+import time
+from functools import partial
+
+from volstore.api.attachments.health import ProblemView, problem_view
+from volstore.api.common.filters import schema_of
+from volstore.api.common.paging import Order, PageRequest, answer, wanted
+from volstore.api.common.views import View
+from volstore.api.standbys import StandbyView, standby_view
+from volstore.common.volume_users import users_in_words
+from volstore.core.attachments.problems import STANDBYS_BLOCKED, Problem, of_queue
+from volstore.core.claims.users import users_behind
+from volstore.core.classes.rows import AUTOMATIC, MANUAL
+from volstore.core.failover.rules import is_automatic
+from volstore.core.standbys.problems import SERVICE_DOWN, SERVICE_FAILING, of_service
+from volstore.core.standbys.queue import volumes_of
+from volstore.core.standbys.rows import HOLDING, Standby
+from volstore.core.state import State
+from volstore.core.volumes.rows import Key
+from volstore.http.auth.caller import HttpCaller
+from volstore.http.auth.rights import EVERY, READ_VOLUME, Need
+from volstore.http.json.parameters import LISTING, NAMESPACE, READS
+from volstore.http.json.replies import Reply
+from volstore.http.server.declaration import AtOnce, Read
+from volstore.http.server.registry import Contact
+
+
+class ServiceView(View):
+    """`VolumeID` is the service's first volume, which names its queue. `State`: running, starting, failing, down or
+    stopped. `Holder` names the service on its present host, as in "service postgresql"; "" if that isn't known.
+    `Standbys` is the queue, with the holder."""
+
+    failover: str
+    holder: str
+    namespace: str
+    other_volume_ids: list[str]
+    problems: list[ProblemView]
+    standbys: list[StandbyView]
+    state: str
+    volume_id: str
+
+
+_SCHEMA = schema_of(ServiceView, "Service")
+_ORDER = Order(lambda key: key, ".".join, lambda token: token.partition(".")[::2], sort=True)
+
+
+def _state_of(state: State, queue: list[Standby], problems: list[Problem]) -> str:
+    kinds = {problem.kind for problem in problems}
+    holders = [state.node(standby.node_id) for standby in queue if standby.state == HOLDING]
+    # A queue from before level 10 reports no problems of its service.
+    if kinds & {SERVICE_DOWN, STANDBYS_BLOCKED} or any(node is None or node.status == "down" for node in holders):
+        return "down"
+    if SERVICE_FAILING in kinds:
+        return "failing"
+    if holders:
+        return "running"
+    return "starting" if queue else "stopped"
+
+
+def _view(state: State, key: Key) -> ServiceView:
+    queue, service = state.standbys.of_volume(*key), state.standbys.service(key)
+    problems = [*of_queue(state, key), *(Problem(*found) for found in of_service(state, key, time.time_ns()))]
+    volume = state.volume(*key)
+    claims = list(volume.write_claims.values())[:1] if volume is not None else []
+    return ServiceView(
+        failover=AUTOMATIC if any(is_automatic(state, used) for used in volumes_of(state, key)) else MANUAL,
+        holder=users_in_words([user for claim in claims for user in users_behind(state, claim)]),
+        namespace=key[0],
+        other_volume_ids=list(service.others) if service is not None else [],
+        problems=[problem_view(problem) for problem in problems],
+        standbys=[standby_view(state, standby) for standby in queue],
+        state=_state_of(state, queue, problems),
+        volume_id=key[1],
+    )
+
+
+class ListServices(AtOnce):
+    def __init__(self, caller: HttpCaller, namespace: str, want: PageRequest) -> None:
+        self._caller, self._namespace, self._want = caller, namespace, want
+
+    async def answer(self, state: State, contact: Contact) -> Reply:
+        acl = self._caller.rights(state).acl
+        # A queue that was made before level 10 has no row in the table of services.
+        keys = {*state.standbys.queues(), *(service.key for service in state.standbys.services)}
+
+        def is_listed(key: Key) -> bool:
+            return self._namespace in (EVERY, key[0]) and acl.allows_one(READ_VOLUME, key[0])
+
+        return await answer(keys, self._want, _ORDER, partial(_view, state), _SCHEMA, only=is_listed)
+
+
+LIST = Read(
+    route="GET /v1/volumes/services",
+    name="listServices",
+    need=Need(READ_VOLUME),
+    summary="List the services of volstore run, with their states, problems and standbys",
+    answer=list[ServiceView],
+    parameters=(NAMESPACE, *LISTING, *READS),
+    statuses=(400,),
+    ask=lambda call: ListServices(call.caller, call.query.namespace, wanted(call.query, _SCHEMA)),
+    blocking=False,
+)
