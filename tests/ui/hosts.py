@@ -11,6 +11,7 @@ from urllib.request import Request, urlopen
 from tests.api.lifecycle.agent import ABLE
 from tests.core.lifecycle.driver import Driver
 from tests.ui.fleet import node_id
+from volstore.common.volume_users import USED_BY, User
 from volstore.core.lifecycle.guards import KNOWS_ROOTS
 
 GIB = 1 << 30
@@ -77,9 +78,10 @@ class Host:
         """As `volstore run` does."""
         self.own(f"node/{self.id}/standby", {"VolumeID": id, "BootID": "boot", "RunID": "run"})
 
-    def mount(self, id: str, number: int) -> None:
-        """For a new allocation with this number."""
+    def mount(self, id: str, number: int, user: User | None = None) -> None:
+        """For a new allocation with this number. Without a `user`, the allocation is a scheduler's."""
         job = {"ID": node_id(number), "NodeID": self.id, "NodeName": self.name, "JobID": id}
+        job |= {USED_BY: [user.reported()]} if user else {}
         send(self.url, "allocations", {"Allocations": [job | {"ClientStatus": "running", "DesiredStatus": "run"}]})
         send(self.url, f"volume/csi/{id}/claim", {"AllocationID": job["ID"], "Mode": "write", "Path": f"/srv/{id}"})
         self._report(
@@ -93,6 +95,14 @@ class Host:
                 for one in self.work()["Attachments"]
             ]
         )
+
+    def snapshot(self, id: str, name: str) -> None:
+        send(self.url, "volumes/snapshot?detach=true", {"Snapshots": [{"SourceVolumeID": id, "Name": name}]})
+        self.answer()
+
+    def die(self) -> None:
+        """As when its heartbeats stay away."""
+        send(self.url, f"node/{self.id}/status", {"Status": "down"})
 
     def measure(self, id: str, share: float, condition: str = "") -> None:
         """Report that so much of a mounted volume is used."""

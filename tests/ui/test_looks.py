@@ -20,6 +20,7 @@ PAGES = {
     "volume": "#/volumes/default/orders-postgres-primary-000",
     "register": "#/register",
     "change": "#/register/default/orders-postgres-primary-000",
+    "services": "#/services",
     "holders": "#/holders",
     "plugins": "#/plugins",
     "plugin": "#/plugins/aws-ebs0",

@@ -234,7 +234,8 @@ def test_the_overview_and_a_volume_show_the_servers_list_of_problems(page: Page)
         texts = page.request.get("/v1/operator/health").json()["Problems"]
         lasting = [text[0].upper() + text[1:] for text in texts if text.startswith(("node ", "plugin "))]
         assert f"Node dead.example.net is down and keeps volume {id}" in "".join(lasting)
-        expect(page.locator(".problems p > span")).to_contain_text(lasting)
+        for text in lasting:
+            expect(page.locator(".problems")).to_contain_text(text)
         page.goto(f"#/volumes/default/{id}")
         expect(page.locator(".problems p > span")).to_have_text([re.compile("^Node dead"), re.compile("^Plugin own")])
         for summary in page.locator("summary").all():

@@ -29,9 +29,37 @@ export interface FoundVolume extends Health {
   ModifyTime: number
   ModifyIndex: number
   HeldOn: Holder[] | null
+  /** Null for a token that may only list; missing in the answer of release 0.2.0. */
+  Overview?: Overview | null
   Readers: number
   Writers: number
   Releasing: number
+}
+
+export interface Overview {
+  Class: string
+  Holder: string
+  LastSnapshot: { CreateTime: number; Name: string } | null
+  LocalTo: string
+  Size: number
+  Stuck: string
+  Use: { NearlyFull: boolean; Percent: number; TotalBytes: number; UsedBytes: number } | null
+}
+
+export interface VolumeOverview {
+  Holders: { AllocationID: string; NodeName: string; Users: unknown[]; Words: string }[]
+  Overview: Overview
+}
+
+export interface Service {
+  Failover: string
+  Holder: string
+  Namespace: string
+  OtherVolumeIDs: string[]
+  Problems: Problem[]
+  Standbys: Standby[]
+  State: string
+  VolumeID: string
 }
 
 export interface Counts {
@@ -155,6 +183,7 @@ export interface Problem {
 }
 
 export interface ClusterHealth {
+  Causes?: (Problem & { Effects: number[] })[]
   Details?: Problem[]
   FailureTolerance: number
   Healthy: boolean

@@ -2,7 +2,8 @@
  * Make elements from values, and update the page in place.
  *
  * Values from the cluster become text or attributes, never markup: no function here parses markup. Each drawing makes
- * the whole page, and `patch` changes only the differences, so focus, scrolling and selection stay.
+ * the whole page, and `patch` changes only the differences, so focus, scrolling and selection stay. All text passes
+ * through `visible`, so no control character in a name can reorder or hide the text around it.
  *
  * @typedef {Node | string | number | false | null | undefined | Child[]} Child
  * @typedef {Record<string, any>} Props
@@ -10,7 +11,11 @@
  *   `live`: it or a descendant has handlers or properties, not only attributes. `of`, `make`: see `madeOf`.
  */
 
+import { visible } from './words.js'
+
 const SVG = 'http://www.w3.org/2000/svg'
+/** The attributes that people read or hear. */
+const SPOKEN = new Set(['title', 'placeholder', 'aria-label', 'aria-description'])
 
 /**
  * Make an element. In `props`, `on…` are handlers, `key` identifies a row that moves, `value` and `checked` are a
@@ -40,6 +45,7 @@ function filled(element, props, children) {
     if (name === 'key') element.key = String(value)
     else if (name === 'vars') own.vars = value
     else if (name.startsWith('on') || name === 'value' || name === 'checked') own[name] = value
+    else if (SPOKEN.has(name)) element.setAttribute(name, visible(String(value)))
     else element.setAttribute(name, value === true ? '' : String(value))
   }
   const inside = nodes(children)
@@ -76,7 +82,7 @@ function complete(element) {
 function nodes(children, found = []) {
   for (const child of children) {
     if (Array.isArray(child)) nodes(child, found)
-    else if (child || child === 0) found.push(child instanceof Node ? child : String(child))
+    else if (child || child === 0) found.push(child instanceof Node ? child : visible(String(child)))
   }
   return found
 }

@@ -11,6 +11,7 @@ const STROKES = {
   snapshots: 'M2 5h2.8L6 3h4l1.2 2H14v8H2V5Zm6 6a2.2 2.2 0 1 0 0-4.4A2.2 2.2 0 0 0 8 11Z',
   bin: 'M2.5 4.5h11M6 4.5v-2h4v2M4 4.5l.7 9h6.6l.7-9M6.7 7v4M9.3 7v4',
   classes: 'M2.5 2.5H8l5.5 5.5L8 13.5 2.5 8V2.5Zm3 3h.01',
+  services: 'M2 3h12v10H2zM4.8 6.2 7 8 4.8 9.8M8.5 10h2.7',
   failover: 'M8 2v6M4.8 4.2a5.2 5.2 0 1 0 6.4 0',
   holders: 'M2 2.5h4v4H2zM2 9.5h4v4H2zM10 6h4v4h-4zM6 4.5h2.5v7H6M8.5 8H10',
   plugins: 'M6 2v3m4-3v3M4 5h8v3a4 4 0 0 1-8 0V5Zm4 7v2.5',

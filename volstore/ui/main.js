@@ -15,6 +15,7 @@ import { operations } from './pages/operations.js'
 import { overview } from './pages/overview.js'
 import { plugin, plugins } from './pages/plugins.js'
 import { change, register } from './pages/register.js'
+import { services } from './pages/services.js'
 import { snapshots } from './pages/snapshots.js'
 import { volume } from './pages/volume.js'
 import { volumes } from './pages/volumes.js'
@@ -22,18 +23,34 @@ import { volumes } from './pages/volumes.js'
 open([
   { name: '', icon: 'overview', title: 'Overview', page: overview },
   { name: 'volumes', icon: 'volumes', title: 'Volumes', page: volumes, one: volume },
-  { name: 'host-volumes', icon: 'hostVolumes', title: 'Host volumes', page: hostVolumes, one: hostVolume },
+  { name: 'bin', under: 'volumes', icon: 'bin', title: 'Bin', page: bin },
+  {
+    name: 'host-volumes',
+    under: 'volumes',
+    icon: 'hostVolumes',
+    title: 'Host volumes',
+    page: hostVolumes,
+    one: hostVolume,
+  },
+  { name: 'operations', under: 'volumes', icon: 'operations', title: 'Operations', page: operations },
+  { name: 'services', icon: 'services', title: 'Services', page: services },
+  { name: 'failover', under: 'services', icon: 'failover', title: 'Failover', page: failover },
   { name: 'snapshots', icon: 'snapshots', title: 'Snapshots', page: snapshots },
-  { name: 'bin', icon: 'bin', title: 'Bin', page: bin },
   { name: 'classes', icon: 'classes', title: 'Classes', page: classes, one: volumeClass },
-  { name: 'holders', icon: 'holders', title: 'Who holds what', page: holders },
-  { name: 'plugins', icon: 'plugins', title: 'Plugins', page: plugins, one: plugin },
   { name: 'nodes', icon: 'nodes', title: 'Nodes', page: nodes, one: node },
-  { name: 'allocations', icon: 'allocations', title: 'Allocations', page: allocations, one: allocation },
-  { name: 'operations', icon: 'operations', title: 'Operations', page: operations },
-  { name: 'failover', icon: 'failover', title: 'Failover', page: failover },
-  { name: 'namespaces', icon: 'namespaces', title: 'Namespaces', page: namespaces },
-  { name: 'access', icon: 'access', title: 'Access', page: accessPage },
+  { name: 'holders', under: 'nodes', icon: 'holders', title: 'Who holds what', page: holders },
+  { name: 'plugins', under: 'nodes', icon: 'plugins', title: 'Plugins', page: plugins, one: plugin },
+  {
+    name: 'allocations',
+    under: 'nodes',
+    unlisted: true,
+    icon: 'allocations',
+    title: 'Allocations',
+    page: allocations,
+    one: allocation,
+  },
   { name: 'events', icon: 'events', title: 'Events', page: events },
-  { name: 'register', icon: '', title: 'Register', page: register, one: change },
+  { name: 'access', icon: 'access', title: 'Access', page: accessPage },
+  { name: 'namespaces', under: 'access', icon: 'namespaces', title: 'Namespaces', page: namespaces },
+  { name: 'register', under: 'volumes', unlisted: true, icon: '', title: 'Register', page: register, one: change },
 ])

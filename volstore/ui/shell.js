@@ -15,6 +15,7 @@ import { palette } from './parts/palette.js'
 import { failure, head, linkButton } from './parts/pieces.js'
 import { access, account, learnAccess, notice, signedOutBy, signInPage } from './parts/session.js'
 import { at, begin, draw, follow, places, presentPage, show, shown } from './showing.js'
+import { visible } from './words.js'
 
 /** The document contains an empty frame, which is visible while the modules load. */
 const root = /** @type {HTMLElement} */ (document.querySelector('.frame'))
@@ -50,7 +51,7 @@ const samePlace = (one, other) =>
 function frame() {
   const page = presentPage()
   const title = page && titleOf(page)
-  document.title = title ? `${title} · volstore` : 'volstore'
+  document.title = title ? `${visible(title)} · volstore` : 'volstore'
   return [
     h(
       'header',
@@ -76,19 +77,41 @@ function frame() {
         },
         icon(menuOpen ? 'close' : 'menu'),
       ),
-      h('nav', { 'aria-label': 'Pages' }, places.filter((place) => place.icon).map(navigation)),
+      h('nav', { 'aria-label': 'Pages' }, places.filter((place) => !place.under).map(navigation)),
       h('div', { class: 'foot' }, clusterStrip(), account()),
     ),
-    h('main', { id: 'main', tabindex: '-1' }, lostContact(), notice(), content(page)),
+    h('main', { id: 'main', tabindex: '-1' }, lostContact(), notice(), tabs(), content(page)),
   ]
 }
 
+/** The name of the menu's entry to which the present page belongs. */
+function presentEntry() {
+  const name = at.path[0] ?? ''
+  return places.find((place) => place.name === name)?.under ?? name
+}
+
+/** The lists that share the present entry of the menu. The page of a single object links to its list instead. */
+function tabs() {
+  const entry = presentEntry()
+  const lists = places.filter((place) => !place.unlisted && (place.under ?? place.name) === entry)
+  const isHere = (/** @type {Place} */ place) => place.name === at.path.join('/')
+  if (lists.length < 2 || !lists.some(isHere) || needsSignIn()) return false
+  return h(
+    'nav',
+    { class: 'tabs', key: 'tabs', 'aria-label': 'Related pages' },
+    lists.map((place) => h('a', { href: to([place.name]), 'aria-current': isHere(place) && 'page' }, place.title)),
+  )
+}
+
+const needsSignIn = () => access.asking || (shown.error instanceof Refused && shown.error.status === 403 && !signedIn())
+
 /** @param {Place} place */
 function navigation(place) {
-  const here = place.name === (at.path[0] ?? '')
+  const here = place.name === presentEntry()
+  const exactly = at.path.join('/') === place.name
   return h(
     'a',
-    { href: to(place.name ? [place.name] : []), 'aria-current': here && (at.path.length > 1 ? 'true' : 'page') },
+    { href: to(place.name ? [place.name] : []), 'aria-current': here && (exactly ? 'page' : 'true') },
     icon(place.icon),
     place.title,
   )
@@ -96,8 +119,7 @@ function navigation(place) {
 
 /** @param {Page | undefined} page */
 function content(page) {
-  const closed = shown.error instanceof Refused && shown.error.status === 403
-  if (access.asking || (closed && !signedIn())) return signInPage()
+  if (needsSignIn()) return signInPage()
   if (!page) return instead(head('There is no such page', location.hash, linkButton('To the overview', to([]))))
   if (shown.data !== undefined) {
     const problem = shown.error instanceof Refused && failure(shown.error)

@@ -8,8 +8,10 @@
  *   load: (at: Address, signal: AbortSignal) => Promise<any>, draw: (data: any, at: Address) =>
  *   import('./dom.js').Child, fades?: boolean}} Page `load` fetches the data, and `draw` makes the page from them.
  *   `fades`: some of it changes without the state.
- * @typedef {{name: string, icon: string, title: string, page: Page, one?: Page}} Place
- *   `page` is at `#/name`, `one` at anything below it. Without an icon it isn't in the navigation.
+ * @typedef {{name: string, icon: string, title: string, page: Page, one?: Page, under?: string,
+ *   unlisted?: boolean}} Place
+ *   `page` is at `#/name`, `one` at anything below it. A place `under` another is a tab of that entry of the menu.
+ *   An `unlisted` place has no tab either: links and "Find anything" lead to it.
  * @typedef {{draw: () => void, failed: (error: unknown) => void}} Frame
  *   `draw` draws the frame with the page in it, and `failed` hears of each load that has failed.
  */

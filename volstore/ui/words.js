@@ -5,6 +5,21 @@
  * @typedef {{tone: 'ok' | 'busy' | 'idle' | 'wait' | 'warn' | 'bad', word: string, why?: string}} State
  */
 
+/** Characters that a terminal obeys, that turn the text round, or that can't be seen. */
+export const UNPRINTABLE = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu
+/** White space, and the joiners that Persian and emoji are written with. */
+const HARMLESS = '\n\t\u200c\u200d'
+
+/** A character as `\u202e`. @param {string} character */
+export function codePoint(character) {
+  const digits = (character.codePointAt(0) ?? 0).toString(16)
+  return digits.length > 4 ? `\\U${digits.padStart(8, '0')}` : `\\u${digits.padStart(4, '0')}`
+}
+
+/** The text with its control characters spelled out. @param {string} text */
+export const visible = (text) =>
+  text.replace(UNPRINTABLE, (character) => (HARMLESS.includes(character) ? character : codePoint(character)))
+
 /** 12,345. @param {number} count A whole one. */
 export const grouped = (count) => String(count).replace(/\B(?=(\d{3})+$)/g, ',')
 
@@ -38,9 +53,11 @@ export const instanceState = ({ Healthy: healthy, HealthDescription: why }, down
 
 /**
  * @param {Health} health @param {number} readers @param {number} writers @param {number} releasing
+ * @param {string} [stuck] Why the volume can't leave its node.
  * @returns {State}
  */
-export function volumeState(health, readers, writers, releasing) {
+export function volumeState(health, readers, writers, releasing, stuck) {
+  if (stuck) return { tone: 'bad', word: 'Stuck', why: stuck }
   const why = whyNot(health)
   const held = readers + writers
   if (why) return { tone: 'bad', word: held ? 'In use, plugin down' : 'Can’t be mounted', why }

@@ -6,9 +6,10 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
 import { listing } from '../parts/listing.js'
-import { dash, dotted, facts, head, modes, section, settings } from '../parts/pieces.js'
-import { lifecycleDenialInAll } from '../rights.js'
+import { dash, dotted, facts, head, linkButton, modes, section, settings } from '../parts/pieces.js'
+import { lifecycleDenialInAll, unlessManagement } from '../rights.js'
 import { bytes, counted, period, scheduleInWords } from '../words.js'
+import { editClass } from './class_form.js'
 import { create } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').VolumeClass} VolumeClass */
@@ -68,6 +69,8 @@ function draw({ found, denied }) {
     head(
       found.Name,
       found.Description,
+      linkButton('Its volumes', to(['volumes'], { class: found.Name })),
+      action('Edit', unlessManagement(), () => editClass(found)),
       action('Create volume', denied, () => create({ volumeClass: found.Name }), 'main'),
     ),
     h(

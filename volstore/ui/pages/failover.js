@@ -176,7 +176,7 @@ export function failoverCard(volume, { standbys, setting, pause }, denied) {
 }
 
 /** @param {Standby} one @param {number} place @returns {State} */
-function standbyState({ State: state, Obstacle: why }, place) {
+export function standbyState({ State: state, Obstacle: why }, place) {
   if (state === 'called') return { tone: 'wait', word: 'Taking over' }
   return { tone: why ? 'warn' : 'idle', word: `Standby ${place + 1}`, why }
 }
@@ -191,8 +191,8 @@ const standby = (one, state, button) =>
     button,
   )
 
-/** @param {Volume} volume @param {Standby} target */
-function move(volume, target) {
+/** @param {{ID: string, Namespace: string}} volume @param {Standby} target */
+export function move(volume, target) {
   const node = target.NodeName || short(target.NodeID)
   confirm({
     title: `Move ${volume.ID} to ${node}?`,

@@ -12,6 +12,7 @@ import { bytes, parseSize, period } from '../words.js'
 /** @typedef {import('../answers.js').Volume} Volume */
 /** @typedef {import('../answers.js').Snapshot} Snapshot */
 /** @typedef {import('../answers.js').VolumeClass} VolumeClass */
+/** @typedef {import('../answers.js').VolumeOperation} VolumeOperation */
 
 const b = (/** @type {string} */ text) => h('b', {}, text)
 const pathOf = (/** @type {string} */ id) => `volume/csi/${segment(id)}`
@@ -118,23 +119,31 @@ export function grow(volume) {
   })
 }
 
+export const timeInName = () => new Date().toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-')
+
+/** @param {{ID: string}} volume @param {string} ending */
+export const snapshotName = (volume, ending) => `${volume.ID.slice(0, 100)}-${ending}`
+
+/** @param {{ID: string, Namespace: string}} volume @param {string} name @returns {Promise<VolumeOperation>} */
+export async function beginSnapshot(volume, name) {
+  const { value } = await ask('volumes/snapshot', {
+    method: 'PUT',
+    query: { namespace: volume.Namespace, detach: true },
+    body: { Snapshots: [{ SourceVolumeID: volume.ID, Name: name }] },
+  })
+  if (!value.Operations.length) throw new Error(`Snapshot ${name} exists already; choose another name.`)
+  return value.Operations[0]
+}
+
 /** @param {Volume} volume */
 export function takeSnapshot(volume) {
-  const time = new Date().toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-')
   confirm({
     title: `Take a snapshot of ${volume.ID}`,
     consequence: ['It holds what is on the disk at that moment, as after a power cut.'],
-    fields: [{ name: 'name', label: 'Name', needed: true, value: `${volume.ID.slice(0, 100)}-${time}` }],
+    fields: [{ name: 'name', label: 'Name', needed: true, value: snapshotName(volume, timeInName()) }],
     does: 'Take snapshot',
     danger: false,
-    act: async ({ name }) => {
-      const { value } = await ask('volumes/snapshot', {
-        method: 'PUT',
-        query: { namespace: volume.Namespace, detach: true },
-        body: { Snapshots: [{ SourceVolumeID: volume.ID, Name: name.trim() }] },
-      })
-      if (!value.Operations.length) throw new Error(`Snapshot ${name} exists already; choose another name.`)
-    },
+    act: ({ name }) => beginSnapshot(volume, name.trim()),
   })
 }
 

@@ -5,7 +5,7 @@ import { attempt, get } from '../api.js'
 import { h } from '../dom.js'
 import { lastIndex } from '../parts/cluster.js'
 import { failure, head, nothing, section, stateOf } from '../parts/pieces.js'
-import { problemList } from '../parts/problems.js'
+import { byCause, ofFullVolumes, problemList } from '../parts/problems.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
 import { fullness, meter } from '../parts/usage.js'
@@ -55,9 +55,7 @@ async function load(_, signal) {
 
 /** @param {Data} data */
 function draw({ health, found, plugins, changes, usage, nodes, local, pause }) {
-  // An older server, in the middle of an upgrade, has only the texts.
-  /** @type {import('../answers.js').Problem[]} */
-  const problems = health.value?.Details ?? health.value?.Problems.map((text) => ({ Text: text })) ?? []
+  const problems = [...(health.value ? byCause(health.value) : []), ...ofFullVolumes(usage.value?.NearlyFull ?? 0)]
   const hostVolumes = local.value?.length ?? 0
   return [
     head(verdict(problems.length, health.value), answer(health.value)),

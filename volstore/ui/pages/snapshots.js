@@ -5,11 +5,12 @@ import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action } from '../parts/action.js'
 import { listing } from '../parts/listing.js'
-import { dash, namespaceTag, section, stateOf } from '../parts/pieces.js'
+import { classLink, dash, namespaceTag, section, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
 import { bytes, counted, scheduleInWords } from '../words.js'
 import { create, deleteSnapshot, revert } from './lifecycle_actions.js'
+import { editSchedule } from './schedules.js'
 
 /** @typedef {import('../answers.js').Snapshot & {denied: string}} Row `denied`: why the token may not use or delete it. */
 /** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').Schedule}} OfVolume */
@@ -34,14 +35,13 @@ const source = ({ Namespace: namespace, SourceVolumeID: id }) =>
   h('a', { href: volumeAddress({ Namespace: namespace, ID: id }) }, id)
 
 /** @param {Row} one */
-const taken = (one) => [
-  ago(one.CreateTime * 1e9),
-  one.Scheduled && ', by schedule',
-  one.SourceDeleted && ', of a deleted disk',
-]
+const taken = (one) => [ago(one.CreateTime * 1e9), one.Scheduled && ', by schedule']
 
-/** @param {Row} one */
-const unready = (one) => !one.IsReady && stateOf({ tone: 'wait', word: 'Not ready' })
+/** @param {Row} snapshot */
+const marks = (snapshot) => [
+  !snapshot.IsReady && stateOf({ tone: 'wait', word: 'Not ready' }),
+  snapshot.SourceDeleted && stateOf({ tone: 'warn', word: 'Of a deleted disk' }),
+]
 
 export const snapshots = listing({
   title: 'Snapshots',
@@ -54,7 +54,7 @@ export const snapshots = listing({
   columns: [
     {
       name: 'Snapshot',
-      cell: (one) => [h('span', { class: 'id line' }, one.Name || one.ID), h('small', {}, taken(one)), unready(one)],
+      cell: (one) => [h('span', { class: 'id line' }, one.Name || one.ID), h('small', {}, taken(one)), marks(one)],
     },
     { name: 'Volume', wide: 1, cell: (one) => [source(one), h('small', {}, namespaceTag(one.Namespace))] },
     { name: 'Plugin', wide: 2, cell: (one) => h('a', { href: to(['plugins', one.PluginID]) }, one.PluginID) },
@@ -77,12 +77,22 @@ export async function loadSnapshots(namespace, id, signal) {
   }
 }
 
-/** @param {OfVolume} found @param {boolean} exists Whether the volume does: its snapshots may outlive it. */
-export function snapshotsCard({ rows, more, schedule }, exists) {
-  if (!rows.length && !schedule?.Every) return false
+/**
+ * @param {OfVolume} found @param {import('../answers.js').Volume | undefined} volume Its snapshots may outlive it.
+ * @param {string} denied Why the token may not change the schedule.
+ */
+export function snapshotsCard({ rows, more, schedule }, volume, denied) {
+  const exists = volume !== undefined
+  if (!rows.length && !(exists && schedule)) return false
   return section(
     'Snapshots',
-    exists && h('p', { class: 'lead' }, schedule?.Every ? scheduled(schedule) : 'No schedule.'),
+    exists &&
+      h(
+        'div',
+        { class: 'lead beside' },
+        h('p', {}, schedule?.Every ? scheduled(schedule) : 'No schedule.'),
+        action('Edit schedule', denied, () => editSchedule(volume, schedule)),
+      ),
     rows.length > 0 &&
       h(
         'ul',
@@ -96,7 +106,7 @@ export function snapshotsCard({ rows, more, schedule }, exists) {
 /** @param {import('../answers.js').Schedule} schedule */
 const scheduled = (schedule) => [
   `Schedule: ${scheduleInWords(schedule)}`,
-  schedule.Class && [', from class ', h('a', { href: to(['classes', schedule.Class]) }, schedule.Class)],
+  schedule.Class && [', from class ', classLink(schedule.Class)],
   '.',
 ]
 
@@ -111,6 +121,6 @@ const entry = (one, exists) =>
       h('span', { class: 'id' }, one.Name || one.ID),
       h('small', { class: 'line' }, taken(one), one.SizeBytes > 0 && `, ${bytes(one.SizeBytes)}`),
     ),
-    unready(one),
+    marks(one),
     actions(one, exists),
   )

@@ -4,15 +4,26 @@ import { to } from '../address.js'
 import { attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
-import { copying, facts, head, modes, nodeLink, nothing, section, settings, stateOf } from '../parts/pieces.js'
-import { problemList } from '../parts/problems.js'
+import {
+  classLink,
+  copying,
+  facts,
+  head,
+  modes,
+  nodeLink,
+  nothing,
+  section,
+  settings,
+  stateOf,
+} from '../parts/pieces.js'
+import { belowDeadNodes, problemList } from '../parts/problems.js'
 import { snippets } from '../parts/snippets.js'
 import { paged } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
 import { usageCard } from '../parts/usage.js'
 import { denials, lifecycleDenial } from '../rights.js'
-import { bytes, modeInWords, requestedSize, short, volumeState } from '../words.js'
+import { bytes, capital, modeInWords, requestedSize, short, volumeState } from '../words.js'
 import { keptCard, loadKept } from './bin.js'
 import { failoverCard, loadFailover } from './failover.js'
 import { mountState } from './nodes.js'
@@ -35,7 +46,8 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fa
  *   steps: Map<string, State>, calls: HostStatus['Operations'], problems: import('../answers.js').Problem[],
  *   operations: VolumeOperation[], disk?: import('../answers.js').Disk, usage?: import('../answers.js').VolumeUsage,
  *   snapshots: import('./snapshots.js').OfVolume, failover: import('./failover.js').OfVolume,
- *   own?: import('../answers.js').Facts, kept: import('./bin.js').Row[]}} Data
+ *   own?: import('../answers.js').Facts, kept: import('./bin.js').Row[],
+ *   overview?: import('../answers.js').VolumeOverview}} Data
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
  *   node is with mounting or unmounting. `calls`: its attaches and detaches. `operations`: the newest first. */
 
@@ -49,7 +61,7 @@ async function load(at, signal) {
   const [, namespace = '', id = ''] = at.path
   const path = `volume/csi/${segment(id)}`
   const newest = { namespace, reverse: true, per_page: MOST_CHANGES }
-  const [volume, history, problems, operated, disk, usage, snapshots, failover, own, kept, denied, why] =
+  const [volume, history, problems, operated, disk, usage, snapshots, failover, own, kept, overview, denied, why] =
     await Promise.all([
       attempt(get(path, { namespace }, signal)),
       attempt(get(`${path}/history`, newest, signal)),
@@ -61,6 +73,7 @@ async function load(at, signal) {
       loadFailover(namespace, id, signal),
       attempt(get(`${path}/facts`, { namespace }, signal)),
       loadKept(namespace, id, signal),
+      attempt(get(`${path}/overview`, { namespace }, signal)),
       denials([WRITE, MOUNT], namespace),
       lifecycleDenial(namespace),
     ])
@@ -80,6 +93,7 @@ async function load(at, signal) {
     failover,
     own: own.value,
     kept,
+    overview: overview.value,
     denied: { ...denied, [LIFECYCLE]: why },
     ...hosts,
   }
@@ -122,7 +136,7 @@ function draw(data, at) {
     'Operations',
     shown.map((one) => ({ ...one, denied: denied[LIFECYCLE] ?? '' })),
   )
-  const snapshots = snapshotsCard(data.snapshots, volume !== undefined)
+  const snapshots = snapshotsCard(data.snapshots, volume, denied[LIFECYCLE] ?? '')
   if (!volume) return [up, head(at.path[2], stateOf(absence(data))), running, keptCard(data.kept), snapshots, history]
   const { ReadClaims: reads, WriteClaims: writes, PastClaims: past } = volume
   const count = (/** @type {object} */ claims) => Object.keys(claims).length
@@ -133,11 +147,11 @@ function draw(data, at) {
   )
   const state = busy
     ? stateOf({ tone: 'wait', word: busy.Kind === 'delete' ? 'Being deleted' : 'Being reverted' })
-    : stateOf(volumeState(volume, count(reads), count(writes), count(past)))
+    : stateOf(volumeState(volume, count(reads), count(writes), count(past), data.overview?.Overview.Stuck))
   return [
     up,
     head([volume.ID, copying(volume.ID, 'the ID')], state, volumeActions(volume, denied, data.own)),
-    problemList(data.problems),
+    problemList(belowDeadNodes(data.problems)),
     running,
     h(
       'div',
@@ -146,7 +160,7 @@ function draw(data, at) {
         'div',
         {},
         usageCard(data.usage),
-        users(volume, denied, changes, data.steps, at),
+        users(volume, data, at),
         pending(data.calls),
         failoverCard(volume, data.failover, denied[MOUNT] ?? ''),
         snapshots,
@@ -175,28 +189,17 @@ function absence({ operations, gone, kept }) {
   return last.State === 'done' ? { tone: 'bad', word: 'Gone', why: gone } : { tone: 'bad', word: 'Not created' }
 }
 
-/**
- * @param {Volume} volume @param {Record<string, string>} denied @param {Change[]} changes
- * @param {Map<string, State>} steps @param {Address} at
- */
-function users(volume, denied, changes, steps, at) {
+/** @param {Volume} volume @param {Data} data @param {Address} at */
+function users(volume, data, at) {
   const { rows: claims, links } = claimsOf(volume, at)
   if (!claims.length)
-    return section(
-      'Claims',
-      nothing(
-        'Nobody',
-        'An allocation that claims it, or ',
-        h('code', {}, 'volstore mount'),
-        ' on a node, shows here.',
-      ),
-    )
+    return section('Claims', nothing('Nobody', 'A container, a service or a mount that uses the volume shows here.'))
   return section(
     'Claims',
     h(
       'ul',
       { class: 'claims' },
-      claims.map((claim) => user(volume, claim, denied, steps.get(claim.AllocationID), lastWord(changes, claim))),
+      claims.map((claim) => user(volume, claim, data)),
     ),
     links,
   )
@@ -204,45 +207,52 @@ function users(volume, denied, changes, steps, at) {
 
 /**
  * When the history last named the claim: its time of claiming or release.
- * @param {Change[]} changes @param {Claim} claim
+ * @param {Change[]} changes @param {string} name The claim as the history names it.
  */
-const lastWord = (changes, claim) =>
-  changes.find((change) => change.Summary.includes(`alloc ${short(claim.AllocationID)}`))?.Time
+const lastWord = (changes, name) => changes.find((change) => change.Summary.includes(name))?.Time
 
-/** @param {Volume} volume @param {Claim} claim @param {Record<string, string>} denied @param {State} [step] @param {string} [since] */
-function user(volume, claim, denied, step, since) {
+/** Only a scheduler's claim shows its allocation: other users never see one. @param {Volume} volume @param {Claim} claim @param {Data} data */
+function user(volume, claim, { denied, changes, steps, overview, problems }) {
   const allocation = volume.Allocations.find((one) => one.ID === claim.AllocationID)
+  const holder = overview?.Holders.find((held) => held.AllocationID === claim.AllocationID)
+  const words = holder?.Users.length ? holder.Words : ''
+  // The last report of a node that is down says nothing about the present.
+  const isDown = problems.some((problem) => problem.Kind === 'node-down' && problem.NodeID === claim.NodeID)
+  /** @type {State | undefined} */
+  const step = isDown ? { tone: 'bad', word: 'unknown' } : steps.get(claim.AllocationID)
+  const since = lastWord(changes, words || `alloc ${short(claim.AllocationID)}`)
   const past = claim.AllocationID in volume.PastClaims
   const mode = past ? 'is being unmounted' : claim.AllocationID in volume.WriteClaims ? 'writes' : 'reads'
   return h(
     'li',
     { key: claim.AllocationID },
-    stateOf({ tone: past ? 'wait' : 'busy', word: allocation?.JobID || 'Allocation', why: mode }),
+    stateOf({ tone: past ? 'wait' : 'busy', word: capital(words) || allocation?.JobID || 'Allocation', why: mode }),
     h(
       'dl',
       {},
-      h('div', {}, h('dt', {}, 'Node'), h('dd', {}, nodeLink(claim.NodeID, allocation?.NodeName))),
-      h(
-        'div',
-        {},
-        h('dt', {}, 'Allocation'),
+      h('div', {}, h('dt', {}, 'Node'), h('dd', {}, nodeLink(claim.NodeID, holder?.NodeName ?? allocation?.NodeName))),
+      !words &&
         h(
-          'dd',
+          'div',
           {},
-          h('a', { href: to(['allocations', claim.AllocationID]) }, short(claim.AllocationID)),
-          allocation && h('small', {}, allocation.ClientStatus),
+          h('dt', {}, 'Allocation'),
+          h(
+            'dd',
+            {},
+            h('a', { href: to(['allocations', claim.AllocationID]) }, short(claim.AllocationID)),
+            allocation && h('small', {}, allocation.ClientStatus),
+          ),
         ),
-      ),
       step && h('div', {}, h('dt', {}, 'On its node'), h('dd', {}, stateOf(step))),
       since !== undefined &&
         h('div', {}, h('dt', {}, past ? 'Released' : 'Since'), h('dd', {}, ago(Date.parse(since) * 1e6))),
     ),
-    claimActions(volume, claim, denied),
+    claimActions(volume, claim, denied, words),
   )
 }
 
 /** @param {Volume} volume @param {Data} data @returns {[string, import('../dom.js').Child][]} */
-function described(volume, { disk, own }) {
+function described(volume, { disk, own, overview }) {
   const { MountOptions: options } = volume
   return [
     ['Name', volume.Name],
@@ -255,7 +265,8 @@ function described(volume, { disk, own }) {
         h('small', {}, [volume.Provider, volume.ProviderVersion].filter(Boolean).join(' ')),
       ],
     ],
-    ['Class', disk?.Class && h('a', { href: to(['classes', disk.Class]) }, disk.Class)],
+    ['Class', disk?.Class && classLink(disk.Class)],
+    ['Disk is on', overview?.Overview.LocalTo],
     ['Protected', own?.Protected && 'yes'],
     [
       'Capacity',

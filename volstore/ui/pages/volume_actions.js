@@ -36,21 +36,24 @@ export function volumeActions(volume, denied, facts) {
 }
 
 /** @param {Volume} volume @param {Facts} facts */
-function protect({ ID: id, Namespace: namespace }, { Protected: lifts }) {
-  const path = `volume/csi/${segment(id)}/facts`
-  const set = (/** @type {boolean | null} */ value) =>
-    ask(path, { method: 'PUT', query: { namespace }, body: { Protected: value } })
+function protect(volume, { Protected: lifts }) {
   confirm({
-    title: `${lifts ? 'Unprotect' : 'Protect'} ${id}?`,
+    title: `${lifts ? 'Unprotect' : 'Protect'} ${volume.ID}?`,
     consequence: [`The volume can${lifts ? '' : '’t'} be deleted, deregistered or reverted then.`],
     does: lifts ? 'Lift the protection' : 'Protect it',
     danger: lifts,
-    act: async () => {
-      await set(lifts ? null : true)
-      // Only a volume whose class is protected becomes an exception. The others go on following their class.
-      if (lifts && (await get(path, { namespace })).Protected) await set(false)
-    },
+    act: () => setProtected(volume, !lifts),
   })
+}
+
+/** @param {{ID: string, Namespace: string}} volume @param {boolean} wanted */
+export async function setProtected({ ID: id, Namespace: namespace }, wanted) {
+  const path = `volume/csi/${segment(id)}/facts`
+  const set = (/** @type {boolean | null} */ value) =>
+    ask(path, { method: 'PUT', query: { namespace }, body: { Protected: value } })
+  await set(wanted || null)
+  // Only a volume whose class is protected becomes an exception. The others go on following their class.
+  if (!wanted && (await get(path, { namespace })).Protected) await set(false)
 }
 
 /** @param {Volume} volume @param {boolean} held */
@@ -82,8 +85,11 @@ function deregister(volume, held) {
   })
 }
 
-/** @param {Volume} volume @param {Claim} claim @param {Denials} denied */
-export function claimActions(volume, claim, denied) {
+/**
+ * @param {Volume} volume @param {Claim} claim @param {Denials} denied
+ * @param {string} holder The container, service or mount behind the claim; empty under a scheduler.
+ */
+export function claimActions(volume, claim, denied, holder) {
   const allocation = volume.Allocations.find((one) => one.ID === claim.AllocationID)
   const node = allocation?.NodeName || short(claim.NodeID)
   const path = `volume/csi/${segment(volume.ID)}`
@@ -93,13 +99,11 @@ export function claimActions(volume, claim, denied) {
     { class: 'actions' },
     action('Release', denied[MOUNT] ?? '', () =>
       confirm({
-        title: `Take ${volume.ID} from ${allocation?.JobID || short(claim.AllocationID)}?`,
+        title: `Take ${volume.ID} from ${holder || allocation?.JobID || short(claim.AllocationID)}?`,
         consequence: [
           [
-            'The claim of allocation ',
-            b(short(claim.AllocationID)),
-            ' on node ',
-            b(node),
+            'The claim of ',
+            holder ? b(holder) : ['allocation ', b(short(claim.AllocationID)), ' on node ', b(node)],
             ' ends, and another may mount the volume at once.',
           ],
           'Where volstore’s own node agent runs, it unmounts the volume first. Elsewhere make sure that nothing writes to it any more: two writers destroy a file system.',

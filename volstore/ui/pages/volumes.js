@@ -9,66 +9,86 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { action } from '../parts/action.js'
 import { lastIndex } from '../parts/cluster.js'
-import {
-  chip,
-  chips,
-  dash,
-  dotted,
-  head,
-  linkButton,
-  namespaceTag,
-  nodeLink,
-  nothing,
-  stateOf,
-} from '../parts/pieces.js'
+import { chip, chips, classLink, dash, dotted, head, namespaceTag, nothing, stateOf } from '../parts/pieces.js'
 import { columns, pager, table } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
+import { meter } from '../parts/usage.js'
 import { lifecycleDenialInAll } from '../rights.js'
-import { adjust } from '../showing.js'
+import { adjust, draw as redraw } from '../showing.js'
 import { ACCESS_MODES, bytes, counted, grouped, modeInWords, short, volumeState } from '../words.js'
+import { selectionBar } from './bulk_actions.js'
 import { create } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').FoundVolume} FoundVolume */
 /** @typedef {import('../answers.js').Found} Found */
 /** @typedef {import('../address.js').Address} Address */
-/** @typedef {{found: Found, namespaces: string[], plugins: string[], denied: string}} Data
+/** @typedef {import('../answers.js').Counts} Counts */
+/** @typedef {{stuck?: number, full?: number}} Troubles A number is missing if it wasn't counted. */
+/** @typedef {{namespaces: string[], plugins: string[], classes: string[]}} Offered */
+/** @typedef {Offered & {found: Found, counts: Counts, troubles: Troubles, denied: string}} Data
  * `denied`: why the token may create no volume. */
 
 const PAGE = 30
+/** Stuck and full volumes are counted up to this many volumes, because the server must look at each volume. */
+const MOST_COUNTED = 2000
+/** The parts of the address that arrange the same volumes differently. */
+const ARRANGING = ['sort', 'order', 'page', 'columns']
 
 /**
  * The choices of the filters, with the session and index at which they were read: typing a letter doesn't read them
  * again.
+ * @type {Offered & {at: string}}
  */
-let offered = { at: '', namespaces: /** @type {string[]} */ ([]), plugins: /** @type {string[]} */ ([]) }
+let offered = { at: '', namespaces: [], plugins: [], classes: [] }
+/** The selection lasts from page to page, but ends with the filters or the token, which `among` names. */
+let selected = { among: '', rows: /** @type {Map<string, FoundVolume>} */ (new Map()) }
+/** Whether a phone shows the filters. */
+let filtersOpen = false
 
 /** @type {import('../showing.js').Page} */
-export const volumes = { title: 'Volumes', load, draw }
+export const volumes = { title: 'Volumes', load, draw, fades: true }
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load({ query }, signal) {
-  const { namespace = '*', page = '1', columns: _, order, ...asked } = query
-  const reverse = order === 'down'
-  const [found] = await Promise.all([
-    get('volumes/find', { ...asked, namespace, reverse, per_page: PAGE, offset: (Number(page) - 1) * PAGE }, signal),
+  const { namespace = '*', page = '1', columns: _, order, sort, state, trouble, ...filters } = query
+  const among = JSON.stringify([session(), namespace, state, trouble, filters])
+  if (selected.among !== among) selected = { among, rows: new Map() }
+  /** @param {import('../api.js').Options['query']} more @returns {Promise<Found>} */
+  const find = (more) => get('volumes/find', { ...filters, namespace, per_page: 1, ...more }, signal)
+  const [found, untroubled] = await Promise.all([
+    find({ state, trouble, sort, reverse: order === 'down', per_page: PAGE, offset: (Number(page) - 1) * PAGE }),
+    trouble ? find({}) : undefined,
     learnOffered(signal),
   ])
-  const denied = await lifecycleDenialInAll(namespace === '*' ? offered.namespaces : [namespace])
-  return { found, namespaces: offered.namespaces, plugins: offered.plugins, denied }
+  const counts = (untroubled ?? found).Counts
+  // A member of release 0.2.0 sends no overview, and would count all volumes as stuck.
+  const counting = !filters.search && counts.All <= MOST_COUNTED && found.Volumes[0]?.Overview !== undefined
+  const [stuck, full, denied] = await Promise.all([
+    counting ? find({ trouble: 'stuck' }) : undefined,
+    counting ? find({ trouble: 'full' }) : undefined,
+    lifecycleDenialInAll(namespace === '*' ? offered.namespaces : [namespace]),
+  ])
+  return { ...offered, found, counts, troubles: { stuck: stuck?.Total, full: full?.Total }, denied }
 }
 
 /** @param {AbortSignal} signal */
 async function learnOffered(signal) {
   const at = `${session()} ${lastIndex()}`
   if (offered.at === at) return
-  const [namespaces, plugins] = await Promise.all([
+  const [namespaces, plugins, classes] = await Promise.all([
     attempt(get('namespaces', {}, signal)),
     attempt(get('plugins', { type: 'csi' }, signal)),
+    attempt(get('classes', {}, signal)),
   ])
   if (signal.aborted) return
   const names = (/** @type {any} */ part, /** @type {string} */ field) =>
-    (part.value ?? []).map((/** @type {any} */ one) => one[field])
-  offered = { at, namespaces: names(namespaces, 'Name'), plugins: names(plugins, 'ID') }
+    (part.value ?? []).map((/** @type {any} */ row) => row[field])
+  offered = {
+    at,
+    namespaces: names(namespaces, 'Name'),
+    plugins: names(plugins, 'ID'),
+    classes: names(classes, 'Name'),
+  }
 }
 
 /**
@@ -86,58 +106,104 @@ const COLUMNS = [
     cell: (volume) => [
       h('a', { class: 'id', href: volumeAddress(volume) }, volume.ID),
       h('small', {}, namespaceTag(volume.Namespace), volume.Name !== volume.ID && volume.Name),
+      h('small', { class: 'narrow' }, [sizeOf(volume), volume.Overview?.Class].filter(Boolean).join(', ')),
     ],
   },
+  { name: 'State', always: true, width: '18%', cell: stateCell },
+  { name: 'Holder', sort: 'claims', width: '23%', cell: holder, wide: 1 },
+  { name: 'Class', width: '9%', cell: (volume) => classCell(volume), wide: 1 },
   {
-    name: 'State',
-    always: true,
-    cell: (volume) => stateOf(volumeState(volume, volume.Readers, volume.Writers, volume.Releasing)),
+    name: 'Size',
+    sort: 'capacity',
+    right: true,
+    width: '92px',
+    cell: (volume) =>
+      sizeOf(volume) ? [sizeOf(volume), !volume.CapacityKnown && h('small', {}, 'requested')] : dash(),
+    wide: 1,
   },
-  { name: 'Held on', sort: 'claims', cell: heldOn, wide: 1 },
+  { name: 'Use', width: '100px', cell: (volume) => use(volume) || dash(), wide: 1 },
+  { name: 'Last snapshot', right: true, width: '120px', cell: (volume) => lastSnapshot(volume), wide: 2 },
   {
     name: 'Plugin',
     sort: 'plugin',
+    hidden: true,
     cell: (volume) => h('a', { href: to(['plugins', volume.PluginID]) }, dotted(volume.PluginID)),
     wide: 1,
   },
-  {
-    name: 'Capacity',
-    sort: 'capacity',
-    right: true,
-    cell: (volume) =>
-      volume.Capacity ? [bytes(volume.Capacity), !volume.CapacityKnown && h('small', {}, 'requested')] : dash(),
-    wide: 2,
-  },
-  { name: 'Changed', sort: 'changed', right: true, cell: (volume) => ago(volume.ModifyTime), wide: 2 },
   { name: 'External ID', hidden: true, cell: (volume) => h('code', {}, volume.ExternalID), wide: 1 },
   { name: 'Modes', hidden: true, cell: (volume) => volume.AccessModes.map(modeInWords).join('; '), wide: 1 },
+  { name: 'Changed', hidden: true, sort: 'changed', right: true, cell: (volume) => ago(volume.ModifyTime), wide: 1 },
   { name: 'Created', hidden: true, sort: 'created', right: true, cell: (volume) => ago(volume.CreateTime), wide: 1 },
 ]
 
+/** Bookmarks of release 0.2.0 choose two columns by other names. @param {string} [chosen] */
+const renamed = (chosen = '') => chosen.replace('Capacity', 'Size').replace('Held on', 'Holder')
+
 /** @param {FoundVolume} volume */
-function heldOn({ HeldOn: nodes }) {
-  if (!nodes) return h('span', { class: 'none' }, 'not shown')
-  const [first, ...others] = nodes
-  if (!first) return dash()
-  return [nodeLink(first.ID, first.Name), others.length > 0 && h('small', {}, `and ${counted(others.length, 'other')}`)]
+function sizeOf(volume) {
+  const size = volume.Overview?.Size || volume.Capacity
+  return size ? bytes(size) : ''
 }
 
+/** On a phone this cell also has the holder and the use, whose columns are hidden. @param {FoundVolume} volume */
+function stateCell(volume) {
+  const state = volumeState(volume, volume.Readers, volume.Writers, volume.Releasing, volume.Overview?.Stuck)
+  const isPlain = state.tone === 'busy' && volume.Writers === 1 && !volume.Readers
+  return [
+    stateOf(isPlain ? { ...state, why: '' } : state),
+    h('div', { class: 'narrow below' }, h('small', {}, volume.Overview?.Holder), use(volume)),
+  ]
+}
+
+/** A member of release 0.2.0 knows only the nodes. @param {FoundVolume} volume */
+function holder({ HeldOn: nodes, Overview: overview }) {
+  if (!nodes) return h('span', { class: 'none' }, 'not shown')
+  const words = overview?.Holder ?? nodes.map((node) => node.Name || short(node.ID)).join(', ')
+  return words ? h('span', { class: 'holder', title: words }, dotted(words)) : dash()
+}
+
+/** @param {FoundVolume} volume */
+const classCell = ({ Overview: overview }) => [
+  overview?.Class ? classLink(overview.Class) : dash(),
+  overview?.LocalTo && h('small', { title: `Its disk is on ${overview.LocalTo}` }, `on ${overview.LocalTo}`),
+]
+
+/** @param {FoundVolume} volume */
+function use({ Overview: overview }) {
+  if (!overview?.Use) return false
+  const { NearlyFull: isFull, Percent: percent, UsedBytes: used, TotalBytes: total } = overview.Use
+  return h(
+    'div',
+    { class: isFull ? 'use full' : 'use', title: `${bytes(used)} of ${bytes(total)}` },
+    isFull ? `${percent}% full` : `${percent}%`,
+    meter(percent / 100),
+  )
+}
+
+/** @param {FoundVolume} volume */
+const lastSnapshot = ({ Overview: overview }) =>
+  overview?.LastSnapshot ? ago(overview.LastSnapshot.CreateTime) : dash()
+
+/** A volume that is deleted and made again under its name is another, and must not stay selected. @param {FoundVolume} volume */
+const keyOf = (volume) => `${volume.Namespace}/${volume.ID} ${volume.ExternalID}`
+
 /** @param {Data} data @param {Address} at */
-function draw({ found, namespaces, plugins, denied }, at) {
-  const { query } = at
-  const { Counts: counts, Total: total } = found
+function draw({ found, counts, troubles, namespaces, plugins, classes, denied }, at) {
+  const query = /** @type {Address['query']} */ ({ ...at.query, columns: renamed(at.query.columns) })
   const page = Number(query.page ?? '1')
-  const narrowed = Object.keys(query).some((name) => !['sort', 'order', 'page', 'columns', 'state'].includes(name))
+  const narrowed = Object.keys(query).some((name) => ![...ARRANGING, 'state', 'trouble'].includes(name))
+  const filters = ['class', 'namespace', 'plugin_id', 'access_mode'].filter((name) => query[name]).length
+  const asOptions = (/** @type {string[]} */ names) => names.map((name) => [name, name])
   return [
     head(
       'Volumes',
-      summary(counts, narrowed),
-      linkButton('Register', to(['register'])),
-      action('Create volume', denied, () => create({ namespace: query.namespace }), 'main'),
+      summary(counts, troubles, narrowed),
+      h('a', { class: 'button wide1', href: to(['register']) }, 'Register'),
+      action('Create volume', denied, () => create({ namespace: query.namespace, volumeClass: query.class }), 'main'),
     ),
     h(
       'div',
-      { class: 'find', role: 'search' },
+      { class: filtersOpen ? 'find folding unfolded' : 'find folding', role: 'search' },
       h(
         'span',
         { class: 'field' },
@@ -151,16 +217,14 @@ function draw({ found, namespaces, plugins, denied }, at) {
           spellcheck: 'false',
         }),
       ),
-      chosen(
-        'Namespace',
-        'namespace',
-        namespaces.map((name) => [name, name]),
+      h(
+        'button',
+        { type: 'button', class: 'narrow', 'aria-expanded': String(filtersOpen), onclick: toggleFilters },
+        filters ? `Filters (${filters})` : 'Filters',
       ),
-      chosen(
-        'Plugin',
-        'plugin_id',
-        plugins.map((name) => [name, name]),
-      ),
+      chosen('Class', 'class', asOptions(classes)),
+      chosen('Namespace', 'namespace', asOptions(namespaces)),
+      chosen('Plugin', 'plugin_id', asOptions(plugins)),
       chosen(
         'Mode',
         'access_mode',
@@ -170,23 +234,27 @@ function draw({ found, namespaces, plugins, denied }, at) {
     ),
     chips(
       'State',
-      states(counts).map(([label, state, count]) => {
-        const on = (query.state ?? '') === state
-        return chip(label, changed(at, { state: on ? '' : state }), on, count)
-      }),
       query.node_id && onNode(query.node_id),
+      states(counts, troubles).map(([label, { state = '', trouble = '' }, count]) => {
+        const on = (query.state ?? '') === state && (query.trouble ?? '') === trouble
+        return chip(label, changed(at, on ? { state: '', trouble: '' } : { state, trouble }), on, count)
+      }),
     ),
     found.Volumes.length
       ? table({
           label: 'Volumes',
+          kind: 'fleet',
           columns: COLUMNS,
           rows: found.Volumes,
-          key: (one) => `${one.Namespace}/${one.ID}`,
+          key: keyOf,
           query,
           address,
+          selection: { rows: selected.rows, name: (volume) => volume.ID },
         })
       : none(narrowed || counts.All > 0),
-    found.Volumes.length > 0 && pager(address, page, PAGE, total),
+    found.Volumes.length > 0 && pager(address, page, PAGE, found.Total),
+    selectionBar(selected.rows, denied),
+    h('p', { class: 'narrow', key: 'register' }, h('a', { href: to(['register']) }, 'Register a disk that exists')),
   ]
 
   /** @param {Record<string, string>} change */
@@ -219,31 +287,45 @@ function draw({ found, namespaces, plugins, denied }, at) {
 
   /** @param {string} node */
   function onNode(node) {
+    const name = found.Volumes.flatMap((volume) => volume.HeldOn ?? []).find((held) => held.ID === node)?.Name
     return h(
       'a',
       { class: 'chip', 'aria-current': 'true', href: changed(at, { node_id: '' }), title: 'Show those of all nodes' },
-      `On node ${short(node)}`,
+      `On node ${name || short(node)}`,
       icon('close'),
     )
   }
 }
 
-/** @param {import('../answers.js').Counts} counts @returns {[string, string, number][]} */
-const states = (counts) => [
-  ['All', '', counts.All],
-  ['In use', 'in-use', counts.InUse],
-  ['Free', 'free', counts.Free],
-  ['Being released', 'releasing', counts.Releasing],
-  ['Can’t be mounted', 'unschedulable', counts.Unschedulable],
+function toggleFilters() {
+  filtersOpen = !filtersOpen
+  redraw()
+}
+
+/**
+ * @param {Counts} counts @param {Troubles} troubles
+ * @returns {[string, {state?: string, trouble?: string}, number | undefined][]}
+ */
+const states = (counts, troubles) => [
+  ['All', {}, counts.All],
+  ['Stuck', { trouble: 'stuck' }, troubles.stuck],
+  ['Nearly full', { trouble: 'full' }, troubles.full],
+  ['In use', { state: 'in-use' }, counts.InUse],
+  ['Free', { state: 'free' }, counts.Free],
+  ['Being released', { state: 'releasing' }, counts.Releasing],
+  ['Can’t be mounted', { state: 'unschedulable' }, counts.Unschedulable],
 ]
 
-/** @param {import('../answers.js').Counts} counts @param {boolean} narrowed */
-function summary(counts, narrowed) {
-  const all = narrowed ? `${counted(counts.All, 'volume')} found` : counted(counts.All, 'volume')
+/** @param {Counts} counts @param {Troubles} troubles @param {boolean} narrowed */
+function summary(counts, { stuck, full }, narrowed) {
   if (!counts.All) return narrowed ? 'Nothing found.' : 'There are none yet.'
-  return counts.Unschedulable
-    ? `${all}, ${grouped(counts.Unschedulable)} of them can’t be mounted now.`
-    : `${all}, whose ${counts.All > 1 ? 'plugins are' : 'plugin is'} healthy.`
+  const parts = [
+    narrowed ? `${counted(counts.All, 'volume')} found` : counted(counts.All, 'volume'),
+    stuck && `${grouped(stuck)} stuck`,
+    full && `${grouped(full)} nearly full`,
+    counts.Unschedulable && `${grouped(counts.Unschedulable)} can’t be mounted now`,
+  ]
+  return `${parts.filter(Boolean).join(', ')}.`
 }
 
 /** @param {boolean} narrowed */

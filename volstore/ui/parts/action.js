@@ -14,6 +14,7 @@
 import { h, patch } from '../dom.js'
 import { icon } from '../icons.js'
 import { show } from '../showing.js'
+import { visible } from '../words.js'
 
 /** @param {string} label @param {string} why Empty if it may be done. @param {() => void} act @param {string} [kind] */
 export function action(label, why, act, kind = '') {
@@ -46,15 +47,15 @@ export function confirm(question) {
   const { title, consequence, does, leaves = 'Cancel', typed = '', danger = true, act } = question
   const { fields = [], options = [] } = question
   let busy = false
-  const ready = () =>
-    !busy && (!typed || /** @type {HTMLInputElement | null} */ (form.querySelector('#typed'))?.value === typed)
+  const entered = () => /** @type {HTMLInputElement | null} */ (form.querySelector('#typed'))?.value ?? ''
+  const ready = () => !busy && visible(entered()) === visible(typed)
   const button = /** @type {HTMLButtonElement} */ (h('button', { class: danger ? 'danger' : 'main' }, does))
   const problem = h('div', { role: 'alert' })
   const form = h(
     'form',
     { onsubmit: submit, oninput: () => (button.disabled = !ready()) },
     h('h2', {}, title),
-    consequence.map((text) => text && h('p', {}, text)),
+    consequence.map((text) => (text instanceof HTMLUListElement ? text : text && h('p', {}, text))),
     fields.map(field),
     options.map(({ name, label, skips }) =>
       h(
@@ -121,12 +122,15 @@ function field({ name, label, value, hint, needed, choices }, place) {
   )
 }
 
+/** How many dialogs were opened. Each title needs an ID of its own, as one dialog may open above another. */
+let opened = 0
+
 /** Open a dialog above the page. Returns a function that closes it. @param {Child[]} content */
 export function modal(...content) {
   const dialog = /** @type {HTMLDialogElement} */ (h('dialog', {}, content))
   const title = dialog.querySelector('h2')
   if (title) {
-    title.id = 'dialog-title'
+    title.id = `dialog-title-${(opened += 1)}`
     dialog.setAttribute('aria-labelledby', title.id)
   }
   dialog.onclose = () => dialog.remove()

@@ -10,7 +10,8 @@
  * @typedef {{title: string, path: string, answer: (rows: Row[], more: boolean) => Child, key: (row: Row) => string,
  *   columns: import('./table.js').Column<Row>[], search?: string[], query?: Record<string, string | boolean>,
  *   states?: Record<string, string>, empty: [string, ...Child[]], hint?: string, actions?: () => Child,
- *   from?: string, completed?: (rows: any[], signal: AbortSignal) => Promise<Row[]>}} List
+ *   from?: string, kind?: string, fades?: boolean,
+ *   completed?: (rows: any[], signal: AbortSignal) => Promise<Row[]>}} List
  *   `path` is the page's own, and the API's unless `from` is; `completed` adds to rows what other requests know;
  *   `search`: the fields in which a text is looked for; `states`: by what is said
  *   of rows, the expression that takes those; `empty`: what is said where there is nothing.
@@ -29,7 +30,7 @@ const PAGE = 100
 /** @template Row @param {List<Row>} list @returns {import('../showing.js').Page} */
 export function listing(list) {
   const { title, path, answer, key, columns, search = [], query: always = {}, states = {}, empty, hint, actions } = list
-  return { title, load, draw }
+  return { title, load, draw, fades: list.fades }
 
   /** @param {Address} at @param {AbortSignal} signal */
   async function load({ query }, signal) {
@@ -63,7 +64,7 @@ export function listing(list) {
           ),
         ),
       rows.length
-        ? table({ label: title, columns, rows, key, query, address })
+        ? table({ label: title, kind: list.kind, columns, rows, key, query, address })
         : narrowed
           ? nothing('Nothing found', h('a', { href: to([path]) }, 'Show all'))
           : nothing(...empty),

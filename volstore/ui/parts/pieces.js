@@ -4,7 +4,7 @@ import { to } from '../address.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { Refused, Unreachable } from '../api.js'
-import { grouped, modeInWords, short } from '../words.js'
+import { grouped, modeInWords, short, visible } from '../words.js'
 
 /** @typedef {import('../dom.js').Child} Child */
 
@@ -83,6 +83,9 @@ export const nodeLink = (id, name) => h('a', { href: to(['nodes', id]) }, dotted
 /** Marks what isn't in the default namespace. @param {string} namespace */
 export const namespaceTag = (namespace) => namespace !== 'default' && h('span', { class: 'tag' }, namespace)
 
+/** A link to a class. @param {string} name */
+export const classLink = (name) => h('a', { href: to(['classes', name]) }, name)
+
 /** A value that is missing. */
 export const dash = () => h('span', { class: 'none' }, '–')
 
@@ -106,6 +109,7 @@ export const warning = (...text) => h('p', { class: 'warning' }, icon('warn'), h
 
 /**
  * A button that copies. Browsers offer the clipboard only over HTTPS and on localhost; otherwise the text is selected.
+ * It copies the text as the page shows it, so that no control character reaches a terminal.
  * @param {string} text @param {string} what
  */
 export function copying(text, what) {
@@ -115,8 +119,8 @@ export function copying(text, what) {
   /** @param {MouseEvent} event */
   async function copy(event) {
     const button = /** @type {HTMLElement} */ (event.currentTarget)
-    if (navigator.clipboard) await navigator.clipboard.writeText(text)
-    else copyBySelection(text)
+    if (navigator.clipboard) await navigator.clipboard.writeText(visible(text))
+    else copyBySelection(visible(text))
     button.classList.add('done')
     setTimeout(() => button.classList.remove('done'), 1200)
   }

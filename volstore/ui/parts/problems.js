@@ -3,23 +3,83 @@
 import { to } from '../address.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
-import { capital } from '../words.js'
+import { capital, counted } from '../words.js'
 
 /** @typedef {import('../answers.js').Problem} Problem */
 
-/** @param {Problem[]} problems */
+const OPEN = 6
+/** Up to this many effects are unfolded at first. */
+
+/** @typedef {Problem & {effects?: Problem[]}} Cause */
+
+/** @param {Cause[]} problems */
 export const problemList = (problems) => problems.length > 0 && h('ul', { class: 'problems' }, problems.map(item))
 
-/** @param {Problem} problem */
-function item({ Text: text, Kind: kind, NodeID: node, PluginID: plugin, Namespace: namespace, VolumeID: volume }) {
+/**
+ * The problems of health, each cause with its effects. An older server, in the middle of an upgrade, names no causes,
+ * or has only the texts.
+ * @param {import('../answers.js').ClusterHealth} health @returns {Cause[]}
+ */
+export const byCause = ({ Causes: causes, Details: details, Problems: texts }) =>
+  causes?.map((cause) => ({ ...cause, effects: cause.Effects.flatMap((position) => details?.[position] ?? []) })) ??
+  details ??
+  texts.map((text) => ({ Text: text }))
+
+/**
+ * The problems of one volume. Those on a node that is down stand below the problem that says so.
+ * @param {Problem[]} problems @returns {Cause[]}
+ */
+export function belowDeadNodes(problems) {
+  const causeOf = (/** @type {Problem} */ problem) =>
+    problems.find((other) => other !== problem && other.Kind === 'node-down' && other.NodeID === problem.NodeID)
+  return problems
+    .filter((problem) => !causeOf(problem))
+    .map((cause) => ({ ...cause, effects: problems.filter((problem) => causeOf(problem) === cause) }))
+}
+
+/** @param {Cause} cause */
+function item(cause) {
+  const { effects = [] } = cause
+  if (!effects.length) return h('li', {}, icon('bad'), sentence(cause))
+  const below = effects.map((effect) => h('li', {}, sentence(effect, cause.NodeID)))
+  return h(
+    'li',
+    { key: `${cause.Kind} ${cause.Text}`, class: 'cause' },
+    icon('bad'),
+    h(
+      'div',
+      {},
+      sentence(cause),
+      h(
+        'details',
+        { open: effects.length <= OPEN },
+        h('summary', {}, counted(effects.length, 'effect')),
+        h('ul', {}, below),
+      ),
+    ),
+  )
+}
+
+/** @param {Problem} problem @param {string} [linkedNode] A node to which the line above links already. */
+function sentence(problem, linkedNode) {
+  const { Text: text, Kind: kind, NodeID: node, PluginID: plugin, Namespace: namespace, VolumeID: volume } = problem
   const link = (/** @type {string} */ href, /** @type {string} */ label) => h('a', { href }, label)
   const links = [
     volume ? link(to(['volumes', namespace ?? '', volume]), volume) : plugin && link(to(['plugins', plugin]), plugin),
-    node && link(to(['nodes', node]), 'The node'),
+    node && node !== linkedNode && link(to(['nodes', node]), 'The node'),
+    node && kind === 'host-down' && link(to(['volumes'], { node_id: node }), 'Its volumes'),
     kind === 'plugin-unhealthy' && link(to(['volumes'], { plugin_id: plugin ?? '' }), 'Its volumes'),
+    kind === NEARLY_FULL && link(to(['volumes'], { trouble: 'full' }), 'Nearly full volumes'),
     (kind === 'storage-leaked' || kind === 'operation-fails') && link(to(['operations']), 'Operations'),
     /^(failover|fence)-/.test(kind ?? '') && link(to(['failover']), 'Failover'),
   ].filter(Boolean)
-  const sentence = h('span', {}, capital(text))
-  return h('li', {}, icon('bad'), h('p', {}, sentence, links.length > 0 && h('small', {}, links)))
+  // A server's problem may begin with the server's name, whose case must stay.
+  const words = kind === 'server' ? text : capital(text)
+  return h('p', {}, h('span', {}, words), links.length > 0 && h('small', {}, links))
 }
+
+const NEARLY_FULL = 'nearly-full'
+
+/** Health doesn't list full volumes: their use is only measured. @param {number} count @returns {Problem[]} */
+export const ofFullVolumes = (count) =>
+  count ? [{ Kind: NEARLY_FULL, Text: `${counted(count, 'volume is', 'volumes are')} at least 90% full` }] : []

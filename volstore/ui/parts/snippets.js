@@ -1,23 +1,26 @@
 /** A volume as commands and files to copy, with the quoting that each needs. */
 
 import { h } from '../dom.js'
+import { codePoint, UNPRINTABLE } from '../words.js'
 import { copying, section } from './pieces.js'
 
 /** @typedef {import('../answers.js').Volume} Volume */
 
-/** @param {string} text */
-export const forShell = (text) => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`)
+/** One word for a shell. A control character is spelled by its bytes, which works in any locale. @param {string} text */
+export function forShell(text) {
+  if (/^[\w@%+=:,./-]+$/.test(text)) return text
+  return `'${text.replaceAll("'", "'\\''").replace(UNPRINTABLE, (character) => `'$'${asBytes(character)}''`)}'`
+}
 
-/** Characters that a terminal obeys or that can't be seen. */
-const UNPRINTABLE = /[\p{Cc}\p{Cf}\p{Cs}\p{Zl}\p{Zp}]/gu
+/** @param {string} character */
+const asBytes = (character) =>
+  [...new TextEncoder().encode(character)].map((byte) => `\\x${byte.toString(16).padStart(2, '0')}`).join('')
+
 /** @type {Record<string, string>} */
 const ESCAPES = { '\n': '\\n', '\r': '\\r', '\t': '\\t' }
 
 /** @param {string} character */
-function escaped(character) {
-  const digits = (character.codePointAt(0) ?? 0).toString(16)
-  return ESCAPES[character] ?? (digits.length > 4 ? `\\U${digits.padStart(8, '0')}` : `\\u${digits.padStart(4, '0')}`)
-}
+const escaped = (character) => ESCAPES[character] ?? codePoint(character)
 
 /** A string in HCL. It lacks JSON's `\b` and `\f`, and `${` and `%{` begin templates. @param {string} text */
 export function forHcl(text) {

@@ -7,20 +7,23 @@
 import { to } from '../address.js'
 import { h, madeOf } from '../dom.js'
 import { icon } from '../icons.js'
+import { draw } from '../showing.js'
 import { grouped } from '../words.js'
 
 /**
  * `sort`: the server's name of this order. `wide`: shown from a width on: 1 tablets, 2 desks. `hidden`: only if chosen.
  * @template Row
  * @typedef {{name: string, cell: (row: Row) => Child, sort?: string, right?: boolean, wide?: number, always?: boolean,
- *   hidden?: boolean, buttons?: boolean}} Column
+ *   hidden?: boolean, buttons?: boolean, width?: string}} Column
  */
 
 /**
  * @template Row
  * @typedef {{label: string, columns: Column<Row>[], rows: Row[], key: (row: Row) => string,
- *   query?: Record<string, string>, address?: (change: Record<string, string>) => string}} Table `address` returns the
- *   address of this view with some changes; a table without it can't be sorted.
+ *   query?: Record<string, string>, address?: (change: Record<string, string>) => string, kind?: string,
+ *   selection?: {rows: Map<string, Row>, name: (row: Row) => string}}} Table `address` returns the address of this view
+ *   with some changes; a table without it can't be sorted. With a `selection` each row has a checkbox, which puts the
+ *   row into `selection.rows` under its key.
  */
 
 /** The names of the columns that are shown. @param {Column<any>[]} columns @param {string | undefined} chosen */
@@ -31,24 +34,44 @@ function shownOf(columns, chosen) {
 }
 
 /** @template Row @param {Table<Row>} given */
-export function table({ label, columns, rows, key, query = {}, address }) {
+export function table({ label, columns, rows, key, query = {}, address, kind, selection }) {
   const shown = shownOf(columns, query.columns)
   const sort = query.sort ?? columns.find((column) => column.sort)?.sort
   const down = query.order === 'down'
   return h(
     'table',
-    { 'aria-label': label, class: query.columns && 'chosen' },
-    h('thead', {}, h('tr', {}, shown.map(heading))),
-    madeOf(h('tbody'), [rows, query.columns], () =>
+    { 'aria-label': label, class: [query.columns && 'chosen', kind].filter(Boolean).join(' ') || null },
+    h('thead', {}, h('tr', {}, checkbox('Select all on this page', rows), shown.map(heading))),
+    madeOf(h('tbody'), [rows, query.columns, rows.map(isSelected).join()], () =>
       rows.map((row) =>
         h(
           'tr',
           { key: key(row) },
+          checkbox(`Select ${selection?.name(row)}`, [row]),
           shown.map((column) => cell(column, row)),
         ),
       ),
     ),
   )
+
+  /** @param {Row} row */
+  function isSelected(row) {
+    return selection?.rows.has(key(row))
+  }
+
+  /** @param {string} name @param {Row[]} some */
+  function checkbox(name, some) {
+    if (!selection) return false
+    const onchange = (/** @type {Event} */ event) => {
+      for (const row of some) {
+        if (/** @type {HTMLInputElement} */ (event.target).checked) selection.rows.set(key(row), row)
+        else selection.rows.delete(key(row))
+      }
+      draw()
+    }
+    const box = h('input', { type: 'checkbox', 'aria-label': name, checked: some.every(isSelected), onchange })
+    return h('td', { key: 'select', class: 'select' }, h('label', {}, box))
+  }
 
   /** @param {Column<Row>} column @param {Row} row */
   function cell(column, row) {
@@ -68,6 +91,7 @@ export function table({ label, columns, rows, key, query = {}, address }) {
         key: column.name,
         class: classes(column),
         scope: 'col',
+        vars: column.width ? { '--width': column.width } : null,
         'aria-sort': sorted ? (down ? 'descending' : 'ascending') : null,
       },
       link || column.name,

@@ -17,7 +17,7 @@ const ofInodes = (/** @type {Usage} */ one) => share(one.UsedInodes, one.Availab
 /** The share of bytes or of inodes that is used, whichever is larger. @param {Usage} usage */
 export const fullness = (usage) => Math.max(ofBytes(usage), ofInodes(usage))
 
-const percent = (/** @type {number} */ part) => `${Math.floor(part * 100)}%`
+const percent = (/** @type {number} */ part) => `${Math.floor(part * 100 + 1e-9)}%`
 
 /** @param {number} part From 0 to 1. */
 export const meter = (part) =>

@@ -1,0 +1,70 @@
+"""A company without a scheduler, on a bad day: 200 volumes of three classes on six hosts, one of which is dead.
+
+The manual's pictures show this company. `fleet.py` has the volumes that a scheduler uses, with hostile names.
+"""
+
+from __future__ import annotations
+
+import random
+from itertools import product
+
+from tests.core.lifecycle.driver import Driver
+from tests.ui.hosts import GIB, Host, send
+from volstore.common.volume_users import CONTAINER, FSTAB, SERVICE, User
+
+_TEAMS = (
+    *("billing", "blog", "chat", "crm", "docs", "git", "ledger", "mail", "maps", "media"),
+    *("metrics", "orders", "payroll", "search", "shop", "sso", "stock", "support", "tickets", "wiki"),
+)
+_KINDS = {
+    "archive": "bulk",
+    "cache": "scratch",
+    "db": "fast",
+    "db-test": "scratch",
+    "exports": "bulk",
+    "index": "fast",
+    "logs": "bulk",
+    "queue": "fast",
+    "tmp": "scratch",
+    "uploads": "bulk",
+}
+"""Each team has a volume of each kind, of this class."""
+_CLASSES = {
+    "fast": {"Description": "Databases", "KeepDeleted": "7d", "SnapshotSchedule": {"Every": "6h", "Keep": "7d"}},
+    "bulk": {"Description": "Files", "KeepDeleted": "1d"},
+    "scratch": {"Description": "Data that can be made again"},
+}
+_WITH_SERVICES = ("billing", "blog", "crm", "ledger", "orders", "shop", "wiki")
+_NEARLY_FULL = {"billing-logs": 0.94, "mail-uploads": 0.97}
+
+
+def build(url: str) -> None:
+    draw = random.Random(7)
+    controller = Host(url, 100, "app-1", "san", Driver())
+    others = (Host(url, 101 + number, name, "san") for number, name in enumerate(("app-2", "app-3", "db-1", "db-2")))
+    *app_hosts, first, second = controller, *others
+    dead = Host(url, 110, "db-3", "san")
+    for name, settings in _CLASSES.items():
+        send(url, f"class/{name}", {"PluginID": "san", "DefaultSize": 10 * GIB} | settings)
+    mounted = []
+    for number, (team, kind) in enumerate(product(_TEAMS, _KINDS)):
+        id = f"{team}-{kind}"
+        controller.create(id, _KINDS[kind], draw.choice((10, 20, 50, 100, 200, 500)) * GIB)
+        if kind == "db" and team in _WITH_SERVICES:
+            host = dead if team in ("billing", "ledger") else draw.choice((first, second))
+            host.queue_for(id)
+            host.mount(id, 200 + number, User(SERVICE, f"postgres-{team}.service"))
+            (second if host is first else first).queue_for(id)
+        elif kind in ("cache", "db", "index", "logs", "queue", "uploads"):
+            host = dead if id == "blog-index" else draw.choice(app_hosts)
+            is_mount = kind == "uploads"
+            host.mount(id, 200 + number, User(FSTAB, path=f"/srv/{team}") if is_mount else User(CONTAINER, team))
+        else:
+            continue
+        mounted.append((host, id))
+        if _KINDS[kind] == "fast" or kind == "uploads":
+            controller.snapshot(id, f"{id}-before-upgrade")
+    for host, id in mounted:
+        if host is not dead:
+            host.measure(id, _NEARLY_FULL.get(id, draw.uniform(0.05, 0.8)))
+    dead.die()

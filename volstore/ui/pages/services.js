@@ -1,0 +1,94 @@
+/** Does each service of `volstore run` run, where, and which host would take over? */
+
+import { volumeAddress } from '../address.js'
+import { h } from '../dom.js'
+import { action } from '../parts/action.js'
+import { listing } from '../parts/listing.js'
+import { dash, namespaceTag, nodeLink, stateOf } from '../parts/pieces.js'
+import { ago } from '../parts/time_ago.js'
+import { denial } from '../rights.js'
+import { capital, counted } from '../words.js'
+import { move, standbyState } from './failover.js'
+import { MOUNT } from './volume_actions.js'
+
+/** @typedef {import('../answers.js').Service & {denied: string}} Row `denied`: why the token may not move it. */
+
+/** @type {Record<string, import('../words.js').State['tone']>} */
+const TONES = { running: 'ok', starting: 'wait', failing: 'bad', down: 'bad', stopped: 'idle' }
+
+/** @param {Row} service */
+const volumes = ({ Namespace: namespace, VolumeID: first, OtherVolumeIDs: others, Failover: failover }) => [
+  [first, ...others].map((id) => h('a', { class: 'id', href: volumeAddress({ Namespace: namespace, ID: id }) }, id)),
+  h('small', {}, namespaceTag(namespace), `${failover} failover`),
+]
+
+/** @param {Row} service */
+function state({ State: name, Problems: problems }) {
+  const tone = name === 'running' && problems.length ? 'warn' : (TONES[name] ?? 'warn')
+  return stateOf({ tone, word: capital(name), why: problems.map((problem) => capital(problem.Text)).join('. ') })
+}
+
+/** @param {Row} service */
+function holder({ Standbys: queue, Holder: words }) {
+  const holding = queue.find((standby) => standby.State === 'holding')
+  if (!holding) return dash()
+  return [
+    nodeLink(holding.NodeID, holding.NodeName),
+    words && h('small', { title: words }, words),
+    h('small', {}, 'since ', ago(holding.Since)),
+  ]
+}
+
+/** @param {Row} service */
+function standbys(service) {
+  const waiting = service.Standbys.filter((standby) => standby.State !== 'holding')
+  if (!waiting.length) return h('span', { class: 'none' }, 'No standby')
+  const volume = { ID: service.VolumeID, Namespace: service.Namespace }
+  return h(
+    'ul',
+    { class: 'queue' },
+    waiting.map((standby, place) => {
+      const { tone, word, why } = standbyState(standby, place)
+      return h(
+        'li',
+        { key: standby.NodeID },
+        stateOf({ tone, word: standby.NodeName, why: why ? `${word}: ${why}` : word }),
+        standby.State === 'waiting' &&
+          action('Move here', service.denied || standby.Obstacle, () => move(volume, standby)),
+      )
+    }),
+  )
+}
+
+export const services = listing({
+  title: 'Services',
+  path: 'services',
+  from: 'volumes/services',
+  query: { namespace: '*' },
+  search: ['VolumeID', 'Holder'],
+  states: {
+    Running: 'State == "running"',
+    'Not running': 'State != "running"',
+    'With problems': 'Problems is not empty',
+  },
+  completed: (rows) => Promise.all(rows.map(async (row) => ({ ...row, denied: await denial(MOUNT, row.Namespace) }))),
+  key: (/** @type {Row} */ service) => `${service.Namespace}/${service.VolumeID}`,
+  answer: (rows, more) => {
+    const running = rows.filter((service) => service.State === 'running').length
+    return `${counted(rows.length, 'service')}${more ? ' on this page' : ''}, ${running} of them running.`
+  },
+  columns: [
+    { name: 'Volumes', cell: (service) => [volumes(service), h('div', { class: 'narrow holding' }, holder(service))] },
+    { name: 'State', cell: (service) => [state(service), h('div', { class: 'narrow' }, standbys(service))] },
+    { name: 'Holder', wide: 1, cell: holder },
+    { name: 'Standbys', wide: 1, cell: standbys },
+  ],
+  kind: 'services',
+  fades: true,
+  empty: [
+    'No services yet',
+    'Start the same ',
+    h('code', {}, 'volstore run'),
+    ' on two hosts. One host runs the command with the volume, and the other waits to take over.',
+  ],
+})
