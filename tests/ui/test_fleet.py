@@ -219,6 +219,7 @@ def test_control_characters_are_spelled_out_on_the_page_and_in_commands(page: Pa
         }""",
         hostile,
     )
-    assert word.isascii() and word.isprintable()
+    assert word.isascii()
+    assert word.isprintable()
     echoed = subprocess.run(["bash", "-c", f"printf %s {word}"], capture_output=True, check=True, timeout=60)
     assert echoed.stdout.decode() == hostile

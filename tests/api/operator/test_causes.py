@@ -35,7 +35,8 @@ async def test_a_dead_host_explains_the_problems_of_its_server_its_node_and_its_
     problems = [Problem(SERVER, "slow disk"), Problem(SERVER, "no answer"), *of_node]
     (text, kinds), alone = grouped(state, problems, {"no answer": name})
     assert text == f"host {name} is down"
-    assert {SERVER, "node-down", "service-down"} <= set(kinds) and len(kinds) == len(problems) - 1
+    assert {SERVER, "node-down", "service-down"} <= set(kinds)
+    assert len(kinds) == len(problems) - 1
     assert alone == ("slow disk", [])
 
 
