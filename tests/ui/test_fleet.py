@@ -65,6 +65,7 @@ def test_the_list_tells_holder_class_use_and_snapshot_and_finds_stuck_and_full_v
         ["logs", "In use", "container pg on db-a", "plain", "1 GiB", "94% full", re.compile("ago|just now")]
     )
     expect(page.get_by_role("row", name="orders")).to_contain_text("Stuckdb-b is down")
+    for_everybody(page)
     for chip, id in ("Stuck 1", "orders"), ("Nearly full 1", "logs"):
         page.get_by_role("link", name=chip).click()
         expect(rows.locator(".id")).to_have_text([id])
@@ -78,6 +79,7 @@ def test_the_list_tells_holder_class_use_and_snapshot_and_finds_stuck_and_full_v
     page.goto("#/volumes/default/logs")
     expect(card(page, "Claims")).to_contain_text("Container pg on db-a")
     expect(card(page, "Claims")).not_to_contain_text("Allocation")
+    expect(card(page, "History")).to_contain_text("by container pg on db-a")
 
 
 def test_a_dead_host_is_one_problem_and_its_service_is_down(page: Page) -> None:

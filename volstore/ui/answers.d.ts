@@ -291,6 +291,9 @@ export interface Change {
   ID: string
   Index: number
   Namespace: string
+  /** The plain words are missing in the answer of release 0.2.0. */
+  PlainBy?: string
+  PlainSummary?: string
   Summary: string
   Time: string
 }

@@ -209,7 +209,8 @@ function users(volume, data, at) {
  * When the history last named the claim: its time of claiming or release.
  * @param {Change[]} changes @param {string} name The claim as the history names it.
  */
-const lastWord = (changes, name) => changes.find((change) => change.Summary.includes(name))?.Time
+const lastWord = (changes, name) =>
+  changes.find((change) => (change.PlainSummary ?? change.Summary).includes(name))?.Time
 
 /** Only a scheduler's claim shows its allocation: other users never see one. @param {Volume} volume @param {Claim} claim @param {Data} data */
 function user(volume, claim, { denied, changes, steps, overview, problems }) {

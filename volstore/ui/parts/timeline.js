@@ -26,7 +26,7 @@ function entry(change, named) {
       {},
       named && change.ID && [h('a', { href: volumeAddress(change) }, change.ID), ' '],
       change.ID ? summary(change) : h('b', {}, capital(change.Summary)),
-      change.By && h('small', {}, ` by ${change.By}`),
+      change.By && h('small', {}, ` by ${change.PlainBy ?? change.By}`),
     ),
     h('span', { class: 'when' }, ago(Date.parse(change.Time) * 1e6), h('small', {}, clock(new Date(change.Time)))),
     fields.length > 0 &&
@@ -59,7 +59,7 @@ function entry(change, named) {
 const isSize = (/** @type {string} */ name) => name.includes('capacity')
 
 /** The server's words, but a growth has units. @param {Change} change */
-function summary({ Summary: words, Fields: fields }) {
+function summary({ Summary: released, PlainSummary: words = released, Fields: fields }) {
   const grown = fields.every((field) => isSize(field.Name)) && fields.find((field) => field.Name === 'capacity')
   return grown && grown.Old && grown.New ? `capacity ${bytes(Number(grown.Old))} → ${bytes(Number(grown.New))}` : words
 }
