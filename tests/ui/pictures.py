@@ -55,7 +55,6 @@ async def take(program: str) -> None:
             await _take(browser, f"{console}/volumes/default/orders-db", "volume", "Usage", "light")
             await _take(browser, f"{console}/", "overview", "2 things need attention", "light")
             await _take(browser, f"{console}/volumes", "volumes", "Volumes", "light")
-            await _take(browser, f"{console}/services", "services", "Services", "dark")
             await browser.close()
 
 
