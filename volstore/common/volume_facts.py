@@ -67,9 +67,10 @@ FACTS = (
     PROTECTED,
     CLASS,
     Fact("subdirectory", level=10, of_disk=True),
-    Fact("owner", level=10, of_disk=True),
-    Fact("group", level=10, of_disk=True),
-    Fact("mode", level=10, of_disk=True),
+    # Not plain "owner": earlier releases ignored such a field in a register, and programs send it as a label.
+    Fact("directory_owner", level=10, of_disk=True),
+    Fact("directory_group", level=10, of_disk=True),
+    Fact("directory_mode", level=10, of_disk=True),
 )
 BY_NAME = {fact.name: fact for fact in FACTS}
 

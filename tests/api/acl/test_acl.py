@@ -46,6 +46,7 @@ def test_every_endpoint_declares_its_rights() -> None:
         "removeRaftPeer",
         "transferLeadership",
         "previewRestore",
+        "planClass",
         "restoreSnapshot",
         "setAutopilotConfiguration",
         "listAclTokens",

@@ -20,7 +20,7 @@ OWN = {
     for fact in FACTS
     if not fact.of_disk
 }
-OF_DISK = {"Class": "plain", "Subdirectory": "data", "Owner": "999"}
+OF_DISK = {"Class": "plain", "Subdirectory": "data", "DirectoryOwner": "999"}
 FILE = """
 type        = "csi"
 id          = "db"
@@ -111,7 +111,9 @@ async def test_a_protected_class_protects_itself_and_its_volumes(run, cli, clust
 
 async def test_a_file_is_applied_once_however_it_spells_its_schedule(run, cluster):
     file = FILE + 'snapshot_schedule = "every 360m,kept for 7d"\n'
-    assert "takes its owner from its class" in await run("create -", stdin=file + 'owner = "999"\n', code=1)
+    assert "takes its directory_owner from its class" in await run(
+        "create -", stdin=file + 'directory_owner = "999"\n', code=1
+    )
     await run("create -", stdin=file)
     assert await facts(cluster) == {"SnapshotSchedule": "every 6h, kept for 168h"}
     assert "0 to create, 0 to change" in await run("apply --dry-run -", stdin=file)

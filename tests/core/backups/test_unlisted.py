@@ -13,7 +13,8 @@ from volstore.core.attachments.commands import FenceNodeV2, ReportAttachmentsV2,
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import RestoreBackup
 from volstore.core.backups.restored import waits
-from volstore.core.nodes.commands import DeleteNode, SetNodeStatus, SweepNode
+from volstore.core.backups.unlisted import may_have_more
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
 from volstore.node.reconcile.paths import Paths, VolumeKey
 
@@ -85,7 +86,9 @@ def test_time_frees_no_unlisted_volume(reported: bool) -> None:
     machine.pass_(300)
     assert abandoned(machine.state, 1, 10) == []
     machine.done(FENCE)
-    assert [type(command) for command in abandoned(machine.state, 1, 10)] == [SweepNode]
+    assert not may_have_more(machine.state, "n1")
+    assert abandoned(machine.state, 1, 10) == []  # a fenced node stays, so that the operator still sees the fence
+    machine.done(DeleteNode("n1"))
 
 
 def test_a_controller_that_does_not_know_a_node_leaves_the_call_to_that_node() -> None:

@@ -30,6 +30,7 @@ from volstore.core.claims.commands import ClaimKey, ClaimVolumeV2, ClaimVolumeV3
 from volstore.core.cluster_commands import AdoptLevel, NoteLeader
 from volstore.core.codec import Stamped, UnknownCommand, encode
 from volstore.core.commands import DECLARATIONS, level_of
+from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import PutHostVolume
@@ -52,7 +53,7 @@ from volstore.core.nodes.rows import Drain, FullFingerprint, NodeInfo, NodePool,
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL, Known, lacking, too_old
 from volstore.core.store.snapshot import MAGIC
-from volstore.core.volumes.commands import RegisterVolumesV2
+from volstore.core.volumes.commands import RegisterVolumesV2, RegisterVolumesV4
 
 OLD = Known("s1", {"version": "0.1.0", "level": "8"})
 NEW = Known("s2", {"version": "0.2.0", "level": "9"})
@@ -162,6 +163,8 @@ def came_at(kind: type) -> int:
         RestorePiece("r", 2, b""),
         PutAclPolicy("p", "", "", rules),
         PutJobPolicy("p", "", "", rules, JobAcl()),
+        SetFacts("default", "v", {}),
+        RegisterWithFacts(RegisterVolumesV4(()), {}),
     )
     return level({type(command): command for command in plain}[kind])
 

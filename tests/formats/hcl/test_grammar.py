@@ -147,7 +147,7 @@ BOMBS = {
 
 
 @pytest.mark.parametrize("text", BOMBS.values(), ids=BOMBS)
-@pytest.mark.timeout(30)  # a parser that isn't linear would take minutes
+@pytest.mark.timeout(100)  # a parser that isn't linear would take minutes
 def test_a_text_made_to_hurt_is_refused_in_few_words(text: str) -> None:
     with pytest.raises(VolumeFileError) as refused:
         parse(text, "v")

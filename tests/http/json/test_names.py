@@ -29,6 +29,7 @@ OURS = {
     *("fenceNode", "pauseFailover", "putFenceDevice", "setVolumeFailover"),
     *("reportHostVolume", "reportAttachments", "reportOutcome", "renewLease", "reportExpansion"),
     *("reportConditions", "reportUsage", "reportFenceCheck", "reportFenceOutcome"),
+    *("addFenceDevice", "requestPowerOff", "reportAgentState"),
 }
 """Only volstore's own node agent and command line send these: they have no fields of others' to pass over."""
 

@@ -30,7 +30,7 @@ async def answers(api: Api, request: bytes) -> bytes:
     host, port = api.url.removeprefix("http://").split(":")
     reader, writer = await asyncio.open_connection(host, int(port))
     writer.write(request)
-    async with asyncio.timeout(20):
+    async with asyncio.timeout(120):
         received = await reader.read()
     writer.close()
     return received

@@ -5,20 +5,16 @@ from __future__ import annotations
 import asyncio
 import socket
 from pathlib import Path
-from typing import cast
 
 import pytest
 
 from volstore.csi.sockets import make_room
 from volstore.node.frontends.control import Control
-from volstore.node.frontends.holds import Holds
-from volstore.node.frontends.mounting import Mounting
-from volstore.node.frontends.standbys import Standbys
 
 
 async def test_a_client_that_stays_connected_does_not_keep_the_agent_from_stopping(tmp_path: Path) -> None:
     path, serves = tmp_path / "node.sock", asyncio.Event()
-    control = Control(path, cast(Mounting, None), cast(Holds, None), cast(Standbys, None), lambda: {"Problem": ""})
+    control = Control(path, None, None, None, None, None, lambda: {"Problem": ""})
     serving = asyncio.create_task(control.serve(serves.set))
     await serves.wait()
     silent = await asyncio.open_unix_connection(path)
@@ -36,7 +32,7 @@ async def test_a_client_that_stays_connected_does_not_keep_the_agent_from_stoppi
 
 async def test_a_second_agent_takes_no_socket_from_the_first(tmp_path: Path) -> None:
     path, serves = tmp_path / "node.sock", asyncio.Event()
-    control = Control(path, cast(Mounting, None), cast(Holds, None), cast(Standbys, None), lambda: {"Problem": ""})
+    control = Control(path, None, None, None, None, None, lambda: {"Problem": ""})
     serving = asyncio.create_task(control.serve(serves.set))
     await serves.wait()
     with pytest.raises(OSError, match="another process listens at"):

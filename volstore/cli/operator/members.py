@@ -14,7 +14,7 @@ from volstore.cli.history import show_latest
 from volstore.cli.nodes.commands import show_node
 from volstore.cli.nodes.plugins import find_plugin, show_plugin
 from volstore.cli.operator.server_removal import remove
-from volstore.cli.volumes.views import find_volume, show_host_volume, show_volume
+from volstore.cli.volumes.views import find_volume, show_host_volume, show_problems, show_volume
 from volstore.client import ClientError, SyncClient, segment
 from volstore.common.text import join_address, printable
 
@@ -177,6 +177,7 @@ def _show(client: SyncClient, kind: str, id: str, form: Form) -> None:
         return
     if kind == "volumes":
         show_volume(shown)
+        show_problems(client, shown)
         show_latest(client, shown)
     elif kind == "plugins":
         show_plugin(shown)

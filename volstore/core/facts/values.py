@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import astuple, replace
 
 from volstore.common.volume_facts import BY_NAME, CLASS, FACTS, FAILOVER, FALSE, SCHEDULE, SNAPSHOT_PARAMETERS, TRUE
 from volstore.core.classes.rows import FAILOVERS, VolumeClass
@@ -28,6 +28,8 @@ from volstore.core.volumes.rows import Volume
 
 _OF_DISKS = frozenset(fact.name for fact in FACTS if fact.of_disk)
 _STORED_ELSEWHERE = _OF_DISKS | {FAILOVER.name, SCHEDULE.name}
+_OF_ROOT = ("subdirectory", "directory_owner", "directory_group", "directory_mode")
+"""The facts that are the fields of a disk's `Root`, in their order."""
 _DIRECTORY_NAME = re.compile(r"[0-9A-Za-z][-_.0-9A-Za-z]{0,127}").fullmatch
 
 
@@ -47,7 +49,9 @@ def own_facts(state: State, volume: Volume) -> dict[str, str]:
 
 
 def disk_facts(disk: Disk | None) -> dict[str, str]:
-    return {} if disk is None else _given({CLASS.name: disk.class_name, **asdict(disk.root or Root())})
+    if disk is None:
+        return {}
+    return _given({CLASS.name: disk.class_name, **dict(zip(_OF_ROOT, astuple(disk.root or Root()), strict=True))})
 
 
 def _given(values: Mapping[str, str]) -> dict[str, str]:
@@ -95,7 +99,7 @@ def _faults(values: Mapping[str, str]) -> Iterator[str]:
 
 
 def _root(values: Mapping[str, str]) -> Root:
-    return Root(*(values.get(name, "") for name in Root.__struct_fields__))
+    return Root(*(values.get(name, "") for name in _OF_ROOT))
 
 
 def disk_refusal(state: State, volume: Volume, values: Mapping[str, str]) -> Refusal | None:
