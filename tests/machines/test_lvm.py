@@ -154,7 +154,8 @@ def test_postgresql_comes_back_on_another_host_with_every_committed_row(cluster,
     a, b = hosts
     cluster.sh("volstore volume create lvm-pg --class lvm-san --size 256MiB")
     for guest in hosts:
-        cluster.sh(f"volstore node fence-device set {guest.name} fence_ipmilan {guest.bmc()}")
+        patience = "--status-timeout 90s --off-timeout 2m"  # a fence agent is slow to start in a guest
+        cluster.sh(f"volstore node fence-device set {guest.name} fence_ipmilan {guest.bmc()} {patience}")
         guest.write("/etc/systemd/system/lvm-pg.service", UNIT)
     cluster.sh("volstore volume failover lvm-pg automatic")
     a.sh(
