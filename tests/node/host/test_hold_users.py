@@ -40,7 +40,7 @@ def in_a_namespace(script: str) -> Iterator[None]:
 @needs_root
 async def test_a_container_and_an_open_file_are_users(tmp_path: Path, target: Path) -> None:
     async def is_used() -> bool:
-        return bool(await hold_users.in_use(mountinfo.read(), str(tmp_path / "base"), [str(target)]))
+        return any((await hold_users.count_users(mountinfo.read(), str(tmp_path / "base"), [str(target)])).values())
 
     with in_a_namespace("true"):
         assert not await is_used()

@@ -85,7 +85,7 @@ class Paths(HostSide):
         self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
     ) -> str:
         target = PATHS.target(key, item)
-        used = await self.in_use([target]) or ("", target) in self._site.binds.values()
+        used = (await self.count_users([target]))[target] or ("", target) in self._site.binds.values()
         return "it is also mounted elsewhere" if used else ""
 
     def shows(self, path: str, origin: tuple[str, str]) -> bool:
@@ -94,8 +94,13 @@ class Paths(HostSide):
     def lives(self, owner: Process | None) -> bool:
         return owner in self._site.processes
 
-    async def in_use(self, targets: Collection[str]) -> set[str]:
-        return {user.target for user in self._site.users if user.key.kind == CONTAINER} & set(targets)
+    async def count_users(self, targets: Collection[str]) -> dict[str, int]:
+        used = [user.target for user in self._site.users if user.key.kind == CONTAINER]
+        return {target: used.count(target) for target in targets}
+
+    def is_read_only(self, target: str) -> bool:
+        """The simulated drivers make no writer's mount read-only."""
+        return False
 
     async def origin(self, target: str, directory: str) -> tuple[str, str]:
         await asyncio.sleep(0.01)

@@ -7,14 +7,13 @@ from unittest import mock
 import pytest
 
 from tests.core.machine import volume
-from tests.simulation.failover.world import FAULTS, PLAIN, World
+from tests.simulation.failover.world import PLAIN, World
 from volstore.core.failover import demand
 
 
 @pytest.mark.parametrize("seed", [0, 3])
 def test_all_rules_hold(seed):
-    """Without restores: a container's claim that a restore has lost needs `node adopt`, which these hosts can't do."""
-    world = World(seed, containers=True, faults=[fault for fault in FAULTS if fault != "restore"]).run()
+    world = World(seed, containers=True).run()
     assert world.of_containers
 
 
