@@ -13,6 +13,7 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.fleet import fleet_of
 from tests.csi.world import PLUGIN, needs_root, until
+from tests.node.frontends.test_requests import allocations
 from volstore.node.host.state_dir import load_identity
 
 pytestmark = needs_root
@@ -162,6 +163,7 @@ def test_mounts_are_counted_and_the_mount_point_goes_with_the_last(fleet):
     start_agent(host)
     docker.unmount("db1")
     docker.unmount("db1", "never mounted")
+    until(lambda: all(row["DesiredStatus"] == "stop" for row in allocations(fleet, host)), "the servers know of it")
 
     assert (Engine(other).mount("db1") / "data").read_text() == "precious"
     assert not path.exists()
@@ -169,6 +171,9 @@ def test_mounts_are_counted_and_the_mount_point_goes_with_the_last(fleet):
     fleet.volume("archive", "multi-node-reader-only")
     for one in (host, other):
         assert os.statvfs(Engine(one).mount("archive")).f_flag & os.ST_RDONLY
+    # Only the driver's bind is read-only, and podman would drop that flag.
+    assert "read-only mount writable" in Engine(host, "podman").call("Mount", {"Name": "archive", "ID": "p"})["Err"]
+    assert counts(host) == [1]
 
 
 def test_names_are_known_without_a_registry_and_without_a_copy_nothing_is_denied(fleet):

@@ -10,14 +10,13 @@ import dataclasses
 import grp
 import json
 import os
-import socket
-import struct
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
 from typing import Any
 
 from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.sockets import make_room
+from volstore.linux import peers
 from volstore.linux.addresses import parse as parse_address
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Failed, Step, Wanted
@@ -39,7 +38,6 @@ SILENT_SECONDS = 1.5
 """The longest time for which a waiting client hears no reason."""
 GROUP = "volstore"
 MODE = 0o660
-_PEER = struct.Struct("3i")
 
 
 class Control:
@@ -277,8 +275,7 @@ class Control:
 
 def _peer(writer: asyncio.StreamWriter) -> hold_users.Process:
     """The client's process. Raises ValueError."""
-    peer = writer.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size)
-    if (found := hold_users.process(_PEER.unpack(peer)[0])) is None:
+    if (found := hold_users.process(peers.pid_of(writer.get_extra_info("socket")))) is None:
         raise ValueError("the node agent doesn't see its process: run it on the host, not in a container")
     return found
 

@@ -37,6 +37,8 @@ from volstore.node.work import FILE_SYSTEM, READ, Attachment, Claim, Root, is_ho
 
 UNUSED_SECONDS = 60.0
 """Seconds without a user after which a container's hold ends. An engine that was killed never says so."""
+STARTING_SECONDS = 600.0
+"""The same while the podman that asked still runs. It mounts volumes long before it starts a container."""
 SEARCH_SECONDS = 10.0
 """Seconds between two searches for those users."""
 LOOK_SECONDS = 1.0
@@ -45,6 +47,7 @@ RELEASE_SECONDS = 3.0
 """How long a new hold waits for the servers before it takes back the release of a volume that is still mounted."""
 _SECONDS_A_HOLD = 0.001
 """A look covers all holds. So looks are further apart while there are many."""
+_MOST_MISSES = 5
 _FENCED = "this node was fenced"
 
 log = structlog.get_logger()
@@ -53,6 +56,12 @@ log = structlog.get_logger()
 class _Busy(NamedTuple):
     why: str
     since: float
+
+
+class _Surplus(NamedTuple):
+    since: float
+    missed: int = 0
+    """The searches in a row that haven't found it."""
 
 
 class Holds:
@@ -86,8 +95,8 @@ class Holds:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         """One request at a time works on a path."""
         self._taken_at: dict[HoldKey, float] = {}
-        self._surplus_since: dict[str, float] = {}
-        """By target: since when it has had more holds of containers than users."""
+        self._surplus: dict[str, _Surplus] = {}
+        """The targets that have more holds of containers than users."""
         self._ending: dict[HoldKey, float] = {}
         """The holds whose users have ended them, with the seconds for which their claims shall stay."""
         self._clearing: dict[str, asyncio.Task[None]] = {}
@@ -400,6 +409,8 @@ class Holds:
         seconds for which a claim without other holds stays."""
         if (hold := self.get(key)) is None:
             return
+        if hold.target in self._surplus:
+            self._to_search.set()
         if hold.count > 1:
             hold = self._by_volume[key.namespace, key.volume][key] = replace(hold, count=hold.count - 1)
             try:
@@ -412,8 +423,6 @@ class Holds:
             self._changed.set()
         else:
             self._drop(hold, linger)
-            if hold.target in self._surplus_since:
-                self._to_search.set()
 
     async def end_and_wait(self, key: HoldKey, *, at_once: bool, wait: float) -> AsyncGenerator[Step]:
         """As `end`. `at_once`: also release a claim without other holds, and wait until it is gone. Raises Failed;
@@ -669,9 +678,11 @@ class Holds:
     async def _end_unused(self) -> None:
         clock = asyncio.get_running_loop().time
         while True:
-            await wait_for(self._to_search, LOOK_SECONDS if self._closing else SEARCH_SECONDS)
+            is_urgent = self._closing or any(surplus.missed for surplus in self._surplus.values())
+            await wait_for(self._to_search, LOOK_SECONDS if is_urgent else SEARCH_SECONDS)
             self._to_search.clear()
             if not (holds := [hold for hold in self.every() if hold.key.kind == CONTAINER]):
+                self._surplus = {}
                 continue
             try:
                 users = await self._paths.count_users({hold.target for hold in holds})
@@ -682,16 +693,25 @@ class Holds:
 
     def _end_surplus(self, holds: list[Hold], users: dict[str, int], now: float) -> None:
         """Nothing says which container a hold belongs to. But a target that has long had more holds than users has one
-        that a killed engine left, and that one ends as soon as the last real user has gone."""
-        counts = Counter(hold.target for hold in holds)
-        self._surplus_since = {
-            target: self._surplus_since.get(target, now) for target, count in counts.items() if count > users[target]
-        }
+        that a killed engine left, and that one ends as soon as the last real user has gone.
+
+        A search may still count a container whose hold has just ended, so a surplus outlasts a few that miss it."""
+        counts: Counter[str] = Counter()
+        for hold in holds:
+            counts[hold.target] += hold.count
+        before, self._surplus = self._surplus, {}
+        for target, count in counts.items():
+            old = before.get(target)
+            if count > users[target]:
+                self._surplus[target] = _Surplus(now if old is None else old.since)
+            elif old is not None and old.missed < _MOST_MISSES:
+                self._surplus[target] = _Surplus(old.since, old.missed + 1)
         for hold in holds:
             if users[hold.target]:
                 continue
-            unused_since = max(self._surplus_since[hold.target], self._taken_at[hold.key])
-            if self._closing or now - unused_since >= UNUSED_SECONDS:
+            unused_since = max(self._surplus[hold.target].since, self._taken_at[hold.key])
+            patience = STARTING_SECONDS if self._paths.lives(hold.owner) else UNUSED_SECONDS
+            if self._closing or now - unused_since >= patience:
                 self._drop(hold, LINGER_SECONDS)
 
 

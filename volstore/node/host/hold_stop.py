@@ -11,19 +11,17 @@ import contextlib
 import os
 import re
 import socket
-import struct
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.linux import namespaces, processes
+from volstore.linux import namespaces, peers, processes
 from volstore.linux.mountinfo import MountTable
 from volstore.node.host import hold_users
 from volstore.node.host.hold_users import Process
 
 DOCKER, PODMAN = "docker", "podman"
 _CONTAINER_CGROUP = re.compile(r"\b(docker|libpod)(?:-payload)?[-/]([0-9a-f]{64})\b")
-_PEER = struct.Struct("3i")
 
 
 class Container(NamedTuple):
@@ -50,7 +48,7 @@ def container_behind(socket_path: str) -> Container | None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
         if connection.connect_ex(socket_path):
             return None
-        pid = _PEER.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _PEER.size))[0]
+        pid = peers.pid_of(connection)
     found = container_of(pid)
     return found if found != container_of(os.getpid()) else None
 

@@ -14,6 +14,7 @@ from typing import Any
 
 from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.sockets import make_room
+from volstore.linux import peers
 from volstore.node.frontends.claiming import Failed
 
 LONGEST_BODY = 64 * 1024
@@ -33,11 +34,13 @@ class NoAnswer(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """`method`: such as "VolumeDriver.Get". `hung_up`: whether the engine has stopped waiting."""
+    """`method`: such as "VolumeDriver.Get". `hung_up`: whether the engine has stopped waiting. `pid`: the
+    engine's process."""
 
     method: str
     body: bytes
     by_podman: bool
+    pid: int
     hung_up: Callable[[], bool]
 
 
@@ -101,7 +104,7 @@ async def _converse(connection: socket.socket, answering: Answering) -> None:
     reader, writer = await asyncio.open_unix_connection(sock=connection)
     try:
         try:
-            writer.write(_answer("200 OK", await answering(await _read(reader))))
+            writer.write(_answer("200 OK", await answering(await _read(reader, peers.pid_of(connection)))))
         except Failed as error:
             writer.write(_answer("500 Internal Server Error", {"Err": str(error)}))
         await writer.drain()
@@ -111,7 +114,7 @@ async def _converse(connection: socket.socket, answering: Answering) -> None:
         writer.close()
 
 
-async def _read(reader: asyncio.StreamReader) -> Request:
+async def _read(reader: asyncio.StreamReader, pid: int) -> Request:
     try:
         async with asyncio.timeout(REQUEST_SECONDS):
             head = await reader.readuntil(b"\r\n\r\n")
@@ -126,6 +129,7 @@ async def _read(reader: asyncio.StreamReader) -> Request:
         method=line[1].decode("latin-1"),
         body=body,
         by_podman=_PODMAN.search(head) is not None,
+        pid=pid,
         hung_up=lambda: reader.at_eof() or reader.exception() is not None,
     )
 

@@ -18,6 +18,7 @@ from volstore.common.text import bytes_text
 from volstore.common.units import parse_size
 from volstore.common.volume_options import OF_ONE_VOLUME, first_use_fields
 from volstore.common.volume_users import User
+from volstore.linux import mountinfo
 from volstore.node.frontends.claiming import Failed, Wanted
 from volstore.node.frontends.engines import listener
 from volstore.node.frontends.engines.listener import Listening, NoAnswer, Request
@@ -26,7 +27,7 @@ from volstore.node.frontends.hold_store import CONTAINER, HoldKey
 from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.refused import OTHER, RefusedUses, Use
 from volstore.node.frontends.used_names import UsedNames
-from volstore.node.host import host, volume_root
+from volstore.node.host import hold_users, host, volume_root
 from volstore.node.host.hold_stop import DOCKER, PODMAN
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
@@ -287,10 +288,7 @@ class VolumePlugin:
         """An engine waits two minutes at most. A driver that needs longer goes on, so that a later start succeeds."""
         body, answered = _body(request), asyncio.Event()
         if request.by_podman and (volume := self._volume_of(body.name)) != body.name:
-            raise Failed(
-                f"podman makes a read-only mount writable, so it can't use {body.name}: mount {volume} with ro in "
-                "fstab, and give the container that path with :ro"
-            )
+            raise _not_for_podman(body.name, volume)
         mounting = self._mounts.start(self._hold(request, body, answered))
         try:
             await asyncio.wait((mounting,), timeout=ANSWER_SECONDS)
@@ -315,13 +313,18 @@ class VolumePlugin:
             order = Order(self._names.class_by_prefix(volume))
         key = self._key(body, volume)
         wanted = dataclasses.replace(self._wanted(volume, order, MOUNT_SECONDS), read_only=volume != body.name)
+        # Docker's daemon outlives its containers, and asks only just before it starts one.
+        owner = hold_users.process(request.pid) if request.by_podman else None
         try:
             try:
-                directory = await self._take(key, wanted)
+                directory = await self._take(key, wanted, owner)
             except Failed as failure:
                 if failure.reason != NEVER or wanted.read_only or not await self._is_for_readers(volume):
                     raise
-                directory = await self._take(key, dataclasses.replace(wanted, read_only=True))
+                directory = await self._take(key, dataclasses.replace(wanted, read_only=True), owner)
+                if request.by_podman and not _is_read_only_throughout(directory):
+                    self._holds.end(key)
+                    raise _not_for_podman(body.name, volume) from None
         except Failed as failure:
             return self._explained(failure, body.name, by_podman=request.by_podman)
         if answered.is_set() or request.hung_up():
@@ -336,8 +339,8 @@ class VolumePlugin:
         command = f"{PODMAN if by_podman else DOCKER} volume rm {name}"
         return Failed(f"{failure}; `{command}` lets you create it anew", failure.reason)
 
-    async def _take(self, key: HoldKey, wanted: Wanted) -> str:
-        async with contextlib.aclosing(self._holds.take(key, wanted)) as steps:
+    async def _take(self, key: HoldKey, wanted: Wanted, owner: hold_users.Process | None) -> str:
+        async with contextlib.aclosing(self._holds.take(key, wanted, owner=owner)) as steps:
             directory = [step.text async for step in steps][-1]
         hold = self._holds.get(key)
         root = self._holds.root_of(hold) if hold is not None and not wanted.read_only else None
@@ -403,6 +406,19 @@ class VolumePlugin:
                     raise
             await asyncio.sleep(DETACH_SECONDS)
         await self._names.catch_up(ASK_SECONDS)
+
+
+def _is_read_only_throughout(directory: str) -> bool:
+    """Whether the file system itself is read-only. The flag of one mount doesn't survive podman's bind of it."""
+    mount = mountinfo.read().holding(directory)
+    return mount is not None and mount.fs_read_only
+
+
+def _not_for_podman(name: str, volume: str) -> Failed:
+    return Failed(
+        f"podman makes a read-only mount writable, so it can't use {name}: mount {volume} with ro in fstab, and give "
+        "the container that path with :ro"
+    )
 
 
 def _is_claimed(volume: dict[str, Any]) -> bool:
