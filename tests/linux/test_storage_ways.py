@@ -5,6 +5,7 @@ import socket
 
 import pytest
 
+from volstore.linux import storage_ways
 from volstore.linux.storage_ways import leads_to_storage, of_disk, of_file_system
 
 
@@ -39,9 +40,25 @@ def test_a_logical_volume_leads_to_the_disk_and_the_portal_below_it(tmp_path):
     assert list(of_disk(tmp_path / "dm-0", tmp_path)) == ["disk:t10.ACME_disk_7", "tcp:10.0.0.8:3260"]
 
 
-def test_one_server_that_answers_is_enough_and_no_way_is_no_objection():
+def test_one_server_that_answers_is_enough_and_no_way_says_nothing():
     with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         good, dead = (f"tcp:127.0.0.1:{each.getsockname()[1]}" for each in (server, closed))
         results = [asyncio.run(leads_to_storage(ways)) for ways in ([dead, good], [dead], ["disk:none", "tcp:x"], [])]
-    assert results == [True, False, True, True]
+    assert results == [True, False, None, None]
+
+
+@pytest.mark.parametrize("answers", [True, False])
+async def test_an_nfs_server_must_answer_and_not_only_accept(answers, monkeypatch):
+    async def serve(reader, writer):
+        length = int.from_bytes(await reader.readexactly(4)) & 0x7FFFFFFF
+        if (await reader.readexactly(length))[12:16] == (100003).to_bytes(4) and answers:
+            writer.write(b"\x80")
+        await reader.read()
+        writer.close()
+
+    async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        port = server.sockets[0].getsockname()[1]
+        monkeypatch.setattr(storage_ways, "NFS_PORT", port)
+        monkeypatch.setattr(storage_ways, "SECONDS", 30 if answers else 0.1)
+        assert await leads_to_storage([f"tcp:127.0.0.1:{port}"]) is answers

@@ -15,6 +15,7 @@ import ipaddress
 import mmap
 import os
 import re
+import struct
 from collections.abc import Collection, Iterator
 from functools import partial
 from pathlib import Path
@@ -24,10 +25,14 @@ from volstore.linux.children import in_child
 
 SECONDS = 4.0
 """The time limit of each try."""
+NFS_PORT = 2049
 _SYS = Path("/sys")
 _PORTS = {"nfs": "2049", "nfs4": "2049", "cifs": "445", "smb3": "445"}
 _MONITOR = re.compile(r"\[?([0-9a-fA-F:.]+?)\]?:(\d+)(?=[,/:]|$)")
 _BLOCK = 4096
+_NFS_PING = struct.pack(">11I", 0x80000000 | 40, 1, 0, 2, 100003, 4, 0, 0, 0, 0, 0)
+"""One record of 40 bytes (RFC 5531): call number 1, in RPC 2, of the procedure NULL of NFS 4, without credentials. A
+server of other versions answers too, with a refusal."""
 
 
 def ways_to(directory: str) -> list[str]:
@@ -87,13 +92,13 @@ def _read(file: Path) -> str:
         return ""
 
 
-async def leads_to_storage(ways: Collection[str]) -> bool:
-    """Whether one of another host's ways works from here; True if none of them can be tried here.
+async def leads_to_storage(ways: Collection[str]) -> bool | None:
+    """Whether one of another host's ways works from here; None if none of them can be tried here.
 
     A disk that this host has too is read, which says more than a connection does."""
     disks = _disks_among(ways)
     tries = [_reads(name) for name in disks] or [_connects(*server) for server in filter(None, map(_server, ways))]
-    return not tries or any(await asyncio.gather(*tries))
+    return any(await asyncio.gather(*tries)) if tries else None
 
 
 def _disks_among(ways: Collection[str]) -> list[str]:
@@ -112,9 +117,13 @@ def _server(way: str) -> tuple[str, int] | None:
 async def _connects(host: str, port: int) -> bool:
     with contextlib.suppress(OSError):
         async with asyncio.timeout(SECONDS):
-            _, writer = await asyncio.open_connection(host, port)
-        writer.close()
-        return True
+            reader, writer = await asyncio.open_connection(host, port)
+            with contextlib.closing(writer):
+                if port != NFS_PORT:
+                    return True
+                # The kernel accepts connections for an NFS server all of whose threads wait for its disks.
+                writer.write(_NFS_PING)
+                return bool(await reader.read(1))
     return False
 
 

@@ -12,6 +12,7 @@ import pytest
 
 from tests.csi.driver import Fault
 from tests.csi.world import PLUGIN, needs_root, until
+from tests.node.frontends.test_requests import steps
 from tests.node.frontends.test_run import pair, service  # noqa: F401  # fixtures
 from tests.process.builds import release
 
@@ -79,6 +80,46 @@ def test_a_shell_in_the_volume_lets_the_service_start_again_in_place(pair, servi
         moved = service.volstore("volume", "move", "--wait=3s", service.volume, "b")
         assert (moved.returncode, "Waiting: " in moved.stderr) == (1, True), moved.stderr
     service.reaches("b:holding a:waiting", "a starts", "a stops", "b starts")
+
+
+def test_a_killed_run_does_not_start_again_beside_the_container_that_it_has_left(pair, service, tmp_path):
+    """Another use keeps the claim here, as the hold of that container would. So the volume never tries to leave."""
+    a = pair[0]
+    path = a.mount(volume=service.volume)
+    first = service.start(a, path="-")
+    service.reaches("a:holding", "a starts")
+    if "gets no cgroup" in service.errors():
+        pytest.skip("there is no cgroup v2 to write to")
+    (inside := tmp_path / "inside").mkdir()
+    script = f"mount --bind {path} {inside}; echo; exec sleep 300"
+    with subprocess.Popen(["unshare", "-m", "sh", "-ec", script], stdout=subprocess.PIPE) as container:
+        try:
+            assert container.stdout.readline()
+            first.kill()
+            first.wait()
+            service.start(a, path="-")
+            until(lambda: "a container still has" in service.errors(), service.errors)
+            assert service.log() == ["a starts"]
+        finally:
+            container.kill()
+    service.reaches("a:holding", "a starts", "a starts")
+    service.runs[-1].terminate()
+    service.runs[-1].wait(60)
+    a.unmount(volume=service.volume)
+
+
+def test_a_host_that_is_well_again_says_so_although_its_run_has_ended(pair, service):
+    """The test reports as a run does in an outage. Another mount keeps the volume here, and with it the report."""
+    a = pair[0]
+    a.mount(volume=service.volume)
+    run = service.start(a, path="-")
+    service.reaches("a:holding", "a starts")
+    steps(a, Do="report", Kind="run", Volume=service.volume, Event="stuck", Text="its storage hangs")
+    assert "its storage hangs" in problems(service)["service-down"]
+    run.terminate()
+    run.wait(60)
+    until(lambda: not problems(service), lambda: problems(service))
+    a.unmount(volume=service.volume)
 
 
 def test_a_service_that_ends_while_no_server_answers_starts_again_in_place(pair, service):

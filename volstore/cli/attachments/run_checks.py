@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import errno
 import math
-import mmap
 import os
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -19,19 +18,15 @@ from pathlib import Path
 from volstore.common.tasks import wait_for
 from volstore.common.text import shortened
 from volstore.linux import mountinfo
+from volstore.linux.storage_ways import ways_to
 from volstore.linux.workload import Account, Child, Children, ending_of, memory_file, text_in
+from volstore.linux.write_check import DEAD, write_a_block
 
 STORAGE_INTERVAL = 3.0
 _SECOND_LOOK = 0.5
 """Seconds after an error of the storage until the check that must confirm it."""
 _FIRST_HEALTH_INTERVAL = 1.0
 """The longest pause between health checks until the first has passed."""
-_BLOCK = 4096
-_DEAD = (
-    *(errno.EIO, errno.ESTALE, errno.EUCLEAN, errno.ESHUTDOWN, errno.EROFS),
-    *(errno.ENOTCONN, errno.ECONNABORTED, errno.EHOSTDOWN, errno.ENODEV, errno.ENXIO),
-)
-"""The errors of a file system that no longer works. A full one, or one that this user may not write, still works."""
 
 
 class StorageCheck:
@@ -44,6 +39,8 @@ class StorageCheck:
         self._volume = volume
         self._directory = directory
         self._mount = mountinfo.read().holding(directory)
+        self.ways = ways_to(directory)
+        """How the volume reaches its storage. They are read now, as a disk that is lost may vanish from sysfs."""
         self._seconds = seconds
         self._changed = changed
         self._clock = asyncio.get_running_loop().time
@@ -92,7 +89,7 @@ class StorageCheck:
     async def _check(self) -> int:
         """The number of the storage's error, or 0."""
         try:
-            self._child = self._children.fork(partial(_write_a_block, self._directory))
+            self._child = self._children.fork(partial(write_a_block, self._directory))
         except OSError:  # a host without memory or free process IDs says nothing about its storage
             return self._error
         self._began = self._clock()
@@ -100,7 +97,7 @@ class StorageCheck:
         self._began, error = math.inf, self._child.status or 0
         self._has_worked |= not error
         is_meant = error == errno.EROFS and not self._has_worked  # its mount options make it read-only
-        return error if error in _DEAD and not is_meant else 0
+        return error if error in DEAD and not is_meant else 0
 
     async def end(self) -> None:
         """After `watch` was cancelled: a check that is still in the volume would keep it from being unmounted."""
@@ -119,23 +116,10 @@ class StorageCheck:
             if not is_mounted or (self._child is not None and self._child.status is None):
                 continue
             with contextlib.suppress(OSError):  # no process can be made now
-                self._child = self._children.fork(partial(_write_a_block, self._directory))
+                self._child = self._children.fork(partial(write_a_block, self._directory))
                 if await wait_for(self._child.ended, 1) and self._child.status == 0:
                     self._began, self._error = math.inf, 0
                 self._child.kill()
-
-
-def _write_a_block(directory: str) -> int:
-    """Runs in a child. Returns an error's number, or 0.
-
-    Reads come from the cache long after the storage has gone, so this writes past the cache, to a file without a name.
-    NFS has no such files, but asks its server for each statvfs."""
-    try:
-        os.statvfs(directory)
-        os.write(os.open(directory, os.O_TMPFILE | os.O_WRONLY | os.O_DIRECT, 0o600), mmap.mmap(-1, _BLOCK))
-    except OSError as error:
-        return error.errno if error.errno in _DEAD else 0
-    return 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -105,6 +105,11 @@ class Turn:
         return bool(self._storage_fault(alone=True)) or not self._is_gone or self._told != RECOVERED
 
     @property
+    def was_killed(self) -> bool:
+        """Whether the command got no chance to stop what it has had others start, such as a container of Docker."""
+        return self.command is not None and self.command.status in (None, -signal.SIGKILL)
+
+    @property
     def has_told_stuck(self) -> bool:
         return self._told == STUCK
 
@@ -397,14 +402,16 @@ class Turn:
 
     async def _tell_sickness(self) -> None:
         """The time to give the volume up counts from when the registry has heard: a release needs the registry too."""
-        ways = [way for directory in self._directories.values() for way in ways_to(directory)][:MOST_WAYS]
+        all_ways = [way for directory in self._directories.values() for way in ways_to(directory)]
         heard_at = math.inf
         while True:
             event, text = self._sickness(heard_at)
             if event == self._told:
                 await asyncio.sleep(TICK_SECONDS)
                 continue
-            await self._report(event, text, Ways=ways)
+            # A standby is content with one way that works, so it must not get those of a volume that is well.
+            ways = next((check.ways for check in self._storage if check.doubt), all_ways)
+            await self._report(event, text, Ways=ways[:MOST_WAYS])
             self._told, heard_at = event, math.inf if event == RECOVERED else min(heard_at, self._clock())
 
     def _sickness(self, heard_at: float) -> tuple[str, str]:

@@ -30,6 +30,8 @@ LOOK_SECONDS = 2.0
 RECOVERY_SECONDS = 120.0
 """Seconds for which storage that was away must be back before a standby says that it reaches it. The holder needs time
 to notice the return, and an NFS server refuses new opens for 90 s. It must not be fenced for being last."""
+_OWN_PLUGINS = ".csi.volstore"
+"""The ending of the names of volstore's own plugins. Their Probe is known to touch the storage."""
 _RETRY = Backoff(0.2, 2)
 _LONGEST_TEXT = 250
 
@@ -77,7 +79,8 @@ class ServiceReports:
 class Witness:
     """While another host is sick with a volume for which this host stands by, looks at that volume's storage.
 
-    The sick host is switched off only on such a word, so that an outage of the storage itself costs no machine."""
+    The sick host is switched off only on such a word, so that an outage of the storage itself costs no machine. A host
+    that has no means to look, as with a cloud's disk that only the holder sees, says nothing."""
 
     def __init__(
         self, plugins: Plugins, reports: ServiceReports, rows: Callable[[], Mapping[Key, Standby]], tasks: Supervisor
@@ -104,16 +107,25 @@ class Witness:
         first = self._sickness(key)
         failed_at = clock() if first is not None and first.reaches is False else -math.inf
         while (sickness := self._sickness(key)) is not None:
-            if not await self._reaches(sickness):
+            if (found := await self._reaches(sickness)) is False:
                 failed_at = clock()
             reaches = clock() - failed_at >= RECOVERY_SECONDS
-            if reaches != sickness.reaches:
+            if found is not None and reaches != sickness.reaches:
                 await self._reports.attempt(key, REACHES if reaches else CUT_OFF, Sickness=sickness.index)
             await asyncio.sleep(LOOK_SECONDS)
         self._watched.discard(key)
 
-    async def _reaches(self, sickness: Sickness) -> bool:
-        return all(await asyncio.gather(leads_to_storage(sickness.ways), *map(self._is_ready, sickness.plugin_ids)))
+    async def _reaches(self, sickness: Sickness) -> bool | None:
+        """None if nothing here can tell. Most plugins answer their Probe whatever the state of their storage."""
+        leads, *ready = await asyncio.gather(leads_to_storage(sickness.ways), *map(self._is_ready, sickness.plugin_ids))
+        if leads is False or not all(ready):
+            return False
+        return True if leads or all(map(self._probes_storage, sickness.plugin_ids)) else None
+
+    def _probes_storage(self, plugin_id: str) -> bool:
+        plugin = self._plugins.get(plugin_id)
+        fingerprint = plugin.fingerprint if plugin is not None else None
+        return fingerprint is not None and fingerprint.provider.endswith(_OWN_PLUGINS)
 
     async def _is_ready(self, plugin_id: str) -> bool:
         plugin = self._plugins.get(plugin_id)

@@ -16,10 +16,12 @@ import structlog
 from volstore.client import segment
 from volstore.common.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
 from volstore.common.retry import Backoff, Retry
+from volstore.common.service_events import AILING, STUCK
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.node.frontends.claiming import Failed, Step, Wanted
 from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
+from volstore.node.frontends.recovery import Recovery
 from volstore.node.frontends.service_reports import ServiceReports, Witness
 from volstore.node.frontends.turns import NOT_ANSWERED, Run, Turns, run_of
 from volstore.node.host import hold_users
@@ -52,6 +54,7 @@ class Standbys:
         self._tasks = Supervisor()
         self._reports = ServiceReports(registry)
         self._turns = Turns(reconciler, holds, mounting, self._reports, self._tasks)
+        self._recovery = Recovery(reconciler, holds, mounting, self._reports, self._tasks)
         self._witness = Witness(reconciler.plugins, self._reports, self._listed, self._tasks)
         self._rows: tuple[Work | None, dict[tuple[str, str], Standby]] = (None, {})
 
@@ -107,6 +110,8 @@ class Standbys:
             run.has_turn = False
             return Step("fenced", "this node was fenced")
         row = self._listed().get(run.key)
+        if row is not None and row.service is not None and row.service.is_sick:  # also if an earlier node agent said so
+            self._recovery.watch(run.key, run.paths)
         return await self._turns.step(run, row if row is not None and row.run_id == run.id else None)
 
     async def _stay_in_queue(self, run: Run) -> None:
@@ -149,6 +154,8 @@ class Standbys:
         if asked["Do"] == "turn-over" and run is not None and run.owner == owner:
             await self._turns.end(run, asked, event if is_heard else "", text)
         elif asked["Do"] == "report" and is_heard:
+            if event in (AILING, STUCK):
+                self._recovery.watch(key, run.paths if run is not None else [wanted.volume])
             await self._reports.deliver(key, event, text, Ways=[str(way) for way in asked.get("Ways") or ()])
         yield Step("step", "noted")
 

@@ -103,6 +103,8 @@ class Turns:
         self._tasks = tasks
         self._parked: set[Key] = set()
         """The services whose claims are kept until a server has heard of their end."""
+        self._unfinished: set[Key] = set()
+        """The services whose command runs, or was killed. A killed `docker run` leaves its container running."""
         self._work: tuple[Work | None, float] = (None, 0)
         """The present work, and when it was first seen here."""
 
@@ -112,6 +114,8 @@ class Turns:
         run.patience = KEPT_AFTER_MOVE_SECONDS if asked.get("Taken") else KEPT_SECONDS
         run.kept_since = run.due_since = math.inf
         run.changed.set()
+        if not asked.get("WasKilled"):
+            self._unfinished.discard(run.key)
         if event and run.key not in self._parked:
             kept = [hold.allocation_id for hold in self._holds_of(run)] if asked.get("MayStay") else []
             await asyncio.wait((self._tasks.start(self._park(run, kept, event, text)),), timeout=REPORT_SECONDS)
@@ -152,6 +156,8 @@ class Turns:
         if not why and not run.has_turn:
             run.began = now
         run.has_turn = not why
+        if run.has_turn and run.has_cgroup:  # A run of 0.2.0 wouldn't say how its turn has ended.
+            self._unfinished.add(run.key)
         run.due_since = min(run.due_since, now) if is_due and not is_serving else math.inf
         if service is not None:
             await self._say_blocked(run, service, why, now)
@@ -217,6 +223,8 @@ class Turns:
         if row is not None and (row.holder or row.obstacle) and row.state == "waiting":
             run.kept_since = math.inf
             return _place(row)
+        if not claims:
+            self._unfinished.discard(run.key)
         leaving = [found for found in claims if not self._stays(found)]
         if holds or (leaving and not is_parked) or (claims and service.is_sick):
             why = self._what_keeps(run, holds, leaving)
@@ -224,7 +232,7 @@ class Turns:
                 return why
             if not run.has_cgroup and (holds or (row is not None and row.state == "waiting")):
                 return why
-        elif is_parked and await self._is_in_container(run):
+        elif (is_parked or (claims and run.key in self._unfinished)) and await self._is_in_container(run):
             return f"a container still has {run.wanted.volume} on this host"
         if row is not None and not is_parked:
             if row.state == "waiting":

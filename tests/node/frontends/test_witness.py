@@ -1,0 +1,68 @@
+"""What a standby says about the storage of a sick holder, which is switched off on that word."""
+
+import asyncio
+import socket
+from types import SimpleNamespace
+
+import pytest
+
+from volstore.cli.attachments.run_turn import Turn
+from volstore.common.service_events import CUT_OFF, REACHES
+from volstore.common.tasks import Supervisor
+from volstore.node.frontends import service_reports
+from volstore.node.frontends.service_reports import Witness
+from volstore.node.work import Sickness
+
+
+@pytest.mark.parametrize(
+    ("provider", "is_ready", "way", "said"),
+    [
+        ("ebs.csi.aws.com", True, "disk:only-the-holder-has-it", []),
+        ("ebs.csi.aws.com", False, "disk:only-the-holder-has-it", [CUT_OFF]),
+        ("lvm.csi.volstore", True, "disk:without-a-shared-name", [REACHES]),
+        ("iscsi.csi.k8s.io", True, "tcp:127.0.0.1:{open}", [REACHES]),
+        ("iscsi.csi.k8s.io", True, "tcp:127.0.0.1:{closed}", [CUT_OFF]),
+    ],
+)
+async def test_a_standby_says_that_it_reaches_the_storage_only_if_it_has_seen_that(
+    provider, is_ready, way, said, monkeypatch
+):
+    monkeypatch.setattr(service_reports, "LOOK_SECONDS", 0)
+    rows, reports, tasks = {}, [], Supervisor()
+
+    async def call(name, request, timeout_seconds):
+        rows.clear()  # This look is the last.
+        return {"ready": {"value": is_ready}}
+
+    async def attempt(key, event, **more):
+        reports.append(event)
+
+    plugin = SimpleNamespace(driver=SimpleNamespace(call=call), fingerprint=SimpleNamespace(provider=provider))
+    with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        ways = [way.format(open=server.getsockname()[1], closed=closed.getsockname()[1])]
+        sickness = Sickness(index=1, plugin_ids=["p"], ways=ways)
+        rows["default", "db1"] = SimpleNamespace(service=SimpleNamespace(sickness=sickness))
+        watches = []
+        starter = SimpleNamespace(start=lambda work: watches.append(tasks.start(work)))
+        Witness({"p": plugin}, SimpleNamespace(attempt=attempt), lambda: rows, starter).follow()
+        await asyncio.gather(*watches)
+    assert reports == said
+
+
+async def test_a_holder_of_several_volumes_names_only_the_ways_of_the_one_that_hangs():
+    """Otherwise the server of the other volume would answer the standby, and an outage would fence the holder."""
+    reports = asyncio.Queue()
+    agent = SimpleNamespace(done=lambda do, asked: reports.put(asked))
+    news = SimpleNamespace(agent_takes_reports=True)
+    service = SimpleNamespace(volume="db", storage_seconds=0)
+    turn = Turn(service, news, agent, None, holds={}, directories={"db": "/", "wal": "/"}, cgroup=None, placed=())
+    turn._storage = [
+        SimpleNamespace(ways=["tcp:127.0.0.1:1"], doubt="", is_hung=False),
+        SimpleNamespace(ways=["tcp:127.0.0.2:1"], doubt="the storage of wal doesn't answer", is_hung=True),
+    ]
+    telling = asyncio.create_task(turn._tell_sickness())
+    try:
+        assert (await asyncio.wait_for(reports.get(), 30))["Ways"] == ["tcp:127.0.0.2:1"]
+    finally:
+        telling.cancel()
