@@ -42,8 +42,8 @@ def test_values_in_a_volume_are_decoded_as_by_nomad_with_a_warning_that_shows_no
 
 def test_a_size_without_a_unit_is_questioned():
     for line in ("default_size = 10", 'max_size = "10"'):
-        with pytest.raises(class_file.ClassFileError, match=r"c.hcl:3:3: \w+: 10 lacks a unit"):
-            a_class(line)
+        (warning,) = a_class(line)[1]
+        assert warning.startswith(f"c.hcl:3:3: {line.split()[0]}: 10 has no unit")
     assert "1024 has no unit" in a_class("default_size = 1024")[1][0]
     assert "10 has no unit" in a_volume("capacity_min = 10")[1][0]
     assert 'is read as 1MB, as the dot marks a fraction; for thousands write "1000MB"' in size_doubt("1.000 MB")
@@ -79,11 +79,16 @@ def test_a_fault_in_a_policy_has_its_place_and_the_allowed_values(text, said):
 
 def test_a_place_for_backups_is_a_bucket_or_a_folder():
     def backup_to(place):
-        return load({"data_dir": "data", "backup_to": place}, {}, hostname="s1")[0].backup_to
+        config, warnings = load({"data_dir": "data", "backup_to": place}, {}, hostname="s1")
+        return config.backup_to, warnings
 
-    assert backup_to("S3://backups/Volstore") == "s3://backups/Volstore"
-    with pytest.raises(ConfigError, match="neither a folder nor a bucket"):
-        backup_to("https://storage.example/backups")
+    assert backup_to("S3://backups/Volstore") == ("s3://backups/Volstore", [])
+    assert backup_to("/mnt/backups/") == ("/mnt/backups", [])
+    for place in ("https://storage.example/backups", "S3://"):  # A server that started with these must still start.
+        kept, (warning,) = backup_to(place)
+        assert (kept, "neither a folder nor a bucket" in warning) == (place, True)
+    with pytest.raises(ConfigError, match="names no bucket"):
+        backup_to("s3://")
 
 
 def test_a_nodes_settings(tmp_path):

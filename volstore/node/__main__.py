@@ -15,6 +15,7 @@ from volstore.common.settings import ConfigError
 from volstore.common.text import printable, with_commas
 from volstore.node import lifeline
 from volstore.node.daemon import CannotRun, RunsAlready, run
+from volstore.node.schemes import settled
 from volstore.node.settings import load
 
 
@@ -28,6 +29,7 @@ def main() -> int:
         return _refuse(str(error), 2)
     if os.geteuid() != 0:
         return _refuse("the node agent mounts file systems: run it as root", 1)
+    settings = settled(settings)
     for warning in settings.warnings:
         structlog.get_logger().warning("setting_doubtful", reason=warning)
     try:

@@ -221,6 +221,8 @@ class NodeSettings:
     engine_socket: Path | None = None
     engine_namespace: str = "default"
     refresh: bool = False
+    assumed_https: tuple[str, ...] = ()
+    """Those of `servers` that were given without a scheme, beside an authority. See schemes.py."""
     warnings: tuple[str, ...] = ()
     """Sentences about settings that are valid, but probably a mistake."""
 
@@ -231,7 +233,8 @@ def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str 
     given = {name: one.value for name, one in (*TABLE.defaults().items(), *found.items()) if one.value}
     plugins, plugin_dir = _plugins(given)
     try:
-        servers = _servers(",".join(given.get("servers", (DEFAULT_ADDRESS,))), has_authority="ca_file" in given)
+        addresses = ",".join(given.get("servers", (DEFAULT_ADDRESS,)))
+        servers = _servers(addresses, has_authority="ca_file" in given)
     except BadAddress as error:
         raise ConfigError(str(error)) from None
     meta: dict[str, str] = {}
@@ -273,6 +276,7 @@ def load(flags: Mapping[str, Any], environ: Mapping[str, str], config_file: str 
         engine_socket=file("engine_socket"),
         engine_namespace=given["engine_namespace"],
         refresh="refresh" in given,
+        assumed_https=tuple(url for url in servers if url not in servers_of(addresses)),
         warnings=tuple(_doubts(found)),
     )
 

@@ -114,8 +114,19 @@ def test_a_node_deletes_only_where_it_may_mount_and_the_class_allows_it(storage)
     assert [allowed("db"), allowed("tmp"), allowed("unknown")] == [False, True, False]
 
 
-def test_a_mount_flag_with_a_value_counts_as_a_secret(storage):
+@pytest.mark.parametrize(
+    ("flags", "serves"),
+    [
+        (("noatime",), "*"),
+        (("nfsvers=4.1", "hard,timeo=600", "-o uid=1000", "--region eu-west-1", "compress=zstd:3"), "*"),
+        (("noatime", "password=hush"), "default"),
+        (("vers=3.0,pass=hush",), "default"),
+        (("uid=0 secret=hush",), "default"),
+        (("--access-key hush",), "default"),
+        (("unheard_of=hush",), "default"),
+    ],
+)
+def test_a_mount_flag_counts_as_a_secret_unless_it_is_known_to_be_harmless(storage, flags, serves):
     storage.done(AdoptLevel(10))
-    for flags, serves in ((("noatime",), ("*",)), (("noatime", "password=hush"), ("default",))):
-        assert storage.put_class("share", mount_options=MountOptions(mount_flags=flags)).status == 200
-        assert storage.state.classes.get("share").namespaces == serves
+    assert storage.put_class("share", mount_options=MountOptions(mount_flags=flags)).status == 200
+    assert storage.state.classes.get("share").namespaces == (serves,)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.common.refusals import PROTECTED
+from volstore.core.classes.mount_flags import may_be_secret
 from volstore.core.classes.rows import GuardedClass, VolumeClass, guarded
 from volstore.core.classes.rules import class_refusal
 from volstore.core.classes.use import follow_root, not_found, volumes_of
@@ -35,9 +36,9 @@ class PutClassV2(Command, frozen=True, tag="put-class-v2"):
 
 
 def _has_secrets(state: State, row: VolumeClass) -> bool:
-    """From level 10 on, a mount flag with a value counts too, as in `password=…`. A word like `noatime` doesn't."""
+    """From level 10 on, a mount flag that may hold a secret counts too, as `password=…` does."""
     flags = row.mount_options.mount_flags if row.mount_options is not None and state.level >= 10 else ()
-    return bool(row.secrets) or any("=" in flag for flag in flags)
+    return bool(row.secrets) or any(map(may_be_secret, flags))
 
 
 def _completed(state: State, command: PutClass | PutClassV2, old: VolumeClass | None) -> VolumeClass:

@@ -26,7 +26,6 @@ from volstore.formats.hcl.fields import (
 from volstore.formats.hcl.parser import HclError, Item, Items, Value
 
 _FORM = 'class "NAME" { … }'
-_SECTOR = 512
 
 
 class ClassFileError(ValueError):
@@ -116,15 +115,6 @@ def _written_map(group: list[Item]) -> dict[str, str]:
     return map_of(group[0].name, merged(group), written)
 
 
-def _size(group: list[Item]) -> int:
-    """A bare number below one sector can't be meant as bytes, and would hold for every volume of the class."""
-    size_bytes, item = size(group), one(group)
-    typed = (written(item.value) or "").strip()
-    if 0 < size_bytes < _SECTOR and not typed[-1].isalpha():
-        raise FieldError(f'{item.name}: {typed} lacks a unit; write one like "{typed}GiB"', item.place)
-    return size_bytes
-
-
 def _schedule(group: list[Item]) -> dict[str, Any]:
     return read_fields(merged(group), _SCHEDULE, "snapshot_schedule")
 
@@ -140,8 +130,8 @@ _CLASS: Schema = {
     "capability": ("Capabilities", _OF_VOLUMES["capability"][1]),
     "mount_options": _OF_VOLUMES["mount_options"],
     "topology_request": ("Topologies", _OF_VOLUMES["topology_request"][1]),
-    "default_size": ("DefaultSize", _size),
-    "max_size": ("MaxSize", _size),
+    "default_size": ("DefaultSize", size),
+    "max_size": ("MaxSize", size),
     "owner": ("Owner", written_text),
     "group": ("Group", written_text),
     "mode": ("Mode", written_text),

@@ -11,7 +11,15 @@ from typing import Any
 from volstore.common.settings import ConfigError, Given
 from volstore.common.text import host_and_port, join_address
 from volstore.common.units import format_duration
-from volstore.server.config.settings import KEYS_VARIABLE, TABLE, defaults, is_loopback, is_wildcard, unknown_variables
+from volstore.server.config.settings import (
+    KEYS_VARIABLE,
+    TABLE,
+    backup_doubt,
+    defaults,
+    is_loopback,
+    is_wildcard,
+    unknown_variables,
+)
 
 _NONE_BY_DEFAULT = (
     "encryption_key_file",
@@ -147,7 +155,10 @@ def load(
             f"acl_readable_secrets ({given['acl_readable_secrets'].source}): there is no key to seal them with; set "
             "encryption_key_file or backup_key_file too"
         )
-    return config, unknown_variables(environ)
+    warnings = unknown_variables(environ)
+    if doubt := backup_doubt(config.backup_to or ""):
+        warnings.append(f"backup_to ({given['backup_to'].source}): {doubt}")
+    return config, warnings
 
 
 def _check(given: Mapping[str, Given], dev: bool) -> None:

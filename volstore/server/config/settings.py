@@ -71,19 +71,26 @@ def path(text: str) -> Path:
 
 
 def backup_place(text: str) -> str:
-    """The address of a place for backups. A folder needn't be there yet: a server starts without it."""
-    scheme = re.match(r"\s*([A-Za-z][A-Za-z0-9+.-]*)://", text)
-    if scheme is not None:
-        if f"{scheme[1].lower()}://" != S3:
-            raise ValueError(f"{text!r} is neither a folder nor a bucket; write one like s3://backups/volstore")
-        text = S3 + text[scheme.end() :].rstrip()
-    if not text.startswith(S3):
-        return str(path(text))
-    try:
-        destination_at(text)
-    except DestinationError as error:
-        raise ValueError(str(error)) from None
-    return text
+    """The address of a place for backups. A folder needn't be there yet: a server starts without it. It also starts
+    with a URL that names no bucket, for which `backup_doubt` has a warning."""
+    bucket = S3 + text.strip()[len(S3) :] if text.strip().lower().startswith(S3) else ""
+    if bucket:
+        try:
+            destination_at(bucket)
+        except DestinationError as error:
+            if text.startswith(S3):
+                raise ValueError(str(error)) from None
+        else:
+            return bucket
+    folder = path(text)
+    return text if backup_doubt(text) else str(folder)
+
+
+def backup_doubt(place: str) -> str:
+    """Why no backup can be saved at this result of `backup_place`; "" if it is a bucket or may be a folder."""
+    if place.startswith(S3) or not re.match(r"\s*[A-Za-z][A-Za-z0-9+.-]*://", place):
+        return ""
+    return f"{place!r} is neither a folder nor a bucket, so each backup will fail; write one like s3://backups/volstore"
 
 
 def between(read: Callable[[str], Any], low: str, high: str) -> Callable[[str], Any]:
