@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import re
 from base64 import b64encode
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
@@ -21,6 +21,7 @@ from typing import Any, Protocol
 from volstore.common.private_files import replace_private
 
 S3 = "s3://"
+_DECISIVE_VARIABLES = ("AWS_ACCESS_KEY_ID", "AWS_ENDPOINT_URL", "AWS_PROFILE", "AWS_CONFIG_FILE")
 SUFFIX = ".snap"
 _OURS = re.compile(rf"volstore-[0-9TZ-]+{re.escape(SUFFIX)}", re.ASCII)
 _NAMED_TIME = re.compile(rf"volstore-(?:\d{{8}}-(\d{{1,11}})|(\d{{8}}T\d{{6}}Z)){re.escape(SUFFIX)}", re.ASCII)
@@ -141,6 +142,11 @@ def destination_at(address: str) -> Destination:
     if name:
         raise DestinationError(f"{address} is no folder")
     return found
+
+
+def has_s3_variables(names: Iterable[str]) -> bool:
+    """Whether these variables say where a bucket is, or give the keys for it."""
+    return any(name.startswith(_DECISIVE_VARIABLES) for name in names)
 
 
 def new_name(now: datetime) -> str:

@@ -54,10 +54,12 @@ def test_a_node_stays_while_it_has_volumes_or_is_being_fenced():
     assert "is being fenced" in begun().do(RemoveNode("a")).text
 
 
-def test_only_an_operator_removes_a_fenced_node_and_its_device_goes_with_it():
+def test_only_an_operator_removes_a_fenced_node_and_it_keeps_its_fence_while_a_shared_token_may_bring_it_back():
     machine = fleet()
     machine.done(FenceNodeV3("a", True, force=True))
     assert "only an operator" in machine.do(RemoveNode("a", by_itself=True, shut_out=True)).text
+    machine.done(RemoveNode("a", shut_out=True))
+    assert (machine.state.node("a"), len(machine.state.failover.notes)) == (None, 1)
     machine.done(RemoveNode("a", shut_out=True))
     assert (machine.state.failover.devices.get("a"), len(machine.state.failover.notes)) == (None, 0)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from volstore.api.common.views import View, encode
-from volstore.core.nodes.removal import RemoveNode, is_the_node
+from volstore.core.nodes.removal import RemoveNode, is_the_node, tokens_of
 from volstore.core.state import State
 from volstore.http.json.replies import Json, Reply
 from volstore.http.server.call import Call
@@ -27,7 +27,9 @@ def _volumes_made_on(state: State, node_id: str) -> list[str]:
 
 async def _remove(call: Call) -> Reply:
     node_id, has_access_control = call.path_id("missing node ID"), call.service.settings.acl_enabled
+    await call.barrier()
     by_itself = not call.caller.rights(call.service.registry.state).acl.management
+    had_own_token = bool(tokens_of(call.service.registry.state, node_id))
     done = await commit(call, RemoveNode(node_id, by_itself=by_itself, shut_out=has_access_control))
     warnings = []
     if volumes := _volumes_made_on(call.service.registry.state, node_id):
@@ -38,6 +40,11 @@ async def _remove(call: Call) -> Reply:
         )
     if not has_access_control:
         warnings.append("access control is off, so the node registers again unless you stop its node agent")
+    elif not had_own_token and not by_itself:
+        warnings.append(
+            "the node had no token of its own, so it registers again by the token in its token_file: stop its node "
+            "agent, or delete that token"
+        )
     return done.reply(Json(encode(NodeRemovedView(warnings))))
 
 

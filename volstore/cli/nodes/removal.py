@@ -14,6 +14,8 @@ from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import command_line
 
 _LOOK_EVERY = 0.5
+_SHORT_ID = 8
+"""The length of an ID as lists print it."""
 
 
 @click.command("remove", cls=SingleDash, examples=["volstore node remove h3"])
@@ -47,6 +49,8 @@ def _find(client: SyncClient, given: str) -> tuple[str, str, bool]:
     """The node's ID and name, and whether the registry lists it. The leader forgets a node that is down for long, but
     the token with which it joined stays, and keeps its name taken."""
     matches = matching_nodes(client, given)
+    if len(given) < _SHORT_ID:  # A mistyped name such as "db" or "a1" may be the beginning of any node's ID.
+        matches = [node for node in matches if given in (node["ID"], node["Name"])]
     for listed in [] if matches else tokens_of_machines(client):
         if listed["Name"].startswith("node ") and listed["Type"] == "client":
             node_id, name = str(listed.get("NodeID", "")), listed["Name"].removeprefix("node ")

@@ -7,7 +7,7 @@ from dataclasses import replace
 import click
 
 from volstore.cli.common.arguments import SingleDash, connected
-from volstore.cli.common.output import NotFound, complain, echo, failing
+from volstore.cli.common.output import Failed, NotFound, complain, echo, failing
 from volstore.cli.nodes.removal import tokens_of_machines
 from volstore.client import HttpError, SyncClient, members_of, segment
 from volstore.common.text import command_line
@@ -27,6 +27,7 @@ def remove(client: SyncClient, name: str) -> None:
     """
     with failing("removing the server"):
         others = without(client, name)
+        _check_backup_key(others, name)
         tokens = [
             token["AccessorID"]
             for token in tokens_of_machines(others)
@@ -39,6 +40,22 @@ def remove(client: SyncClient, name: str) -> None:
         for accessor_id in tokens:
             end_token(others, accessor_id)
     echo(f"Removed the server {name}. If the machine still runs, run `volstore setup remove` there")
+
+
+def _check_backup_key(client: SyncClient, name: str) -> None:
+    """`volstore setup remove` erases that key, and can't ask the cluster about it once the server's token has ended."""
+    keys = backup_keys_of_servers(client)
+    if (key := keys.pop(name, "")) and keys and key not in keys.values():
+        raise Failed(
+            f"Error: no other server that answers has the key {key} of {name}, without which its backups can't be "
+            "read: copy its backup_key_file to the other servers, set it there, and repeat this command"
+        )
+
+
+def backup_keys_of_servers(client: SyncClient) -> dict[str, str]:
+    """For each server that answers, the name of the key with which it encrypts backups; "" if it has none."""
+    servers = client.get("/v1/operator/health")["Nodes"]
+    return {server["Name"]: server["Node"].get("backup_key", "") for server in servers if server["Node"]}
 
 
 def without(client: SyncClient, name: str) -> SyncClient:

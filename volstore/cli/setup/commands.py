@@ -199,6 +199,7 @@ def remove(yes: bool, force: bool, directory: Path | None, dry_run: bool) -> Non
             if dry_run:
                 return
             _confirm_removal()
+            removal.refuse_while_mounted()  # The question may have been open for long.
         for step in steps:
             echo(step.words[0].upper() + step.words[1:])
             step.do()

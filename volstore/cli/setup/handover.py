@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from volstore.backup.destinations import S3
+from volstore.backup.destinations import S3, has_s3_variables
 from volstore.cli.common.output import Failed, echo
 from volstore.cli.setup.machine import Machine, write_once
 from volstore.server.config.keys import keys_text, new_key
@@ -41,6 +41,10 @@ def take_over(machine: Machine, handover: Mapping[str, Any]) -> dict[str, object
     return settings
 
 
+def _lines(file: Path) -> list[str]:
+    return [line.strip() for line in file.read_text(errors="replace").splitlines()] if file.exists() else []
+
+
 def _check_backup_place(machine: Machine, place: str, needs_credentials: bool) -> None:
     if not place:
         return
@@ -50,12 +54,13 @@ def _check_backup_place(machine: Machine, place: str, needs_credentials: bool) -
                 f"Error: the cluster saves its backups in {place}, which this machine lacks: mount that shared folder "
                 "here, and repeat this command. No data was copied"
             )
-    elif needs_credentials and machine.directory is None and not (machine.etc / S3_VARIABLES).exists():
+    elif needs_credentials and machine.directory is None and not has_s3_variables(_lines(machine.etc / S3_VARIABLES)):
         raise Failed(
             f"Error: the cluster saves its backups in {place}: copy {machine.etc / S3_VARIABLES} with the credentials "
-            "from another server, and repeat this command. No data was copied"
+            "from another server, and repeat this command. Its lines are AWS_…=VALUE, without `export`. No data was "
+            "copied"
         )
-    elif needs_credentials and machine.directory is not None and "AWS_ACCESS_KEY_ID" not in os.environ:
+    elif needs_credentials and machine.directory is not None and not has_s3_variables(os.environ):
         raise Failed(
             f"Error: the cluster saves its backups in {place}: set the AWS_* variables as on the other servers, and "
             "repeat this command. No data was copied"

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from volstore.cli.common import contexts
 from volstore.cli.common.output import Failed, complain, failing
-from volstore.cli.operator.server_removal import end_token, remove_member, without
+from volstore.cli.operator.server_removal import backup_keys_of_servers, end_token, remove_member, without
 from volstore.cli.setup.joining import context_file, urls
 from volstore.cli.setup.machine import Machine
 from volstore.client import ClientError, Connection, HttpError, SyncClient, segment
@@ -22,6 +22,7 @@ from volstore.common.text import command_line
 from volstore.common.text_files import parse_token, read_text
 from volstore.node.host import state_dir
 from volstore.node.settings import NodeSettings
+from volstore.server.config import keys
 from volstore.server.config.config import AgentConfig, load
 from volstore.server.offline import REMOVED_MARKER
 
@@ -107,21 +108,22 @@ def _wait_until_empty(client: SyncClient, path: str) -> None:
 
 
 def server_leaving(machine: Machine, config: AgentConfig, own_node_id: str) -> tuple[Step | None, bool]:
-    """The step, if the server is still a member; and whether other servers are known to stay. Raises CannotLeave, and
-    Failed if the others would have no majority."""
+    """The step, if the server is still a member; and whether a server that stays has its key for backups. Raises
+    CannotLeave, and Failed if the others would have no majority."""
     secret = _secret(machine.etc / "admin-token")
     client = SyncClient(Connection(_servers(machine, config, secret), secret, cacert=str(machine.ca)), _SECONDS)
     try:
         if not _accepts(client, "/v1/acl/token/self"):
-            return _without_token(client, config), True
+            return _without_token(client, config), True  # `volstore server remove` has compared the keys.
         members = client.get("/v1/operator/raft/configuration")["Servers"]
         if [member["Name"] for member in members] == [config.name]:
             return _end_of_cluster(client, own_node_id), False
         _check_majority(client, config.name, [member["Name"] for member in members if member["Voter"]])
         others, accessor_id = without(client, config.name), client.get("/v1/acl/token/self")["AccessorID"]
+        keys_of_others = {key for name, key in backup_keys_of_servers(client).items() if name != config.name}
     except ClientError as error:
         if (config.data_dir / REMOVED_MARKER).exists():
-            return None, True
+            return None, False
         raise CannotLeave(
             f"the cluster doesn't answer, and may need {config.name} for its majority: start the servers, and repeat "
             f"this command ({error})"
@@ -132,7 +134,16 @@ def server_leaving(machine: Machine, config: AgentConfig, own_node_id: str) -> t
             remove_member(others, config.name)
             end_token(others, accessor_id)
 
-    return Step(f"remove the server {config.name} from the cluster, and end its token", leave), True
+    step = Step(f"remove the server {config.name} from the cluster, and end its token", leave)
+    return step, _backup_key(config) in keys_of_others
+
+
+def _backup_key(config: AgentConfig) -> str | None:
+    """The name of the key with which the server encrypts backups; None if there is none that can be read."""
+    try:
+        return None if config.backup_key_file is None else keys.names(config.backup_key_file)[0]
+    except keys.KeysError:
+        return None
 
 
 def _servers(machine: Machine, config: AgentConfig, secret: str) -> str:

@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
+from volstore.backup.destinations import SUFFIX
 from volstore.cli.common import contexts
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.cli.setup.handover import BACKUP_KEYS, DATA_KEYS, REVOKED
@@ -23,6 +24,8 @@ from volstore.cli.setup.machine import Machine
 from volstore.cli.setup.services import is_marked, services_of
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import read_text
+from volstore.csi.dir_plugin import identity as dir_identity
+from volstore.csi.dir_plugin import shared_folder
 from volstore.linux import mountinfo, syscalls
 from volstore.node import settings as node_settings
 from volstore.node.host import state_dir
@@ -49,12 +52,15 @@ class Removal:
             if is_foreign:
                 raise Failed(f"Error: {settings} is not from `volstore setup`, so this machine is left as it is")
         self._base = os.path.realpath(self._node.base_dir if self._node else machine.lib / "csi")
+        data = self._server.data_dir.resolve() if self._server is not None else None
+        self._data_elsewhere = None if data == machine.lib.resolve() / "data" else data
+        """The server's data, if its settings or a symbolic link put it in a directory of the user's."""
 
     def steps(self) -> list[Step]:
         """All that is to do, in order. It changes nothing, and refuses if the machine can't be removed now."""
-        self._refuse_while_mounted()
-        leaving, others_stay = self._leaving()
-        files = self._files(others_stay=others_stay)
+        self.refuse_while_mounted()
+        leaving, key_is_shared = self._leaving()
+        files = self._files(key_is_shared=key_is_shared)
         if not files:
             return []
         return [
@@ -81,12 +87,14 @@ class Removal:
         self._services.uninstall(kept)
         for path in kept:
             echo(f"Kept {path}")
-        if self._server is not None and self._server.data_dir != machine.lib / "data":
-            complain(f"Warning: {self._server.data_dir} stays, as setup didn't make it. It has the registry's secrets")
+        if machine.etc / BACKUP_KEYS in kept:
+            echo(f"{BACKUP_KEYS} may be the last key of the cluster's backups: delete it once you have another copy")
+        if self._data_elsewhere is not None:
+            complain(f"Warning: {self._data_elsewhere} stays, as setup didn't make it. It has the registry's secrets")
         if machine.directory is None and _fstab_has_volumes():
             complain("Warning: /etc/fstab has lines of the type volstore: remove them before the next boot")
 
-    def _refuse_while_mounted(self) -> None:
+    def refuse_while_mounted(self) -> None:
         if points := mountinfo.read().below(self._base):
             raise Failed(
                 f"Error: volumes are mounted on this machine, for example at {points[0]}: `volstore mounts` lists "
@@ -94,9 +102,9 @@ class Removal:
             )
 
     def _leaving(self) -> tuple[list[Step], bool]:
-        """The steps at the cluster, and whether other servers are known to stay."""
+        """The steps at the cluster, and whether a server that stays has the key for backups."""
         node_step = server_step = None
-        others_stay, node_id = False, ""
+        key_is_shared, node_id = False, ""
         if self._node is not None and (self._node.state_dir / "token").exists() and self._machine.ca.exists():
             node_id = read_text(self._node.state_dir / state_dir.NODE_ID).strip()
             with self._unless_forced():
@@ -105,8 +113,8 @@ class Removal:
                 node_step = Step(node_step.words, self._unless_forced()(node_step.do))
         if self._server is not None and self._machine.ca.exists():
             with self._unless_forced():
-                server_step, others_stay = server_leaving(self._machine, self._server, node_id)
-        return [step for step in (node_step, server_step) if step is not None], others_stay
+                server_step, key_is_shared = server_leaving(self._machine, self._server, node_id)
+        return [step for step in (node_step, server_step) if step is not None], key_is_shared
 
     @contextmanager
     def _unless_forced(self) -> Iterator[None]:
@@ -123,7 +131,7 @@ class Removal:
             if is_of_setup(self._machine, name, context):
                 yield Step(f"remove the context {name} from {file}", partial(_remove_context, name))
 
-    def _files(self, *, others_stay: bool) -> list[Path]:
+    def _files(self, *, key_is_shared: bool) -> list[Path]:
         etc, lib = self._machine.etc, self._machine.lib
         is_server = self._admin_token.exists()
         is_node = self._node is not None or (self._state / "token").exists()
@@ -131,31 +139,54 @@ class Removal:
         if is_server or is_node:
             files.insert(0, self._machine.ca)
         if is_server:
-            files += [lib / "data", lib / "tls", etc / "join.env", etc / REVOKED]
-            files += [file for file in (etc / DATA_KEYS, etc / BACKUP_KEYS) if not self._opens_more(file, others_stay)]
+            files += [lib / "data", lib / "tls", etc / "join.env", etc / REVOKED, etc / DATA_KEYS, etc / BACKUP_KEYS]
             files += [self._server_settings, self._admin_token]
         if is_node:
             files += [*self._sockets(), Path(self._base, "lock"), self._state, self._node_settings]
-        return [path for path in dict.fromkeys(files) if os.path.lexists(path)]
+        present = [path for path in dict.fromkeys(files) if os.path.lexists(path)]
+        for path in present:
+            _refuse_mount_inside(path)
+        last_keys = self._last_keys(key_is_shared=key_is_shared)
+        return [part for path in present for part in self._deletable(path, last_keys)]
 
-    def _opens_more(self, key_file: Path, others_stay: bool) -> bool:
-        """Whether this may be the last key of something that stays: backups, or data in a directory of the user's."""
-        server = self._server
-        if key_file.name == BACKUP_KEYS or (server is not None and server.backup_key_file == key_file):
-            return not others_stay
-        return server is not None and server.data_dir != self._machine.lib / "data"
+    def _last_keys(self, *, key_is_shared: bool) -> set[Path]:
+        """The files that may have the last key of something that stays: backups, or data in the user's directory."""
+        etc, server = self._machine.etc, self._server
+        files: list[Path | None] = []
+        if not key_is_shared:
+            files += [etc / BACKUP_KEYS, server.backup_key_file if server is not None else None]
+        if server is not None and self._data_elsewhere is not None:
+            files += [etc / DATA_KEYS, server.encryption_key_file]
+        return {file.resolve() for file in files if file is not None}
+
+    def _deletable(self, path: Path, last_keys: set[Path]) -> list[Path]:
+        """The path; or, if something in it must stay, the rest of its content."""
+        if path.resolve() in last_keys or self._is_the_users(path):
+            return []
+        entries = [] if path.is_symlink() else _inside(path)
+        parts = [part for entry in entries for part in self._deletable(entry, last_keys)]
+        return [path] if parts == entries else parts
+
+    def _is_the_users(self, path: Path) -> bool:
+        """Whether this is a backup, an audit log or a folder of volumes. Users put these among a server's data, as its
+        unit lets it write almost nowhere else."""
+        audit = self._server.audit_file if self._server is not None else None
+        if audit is not None and path.name.startswith(audit.name) and path.parent.resolve() == audit.parent.resolve():
+            return True
+        return path.match(f"volstore-*{SUFFIX}") or any(
+            os.path.lexists(path / sign) for sign in (shared_folder.MARKER, dir_identity.FILE)
+        )
 
     def _sockets(self) -> list[Path]:
         run = self._machine.run
         return [*run.glob("node.sock*"), *run.glob("turns/*"), *self._services.plugin_sockets()]
 
     def _delete(self, path: Path) -> None:
-        self._refuse_while_mounted()  # With --force, the node agent may have mounted a volume until it was stopped.
+        self.refuse_while_mounted()  # With --force, the node agent may have mounted a volume until it was stopped.
         if path.is_symlink() or not path.is_dir():
             path.unlink(missing_ok=True)
             return
-        if points := mountinfo.read().below(os.path.realpath(path)):
-            raise Failed(f"Error: {points[0]} is mounted inside {path}: unmount it, and repeat this command")
+        _refuse_mount_inside(path)
         for entry in path.iterdir():
             self._delete_tree(entry)
         if not path.is_mount():
@@ -167,6 +198,11 @@ class Removal:
             shutil.rmtree(path)
         else:
             path.unlink()
+
+
+def _refuse_mount_inside(path: Path) -> None:
+    if not path.is_symlink() and (points := mountinfo.read().below(os.path.realpath(path))):
+        raise Failed(f"Error: {points[0]} is mounted inside {path}: unmount it, and repeat this command")
 
 
 def _inside(directory: Path) -> list[Path]:

@@ -23,6 +23,7 @@ from volstore.cli.setup.services import Service, services_of, wait_for
 from volstore.client import ClientError, Connection, HttpError, SyncClient, segment
 from volstore.common.join_token import TTLS, JoinToken
 from volstore.common.private_files import replace_private
+from volstore.common.quorum import majority
 from volstore.common.text import host_and_port, join_address
 from volstore.formats.toml import toml, toml_line
 from volstore.http.auth.caller import hash_secret
@@ -219,6 +220,7 @@ class ServerSetup:
         if not self._ca_key.exists() and host not in certificates.hosts_of(read_certificates(self._certificate)[0]):
             self._ask_for_signature(host, config.region)
         port, raft_port = host_and_port(config.http_advertise)[1], host_and_port(config.raft_advertise)[1]
+        self._check_others_can_follow(config, join_address(host, raft_port))
         changes: dict[str, object] = {
             "http_addr": join_address(_listening(host), port),
             "http_advertise": join_address(host, port),
@@ -230,6 +232,26 @@ class ServerSetup:
         self._change_settings(changes)
         echo(f"Changed the address in {self._settings} to {host}")
         return True
+
+    def _check_others_can_follow(self, config: AgentConfig, new_address: str) -> None:
+        """Only a leader notes a new address, and until then this server doesn't count for the majority. A cluster that
+        can't be asked is no reason to refuse: the server's present address may be the cause of that."""
+        servers = ",".join(urls(dict.fromkeys([config.http_advertise, *config.join])))
+        client = SyncClient(Connection(servers, secret_in(self._secret), cacert=str(self._machine.ca)))
+        try:
+            members = client.get("/v1/operator/raft/configuration")["Servers"]
+            answering = {server["Name"] for server in client.get("/v1/operator/health")["Nodes"] if server["Node"]}
+        except ClientError as error:
+            complain(f"Warning: the other servers must be a majority to note the new address, and can't say: {error}")
+            return
+        voters = {member["Name"]: member["Address"] for member in members if member["Voter"]}
+        others = voters.keys() - {config.name}
+        is_known_there = voters.get(config.name, new_address) == new_address
+        if others and not is_known_there and len(others & answering) < majority(len(voters)):
+            raise Failed(
+                f"Error: without {config.name} the servers have no majority, so they couldn't note its new address, "
+                "and the cluster would stop. Start or add another server first. Nothing was changed"
+            )
 
     def _change_settings(self, changes: Mapping[str, object]) -> None:
         """Replace the lines of these settings, where the file has them. Comments and other lines stay."""

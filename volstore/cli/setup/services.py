@@ -420,7 +420,9 @@ class Processes:
         return [self._directory / f"{name}.{suffix}" for name in sorted(names) for suffix in ("log", "stat", "pid")]
 
     def plugin_sockets(self) -> list[Path]:
-        return _sockets_of_own_plugins(self._directory)
+        shared = (file.stem.removeprefix("shared-") for file in self._directory.glob("shared-*.toml"))
+        of_shared = [path for plugin_id in shared for path in self._directory.glob(f"plugins/{plugin_id}/csi.sock*")]
+        return [*_sockets_of_own_plugins(self._directory), *of_shared]
 
     def own_directories(self) -> list[Path]:
         return [self._directory]

@@ -20,8 +20,8 @@ from volstore.core.state import State
 class RemoveNode(Command, frozen=True, tag="remove-node"):
     """Remove a node with its tokens and its policy; or only those, if its row has gone already.
 
-    `by_itself`: the node asks, as `volstore setup remove` does. `shut_out`: access control is on, so the node can't
-    register again, and its fence and fence device go too.
+    `by_itself`: the node asks, as `volstore setup remove` does. `shut_out`: access control is on. A node that has
+    joined with a token of its own then can't register again, and its fence and fence device go too.
     """
 
     id: str
@@ -29,7 +29,7 @@ class RemoveNode(Command, frozen=True, tag="remove-node"):
     shut_out: bool = False
 
 
-def _tokens_of(state: State, node_id: str) -> list[str]:
+def tokens_of(state: State, node_id: str) -> list[str]:
     tokens = (token for token in state.access.tokens if isinstance(token, GrantedToken))
     return sorted(token.accessor_id for token in tokens if token.node_id == node_id)
 
@@ -48,7 +48,7 @@ def _fence_refusal(state: State, command: RemoveNode) -> Refusal | None:
 
 def _remove_node(state: State, command: RemoveNode) -> Refusal | None:
     is_listed = state.node(command.id) is not None
-    tokens, policy = _tokens_of(state, command.id), NODE_POLICY + command.id
+    tokens, policy = tokens_of(state, command.id), NODE_POLICY + command.id
     if not command.id or not (is_listed or tokens or command.id in state.failover.notes.rows):
         return Refusal(404, "node not found")
     if refusal := _fence_refusal(state, command):
@@ -60,7 +60,8 @@ def _remove_node(state: State, command: RemoveNode) -> Refusal | None:
     if policy in state.access.policies.rows:
         state.access.remove_policy(policy, state.index)
     # A node without a row may have a fence that waits for its return. It must not end that fence itself.
-    if command.shut_out and (is_listed or not command.by_itself):
+    # A node without a token of its own may come back by a token that many nodes share, so it keeps its fence.
+    if command.shut_out and (bool(tokens) if is_listed else not command.by_itself):
         state.failover.forget_node(command.id, state.index)
     return None
 

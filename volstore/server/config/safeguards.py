@@ -16,7 +16,7 @@ import msgspec
 from volstore.api.joining import Handover
 from volstore.api.operator.cluster_admin import ServerStatus
 from volstore.api.operator.safeguards import SET, states_of
-from volstore.backup.destinations import S3
+from volstore.backup.destinations import S3, has_s3_variables
 from volstore.common.units import format_duration
 from volstore.server.config.config import AgentConfig
 from volstore.server.config.keys import KeysError, backup_keys, keys_text
@@ -57,7 +57,7 @@ def handover(config: AgentConfig) -> Handover:
         encrypts_data=_is_set(config, "encryption_key_file", os.environ),
         backup_keys=keys_text(keys).decode() if keys else "",
         revoked_certificates=config.tls_crl_file.read_text("ascii", "replace") if config.tls_crl_file else "",
-        needs_s3_credentials=(config.backup_to or "").startswith(S3) and "AWS_ACCESS_KEY_ID" in os.environ,
+        needs_s3_credentials=(config.backup_to or "").startswith(S3) and has_s3_variables(os.environ),
     )
 
 
