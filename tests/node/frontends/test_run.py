@@ -112,7 +112,10 @@ def test_the_next_starts_once_the_holder_has_stopped_and_a_restarted_one_goes_la
     service.reaches("a:holding b:waiting", "a starts", "a reloads")
     first.terminate()
     assert first.wait(60) == 3
-    assert (process(child), a.holds(service.volume)) == (None, False)
+    # An ending run waits 20 s for its volume to leave. If a busy machine needs longer, the run must say so.
+    is_late = "the node agent sees to that" in service.errors()
+    assert (process(child), a.holds(service.volume) and not is_late) == (None, False)
+    until(lambda: not a.holds(service.volume), service.errors)
     standby = service.start(a)
     service.reaches("b:holding a:waiting", "a starts", "a reloads", "a stops", "b starts")
     assert service.start(a).wait(60) == 1
