@@ -58,12 +58,12 @@ test-slow: $(READY)
 	$(BIN)/python -m pytest -n auto --part slow $(ARGS)
 
 # Hosts with a real systemd, dockerd and podman, in namespaces; as root on Debian. The first run builds their root file
-# system (1 GB) in ~/.cache/volstore-lab, or in the folder that LAB_CACHE names. The files run side by side, as each
-# mostly waits.
+# system (1 GB) in ~/.cache/volstore-lab, or in the folder that LAB_CACHE names. Five files run side by side: each
+# mostly waits, but more of them would starve their servers and engines on two cores.
 test-hosts: export PYTHONDONTWRITEBYTECODE =
 test-hosts: $(READY)
 	$(BIN)/python -m tests.hosts.root
-	$(BIN)/python -m pytest -n $(words $(wildcard tests/hosts/test_*.py)) --dist loadfile tests/hosts $(ARGS)
+	$(BIN)/python -m pytest -n 5 --dist loadfile tests/hosts $(ARGS)
 
 # Guests of qemu with Debian's own kernel, NFS, iSCSI and IPMI; as root on Debian 12. The first run builds their disk
 # (3 GB) beside that of test-hosts. `make test-machines ARGS="-m short_scenario"` runs the two scenarios of .ci/run.
