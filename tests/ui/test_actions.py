@@ -85,9 +85,11 @@ def test_deregistering_takes_the_volumes_own_name(page: Page) -> None:
     button = page.get_by_role("dialog").get_by_role("button", name="Deregister")
     expect(button).to_be_disabled()
     page.get_by_label("Type to-go to go on").fill("to-go")
-    page.route("**/to-go?*", lambda route: route.abort(), times=1)  # the network is cut
+    # The network is cut for the deregister. The page may read the volume meanwhile, by the same address.
+    page.route("**/to-go?*", lambda route: route.abort() if route.request.method == "DELETE" else route.fallback())
     button.click()
     expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("may have been done all the same")
+    page.unroute("**/to-go?*")
     button.click()
     expect(page).to_have_url(re.compile("#/volumes$"))
     page.get_by_role("searchbox").fill("to-go")
