@@ -98,7 +98,7 @@ class ListServices(AtOnce):
 
 LIST = Read(
     route="GET /v1/volumes/services",
-    name="listServices",
+    name="listVolumeServices",
     need=Need(READ_VOLUME),
     summary="List the services of volstore run, with their states, problems and standbys",
     answer=list[ServiceView],

@@ -502,7 +502,6 @@ def test_every_write_with_a_body_says_who_may_send_one() -> None:
         "addFenceDevice",
         "requestPowerOff",
         "setHistoryBounds",
-        "planClass",
         "putClass",
         "putNamedNodePool",
         "putNodePool",
