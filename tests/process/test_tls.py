@@ -198,7 +198,7 @@ async def test_members_ask_each_other_over_https_and_a_new_one_joins_so(tmp_path
             leads = await formed(session, nodes)
             follower = next(node for node in nodes if node is not leads)
             new.servers = []
-            new.flags += ["--join", follower.url]
+            new.flags += ["--join", follower.url, "--tls-verify-https-client"]
             new.start()
 
             async def healthy() -> bool:
