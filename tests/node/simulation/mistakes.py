@@ -37,7 +37,7 @@ MISTAKES = {
     ),
     "an outcome counts once": Mistake(calls.check_outcome, "call.state == QUEUED and call.confirmed", "False", "", 14),
     "an agent that was killed says so of its calls": Mistake(
-        operations.Operations.disown, "in operations:", "in ():", "", 65
+        operations.Operations.disown, "in operations:", "in ():", "", 29
     ),
     "a volume is detached once it is unstaged": Mistake(
         calls.settle, "and not row.staged", "", "no detach before the node is done", 6
@@ -61,12 +61,12 @@ MISTAKES = {
         "one disk, one host",
         1,
     ),
-    "a fence revokes what the node had": Mistake(fences.fence, "revoked=(*host.revoked, *notes)", "revoked=()", "", 5),
+    "a fence revokes what the node had": Mistake(fences.fence, "revoked=(*host.revoked, *notes)", "revoked=()", "", 32),
     "an agent that was killed doubts its last call": Mistake(
         transitions.loaded, "began = progress.phase == STARTED", "began = False", "", 13
     ),
     "what a driver may be mounting is here": Mistake(
-        observe._attachment, "coming or (", "(", "one disk, one host", 9, 1200.0
+        observe._attachment, "coming or (", "(", "one disk, one host", 14, 1200.0
     ),
     "secrets go with every call": Mistake(
         node_agents._secrets, "return volume.secrets if", "return {} if", "secrets go", 0
