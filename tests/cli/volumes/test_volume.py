@@ -301,6 +301,8 @@ async def test_a_server_that_keeps_no_history_yet_shows_a_volume_all_the_same(se
     server.will_answer("GET", path, status=404, text="resource not found", headers={"Server": "volstore"})
     path = "/v1/volume/csi/v/failover?namespace=default"
     server.will_answer("GET", path, status=404, text="resource not found", headers={"Server": "volstore"})
+    path = "/v1/volume/csi/v/overview?namespace=default"
+    server.will_answer("GET", path, status=404, text="resource not found", headers={"Server": "volstore"})
     result = await cli("volume", "status", "v")
     assert (result.code, result.stderr, "History" in result.stdout) == (0, "", False)
-    assert len(server.asked) == 7
+    assert len(server.asked) == 8
