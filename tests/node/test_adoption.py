@@ -45,7 +45,7 @@ def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_ad
     for _ in range(2):
         code, _, err = two.run("mount", "--wait", "0s", "db1", str(two.user / "db1"))
         assert code == 1
-        assert f"node {one.name} ({one.id[:8]}, up) has it" in err
+        assert f"node {one.name} ({one.id}, up) has it" in err
         code, out, err = one.run("node", "adopt")
         assert code == 0, err
     assert out == "The registry lists all that is here"

@@ -49,7 +49,7 @@ def test_a_volume_goes_from_host_to_host(fleet: Fleet) -> None:
     (path / "more").write_text("from h1")
     code, _, err = two.run("mount", "--wait", "0s", "db1", str(two.user / "db1"))
     assert code == 1
-    assert f"node {one.name} ({one.id[:8]}, up) has it" in err
+    assert f"node {one.name} ({one.id}, up) has it" in err
     assert not two.holds()
     one.unmount()
     assert not one.holds()

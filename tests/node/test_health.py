@@ -42,7 +42,7 @@ def test_a_fence_is_suggested_only_once_the_holder_is_down(fleet) -> None:
     one, two = two_hosts(fleet)
     one.mount()
     refusal = two.run("mount", "--wait", "0s", "db1", str(two.user / "db1"))[2]
-    assert f"node h1 ({one.id[:8]}, up)" in refusal
+    assert f"node h1 ({one.id}, up)" in refusal
     assert "fence" not in refusal
     one.kill_agent()
     assert shows(fleet, "node-down", "volstore_host_down_with_volumes").endswith(f"volstore node fence -- {one.id}")

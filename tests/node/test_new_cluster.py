@@ -42,7 +42,7 @@ def test_a_host_that_joined_after_the_backup_keeps_its_volume(fleet: Fleet) -> N
     until(lambda: (fleet.ask("GET", f"/v1/node/{late.id}/volumes") or {}).get("Unexpected"), late.text)
     late.kill_agent()
     client.transfer("PUT", f"{SNAPSHOT}?hosts_checked=true", backup)
-    held = re.compile(rf"node {late.name} \({late.id[:8]}, \w+\) has it")
+    held = re.compile(rf"node {late.name} \({late.id}, \w+\) has it")
     until(lambda: held.search(str(list(told(early, Do="mount", Volume="db1", Wait=0)))), early.text)
     assert (early.holds(), late.holds()) == (False, True)
 
@@ -84,7 +84,7 @@ def test_a_silent_host_keeps_a_volume_whose_claim_was_lost(tmp_path: Path, way: 
             until(lambda: fleet.node(silent.id), silent.text)
             assert CliRunner().invoke(node_agent.hosts_checked, ["-address", server.url]).exit_code == 0
         # A host without an agent is marked as down after a while. It keeps the volume either way.
-        holders = [f"node {silent.name} ({silent.id[:8]}, {status}) has it" for status in ("up", "down")]
+        holders = [f"node {silent.name} ({silent.id}, {status}) has it" for status in ("up", "down")]
         until(lambda: any(refused(holder) for holder in holders), other.text)
         client.request("PUT", f"/v1/node/{silent.id}/fence", {}, {"Force": True})
         done(other, Do="mount", Volume="db1")

@@ -32,7 +32,6 @@ _HOLDER = re.compile(
 )
 _FOR_ALLOCATIONS = re.compile(r"\bfor allocation ([\w-]+(?:, [0-9a-f-]{36})*)")
 _OWN_ALLOCATION = re.compile(r"^allocation ([\w-]+)(?= (?:has this disk|is still unmounting|holds volume) )")
-_UUID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _SET_ASIDE = re.compile("\0(\\d+)\0")
 _FENCE = re.compile(r"(; |, or, )if that host is off for good[:,] volstore node fence (?!-- )(\S+)")
 _ENDING = re.compile(r"volstore (node (?:fence|drain) -off) (\S+)(?= ends that)")
@@ -143,11 +142,7 @@ def _with_names(state: State, text: str) -> str:
         if node.id in mentioned:
             return f"node {name}{rest}"
         mentioned.add(node.id)
-        # A node agent draws its ID, whose beginning is enough to tell namesakes apart.
-        is_drawn = state.attachments.host(node.id) is not None and _UUID.fullmatch(node.id)
-        facts = ("" if name == node.id else f"{node.id[:8] if is_drawn else node.id}, ") + (
-            "down" if node.status == "down" else "up"
-        )
+        facts = ("" if name == node.id else f"{node.id}, ") + ("down" if node.status == "down" else "up")
         return f"node {name} ({facts}){rest}"
 
     return _NODE.sub(named, text)

@@ -67,7 +67,7 @@ def test_holds_share_one_claim_that_outlasts_the_agent_and_ends_after_the_last(f
 
     code, _, said = mount(b, b.user / "db")
     assert code == 32
-    assert f"node {a.name} ({a.id[:8]}, up) has it" in said
+    assert f"node {a.name} ({a.id}, up) has it" in said
 
     a.kill_agent()
     a.start_agent()
