@@ -13,8 +13,8 @@ import sys
 import time
 from pathlib import Path
 
-from volstore.cli.setup.services import Processes
 from volstore.server.dev_node import Mounts
+from volstore.setup.services import Processes
 
 SERVERS, NODE = ("s1", "s2", "s3"), "h1"
 _VOLSTORE = [sys.executable, "-P", "-m", "volstore"]

@@ -24,7 +24,7 @@ from tests.csi.world import until
 from tests.machines import image, lvm
 from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab
-from volstore.csi.dir_plugin.shared_folder import give_id
+from volstore.plugins.dir.shared_folder import give_id
 
 MOST_MIB = 64
 

@@ -8,8 +8,8 @@ import subprocess
 import pytest
 
 from tests.csi.world import needs_root
-from volstore.cli.attachments import run_checks
 from volstore.linux.workload import Children
+from volstore.run import checks
 
 pytestmark = [needs_root, pytest.mark.slow]
 
@@ -28,7 +28,7 @@ def volume(tmp_path):
 async def checked(volume, seconds):
     children, loop = Children(), asyncio.get_running_loop()
     loop.add_signal_handler(signal.SIGCHLD, children.collect)
-    check = run_checks.StorageCheck(children, "v", str(volume), seconds, lambda: None)
+    check = checks.StorageCheck(children, "v", str(volume), seconds, lambda: None)
     watching = asyncio.create_task(check.watch())
     try:
         yield check, watching
@@ -60,7 +60,7 @@ async def test_a_full_disk_works(volume):
 
 
 async def test_a_frozen_disk_hangs_and_the_verdict_is_withdrawn_after_the_thaw(volume, monkeypatch):
-    monkeypatch.setattr(run_checks, "STORAGE_INTERVAL", 0.1)
+    monkeypatch.setattr(checks, "STORAGE_INTERVAL", 0.1)
     freeze(volume, "--freeze")
     async with checked(volume, 0.5) as (check, watching):
         await until(lambda: check.is_hung)

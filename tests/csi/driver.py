@@ -21,9 +21,9 @@ from typing import Any
 
 import msgspec
 
-from volstore.csi.dir_plugin.plugin import DirPlugin
 from volstore.csi.serving import Answer, Refusal, serve
 from volstore.linux import mountinfo, syscalls
+from volstore.plugins.dir.plugin import DirPlugin
 
 SECRET = "correct horse battery staple"
 """The secret that `needs_secret` requires."""

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import needs_root
-from volstore.csi.dir_plugin import files, loop_devices
-from volstore.csi.dir_plugin.plugin import TOPOLOGY_KEY, DirPlugin
 from volstore.csi.serving import Refusal
 from volstore.linux import mountinfo, syscalls
+from volstore.plugins.dir import files, loop_devices
+from volstore.plugins.dir.plugin import TOPOLOGY_KEY, DirPlugin
 
 WRITER = {"mode": "SINGLE_NODE_WRITER"}
 MOUNT, BLOCK = {"mount": {}, "access_mode": WRITER}, {"block": {}, "access_mode": WRITER}

@@ -11,10 +11,10 @@ import pytest
 
 from tests.csi.test_dir_plugin import BLOCK, MOUNT
 from tests.csi.world import needs_root
-from volstore.csi.dir_plugin import files, identity, local_folder, nfs, plugin, shared_folder
-from volstore.csi.dir_plugin.plugin import FOLDER_KEY, DirPlugin
-from volstore.csi.dir_plugin.shared_folder import SharedFolder, give_id
 from volstore.csi.serving import Refusal
+from volstore.plugins.dir import files, identity, local_folder, nfs, plugin, shared_folder
+from volstore.plugins.dir.plugin import FOLDER_KEY, DirPlugin
+from volstore.plugins.dir.shared_folder import SharedFolder, give_id
 
 CREATE = {"name": "v", "volume_capabilities": [MOUNT]}
 CLONE = {"name": "clone", "volume_capabilities": [MOUNT], "volume_content_source": {"volume": {"volume_id": "v"}}}

@@ -29,7 +29,7 @@ from volstore.node.work import Attachment, Claim, HostReport, Operation, Revoked
 PLUGIN = "dirs"
 PATIENCE_SECONDS = 60.0
 
-DRIVER = Program("tests.csi.driver", ("msgspec", "volstore.csi.dir_plugin.plugin", "volstore.csi.serving"))
+DRIVER = Program("tests.csi.driver", ("msgspec", "volstore.plugins.dir.plugin", "volstore.csi.serving"))
 _AGENT = Program(
     "tests.csi.agent_process", ("volstore.node.reconcile.reconciler", "volstore.node.plugins.plugins", DRIVER.module)
 )

@@ -8,9 +8,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-from volstore.csi.dir_plugin.plugin import DirPlugin
 from volstore.csi.serving import serve
 from volstore.linux import mountinfo
+from volstore.plugins.dir.plugin import DirPlugin
 
 
 class Ext4(DirPlugin):

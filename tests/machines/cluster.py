@@ -31,7 +31,7 @@ _COMMAND = """#!/opt/volstore/bin/python
 import sys
 from volstore.cli import main
 if sys.argv[1:2] == ["setup"]:  # on a busy machine, a guest's services need longer to start than setup waits for them
-    from volstore.cli.setup import services
+    from volstore.setup import services
     services.WAIT_SECONDS = 800
 sys.exit(main())
 """

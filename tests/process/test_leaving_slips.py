@@ -11,8 +11,8 @@ import pytest
 from tests.csi.world import needs_root, until
 from tests.process.test_leaving import left_on, remove, restart
 from tests.process.test_setup import a_site
-from volstore.cli.setup.services import Processes
 from volstore.linux import mountinfo, syscalls
+from volstore.setup.services import Processes
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

@@ -26,11 +26,11 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from tests.csi.world import needs_root, until
 from tests.process.agents import free_ports
 from volstore.cli import main
-from volstore.cli.setup import machine as machine_module
-from volstore.cli.setup.services import Processes
 from volstore.client import Connection, HttpError, SyncClient
 from volstore.common.join_token import parse_join_token
 from volstore.server.dev_node import Mounts
+from volstore.setup import machine as machine_module
+from volstore.setup.services import Processes
 from volstore.tls.certificates import names_of, new_key, public_pem, read_certificates
 
 pytestmark = pytest.mark.xdist_group("setup")
@@ -305,7 +305,7 @@ def check_replacing_the_authority(site):
 
 def test_no_stranger_makes_the_first_token():
     with a_site() as site:
-        with mock.patch("volstore.cli.setup.server.ServerSetup._bootstrap", side_effect=KeyboardInterrupt):
+        with mock.patch("volstore.setup.server.ServerSetup._bootstrap", side_effect=KeyboardInterrupt):
             assert site.run(*site.server("s1"))[0] == 130
         assert status_of(site.client(secret=""), "PUT", "/v1/acl/bootstrap") == 400
         site.done(*site.server("s1"))

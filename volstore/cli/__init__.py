@@ -47,7 +47,7 @@ _COMMANDS = {
         "run": "volstore.cli.attachments.run:run",
     },
     "Servers and nodes": {
-        "setup": "volstore.cli.setup.commands:setup",
+        "setup": "volstore.cli.setup:setup",
         "status": "volstore.cli.operator.members:status",
         "node": "volstore.cli.nodes.commands:node",
         "server": "volstore.cli.operator.members:server",

@@ -31,18 +31,18 @@ from volstore.node.frontends.control import Control
 from volstore.node.frontends.engines.listener import open_socket
 from volstore.node.frontends.engines.names import VolumeNames
 from volstore.node.frontends.engines.plugin import VolumePlugin
-from volstore.node.frontends.hold_claims import ThisBoot
-from volstore.node.frontends.hold_names import HoldNames
-from volstore.node.frontends.hold_store import HoldStore
-from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting, Unmounts
-from volstore.node.frontends.refused import RefusalKeeper
 from volstore.node.frontends.standbys import LocalStandbys
-from volstore.node.frontends.stopping import Stopping
 from volstore.node.frontends.used_names import UsedNames
+from volstore.node.holds.hold_claims import ThisBoot
+from volstore.node.holds.hold_names import HoldNames
+from volstore.node.holds.hold_paths import HoldPaths
+from volstore.node.holds.hold_store import HoldStore
+from volstore.node.holds.holds import Holds
+from volstore.node.holds.refused import RefusalKeeper
+from volstore.node.holds.stopping import Stopping
 from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
-from volstore.node.host.hold_paths import HoldPaths
 from volstore.node.host.host import Host, HostRefused, read_boot_id
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir, load_identity, machine
 from volstore.node.lifecycle.expansion import Expansions

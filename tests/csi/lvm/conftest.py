@@ -1,7 +1,7 @@
 import pytest
 
 from tests.csi.lvm.model import Model
-from volstore.csi.lvm_plugin import declaration, devices, programs, storage
+from volstore.plugins.lvm import declaration, devices, programs, storage
 
 
 @pytest.fixture

@@ -10,10 +10,10 @@ import pytest
 
 from tests.csi.lvm.model import EXTENT, Volume, is_locked
 from volstore.common.tickets import ticket_directory
-from volstore.csi.lvm_plugin import group, storage
-from volstore.csi.lvm_plugin.node import pool_warning
-from volstore.csi.lvm_plugin.plugin import answers
 from volstore.csi.serving import Refusal
+from volstore.plugins.lvm import group, storage
+from volstore.plugins.lvm.node import pool_warning
+from volstore.plugins.lvm.plugin import answers
 
 MIB = 2**20
 
@@ -174,7 +174,7 @@ async def test_a_change_that_has_begun_outlasts_its_caller(host, model, monkeypa
             await erased.wait()
         return await model.run(program, *arguments, **options)
 
-    monkeypatch.setattr("volstore.csi.lvm_plugin.programs.run", slowly)
+    monkeypatch.setattr("volstore.plugins.lvm.programs.run", slowly)
     first = asyncio.ensure_future(host.create())
     await begun.wait()
     first.cancel()

@@ -3,8 +3,8 @@
 import pytest
 
 from tests.csi.lvm.model import EXTENT, Volume
-from volstore.csi.lvm_plugin import declaration, group
 from volstore.csi.serving import Refusal
+from volstore.plugins.lvm import declaration, group
 
 
 @pytest.mark.parametrize(

@@ -7,13 +7,13 @@ import sys
 
 import pytest
 
-from volstore.csi.lvm_plugin import programs
 from volstore.csi.serving import Refusal
 from volstore.linux.lock_files import locked, remove_if_free
+from volstore.plugins.lvm import programs
 
 PLUGIN = """
 import asyncio, pathlib, sys
-from volstore.csi.lvm_plugin import programs
+from volstore.plugins.lvm import programs
 from volstore.linux.lock_files import locked
 async def main(folder):
     async with locked(folder / "ticket") as lock:

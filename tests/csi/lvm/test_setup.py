@@ -4,10 +4,10 @@ import click
 import pytest
 
 from volstore.cli.common.output import Failed
-from volstore.cli.setup.lvm import from_options
-from volstore.cli.setup.machine import Machine
-from volstore.cli.setup.services import MARK
-from volstore.csi.lvm_plugin.controller import LOCAL_KEY, SHARED_KEY
+from volstore.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY
+from volstore.plugins.lvm.setup import from_options
+from volstore.setup.machine import Machine
+from volstore.setup.services import MARK
 
 
 def checked(tmp_path, name="vg", *, shared):
@@ -56,7 +56,7 @@ def test_a_hosts_own_group_on_a_storage_network_gets_a_warning_also_through_mult
     (tmp_path / place).mkdir(parents=True)
     (tmp_path / "block/dm-3/slaves/sdb").mkdir(parents=True)
     (tmp_path / "block/sdb").symlink_to(tmp_path / place)
-    monkeypatch.setattr("volstore.cli.setup.lvm._BLOCK_DEVICES", tmp_path / "block")
+    monkeypatch.setattr("volstore.plugins.lvm.setup._BLOCK_DEVICES", tmp_path / "block")
     model.disk = "/dev/dm-3"
     checked(tmp_path, shared=False)
     assert ("is reached over a storage network" in capsys.readouterr().err) == warns

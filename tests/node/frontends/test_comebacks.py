@@ -15,7 +15,7 @@ from tests.csi.fleet import fleet_of
 from tests.csi.world import needs_root, until
 from tests.node.frontends.test_engines import Engine, listed, node, put_class, start_agent
 from tests.node.frontends.test_holds import mount
-from volstore.node.frontends.hold_claims import LINGER_SECONDS
+from volstore.node.holds.hold_claims import LINGER_SECONDS
 
 pytestmark = needs_root
 

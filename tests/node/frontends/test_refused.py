@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from volstore.node.frontends.claiming import RequestFailed, Update
-from volstore.node.frontends.refused import PERMANENT, RefusalKeeper, Use
+from volstore.node.holds.refused import PERMANENT, RefusalKeeper, Use
 
 
 @pytest.mark.parametrize("is_unmounted", [False, True])

@@ -14,7 +14,7 @@ import pytest
 from tests.csi.fleet import fleet_of
 from tests.csi.world import PLUGIN, needs_root, until
 from volstore.client import Connection, SyncClient
-from volstore.node.host.hold_users import process
+from volstore.node.holds.hold_users import process
 
 pytestmark = needs_root
 

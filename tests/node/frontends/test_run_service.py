@@ -18,7 +18,7 @@ from tests.csi.world import PLUGIN, needs_root, until
 from tests.node.frontends.test_requests import steps
 from tests.node.frontends.test_run import pair, service  # noqa: F401  # fixtures
 from tests.process.builds import release
-from volstore.node.host.hold_users import process
+from volstore.node.holds.hold_users import process
 
 pytestmark = [needs_root, pytest.mark.slow]
 # ruff: noqa: F811

@@ -6,10 +6,10 @@ from unittest import mock
 
 import pytest
 
-from volstore.node.frontends.hold_store import CONTAINER, Hold, HoldKey
-from volstore.node.frontends.holds import STARTING_SECONDS, UNUSED_SECONDS, Holds
-from volstore.node.host import hold_users
-from volstore.node.host.hold_paths import HoldPaths
+from volstore.node.holds import hold_users
+from volstore.node.holds.hold_paths import HoldPaths
+from volstore.node.holds.hold_store import CONTAINER, Hold, HoldKey
+from volstore.node.holds.holds import STARTING_SECONDS, UNUSED_SECONDS, Holds
 
 
 def hold(id, **fields):

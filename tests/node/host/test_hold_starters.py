@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from volstore.linux import mount_points
-from volstore.node.host import hold_stop
-from volstore.node.host.hold_starters import should_run
+from volstore.node.holds import hold_stop
+from volstore.node.holds.hold_starters import should_run
 
 EARLY, LATE, NEVER = "2020-01-01T00:00:00.123456789Z", "2040-01-01T01:00:00+01:00", "0001-01-01T00:00:00Z"
 REFUSED = "error while mounting volume '': VolumeDriver.Mount: the registry can't be asked"

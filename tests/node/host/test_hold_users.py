@@ -12,7 +12,7 @@ import pytest
 
 from tests.csi.world import needs_root
 from volstore.linux import mountinfo, syscalls
-from volstore.node.host import hold_users
+from volstore.node.holds import hold_users
 
 
 @pytest.fixture

@@ -7,12 +7,12 @@ import pytest
 from grpclib.server import Server
 
 from volstore.csi.calls import CODEC
-from volstore.csi.dir_plugin.plugin import DirPlugin
 from volstore.csi.serving import Refusal, Served, listen
 from volstore.node.lifecycle.operations import TakenAttempts, VolumeOperations
 from volstore.node.plugins.plugins import Plugin, take_fingerprint
 from volstore.node.settings import PluginSettings
 from volstore.node.work import Operation, RegistryUnavailable, Work
+from volstore.plugins.dir.plugin import DirPlugin
 
 MOUNT = {"mount": {}, "access_mode": {"mode": "SINGLE_NODE_SINGLE_WRITER"}}
 

@@ -22,11 +22,11 @@ from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, READY_TO_FREE, WRITE
 from volstore.core.wording import for_people
 from volstore.node.frontends.claiming import Claiming, OwnAllocations, RequestFailed, Update, WantedMount
-from volstore.node.frontends.hold_claims import ThisBoot
-from volstore.node.frontends.hold_store import CONTAINER, FSTAB, RUN, Hold, HoldKey
-from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting, Unmounts
-from volstore.node.host.hold_users import Process
+from volstore.node.holds.hold_claims import ThisBoot
+from volstore.node.holds.hold_store import CONTAINER, FSTAB, RUN, Hold, HoldKey
+from volstore.node.holds.hold_users import Process
+from volstore.node.holds.holds import Holds
 from volstore.node.host.host import HostRefused
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.registry import Refused as RequestRefused

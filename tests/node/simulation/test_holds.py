@@ -6,8 +6,8 @@ import pytest
 
 from tests.node.simulation.holds import story
 from tests.node.simulation.mistakes import Mistake, made
-from volstore.node.frontends.hold_claims import HoldClaims, ThisBoot
-from volstore.node.frontends.holds import Holds
+from volstore.node.holds.hold_claims import HoldClaims, ThisBoot
+from volstore.node.holds.holds import Holds
 
 FOUND = {
     12: "a request that failed undid a mount which another one had been given",

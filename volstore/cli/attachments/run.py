@@ -1,8 +1,8 @@
 """`volstore run`: runs a command on a volume when it is this host's turn.
 
 This file checks the options, so that a mistake shows at once and not when a standby is needed. The work is done by
-runner.py (the queue and the mounts), run_turn.py (the service itself), run_checks.py (the storage check and the health
-check) and run_agent.py (the requests to the node agent).
+volstore/run/: runner.py (the queue and the mounts), turn.py (the service itself), checks.py (the storage check and the
+health check) and agent.py (the requests to the node agent).
 """
 
 from __future__ import annotations
@@ -175,12 +175,12 @@ def run(
     """
     import asyncio
 
-    from volstore.cli.attachments.run_checks import Health
-    from volstore.cli.attachments.run_service import Service
-    from volstore.cli.attachments.run_turn import NOT_FOUND
-    from volstore.cli.attachments.runner import Runner
     from volstore.linux.addresses import parse
     from volstore.linux.workload import account
+    from volstore.run.checks import Health
+    from volstore.run.runner import Runner
+    from volstore.run.service import Service
+    from volstore.run.turn import NOT_FOUND
 
     if not volume or not path or not command[0]:
         raise click.UsageError("VOLUME, PATH and COMMAND must not be empty")

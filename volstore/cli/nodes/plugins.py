@@ -23,11 +23,11 @@ from volstore.cli.common.output import (
     table,
 )
 from volstore.cli.common.paging import NOT_PAGED, Paging, list_options
-from volstore.cli.nodes.plugin_dir import plugin_dir
-from volstore.cli.nodes.plugin_lvm import plugin_lvm
 from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import show_allocations
 from volstore.client import HttpError, SyncClient, segment
+from volstore.plugins.dir.verb import plugin_dir
+from volstore.plugins.lvm.verb import plugin_lvm
 
 _Nodes = dict[str, dict[str, Any]]
 

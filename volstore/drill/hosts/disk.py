@@ -20,9 +20,9 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from volstore.csi.dir_plugin.plugin import DirPlugin
 from volstore.csi.serving import serve
 from volstore.linux import mountinfo
+from volstore.plugins.dir.plugin import DirPlugin
 
 SOCKET = Path("/run/volstore/plugins/dir/csi.sock")
 FROZEN = b"frozen\n"

@@ -23,15 +23,15 @@ from volstore.linux import processes
 from volstore.linux.addresses import parse as parse_address
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
-from volstore.node.frontends.hold_names import user_of_process
-from volstore.node.frontends.hold_store import FSTAB, RUN, HoldKey
-from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
-from volstore.node.frontends.refused import SYSTEMD, RefusalKeeper, Use
 from volstore.node.frontends.standbys import LocalStandbys
-from volstore.node.frontends.stopping import Stopping
-from volstore.node.host import hold_users
-from volstore.node.host.hold_starters import mount_unit_of
+from volstore.node.holds import hold_users
+from volstore.node.holds.hold_names import user_of_process
+from volstore.node.holds.hold_starters import mount_unit_of
+from volstore.node.holds.hold_store import FSTAB, RUN, HoldKey
+from volstore.node.holds.holds import Holds
+from volstore.node.holds.refused import SYSTEMD, RefusalKeeper, Use
+from volstore.node.holds.stopping import Stopping
 from volstore.node.work import READ, is_hold
 
 LONGEST_LINE = 64 * 1024

@@ -14,8 +14,8 @@ import structlog
 from volstore.common.retry import Backoff, until_done
 from volstore.common.tasks import Supervisor
 from volstore.linux import addresses, children
-from volstore.node.frontends.hold_store import Hold
-from volstore.node.host.hold_users import Process
+from volstore.node.holds.hold_store import Hold
+from volstore.node.holds.hold_users import Process
 
 _SECONDS = 10.0
 _RETRY = Backoff(1, 10)

@@ -19,11 +19,11 @@ from volstore.common.tasks import Supervisor
 from volstore.linux import cgroups
 from volstore.linux.children import in_child
 from volstore.linux.write_check import write_a_block
-from volstore.node.frontends.hold_store import RUN
-from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.service_reports import Key, ServiceReports
-from volstore.node.host import hold_users
+from volstore.node.holds import hold_users
+from volstore.node.holds.hold_store import RUN
+from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.work import READ
 

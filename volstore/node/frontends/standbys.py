@@ -21,13 +21,13 @@ from volstore.common.retry import Backoff, Retry
 from volstore.common.service_events import AILING, STUCK
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
-from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.recovery import SicknessRecovery
 from volstore.node.frontends.service_reports import ServiceReports, Witness
 from volstore.node.frontends.turns import NOT_ANSWERED, Run, ServiceTurns, run_of
-from volstore.node.host import hold_users
-from volstore.node.host.hold_users import Process
+from volstore.node.holds import hold_users
+from volstore.node.holds.hold_users import Process
+from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable, Standby, Work

@@ -26,11 +26,11 @@ from volstore.common.tasks import Supervisor
 from volstore.linux import cgroups
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Update, WantedMount
-from volstore.node.frontends.hold_store import RUN, Hold
-from volstore.node.frontends.holds import Holds
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.service_reports import Key, ServiceReports
-from volstore.node.host.hold_users import Process
+from volstore.node.holds.hold_store import RUN, Hold
+from volstore.node.holds.hold_users import Process
+from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.work import ATTACHED, Service, Standby, Work, is_hold
 

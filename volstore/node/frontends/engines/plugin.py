@@ -23,12 +23,13 @@ from volstore.node.frontends.claiming import RequestFailed, WantedMount
 from volstore.node.frontends.engines import listener
 from volstore.node.frontends.engines.listener import EngineRequest, Listening, NoAnswer
 from volstore.node.frontends.engines.names import VolumeNames, VolumeOrder
-from volstore.node.frontends.hold_store import CONTAINER, HoldKey
-from volstore.node.frontends.holds import Holds
-from volstore.node.frontends.refused import OTHER, RefusalKeeper, Use
 from volstore.node.frontends.used_names import UsedNames
-from volstore.node.host import hold_users, host, volume_root
-from volstore.node.host.hold_stop import DOCKER, PODMAN
+from volstore.node.holds import hold_users
+from volstore.node.holds.hold_stop import DOCKER, PODMAN
+from volstore.node.holds.hold_store import CONTAINER, HoldKey
+from volstore.node.holds.holds import Holds
+from volstore.node.holds.refused import OTHER, RefusalKeeper, Use
+from volstore.node.host import host, volume_root
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
 

@@ -1,0 +1,352 @@
+"""The verbs of `volstore setup`: their options and help, and the checks of what the user typed.
+
+The work itself is in `server.py`, `node.py` and `removal.py`. The verbs import those modules only when they run,
+because `volstore --help` loads this module too, and would otherwise be slow.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import socket
+import sys
+from contextlib import suppress
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+import click
+
+from volstore.cli.common.arguments import Duration, Group, connected, output_options, read_file, reading
+from volstore.cli.common.output import Failed, Form, NotFound, complain, echo, failing, table
+from volstore.cli.common.paging import Paging, choice_options
+from volstore.client import HttpError, SyncClient, segment
+from volstore.common.join_token import ROLES, TTLS, JoinToken, parse_join_token
+from volstore.common.text import bare_token
+
+_TYPE = "join-"
+"""The type of a join token begins with this, and ends with the role, as in "join-node"."""
+_HOST = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?")
+
+_join = click.option(
+    "--join", metavar="TOKEN", help="A join token; `-` reads it from stdin, where `ps` doesn't show it."
+)
+_name = click.option("--name", metavar="NAME", help="Its name, unique in the cluster. [the host's name]")
+_directory = click.option(
+    "--dir",
+    "directory",
+    metavar="DIR",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Keep all files in DIR, and start plain processes instead of units: for a rehearsal.",
+)
+_dry_run = click.option("--dry-run", is_flag=True, help="Say what it would write and start, and do nothing.")
+
+
+@click.group(cls=Group)
+def setup() -> None:
+    """Make this machine a server or a node of a secured cluster.
+
+    \b
+    s1$ volstore setup server      # prints the lines for the other machines
+    s2$ volstore setup server --join TOKEN
+    h1$ volstore setup node --join TOKEN --nfs nas:/export/volumes
+
+    A machine may be both. `volstore setup remove` undoes both. Each command is safe to repeat, and never
+    overwrites a secret.
+    """
+
+
+@setup.command(examples=["volstore setup server", "volstore setup server --join TOKEN --host 10.0.0.2"])
+@_join
+@_name
+@click.option("--host", metavar="HOST", help="The address or DNS name at which others reach it. [its IP address]")
+@click.option("--port", type=click.IntRange(1, 65534), help="The port of HTTPS; Raft has the next one. [4646]")
+@click.option(
+    "--ca-cert",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="For a new cluster: the certificate of an authority whose key you keep offline.",
+)
+@_directory
+@_dry_run
+def server(
+    join: str | None,
+    name: str | None,
+    host: str | None,
+    port: int | None,
+    ca_cert: Path | None,
+    directory: Path | None,
+    dry_run: bool,
+) -> None:
+    """Start the first server of a new cluster, or with --join a further one.
+
+    It gets TLS and access control, and the command line on this machine gets a context with a management token.
+    Without --join it prints new join tokens. A server that joins gets the cluster's settings for encryption, backups,
+    audit and revocation. On a server, repeat the command with another --host to correct its address.
+    """
+    # These are imported here, because they load the library cryptography, which is slow.
+    from volstore.setup.machine import Machine
+    from volstore.setup.server import ServerSetup, Wishes
+
+    if join is not None and ca_cert is not None:
+        raise click.UsageError("--ca-cert is for a new cluster: with --join the token pins the authority")
+    wishes = Wishes(_token(join, "server"), name, None if host is None else _host(host), port, ca_cert)
+    steps = ServerSetup(Machine(directory), wishes, _own_name(name))
+    if dry_run:
+        steps.plan()
+    else:
+        steps.run()
+
+
+@setup.command(
+    examples=[
+        "volstore setup node --join TOKEN --nfs nas:/export/volumes",
+        "volstore setup node --join TOKEN --lvm san --shared",
+        "volstore setup node --join TOKEN --shared-dir ceph=/mnt/cephfs/volumes",
+        "volstore setup node --join TOKEN --plugin ebs=/run/ebs/csi.sock",
+        "volstore setup node --plugin dir",
+    ]
+)
+@_join
+@click.option(
+    "--nfs",
+    "exports",
+    metavar="[ID=]HOST:/PATH",
+    multiple=True,
+    help="Keep volumes in this NFS export. The plugin and its class are called ID. [ID: nfs]",
+)
+@click.option(
+    "--shared-dir",
+    "shared_directories",
+    metavar="[ID=]PATH",
+    multiple=True,
+    help="Keep volumes in this folder, which you mount on every node (CephFS, GlusterFS). [ID: shared]",
+)
+@click.option(
+    "--lvm",
+    "volume_groups",
+    metavar="VG",
+    multiple=True,
+    help="Keep volumes in this LVM volume group. The plugin and its class are called lvm-VG.",
+)
+@click.option("--shared", is_flag=True, help="Several hosts see the group of --lvm, so its volumes can move.")
+@click.option(
+    "--plugin",
+    "plugins",
+    metavar="ID=SOCKET",
+    multiple=True,
+    help="A CSI plugin on this machine; may be repeated. `dir` alone also starts `volstore plugin dir`.",
+)
+@_name
+@_directory
+@_dry_run
+def node(
+    join: str | None,
+    exports: tuple[str, ...],
+    shared_directories: tuple[str, ...],
+    volume_groups: tuple[str, ...],
+    shared: bool,
+    plugins: tuple[str, ...],
+    name: str | None,
+    directory: Path | None,
+    dry_run: bool,
+) -> None:
+    """Start a node agent that mounts the cluster's volumes on this machine.
+
+    The node may mount the volumes of the namespace default, and create them from classes. The command line on this
+    machine gets a context that may read. On a node, repeat it to add a plugin.
+
+    With --nfs or --shared-dir, the sizes of volumes aren't enforced, and a snapshot is a copy of all files. The join
+    token lets the first such node give the cluster a class for that storage.
+
+    With --lvm, sizes are enforced, and the node gives the cluster a class in the same way. A group of one host gets a
+    thin pool of 90% of its free space, with snapshots and clones. A group with --shared has neither.
+    """
+    from volstore.plugins.dir import setup as shared_storage
+    from volstore.plugins.lvm import setup as lvm
+    from volstore.setup.machine import Machine
+    from volstore.setup.node import NodeSetup
+    from volstore.setup.storage import Storage
+
+    machine = Machine(directory)
+    storages: list[Storage] = [*shared_storage.from_options(machine, exports, shared_directories)]
+    storages += lvm.from_options(machine, volume_groups, shared=shared)
+    steps = NodeSetup(machine, _token(join, "node"), name, _own_name(name), plugins, storages)
+    if dry_run:
+        steps.plan()
+    else:
+        steps.run()
+
+
+@setup.command(examples=["volstore setup remove --dry-run", "volstore setup remove"])
+@click.option("-y", "--yes", is_flag=True, help="Don't ask. Without a terminal, this must be given.")
+@click.option("--force", is_flag=True, help="Go on if no server answers, or if nodes still need this last server.")
+@_directory
+@click.option("--dry-run", is_flag=True, help="Say what it would stop and delete, and do nothing.")
+def remove(yes: bool, force: bool, directory: Path | None, dry_run: bool) -> None:
+    """Take this machine out of its cluster, and remove what `volstore setup` wrote on it.
+
+    That includes a server's copy of the registry, and its keys. The data of volumes, backups and audit logs stay. The
+    command is refused while a volume is mounted here, or if the other servers would have no majority.
+    """
+    from volstore.setup.machine import Machine
+    from volstore.setup.removal import Removal
+
+    machine = Machine(directory)
+    with machine.removing():
+        removal = Removal(machine, force=force)
+        steps = removal.steps()
+        if not steps:
+            echo("`volstore setup` has left nothing on this machine")
+            return
+        if dry_run or not yes:
+            for step in steps:
+                echo(f"Would {step.words}")
+            if dry_run:
+                return
+            _confirm_removal()
+            removal.refuse_while_mounted()  # A volume may have been mounted while the question was open.
+        for step in steps:
+            echo(step.words[0].upper() + step.words[1:])
+            step.do()
+        removal.tidy()
+    echo("This machine is no part of a cluster any more")
+
+
+def _confirm_removal() -> None:
+    if not sys.stdin.isatty():
+        raise Failed("Error: there is no terminal on which to ask, so nothing was changed: give --yes")
+    with suppress(click.Abort):  # The end of the input counts as "no".
+        if click.confirm("Do all this?", err=True):
+            return
+    raise Failed("Nothing was changed")
+
+
+def _token(given: str | None, role: str) -> JoinToken | None:
+    if given is None:
+        return None
+    try:
+        token = parse_join_token(read_file("-")[0] if given == "-" else given)
+    except ValueError as error:
+        raise click.UsageError(f"--join: {error}") from None
+    if token.role != role:
+        raise click.UsageError(
+            f"--join: this token is for a {token.role}; on a server, `volstore setup token create --role {role}` "
+            f"makes one for a {role}"
+        )
+    return token
+
+
+def _own_name(given: str | None) -> str:
+    from volstore.tls.certificates import NAME, identifies
+
+    name = socket.gethostname() if given is None else given
+    if not NAME.fullmatch(name) or not identifies(name):
+        raise click.UsageError(
+            f"{name!r} can't name a machine: give a --name of its own, of up to 64 letters, digits, dots and dashes"
+        )
+    return name
+
+
+def _host(given: str) -> str:
+    try:
+        address = ipaddress.ip_address(given.strip("[]"))
+    except ValueError:
+        if not _HOST.fullmatch(given):
+            raise click.UsageError(f"--host: {given!r} is neither a host's name nor an IP address") from None
+        return given
+    if address.is_unspecified:
+        raise click.UsageError(f"--host: others can't reach {given}; give one address of this machine")
+    return str(address)
+
+
+@setup.group("token", cls=Group)
+def tokens() -> None:
+    """Create, list and revoke join tokens."""
+
+
+@tokens.command(examples=["volstore setup token create --role node --ttl 7d"])
+@click.option("--role", type=click.Choice(ROLES), required=True, help="What the machines join as.")
+@click.option("--ttl", type=Duration(), help=f"How long it lasts. [server: {TTLS['server']}; node: {TTLS['node']}]")
+@click.option(
+    "--without",
+    type=click.Choice(["controller", "fencing"]),
+    multiple=True,
+    help="A right that the nodes don't get; may be repeated. A controller gets the secrets of its plugin's volumes, "
+    "and for fencing a node gets the passwords of other hosts' fence devices.",
+)
+@output_options
+@connected
+def create(client: SyncClient, role: str, ttl: float | None, without: tuple[str, ...], form: Form) -> None:
+    """Print a new join token. Any number of machines can join with it until it expires.
+
+    A token for servers is worth as much as root on a server.
+    """
+    if without and role != "node":
+        raise click.UsageError("--without is for nodes: a server has every right")
+    body = {"Role": role, "TTL": TTLS[role] if ttl is None else round(ttl * 1e9)}
+    with failing("making a join token"):
+        made = client.put("/v1/join/token", {**body, "Without": without} if without else body)
+    if not form.prints(made):
+        echo(made["Token"])
+        complain(f"Its ID is {made['AccessorID']}. Until {_end(made)}: volstore setup {role} --join TOKEN")
+
+
+@tokens.command("list", examples=["volstore setup token list"])
+@choice_options
+@output_options
+@reading
+def list_tokens(client: SyncClient, paging: Paging, form: Form) -> None:
+    """List the join tokens that haven't expired. Their secrets aren't stored."""
+    now = datetime.now(UTC)
+    found = paging.choose([token for token in _listed(client) if datetime.fromisoformat(token["ExpirationTime"]) > now])
+    if form.prints(found):
+        return
+    if found:
+        rows = [[token["AccessorID"], token["Type"].removeprefix(_TYPE), _end(token)] for token in found]
+        table(["ID", "Role", "Expires"], rows)
+    else:
+        complain("No join tokens; see volstore setup token create --help")
+
+
+@tokens.command(examples=["volstore setup token revoke 5b78ea2c"])
+@click.argument("id", metavar="ID")
+@connected
+def revoke(client: SyncClient, id: str) -> None:
+    """End a join token at once. Machines that have joined with it stay.
+
+    ID is the token's ID, the beginning of that, or the token itself.
+    """
+    with failing("revoking the join token"):
+        found = [token["AccessorID"] for token in _listed(client) if id and token["AccessorID"].startswith(id)]
+        if bare_token(id).startswith("volstore-"):
+            found = [_id_of(client, id)]
+        if not found:
+            raise NotFound(f"No join token has the ID {id!r}; see volstore setup token list")
+        if len(found) > 1:
+            raise Failed(f"Several join tokens begin with {id!r}: {', '.join(found)}")
+        client.delete(f"/v1/acl/token/{segment(found[0])}")
+    echo(f"Join token {found[0]} is revoked")
+
+
+def _listed(client: SyncClient) -> list[dict[str, str]]:
+    with failing("listing join tokens"):
+        return list(client.get("/v1/acl/tokens", filter=f'Type matches "^{_TYPE}"'))
+
+
+def _end(token: dict[str, str]) -> str:
+    """Format the time at which the token expires, in local time."""
+    return f"{datetime.fromisoformat(token['ExpirationTime']).astimezone():%Y-%m-%d %H:%M:%S}"
+
+
+def _id_of(client: SyncClient, text: str) -> str:
+    try:
+        token = parse_join_token(text)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+    try:
+        return str(SyncClient(replace(client.connection, token=token.secret)).get("/v1/acl/token/self")["AccessorID"])
+    except HttpError as error:
+        if error.status != 403:
+            raise
+        raise NotFound("This join token has expired, was revoked, or is another cluster's") from None

@@ -1,0 +1,169 @@
+"""Asks Docker, podman and systemd what failed to start for lack of a volume, and starts it.
+
+None of them tries again by itself. An engine gives up on a container whose mount has failed, whatever its restart
+policy. systemd leaves a mount unit failed, and the services that need it stopped. Only what was meant to be running is
+started here.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import time
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from volstore.linux import children
+from volstore.linux.proc_stat import life_of
+from volstore.node.holds.hold_stop import DOCKER, Container, cgroup_of
+
+ASK_SECONDS = 20.0
+START_SECONDS = 300.0
+"""The time limit for starting a container or a mount unit, which includes its wait for the volume."""
+_ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root"}
+_FACTS = "[{{json .Name}},{{json .HostConfig.RestartPolicy.Name}},{{json .State.Status}},{{json .State.StartedAt}},"
+_FACTS += "{{json .State.Error}}]"
+_STOP_FACTS = "[{{json .Config.StopSignal}},{{json .Config.StopTimeout}}]"
+_IN_OWN_UNIT = ("systemd-run", "--quiet", "--collect", "--service-type=oneshot", "--property=KillMode=process")
+_NEEDED_BY = ("RequiredBy", "BoundBy", "RequisiteOf")
+_UNIT_FACTS = ",".join(("Id", "ActiveState", "InactiveExitTimestampMonotonic", "WantedBy", *_NEEDED_BY))
+
+
+class NotAnswered(Exception):
+    """The engine or systemd has failed, or is too busy to answer. The text says which."""
+
+
+async def _output(*arguments: str, seconds: float = ASK_SECONDS) -> str:
+    try:
+        ended = await children.run(list(arguments), _ENVIRONMENT, seconds=seconds)
+    except TimeoutError:
+        raise NotAnswered(f"{arguments[0]} {arguments[1]} hasn't ended within {seconds:g} s") from None
+    except OSError as error:
+        raise NotAnswered(f"{arguments[0]} can't be run: {error.strerror}") from None
+    if ended.code:
+        raise NotAnswered(ended.err.strip() or f"{arguments[0]} ended with {ended.code}")
+    return ended.out
+
+
+async def _inspected(engine: str, template: str, ids: list[str], seconds: float = ASK_SECONDS) -> list[list[Any]]:
+    lines = await _output(engine, "container", "inspect", "--format", template, *ids, seconds=seconds)
+    try:
+        return [json.loads(line) for line in lines.splitlines() if line]
+    except ValueError as error:
+        raise NotAnswered(f"the output of {engine} inspect can't be read: {error}") from None
+
+
+# These functions deal with containers.
+
+
+def _docker_runs() -> bool:
+    return Path("/run/docker.pid").exists()
+
+
+async def refused_containers(engine: str, volume_name: str) -> list[str]:
+    """Return the names of the volume's containers that are down although their restart policy wants them running.
+    Raises NotAnswered."""
+    if engine == DOCKER and not _docker_runs():
+        # Connecting to Docker's socket would start a Docker that somebody has stopped. When Docker starts, it tries its
+        # containers itself.
+        return []
+    ids = (await _output(engine, "ps", "--all", "--quiet", "--filter", f"volume={volume_name}")).split()
+    found = await _inspected(engine, _FACTS, ids) if ids else []
+    return sorted(name.lstrip("/") for name, *facts in found if should_run(engine, *facts, booted=_boot_time()))
+
+
+def should_run(engine: str, policy: str, status: str, started_at: str, error: str, *, booted: float) -> bool:
+    """Return whether a container with these facts is down only because its volume was refused. A container that has
+    never run doesn't count, because its user saw `run` fail and may have made another in its place."""
+    if policy in ("", "no") or status not in ("exited", "created", "configured", "stopped"):
+        return False
+    if started_at.startswith("0001-"):
+        return False
+    if engine == DOCKER:
+        return "VolumeDriver." in error
+    # Some versions of podman record no error. But podman starts all containers with the policy "always" at a boot, so
+    # such a container has failed if it hasn't run since then.
+    return bool(error) or (policy == "always" and datetime.fromisoformat(started_at).timestamp() < booted)
+
+
+def _boot_time() -> float:
+    first = life_of(1)
+    age = time.clock_gettime(time.CLOCK_BOOTTIME) - (first.started / os.sysconf("SC_CLK_TCK") if first else 0)
+    return time.time() - age
+
+
+async def start_containers(engine: str, names: list[str]) -> None:
+    """Start containers. Raises NotAnswered.
+
+    podman has no daemon, so its containers would inherit the restrictions of the node agent's unit, under which they
+    can't even set their host name. podman therefore runs in a unit of its own.
+    """
+    apart = () if engine == DOCKER else _IN_OWN_UNIT
+    await _output(*apart, engine, "start", *names, seconds=START_SECONDS)
+
+
+async def container_name(container: Container) -> str:
+    """Ask the engine for a container's name. Raises NotAnswered."""
+    if container.engine == DOCKER and not _docker_runs():
+        raise NotAnswered("Docker has ended")
+    (name,) = (await _inspected(container.engine, "[{{json .Name}}]", [container.id]))[0]
+    return str(name).lstrip("/")
+
+
+async def way_to_stop(container: Container) -> tuple[int, float | None]:
+    """Return the signal with which the engine would stop the container, and the seconds that it would wait, if those
+    are set. Raises NotAnswered."""
+    if container.engine == DOCKER and not _docker_runs():
+        raise NotAnswered("Docker has ended")
+    name, seconds = (await _inspected(container.engine, _STOP_FACTS, [container.id], seconds=3))[0]
+    name = str(name or "TERM").upper()
+    by_name = signal.Signals.__members__.get(name if name.startswith("SIG") else f"SIG{name}", signal.SIGTERM)
+    return int(name) if name.isdecimal() else by_name, seconds
+
+
+# These functions deal with mount units.
+
+
+def mount_unit_of(pid: int) -> str:
+    """Return the mount unit for which systemd runs this process, or "" if somebody ran mount(8) by hand."""
+    names = (line.rpartition("/")[2] for line in cgroup_of(pid).splitlines())
+    return next((name.removeprefix("_") for name in names if name.endswith(".mount")), "")
+
+
+async def _units(names: set[str]) -> list[dict[str, str]]:
+    shown = await _output("systemctl", "show", "--property", _UNIT_FACTS, "--", *sorted(names)) if names else ""
+    blocks = (block.splitlines() for block in shown.strip().split("\n\n") if block)
+    return [dict(line.partition("=")[::2] for line in block) for block in blocks]
+
+
+def _named(unit: dict[str, str], *properties: str) -> set[str]:
+    """Return the units that these properties list. systemctl puts a name with a backslash in quotes, and doubles the
+    backslash."""
+    words = (word for name in properties for word in unit.get(name, "").split())
+    return {word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in words}
+
+
+async def refused_units(mount_unit: str) -> list[str]:
+    """Return the mount unit if it has failed, followed by the units that this boot wanted but never started for lack of
+    the mount. A unit that has run and was stopped isn't among them. Raises NotAnswered."""
+    level = await _units({mount_unit})
+    if not level or level[0]["ActiveState"] != "failed":
+        return []
+    seen, never_begun = {mount_unit}, []
+    while level := await _units({name for unit in level for name in _named(unit, *_NEEDED_BY)} - seen):
+        seen |= {unit["Id"] for unit in level}
+        level = [unit for unit in level if unit["InactiveExitTimestampMonotonic"] == "0"]
+        never_begun += level
+    wanting = await _units({name for unit in never_begun for name in _named(unit, "WantedBy", "RequiredBy")})
+    active = {unit["Id"] for unit in wanting if unit["ActiveState"] == "active"}
+    return [mount_unit, *(unit["Id"] for unit in never_begun if _named(unit, "WantedBy", "RequiredBy") & active)]
+
+
+async def start_units(names: list[str]) -> None:
+    """Start the mount unit, which is the first name, and start the other units once it is mounted. Raises
+    NotAnswered."""
+    await _output("systemctl", "start", "--", names[0], seconds=START_SECONDS)
+    if names[1:]:
+        await _output("systemctl", "start", "--no-block", "--", *names[1:])

@@ -1,0 +1,118 @@
+"""Finds the containers and processes that use a held volume, so that the node agent can stop them.
+
+A wrong match would kill a process that has nothing to do with the volume. So nothing here goes by a path or a device
+alone: a directory volume lies on the host's own disk, and a path names different things in different mount namespaces.
+A process counts only if it uses a mount that shows the volume.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import socket
+from collections.abc import Collection, Iterable, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from volstore.linux import namespaces, processes
+from volstore.linux.mountinfo import MountTable
+from volstore.node.holds import hold_users
+from volstore.node.holds.hold_users import Process
+
+DOCKER, PODMAN = "docker", "podman"
+_CONTAINER_CGROUP = re.compile(r"\b(docker|libpod)(?:-payload)?[-/]([0-9a-f]{64})\b")
+
+
+class Container(NamedTuple):
+    engine: str
+    id: str
+
+
+def cgroup_of(pid: int) -> str:
+    """Return the content of /proc/PID/cgroup, or "" if the process has ended."""
+    try:
+        return Path(f"/proc/{pid}/cgroup").read_text(errors="replace")
+    except (FileNotFoundError, ProcessLookupError):
+        return ""
+
+
+def container_of(pid: int) -> Container | None:
+    """Return the container in which a process runs, if any. Both engines name a container's cgroup after its ID. The
+    outermost ID counts, because a container may run an engine of its own."""
+    found = _CONTAINER_CGROUP.search(cgroup_of(pid))
+    return None if found is None else Container(DOCKER if found[1] == DOCKER else PODMAN, found[2])
+
+
+def container_behind(socket_path: str) -> Container | None:
+    """Return the container of the program that listens on a Unix socket. Return None if the program runs on the host or
+    doesn't answer."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
+        if connection.connect_ex(socket_path):
+            return None
+        pid = processes.peer_of(connection)
+    found = container_of(pid)
+    return found if found != container_of(os.getpid()) else None
+
+
+async def containers_using(table: MountTable, base: str, targets: Collection[str]) -> dict[Container, list[Process]]:
+    """Return the containers that have mounted any of the targets, each with its processes, oldest first. Raises
+    OSError."""
+    own = container_of(os.getpid())
+    found: dict[Container, set[Process]] = {}
+    for users in (await hold_users.mounted_by(table, base, targets)).values():
+        for process in _processes(directory for namespace in users for directory in namespace.processes):
+            if (container := container_of(process.pid)) not in (None, own):
+                assert container is not None
+                found.setdefault(container, set()).add(process)
+    return {
+        container: sorted(members, key=lambda member: (member.began, member.pid))
+        for container, members in found.items()
+    }
+
+
+async def containers_by_target(table: MountTable, base: str, targets: Collection[str]) -> dict[str, set[Container]]:
+    """Return the containers that have mounted each target. Raises OSError."""
+    own, found = container_of(os.getpid()), {}
+    for target, users in (await hold_users.mounted_by(table, base, targets)).items():
+        pids = (int(directory.name) for namespace in users for directory in namespace.processes)
+        found[target] = {container for container in map(container_of, pids) if container and container != own}
+    return found
+
+
+async def working_in(binds: Mapping[str, tuple[str, str]]) -> list[Process]:
+    """Return the processes that have an open file or their working directory in one of these bind mounts.
+
+    `binds` maps paths to origins. All mount namespaces are searched, because a service with private mounts uses a copy
+    of the bind. Raises OSError.
+    """
+    mounts: set[tuple[str, int]] = set()
+    async for namespace in namespaces.every():
+        for path, origin in binds.items():
+            candidates = namespace.mounts(origin[0])
+            mounts |= {
+                (mount.device, mount.id) for mount in candidates if mount.point == path and mount.has_origin(origin)
+            }
+    if not mounts:
+        return []
+    files = await processes.open_files()
+    return _processes(
+        {
+            process
+            for device in {device for device, _ in mounts}
+            for process, mount_id in files.on(device)
+            if (device, mount_id) in mounts
+        }
+    )
+
+
+def _processes(directories: Iterable[Path]) -> list[Process]:
+    pids = (int(directory.name) for directory in directories)
+    return [found for pid in pids if pid not in (1, os.getpid()) and (found := hold_users.process(pid)) is not None]
+
+
+def send(process: Process, number: int) -> None:
+    """Send a signal, unless the process has ended and its ID may belong to another process."""
+    if hold_users.process(process.pid) == process:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(process.pid, number)

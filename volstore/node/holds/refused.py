@@ -1,0 +1,323 @@
+"""Remembers the containers and mounts that were refused a volume, reports them, and starts them again.
+
+Engines and systemd take a failed mount for final. After a power cut, a host that boots before the servers would stay
+without its services until a person came. So the node agent notes each refusal that may be temporary, and later has the
+engine or systemd start what failed. If a living host has the volume, nothing is noted, because the service runs there.
+
+The servers need the list to report their health, and because they switch a dead host off only if somebody wants its
+volume.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import msgspec
+import structlog
+
+from volstore.client import segment
+from volstore.common.private_files import replace_private
+from volstore.common.refusals import TAKEN
+from volstore.common.retry import Backoff, Retry
+from volstore.common.tasks import Supervisor, wait_for
+from volstore.common.text import shortened
+from volstore.node.frontends.claiming import Claiming, RequestFailed, WantedMount
+from volstore.node.frontends.mounting import Mounting
+from volstore.node.holds import hold_starters
+from volstore.node.holds.hold_stop import DOCKER, PODMAN
+from volstore.node.reconcile.reconciler import Reconciler
+from volstore.node.registry import Refused, Registry
+from volstore.node.work import BLOCK_DEVICE, RegistryUnavailable
+
+SYSTEMD, PERMANENT, OTHER = "systemd", "permanent", "other"
+"""Besides the two engines, these can start a refused use again. PERMANENT stands for the node agent itself, and OTHER
+means that the node agent knows nobody who can."""
+LOOK_SECONDS = 1.0
+WANTED_SECONDS = 20.0
+"""How long after a refused claim the servers are still told that a failover is wanted. That bridges the pause until
+Swarm or systemd tries again."""
+KEPT_SECONDS = 60.0
+"""How long a refusal is remembered while no failed container or unit is found for it. An engine may be slow to record
+the failure."""
+REPEAT_SECONDS = 60.0
+"""How often a list that isn't empty is sent again, because the servers lose it when a backup is restored."""
+OFTEN = 3
+"""After this many refusals in a row, a container counts as down even though its scheduler keeps replacing it."""
+MOST_REPORTED = 1000
+_LONGEST_ID = 256
+_START_AGAIN = Backoff(2, 60)
+_REPORT_AGAIN = Backoff(0.5, 15)
+_MOUNT_SECONDS = 60.0
+
+log = structlog.get_logger()
+
+
+class Use(NamedTuple):
+    """A use of a volume, and who can start it again. `name` is the starter's own name for the use: the volume's name in
+    an engine, a mount unit, or the path of a permanent mount."""
+
+    starter: str
+    name: str
+    namespace: str
+    volume: str
+    read_only: bool = False
+    block: bool = False
+
+
+class _RefusalsFile(msgspec.Struct):
+    boot_id: str
+    uses: list[tuple[Use, str]]
+
+
+@dataclass
+class _Refusal:
+    """The state of a refused use. `down` names the containers or units that didn't start because of the refusal. Times
+    are on the event loop's clock."""
+
+    why: str
+    last_at: float
+    count: int = 1
+    down: list[str] = field(default_factory=list)
+    due: float = 0.0
+    retry: Retry = field(default_factory=lambda: Retry(_START_AGAIN))
+    is_starting: bool = False
+
+
+class RefusalKeeper:
+    """Keeps the refused uses on disk and on the servers, and tries each again with growing pauses."""
+
+    def __init__(
+        self,
+        reconciler: Reconciler,
+        registry: Registry,
+        claiming: Claiming,
+        mounting: Mounting,
+        state_dir: Path,
+        boot_id: str,
+    ) -> None:
+        self._reconciler = reconciler
+        self._registry = registry
+        self._claiming = claiming
+        self._mounting = mounting
+        self._file = state_dir / "refused.json"
+        self._boot_id = boot_id
+        self._clock = asyncio.get_running_loop().time
+        self._refusals = {use: _Refusal(why, self._clock()) for use, why in self._load()}
+        self._wanted_until: dict[tuple[str, str], float] = {}
+        self._to_start, self._to_report = asyncio.Event(), asyncio.Event()
+
+    def _load(self) -> list[tuple[Use, str]]:
+        """Read the stored refusals. Of an earlier boot's, keep only the permanent mounts, because each boot tries its
+        containers and mount units itself."""
+        try:
+            stored = msgspec.json.decode(self._file.read_bytes(), type=_RefusalsFile)
+        except FileNotFoundError:
+            return []
+        except (OSError, msgspec.DecodeError) as error:
+            log.warning("refused_uses_unreadable", file=str(self._file), reason=str(error))
+            return []
+        return [(use, why) for use, why in stored.uses if stored.boot_id == self._boot_id or use.starter == PERMANENT]
+
+    def _changed(self) -> None:
+        self._to_start.set()
+        self._to_report.set()
+        stored = _RefusalsFile(self._boot_id, [(use, refusal.why) for use, refusal in self._refusals.items()])
+        try:
+            replace_private(self._file, msgspec.json.encode(stored))
+        # The refusals are still in memory, so only a restart of the node agent would lose them.
+        except OSError as error:
+            log.warning("refused_uses_not_written", file=str(self._file), reason=error.strerror)
+
+    # The front ends use these methods to say what has happened.
+
+    def note(self, use: Use, failure: RequestFailed) -> None:
+        """Remember that a use was refused, unless the reason is that a living host has the volume."""
+        if failure.reason == TAKEN:
+            self.forget(use)
+            return
+        if not all(name.isprintable() and len(name.encode()) <= _LONGEST_ID for name in (use.namespace, use.volume)):
+            return  # No volume can have this name, and the servers would refuse the whole list because of it.
+        why = str(failure).encode(errors="replace").decode()  # The message may quote a path that is not UTF-8.
+        if (refusal := self._refusals.get(use)) is None:
+            self._refusals[use] = _Refusal(why, self._clock(), due=self._clock() + _START_AGAIN.first)
+        else:
+            refusal.why, refusal.last_at, refusal.count = why, self._clock(), refusal.count + 1
+        self._changed()
+
+    def succeeded(self, use: Use) -> None:
+        """Note that a use has got its volume. Other containers of the volume may still be down, so the refusal is kept
+        until the engine has been asked about them."""
+        if (refusal := self._refusals.get(use)) is not None:
+            refusal.count, refusal.down, refusal.due = 0, [], 0.0
+            self._changed()
+
+    def forget(self, use: Use) -> None:
+        if self._refusals.pop(use, None) is not None:
+            self._changed()
+
+    def give_up_permanent(self, what: str, namespace: str) -> bool:
+        """Forget the permanent mounts at a path or of a volume, so that they don't come back after `volstore unmount`.
+        Return whether there were any."""
+        permanent = [use for use in self._refusals if use.starter == PERMANENT]
+        meant = [use for use in permanent if what == use.name or (namespace, what) == (use.namespace, use.volume)]
+        for use in meant:
+            self.forget(use)
+        return bool(meant)
+
+    def awaits_failover(self, wanted: WantedMount, is_so: bool) -> None:
+        """Note whether the latest answer to a claim said that a dead host has the volume and must be fenced."""
+        volume = wanted.namespace, wanted.volume
+        if is_so != (volume in self._wanted_until):
+            self._to_report.set()
+        if is_so:
+            self._wanted_until[volume] = self._clock() + WANTED_SECONDS
+        else:
+            self._wanted_until.pop(volume, None)
+
+    async def run(self) -> None:
+        """Report the refused uses and start them again, until the task is cancelled."""
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._note_fenced_mounts())
+            group.create_task(self._keep_reporting())
+            await self._keep_starting()
+
+    async def _note_fenced_mounts(self) -> None:
+        """Note the permanent mounts that a fence device has ended, so that they come back.
+
+        A fence ends all mounts of a host, although only its automatic volumes were wanted elsewhere. After a fence by
+        hand the mounts don't come back, because the operator has decided that they go.
+        """
+        noted: set[Use] = set()
+        while True:
+            await self._reconciler.news()
+            work, records = self._reconciler.work, self._reconciler.records
+            if work is None or work.fencing is None or not work.fencing.switched_off:
+                noted.clear()
+                continue
+            for record in filter(None, map(records.get, self._reconciler.revoked)):
+                for target in filter(self._mounting.is_expected, record.targets.values()):
+                    use = Use(
+                        PERMANENT, target.path, target.namespace, target.volume_id, target.read_only, record.block
+                    )
+                    if use not in noted:
+                        noted.add(use)
+                        self.note(use, RequestFailed("the fence of this node has ended the mount"))
+
+    # These methods start refused uses again.
+
+    async def _keep_starting(self) -> None:
+        starts = Supervisor()
+        try:
+            while True:
+                self._to_start.clear()
+                servers_answer = self._reconciler.work is not None and not self._claiming.problem()
+                for use, refusal in self._refusals.items():
+                    if not servers_answer:
+                        refusal.retry.succeeded()
+                        refusal.due = 0.0
+                    elif not refusal.is_starting and self._clock() >= refusal.due:
+                        refusal.is_starting = True
+                        starts.start(self._start(use, refusal))
+                await wait_for(self._to_start, LOOK_SECONDS if self._refusals else None)
+        finally:
+            await starts.stop()
+
+    async def _start(self, use: Use, refusal: _Refusal) -> None:
+        try:
+            refusal.down = await self._kept_down(use)
+            self._to_report.set()
+            if refusal.down:
+                log.info("starting_again", volume=use.volume, starter=use.starter, names=refusal.down)
+                await self._start_again(use, refusal.down)
+                self.forget(use)
+            elif self._clock() - refusal.last_at >= KEPT_SECONDS or not refusal.count:
+                self.forget(use)
+        except hold_starters.NotAnswered as error:
+            log.warning("not_started_again", volume=use.volume, starter=use.starter, reason=str(error))
+            # The container or unit has got its volume, so it failed for a reason of its own.
+            if refusal.down and not refusal.count:
+                self.forget(use)
+        except RequestFailed as failure:
+            if use in self._refusals:  # Otherwise somebody has unmounted it meanwhile, and it must stay away.
+                self.note(use, failure)
+        finally:
+            refusal.is_starting, refusal.due = False, self._clock() + refusal.retry.failed()
+
+    async def _kept_down(self, use: Use) -> list[str]:
+        if use.starter in (DOCKER, PODMAN):
+            return await hold_starters.refused_containers(use.starter, use.name)
+        if use.starter == SYSTEMD:
+            return await hold_starters.refused_units(use.name)
+        return [use.name or use.volume] if use.starter == PERMANENT else []
+
+    async def _start_again(self, use: Use, names: list[str]) -> None:
+        """Start the named containers or units, or mount a permanent mount again. Raises NotAnswered and
+        RequestFailed."""
+        if use.starter == SYSTEMD:
+            await hold_starters.start_units(names)
+        elif use.starter != PERMANENT:
+            await hold_starters.start_containers(use.starter, names)
+        else:
+            wanted = WantedMount(
+                namespace=use.namespace,
+                volume=use.volume,
+                path=use.name,
+                read_only=use.read_only,
+                job="mount",
+                wait=_MOUNT_SECONDS,
+                attachment_mode=BLOCK_DEVICE if use.block else "",
+                yields=True,
+            )
+            async with contextlib.aclosing(self._mounting.mount(wanted)) as updates:
+                async for _ in updates:
+                    if use not in self._refusals:  # Somebody has run `volstore unmount` for it meanwhile.
+                        return
+
+    # These methods report to the servers.
+
+    def _report(self) -> list[dict[str, Any]]:
+        now = self._clock()
+        self._wanted_until = {volume: until for volume, until in self._wanted_until.items() if until > now}
+        uses: list[dict[str, Any]] = [
+            {"Namespace": namespace, "VolumeID": volume, "AwaitsFailover": True}
+            for namespace, volume in self._wanted_until
+        ]
+        for use, refusal in self._refusals.items():
+            if user := shortened(_described(use, refusal), 200):
+                why = shortened(refusal.why, 500)
+                uses.append({"Namespace": use.namespace, "VolumeID": use.volume, "User": user, "Why": why})
+        return uses[:MOST_REPORTED]
+
+    async def _keep_reporting(self) -> None:
+        """Send the list whenever it changes. Even an empty first list is sent, to replace what an earlier node agent of
+        this boot has reported."""
+        path, retry = f"/v1/node/{segment(self._registry.identity.id)}/refused", Retry(_REPORT_AGAIN)
+        sent, sent_at = None, 0.0
+        while True:
+            await self._registry.known.wait()
+            self._to_report.clear()
+            uses = self._report()
+            if uses != sent or (uses and self._clock() - sent_at >= REPEAT_SECONDS):
+                try:
+                    await self._registry.done("PUT", path, {"BootID": self._boot_id, "Uses": uses})
+                except RegistryUnavailable:  # The registration already logs that the servers are away.
+                    await retry.pause()
+                    continue
+                except Refused as error:  # Servers of version 0.2.0 don't have this route.
+                    if uses:
+                        log.warning("refused_uses_not_reported", reason=str(error))
+                retry.succeeded()
+                sent, sent_at = uses, self._clock()
+            await wait_for(self._to_report, LOOK_SECONDS if uses else None)
+
+
+def _described(use: Use, refusal: _Refusal) -> str:
+    """Describe what didn't start because of the refusal. Return "" if nothing is known to be down."""
+    if not refusal.down:
+        return "a container" if refusal.count >= OFTEN and use.starter in (DOCKER, PODMAN, OTHER) else ""
+    kind = {SYSTEMD: "unit", PERMANENT: "the permanent mount"}.get(use.starter, "container")
+    return f"{kind} {', '.join(refusal.down)}"

@@ -1,0 +1,1 @@
+"""volstore's own CSI plugins. Each plugin is a folder."""

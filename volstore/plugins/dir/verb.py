@@ -1,0 +1,123 @@
+"""`volstore plugin dir`: runs volstore's own CSI plugin, which keeps each volume in a folder."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from volstore.cli.common.arguments import SingleDash
+from volstore.cli.common.output import Failed, complain, echo
+from volstore.common.text_files import Unreadable, parse_toml, read_text
+
+if TYPE_CHECKING:
+    from volstore.plugins.dir.plugin import DirPlugin
+
+_KEYS = {"directory": str, "socket": str, "node_id": str, "shared": bool, "folder_id": str, "nfs": str}
+
+
+def read_settings(path: Path) -> dict[str, object]:
+    """Read and check the settings file of --config. Raises Failed."""
+    try:
+        settings = parse_toml(read_text(path), path)
+    except Unreadable as error:
+        raise Failed(f"Error: {error}") from None
+    for key, value in settings.items():
+        if key not in _KEYS:
+            raise Failed(f"Error: {path}: there is no setting {key!r}; there are {', '.join(_KEYS)}")
+        if not isinstance(value, _KEYS[key]):
+            raise Failed(
+                f"Error: {path}: {key} must be {'true or false' if _KEYS[key] is bool else 'a text in quotes'}"
+            )
+    return dict(settings)
+
+
+def _use_settings(context: click.Context, parameter: click.Parameter, path: Path | None) -> None:
+    if path is not None:
+        context.default_map = {
+            "socket_path" if key == "socket" else key: value for key, value in read_settings(path).items()
+        }
+
+
+@click.command(
+    "dir",
+    cls=SingleDash,
+    examples=[
+        "volstore plugin dir /srv/volumes --socket=/run/dir/csi.sock --node-id=host-1",
+        "volstore plugin dir /mnt/cephfs/volumes --shared",
+    ],
+)
+@click.argument("directory", type=click.Path(file_okay=False, path_type=Path))
+@click.option(
+    "--socket",
+    "socket_path",
+    type=click.Path(path_type=Path),
+    default=Path("/run/volstore/plugins/dir/csi.sock"),
+    show_default=True,
+    help="The socket that it listens on.",
+)
+@click.option("--node-id", help="Its name for this host. [the name in DIRECTORY/.node-id; at first, the host's name]")
+@click.option("--shared", is_flag=True, help="All hosts see the same DIRECTORY (a network file system).")
+@click.option(
+    "--folder-id", metavar="ID", default="", help="With --shared: work only while .volstore/id has this text."
+)
+@click.option("--nfs", metavar="HOST:/PATH", default="", help="With --shared: keep this export mounted at DIRECTORY.")
+@click.option(
+    "--config",
+    metavar="FILE",
+    type=click.Path(dir_okay=False, path_type=Path),
+    is_eager=True,
+    expose_value=False,
+    callback=_use_settings,
+    help=f"A TOML file with defaults for {', '.join(_KEYS)}.",
+)
+def plugin_dir(directory: Path, socket_path: Path, node_id: str | None, shared: bool, folder_id: str, nfs: str) -> None:
+    """Run a CSI plugin whose volumes are in DIRECTORY.
+
+    Each directory in it is a volume with a file system, which the plugin bind mounts. Each NAME.img is a block device,
+    which it attaches as a loop device. The name is the volume's external ID. Mounting needs root. It also creates,
+    grows, copies and deletes volumes, and takes snapshots. It closes DIRECTORY to other users.
+
+    Mount flags are those of a bind mount, such as ro, noexec, nosuid, nodev and noatime; others are ignored with a
+    warning. `volstore setup node` starts this plugin for --plugin dir, --nfs and --shared-dir.
+    """
+    from volstore.plugins.dir import identity, local_folder
+    from volstore.plugins.dir.nfs import parse_export
+    from volstore.plugins.dir.plugin import DirPlugin
+    from volstore.plugins.dir.shared_folder import SharedFolder
+
+    if (folder_id or nfs) and not shared:
+        raise click.UsageError("--folder-id and --nfs need --shared")
+    try:
+        export = nfs and parse_export(nfs)
+    except ValueError as error:
+        raise click.UsageError(f"--nfs: {error}") from None
+    if os.geteuid() != 0:
+        complain("Warning: without root it answers questions about itself, but mounts nothing")
+    try:
+        if shared:
+            folder = SharedFolder(directory, id=folder_id, export=export)
+            plugin = DirPlugin(directory, node_id or socket.gethostname(), shared=folder)
+        else:
+            local_folder.prepare(directory)
+            plugin = DirPlugin(directory, node_id or identity.node_id(directory))
+        socket_path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+        asyncio.run(_serve(plugin, directory, socket_path))
+    except OSError as error:
+        raise Failed(f"Error: {error.filename or socket_path}: {error.strerror or error}") from None
+    if plugin.shared is not None:
+        plugin.shared.unmount()
+
+
+async def _serve(plugin: DirPlugin, directory: Path, socket_path: Path) -> None:
+    from volstore.csi.serving import Refusal, serve
+
+    try:
+        await plugin.probe({})
+    except Refusal as refusal:
+        complain(f"Warning: the plugin is unhealthy until its folder is there: {refusal.text}")
+    await serve(plugin.answers(), socket_path, ready=lambda: echo(f"Serving {directory} at {socket_path}"))

@@ -1,0 +1,78 @@
+"""The capabilities that the plugin delivers, and how it makes, checks, mounts and grows each file system."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from volstore.csi.requests import Unsupported, checked_capability, mount_flags_in
+from volstore.plugins.lvm import programs
+from volstore.plugins.lvm.group import BLOCK, LogicalVolume
+
+EXT4, XFS = "ext4", "xfs"
+SMALLEST = {EXT4: 8 * 2**20, XFS: 300 * 2**20, BLOCK: 1}
+"""The least bytes of each content. A smaller ext4 gets no journal, and mkfs.xfs refuses a smaller device."""
+_OTHER_MOUNTS = frozenset(("bind", "rbind", "move", "remount", "loop", "offset", "sizelimit", "helper", "uhelper"))
+_OTHER_DEVICES = frozenset(("journal_dev", "journal_path", "logdev", "rtdev"))
+"""The flags of these two sets would mount something other than the volume, or write to another device."""
+_MENDED = (0, 1, 2, 3)
+"""The exit codes of e2fsck after which a file system that isn't mounted can be mounted."""
+
+
+class Capability(NamedTuple):
+    """`content` is a file system's type, BLOCK, or "" for any file system."""
+
+    content: str
+    flags: tuple[str, ...]
+    read_only: bool
+
+    def check(self, volume: LogicalVolume) -> None:
+        """Raises Refusal if the volume has another content. A volume is formatted only when it is made, so that no
+        mistake in a later mount can format its data away."""
+        if volume.content != (self.content or volume.content) or (volume.content == BLOCK) != (self.content == BLOCK):
+            has = "a block volume" if volume.content == BLOCK else f"a volume with {volume.content}"
+            raise Unsupported(f"{volume.name} is {has}, and can't be used as {self.content or 'a file system'}")
+
+
+def capability_of(stated: dict[str, Any] | None) -> Capability:
+    """Raises Refusal."""
+    stated = checked_capability(stated)
+    mode = str(stated["access_mode"]["mode"])
+    if not mode.startswith("SINGLE_NODE_"):
+        raise Unsupported(f"a logical volume is active on one host at a time, so it can't have the access mode {mode}")
+    mount = stated.get("mount", {})
+    if mount.get("fs_type", "") not in ("", EXT4, XFS):
+        raise Unsupported(f"the file system is {EXT4} or {XFS}, not {mount['fs_type']}")
+    flags = tuple(filter(None, mount_flags_in(stated)))
+    for name in (flag.partition("=")[0] for flag in flags):
+        if name in _OTHER_MOUNTS | _OTHER_DEVICES or name.lower().startswith(("x-mount.", "verity.")):
+            raise Unsupported(f"the mount flag {name} would reach beyond the volume")
+    content = BLOCK if "block" in stated else mount.get("fs_type", "")
+    return Capability(content, flags, mode.endswith("READER_ONLY") or "ro" in flags)
+
+
+async def make(device: Path, content: str, lock: int) -> None:
+    """Format a new volume. Nothing is discarded, because some storage shows old data in blocks that were discarded."""
+    if content == EXT4:
+        # Without -T, a volume that begins small would keep blocks of 1 KiB however far it grows.
+        options = ("-q", "-F", "-T", "default", "-m", "0", "-e", "remount-ro", "-E", "nodiscard")
+        await programs.run("mkfs.ext4", *options, str(device), lock=lock)
+    elif content == XFS:
+        await programs.run("mkfs.xfs", "-q", "-f", "-K", str(device), lock=lock)
+
+
+async def mount(device: Path, content: str, point: Path, capability: Capability, lock: int) -> None:
+    """Check the file system as a boot would, and mount it."""
+    if content == EXT4:
+        await programs.run("e2fsck", "-p", str(device), lock=lock, good=_MENDED)
+    # A clone has its source's UUID, for which XFS would refuse the second mount.
+    flags = [*capability.flags, "ro" if capability.read_only else "rw", *(["nouuid"] if content == XFS else [])]
+    await programs.run("mount", "-t", content, "-o", ",".join(flags), str(device), str(point), lock=lock)
+
+
+async def grow(device: Path, content: str, point: str, lock: int) -> None:
+    """Let a file system that is mounted for writing at `point` fill its device."""
+    if content == EXT4:
+        await programs.run("resize2fs", str(device), lock=lock)
+    elif content == XFS:
+        await programs.run("xfs_growfs", "-d", point, lock=lock)

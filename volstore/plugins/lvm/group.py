@@ -1,0 +1,199 @@
+"""What LVM says about a volume group, and the names and tags by which the plugin knows its own volumes."""
+
+from __future__ import annotations
+
+import re
+import secrets
+from collections import defaultdict
+from dataclasses import dataclass
+from hashlib import sha256
+
+import msgspec
+
+from volstore.csi.serving import Refusal
+from volstore.plugins.lvm import programs
+
+VOLUME, SNAPSHOT, UNFINISHED = "volume", "snapshot", "unfinished"
+"""The kinds of our logical volumes. A name begins with its kind, so one rename makes an unfinished volume a volume."""
+OWN_TAG = "volstore"
+POOL = "volstore-pool"
+BLOCK = "block"
+"""The content of a block volume. Other volumes have the type of their file system as their content."""
+
+GROUP_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,47}")
+"""LVM allows more, but a unit's name, a socket's path and a class's name contain the group's name."""
+_OWN_NAME = re.compile(rf"volstore_({VOLUME}|{SNAPSHOT}|{UNFINISHED})_[a-z0-9_]+")
+
+_COLUMNS = {
+    "vg": "vg_name,vg_uuid,vg_tags,vg_extent_size,vg_free,vg_systemid,vg_lock_type,vg_missing_pv_count",
+    "pv": "pv_name",
+    "lv": "lv_name,lv_uuid,lv_size,lv_tags,lv_time,lv_device_open,data_percent,metadata_percent,lv_health_status",
+    "seg": "lv_uuid,segtype,zero,seg_start,seg_pe_ranges",
+    "pvseg": "pvseg_start",
+}
+_Rows = list[dict[str, str]]
+
+
+class _Output(msgspec.Struct):
+    report: list[dict[str, _Rows]]
+
+
+def new_name(kind: str, requested: str = "") -> str:
+    """The name of a new logical volume, which is also its ID in CSI. The random end keeps a delete that comes late from
+    hitting a later volume that was requested under the same name."""
+    stem = re.sub("[^a-z0-9]+", "_", requested.lower())[:40].strip("_")
+    return "_".join(filter(None, ("volstore", kind, stem, secrets.token_hex(6))))
+
+
+def kind_of(name: str) -> str:
+    """The kind that a name stands for; "" if the plugin never gives such a name."""
+    found = _OWN_NAME.fullmatch(name)
+    return found[1] if found else ""
+
+
+def digest(requested: str) -> str:
+    """The name that CSI's caller has requested, in a form that a tag can hold."""
+    return sha256(requested.encode()).hexdigest()[:32]
+
+
+def tag(key: str, value: str) -> str:
+    return f"{OWN_TAG}.{key}={value}"
+
+
+def value_in(tags: frozenset[str], key: str) -> str:
+    """The value of one of our tags; "" if there is no such tag."""
+    prefix = tag(key, "")
+    return min((text.removeprefix(prefix) for text in tags if text.startswith(prefix)), default="")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LogicalVolume:
+    """`created` is in seconds since 1970. `types` are those of its segments, and `extents` their places on the disks,
+    in order. The last four fields say something only of a thin pool."""
+
+    name: str
+    uuid: str
+    size: int
+    tags: frozenset[str]
+    created: int
+    is_open: bool
+    types: frozenset[str]
+    extents: tuple[str, ...]
+    zeroes: bool
+    data_percent: float
+    metadata_percent: float
+    health: str
+
+    @property
+    def kind(self) -> str:
+        """It is "" for a logical volume that isn't ours, which the plugin never touches."""
+        return kind_of(self.name) if OWN_TAG in self.tags else ""
+
+    @property
+    def content(self) -> str:
+        """The type of its file system, or BLOCK."""
+        return value_in(self.tags, "content")
+
+    @property
+    def source(self) -> str:
+        """The name of the volume or snapshot of which it is a copy; "" if it began empty."""
+        return value_in(self.tags, "source")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Group:
+    """A volume group at one moment. Sizes are in bytes."""
+
+    name: str
+    uuid: str
+    tags: frozenset[str]
+    extent_size: int
+    free: int
+    system_id: str
+    lock_type: str
+    missing_disks: int
+    disks: tuple[str, ...]
+    volumes: dict[str, LogicalVolume]
+
+    def own(self, kind: str) -> dict[str, LogicalVolume]:
+        """Our logical volumes of one kind, in the order of their names."""
+        return {name: volume for name, volume in sorted(self.volumes.items()) if volume.kind == kind}
+
+    def find(self, kind: str, name: str) -> LogicalVolume:
+        """Raises Refusal."""
+        volume = self.volumes.get(name)
+        if volume is None or volume.kind != kind:
+            raise Refusal("NOT_FOUND", f"volume group {self.name} has no {kind} {name} that volstore made")
+        return volume
+
+    def requested_as(self, kind: str, requested: str) -> LogicalVolume | None:
+        """The volume or snapshot that was made when CSI's caller requested this name."""
+        wanted = tag("name", digest(requested))
+        return next((volume for volume in self.own(kind).values() if wanted in volume.tags), None)
+
+    def path(self, name: str) -> str:
+        """How LVM's commands name a logical volume."""
+        return f"{self.name}/{name}"
+
+
+async def read(name: str) -> Group:
+    """Read the group from its disks, without writing to them. Raises Refusal.
+
+    A group that can't be read is never taken for an empty one, or a delete would succeed while the storage is away.
+    """
+    columns = [word for part, fields in _COLUMNS.items() for word in ("--configreport", part, "--options", fields)]
+    try:
+        output = await programs.lvm(
+            "fullreport", name, "--reportformat=json", "--units=b", "--nosuffix", "--binary", *columns
+        )
+    except Refusal as refusal:
+        if refusal.code != "INTERNAL":
+            raise
+        reason = refusal.text.partition("{")[0].strip()  # the empty report follows the reason
+        raise Refusal("UNAVAILABLE", f"volume group {name} can't be read: {reason}") from None
+    try:
+        return parse(output)
+    except (ValueError, KeyError) as error:
+        raise Refusal("UNAVAILABLE", f"LVM's report of volume group {name} can't be understood: {error}") from None
+
+
+def parse(output: str) -> Group:
+    """The group in the output of `lvm fullreport`. Raises ValueError and KeyError."""
+    (report,) = msgspec.json.decode(output, type=_Output).report
+    (row,) = report["vg"]
+    segments: defaultdict[str, _Rows] = defaultdict(list)
+    for segment in sorted(report["seg"], key=lambda segment: int(segment["seg_start"])):
+        segments[segment["lv_uuid"]].append(segment)
+    return Group(
+        name=row["vg_name"],
+        uuid=row["vg_uuid"],
+        tags=_tags(row["vg_tags"]),
+        extent_size=int(row["vg_extent_size"]),
+        free=int(row["vg_free"]),
+        system_id=row["vg_systemid"],
+        lock_type=row["vg_lock_type"],
+        missing_disks=int(row["vg_missing_pv_count"]),
+        disks=tuple(disk["pv_name"] for disk in report["pv"]),
+        volumes={volume["lv_name"]: _volume(volume, segments[volume["lv_uuid"]]) for volume in report["lv"]},
+    )
+
+
+def _volume(row: dict[str, str], segments: _Rows) -> LogicalVolume:
+    return LogicalVolume(
+        name=row["lv_name"],
+        uuid=row["lv_uuid"],
+        size=int(row["lv_size"]),
+        tags=_tags(row["lv_tags"]),
+        created=int(row["lv_time"] or 0),
+        is_open=row["lv_device_open"] == "1",
+        types=frozenset(segment["segtype"] for segment in segments),
+        extents=tuple(place for segment in segments for place in segment["seg_pe_ranges"].split()),
+        zeroes=any(segment["zero"] == "1" for segment in segments),
+        data_percent=float(row["data_percent"] or 0),
+        metadata_percent=float(row["metadata_percent"] or 0),
+        health=row["lv_health_status"],
+    )
+
+
+def _tags(text: str) -> frozenset[str]:
+    return frozenset(filter(None, text.split(",")))

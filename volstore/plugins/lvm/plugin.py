@@ -1,0 +1,53 @@
+"""Joins the plugin's three services, and serves them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from importlib.metadata import version
+from pathlib import Path
+from typing import Any
+
+from volstore.csi.serving import Answer, serve
+from volstore.plugins.lvm.controller import NAME, Controller
+from volstore.plugins.lvm.node import Node
+from volstore.plugins.lvm.storage import Storage
+
+
+def answers(storage: Storage, node_id: str) -> dict[str, Answer]:
+    """The served calls by name."""
+    info = {"name": NAME, "vendor_version": version("volstore")}
+
+    async def get_plugin_info(request: dict[str, Any]) -> dict[str, Any]:
+        return info
+
+    async def get_plugin_capabilities(request: dict[str, Any]) -> dict[str, Any]:
+        services = [{"service": {"type": name}} for name in ("CONTROLLER_SERVICE", "VOLUME_ACCESSIBILITY_CONSTRAINTS")]
+        return {"capabilities": [*services, {"volume_expansion": {"type": "ONLINE"}}]}
+
+    async def probe(request: dict[str, Any]) -> dict[str, Any]:
+        await storage.probe()
+        return {"ready": {"value": True}}
+
+    return {
+        "GetPluginInfo": get_plugin_info,
+        "GetPluginCapabilities": get_plugin_capabilities,
+        "Probe": probe,
+        **Controller(storage).answers(),
+        **Node(storage, node_id).answers(),
+    }
+
+
+async def run(storage: Storage, node_id: str, socket: Path, *, ready: Callable[[], None]) -> None:
+    """Serve until SIGINT or SIGTERM, also while the group isn't there: the calls then say why. Raises OSError."""
+    async with asyncio.TaskGroup() as tasks:
+        opening = tasks.create_task(storage.open())
+        try:
+            await serve(answers(storage, node_id), socket, ready=ready)
+        except OSError as error:
+            failure: OSError | None = error
+        else:
+            failure = None
+        opening.cancel()
+    if failure is not None:
+        raise failure

@@ -1,0 +1,198 @@
+"""Guards the plugin's volume group: who may change it when, and whether this host reaches it.
+
+LVM silently loses a change if two hosts make changes at once. So every change goes through `Storage.change`, which
+first takes the turn for a shared group, or a local lock for a host's own group, and only then reads the group.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import mmap
+import os
+from collections.abc import Awaitable, Callable
+from contextlib import AsyncExitStack, suppress
+from pathlib import Path
+from typing import TypeVar
+
+from volstore.common.tasks import Supervisor, log_only, wait_for
+from volstore.csi.serving import Refusal
+from volstore.linux.lock_files import locked
+from volstore.plugins.lvm import declaration
+from volstore.plugins.lvm import group as groups
+from volstore.plugins.lvm.changes import Changes
+from volstore.plugins.lvm.group import Group
+from volstore.plugins.lvm.turn import turn
+
+WAIT_SECONDS = 45.0
+"""A call that can't begin within this time is answered with ABORTED and the reason. Its caller repeats it."""
+PROBE_SECONDS = 4.0
+"""The node agent waits five seconds for a probe."""
+OPEN_AGAIN_SECONDS = 3.0
+
+T = TypeVar("T")
+
+
+class Storage:
+    """`locks` is a directory for lock files. `node_socket` is the node agent's, which gives the turn for a shared
+    group. The methods raise Refusal and OSError."""
+
+    def __init__(self, name: str, *, shared: bool, locks: Path, node_socket: Path) -> None:
+        self.name = name
+        self.shared = shared
+        self._locks = locks
+        self._node_socket = node_socket
+        self._latest: Group | None = None
+        self._opened = asyncio.Event()
+        self._why_closed = f"volume group {name} hasn't been read yet"
+        self._change_lock = asyncio.Lock()
+        self._why_waiting = ""
+        self._tasks = Supervisor(log_only)
+        self._touching: asyncio.Task[str] | None = None
+
+    async def open(self) -> None:
+        """Wait until the group is there and is set up as declared. After a boot its disks may come late."""
+        while not self._opened.is_set():
+            try:
+                await declaration.check_host(shared=self.shared)
+                if declaration.own_tag(shared=self.shared) not in (await self._read()).tags:
+                    self._why_closed = f"volume group {self.name} is being set up"
+                    await self._change(Changes.declare)
+                    await self._read()
+                if not self.shared:
+                    await self._change(Changes.activate_pool)
+            except (Refusal, OSError) as error:
+                self._why_closed, self._latest = _in_words(error), None
+                await asyncio.sleep(OPEN_AGAIN_SECONDS)
+            else:
+                self._opened.set()
+
+    async def latest(self) -> Group:
+        """The group as it was last read. It serves for what never changes, such as the group's identity."""
+        if not await wait_for(self._opened, PROBE_SECONDS) or self._latest is None:
+            raise Refusal("UNAVAILABLE", self._why_waiting or self._why_closed)
+        return self._latest
+
+    async def read(self) -> Group:
+        """The group as it is now."""
+        await self.latest()
+        return await self._read()
+
+    async def _read(self) -> Group:
+        group = await groups.read(self.name)
+        if self._latest is not None and group.uuid != self._latest.uuid:
+            raise Refusal("UNAVAILABLE", f"another volume group has the name {self.name} now: restart this plugin")
+        declaration.check(group, shared=self.shared)
+        self._latest = group
+        return group
+
+    async def change(self, work: Callable[[Changes], Awaitable[T]]) -> T:
+        """Do `work` while no other process, on any host, changes the group."""
+        await self.latest()
+        return await self._change(work)
+
+    async def _change(self, work: Callable[[Changes], Awaitable[T]]) -> T:
+        async def acquire(held: AsyncExitStack) -> int:
+            await held.enter_async_context(self._change_lock)
+            held.callback(self._waits, "")
+            if not self.shared:
+                return await held.enter_async_context(locked(self._locks / "group"))
+            # A host that has lost its storage must find that out before it takes the turn from all the others.
+            self._waits(f"the disks of volume group {self.name} don't answer")
+            if why := await self._touch():
+                raise Refusal("UNAVAILABLE", why)
+            assert self._latest is not None
+            return await held.enter_async_context(turn(self._node_socket, self._latest, self._waits))
+
+        async def change(lock: int) -> T:
+            self._waits("")
+            changes = Changes(await self._read(), lock, shared=self.shared)
+            await changes.remove_unfinished()
+            return await work(changes)
+
+        return await self._to_its_end(
+            acquire, change, lambda: self._why_waiting or f"another change of volume group {self.name} is running"
+        )
+
+    def _waits(self, why: str) -> None:
+        self._why_waiting = why
+
+    async def on_device(self, name: str, work: Callable[[int], Awaitable[T]]) -> T:
+        """Do `work` while nothing else on this host works on the volume's device. `work` gets the lock. Without it, a
+        `mount` that a killed plugin has left could finish after the volume has been reported as gone."""
+
+        async def acquire(held: AsyncExitStack) -> int:
+            return await held.enter_async_context(locked(self._locks / name))
+
+        return await self._to_its_end(acquire, work, lambda: f"another call about {name} is running")
+
+    async def _to_its_end(
+        self,
+        acquire: Callable[[AsyncExitStack], Awaitable[int]],
+        work: Callable[[int], Awaitable[T]],
+        why_waiting: Callable[[], str],
+    ) -> T:
+        """A caller that gives up ends the wait for the lock, but not work that has begun: erasing or checking a large
+        volume takes longer than any caller waits, and would otherwise never finish."""
+        async with AsyncExitStack() as waiting:
+            try:
+                async with asyncio.timeout(WAIT_SECONDS):
+                    lock = await acquire(waiting)
+            except TimeoutError:
+                raise Refusal("ABORTED", why_waiting()) from None
+            held = waiting.pop_all()
+
+        async def finish() -> tuple[T] | Refusal | OSError:
+            async with held:
+                try:
+                    return (await work(lock),)
+                except (Refusal, OSError) as error:
+                    return error
+
+        outcome = await asyncio.shield(self._tasks.start(finish()))
+        if isinstance(outcome, Exception):
+            raise outcome
+        return outcome[0]
+
+    async def probe(self) -> None:
+        """Raises Refusal unless the group's disks answer now."""
+        await self.latest()
+        why = f"the disks of volume group {self.name} don't answer"
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PROBE_SECONDS):
+                why = await self._touch()
+        if why:
+            raise Refusal("UNAVAILABLE", why)
+
+    async def _touch(self) -> str:
+        """Why the disks can't be read; "" if they can. Callers share a read, so a dead disk blocks only one thread."""
+        if self._touching is None or self._touching.done():
+            self._touching = self._tasks.start(self._why_unreadable())
+        return await asyncio.shield(self._touching)
+
+    async def _why_unreadable(self) -> str:
+        assert self._latest is not None
+        try:
+            try:
+                await asyncio.to_thread(read_from_each, self._latest.disks)
+            except OSError:  # a disk that has come back may have another name
+                await asyncio.to_thread(read_from_each, (await self._read()).disks)
+        except (Refusal, OSError) as error:
+            return _in_words(error)
+        return ""
+
+
+def read_from_each(disks: tuple[str, ...]) -> None:
+    """Read a block of each disk, past the page cache. Raises OSError."""
+    with mmap.mmap(-1, 4096) as aligned:
+        for disk in filter(os.path.isabs, disks):  # LVM lists a disk that is missing as [unknown]
+            descriptor = os.open(disk, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
+            try:
+                os.readv(descriptor, [aligned])
+            except OSError as error:
+                raise OSError(error.errno, error.strerror, disk) from None
+            finally:
+                os.close(descriptor)
+
+
+def _in_words(error: Refusal | OSError) -> str:
+    return error.text if isinstance(error, Refusal) else f"{error.filename}: {error.strerror}"

@@ -1,0 +1,57 @@
+"""The plugin's side of the turn to change a shared volume group. volstore/node/turns.py has the node agent's side.
+
+The plugin asks for the turn itself, so no caller of its socket can make it change the group without the turn.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, closing
+from pathlib import Path
+
+from volstore.common.tickets import ticket_directory
+from volstore.csi.serving import Refusal
+from volstore.linux.lock_files import locked
+from volstore.plugins.lvm.group import Group
+
+_REDIAL_SECONDS = 0.5
+
+
+@asynccontextmanager
+async def turn(node_socket: Path, group: Group, waits: Callable[[str], None]) -> AsyncIterator[int]:
+    """Wait for the turn, and yield the lock that each program must inherit. The turn lasts until this block and all
+    those programs have ended. `waits` is told each reason for waiting. Raises Refusal and OSError."""
+    ticket_id = secrets.token_hex(16)
+    request = {"Do": "turn", "Ticket": ticket_id, "Group": group.uuid, "GroupName": group.name}
+
+    def tell(why: str) -> None:
+        waits(f"this host waits for the turn to change volume group {group.name}: {why}")
+
+    async with locked(ticket_directory(node_socket) / ticket_id) as lock:
+        tell("the servers haven't answered yet")
+        while not await _is_granted(node_socket, request, tell):
+            tell(f"no node agent answers at {node_socket}")
+            await asyncio.sleep(_REDIAL_SECONDS)
+        yield lock
+
+
+async def _is_granted(node_socket: Path, request: dict[str, str], tell: Callable[[str], None]) -> bool:
+    """False if the node agent isn't there or has ended. Its successor takes the same ticket. Raises Refusal."""
+    try:
+        reader, writer = await asyncio.open_unix_connection(node_socket)
+        with closing(writer):
+            writer.write(json.dumps(request).encode() + b"\n")
+            while (line := await reader.readline()).endswith(b"\n"):
+                answer = json.loads(line)
+                if "Done" in answer:
+                    return True
+                if "Failed" in answer:
+                    text = f"volume group {request['GroupName']} is shared, and this host gets no turn to change it"
+                    raise Refusal("FAILED_PRECONDITION", f"{text}: {answer['Failed']}")
+                tell(answer["Text"])
+    except (FileNotFoundError, ConnectionError):
+        return False
+    return False

@@ -1,0 +1,78 @@
+"""`volstore plugin lvm`: runs volstore's own CSI plugin, which keeps volumes in an LVM volume group."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from pathlib import Path
+
+import click
+
+from volstore.cli.common.arguments import SingleDash
+from volstore.cli.common.output import Failed, echo
+
+_RUN = Path("/run/volstore")
+
+
+def plugin_id_of(group_name: str) -> str:
+    return f"lvm-{group_name}"
+
+
+def socket_of(group_name: str, run: Path = _RUN) -> Path:
+    return run / "plugins" / plugin_id_of(group_name) / "csi.sock"
+
+
+def checked_name(group_name: str) -> str:
+    """Return the name if the plugin can use it for a volume group. Raises click.UsageError."""
+    from volstore.plugins.lvm.group import GROUP_NAME
+
+    if not GROUP_NAME.fullmatch(group_name):
+        raise click.UsageError(
+            f"{group_name!r} is no usable name of a volume group: give one that `vgs` lists, of up to 48 letters, "
+            "digits and _ . -"
+        )
+    return group_name
+
+
+@click.command("lvm", cls=SingleDash, examples=["volstore plugin lvm vg0", "volstore plugin lvm san --shared"])
+@click.argument("group_name", metavar="VG")
+@click.option("--shared", is_flag=True, help="Several hosts see the group, so its volumes can move between them.")
+@click.option(
+    "--socket",
+    "socket_path",
+    type=click.Path(path_type=Path),
+    show_default=str(socket_of("VG")),
+    help="The socket that it listens on.",
+)
+@click.option(
+    "--node-socket",
+    type=click.Path(path_type=Path),
+    default=_RUN / "node.sock",
+    show_default=True,
+    help="The socket of this host's node agent, which gives the turn to change a shared group.",
+)
+def plugin_lvm(group_name: str, shared: bool, socket_path: Path | None, node_socket: Path) -> None:
+    """Run a CSI plugin whose volumes are logical volumes of the LVM volume group VG.
+
+    `volstore setup node --lvm VG` runs this as a service. Volumes have ext4 or xfs, or are block devices. They have
+    enforced sizes, and grow while they are in use. The plugin touches only logical volumes that it has made.
+
+    In a group of one host, the plugin makes a thin pool of 90% of the free space, with snapshots and clones. In a
+    shared group it makes plain volumes, and changes the group only while the servers give this host the turn.
+    """
+    from volstore.plugins.lvm.plugin import run
+    from volstore.plugins.lvm.storage import Storage
+
+    path = socket_path or socket_of(checked_name(group_name))
+    if os.geteuid() != 0:
+        raise Failed("Error: LVM and mounting need root: run this as root")
+    locks = node_socket.parent / "locks" / plugin_id_of(checked_name(group_name))
+    storage = Storage(group_name, shared=shared, locks=locks, node_socket=node_socket)
+    serving = f"Serving volume group {group_name} at {path}"
+    try:
+        for directory in (node_socket.parent, path.parent):
+            directory.mkdir(mode=0o755, parents=True, exist_ok=True)
+        asyncio.run(run(storage, socket.gethostname(), path, ready=lambda: echo(serving)))
+    except OSError as error:
+        raise Failed(f"Error: {error.filename or path}: {error.strerror or error}") from None

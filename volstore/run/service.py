@@ -1,0 +1,111 @@
+"""The two objects that all parts of a `volstore run` share.
+
+`Service` is what the user has asked for, and never changes. `News` is what has happened since. The parts of a run wait
+for many events at once, such as a signal, a fence or the end of a child, so they all wait through `News`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeVar
+
+from volstore.cli.common.output import complain
+from volstore.linux import systemd
+from volstore.linux.addresses import Address
+from volstore.linux.workload import Account
+from volstore.run.checks import Health
+from volstore.run.standstills import Standstills
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Service:
+    """The arguments and options of a `volstore run`.
+
+    `paths` maps each volume to its mount point, or to "" if it is mounted only in the node agent's own directory. The
+    first volume is the main volume, in whose queue the run waits. `first_use` has the class and the size with which a
+    missing volume is created. `storage_seconds` is --storage-timeout, and is 0 if the storage isn't checked.
+    """
+
+    namespace: str
+    paths: Mapping[str, str]
+    first_use: dict[str, Any]
+    command: Sequence[str]
+    user: Account | None
+    stop_signal: signal.Signals
+    stop_seconds: float
+    storage_seconds: float
+    health: Health | None
+    addresses: Sequence[Address]
+    on_start: str
+    on_stop: str
+
+    @property
+    def volume(self) -> str:
+        return next(iter(self.paths))
+
+
+class News:
+    """What a run has learned from its node agent and from signals. Whoever changes a field must call `wake`."""
+
+    def __init__(self) -> None:
+        self.turn = 0
+        """The number of turns that this run has ended. The node agent repeats it, so that old news can be ignored."""
+        self.has_turn = False
+        self.adopt: dict[str, str] = {}
+        """For each volume, the ID of a hold that an earlier turn has left on this host, and that this turn takes
+        over."""
+        self.in_place = False
+        """Whether this host gets the turn only because something keeps the volume from leaving it."""
+        self.is_fenced = False
+        """Whether this node was fenced since the present turn began."""
+        self.relief: str | None = None
+        """The name of a standby that could take over, or "" if there is none. It is None if the node agent or the
+        servers are too old to say."""
+        self.agent_takes_reports = False
+        """Whether the node agent is of version 0.3.0 or later, and so passes reports on to the registry."""
+        self.ending: signal.Signals | None = None
+        """The signal that has asked the run to end. SIGTERM replaces any other signal that came before it."""
+        self.standstills = Standstills(self.wake)
+        self._changed = asyncio.Event()
+        self._said = ""
+
+    def wake(self) -> None:
+        """Make everybody who waits in `until` test their condition again."""
+        self._changed.set()
+        self._changed = asyncio.Event()
+
+    async def until(self, condition: Callable[[], object], seconds: float | None = None) -> bool:
+        """Wait until the condition is true, for `seconds` at most. Returns whether it is true."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while not condition():
+                    await self._changed.wait()
+        return bool(condition())
+
+    @contextlib.asynccontextmanager
+    async def beside(self, work: Coroutine[Any, Any, T]) -> AsyncIterator[asyncio.Task[T]]:
+        """Run `work` as a task while the block runs, and cancel it when the block ends.
+
+        The end of the task wakes `until`. An exception of the task is raised only if the block asks for its result.
+        """
+        task = asyncio.create_task(work)
+        task.add_done_callback(lambda _: self.wake())
+        try:
+            yield task
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
+
+    def say(self, text: str) -> None:
+        """Tell the user and systemd what the run is doing, unless that is what they were told last."""
+        if text != self._said:
+            self._said = text
+            systemd.notify(f"STATUS={text}")
+            with contextlib.suppress(OSError):  # A closed standard error must not end the service.
+                complain(f"volstore run: {text}")

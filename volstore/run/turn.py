@@ -1,0 +1,553 @@
+"""One turn of a `volstore run`, whose volumes are mounted: sets the service up, watches it, and takes it down.
+
+The addresses are added first, then `--on-start` runs, and then the command. At the end these steps are undone in the
+opposite order.
+
+Meanwhile the turn tells the registry whether this host is sick. The host is *ailing* when its storage seems not to
+work, and *stuck* when it has tried to give the volume up and can't. A stuck host may be switched off, so the turn
+reports that only for storage that doesn't work, or for a command that outlives SIGKILL. A failed health check alone
+never makes a host stuck.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+import signal
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from volstore.cli.common.output import Failed, complain
+from volstore.common.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
+from volstore.common.tasks import Supervisor
+from volstore.linux import addresses, cgroups, systemd
+from volstore.linux.addresses import Address
+from volstore.linux.storage_ways import ways_to
+from volstore.linux.workload import Child, Children, ending_of
+from volstore.run.agent import Agent, Line
+from volstore.run.checks import HealthCheck, StorageCheck
+from volstore.run.service import News, Service
+
+CAN_NOT_RUN, NOT_FOUND = 126, 127
+WELL_SECONDS = 60.0
+"""Once the service has run for so many seconds, the registry is told to forget its earlier failures."""
+SICK_STOP_SECONDS = 2.0
+"""While its storage doesn't work, a command gets at most so many seconds to stop, because it can't save anything."""
+STUCK_SECONDS = 5.0
+"""A host whose storage hangs is stuck if it still has the volume so many seconds after the command was killed."""
+BROKEN_STUCK_SECONDS = 20.0
+"""A host whose storage returns errors is stuck if it still has the volume so many seconds after the command was killed.
+It gets longer than with storage that hangs, because errors are noticed sooner and the unmount often succeeds."""
+UNKILLABLE_SECONDS = 30.0
+"""A host whose storage seems to work is stuck if the command still lives so many seconds after it was killed. The time
+is generous, because a process with much memory takes seconds to end."""
+HOOK_SECONDS = 60.0
+"""A hook is killed after so many seconds, or after --stop-timeout if that is longer."""
+TICK_SECONDS = 0.25
+"""Conditions that depend on the time are tested at this interval."""
+ADDRESS_SECONDS = 10.0
+"""The addresses are checked at this interval, because a network manager that restarts removes those it doesn't know."""
+_ANNOUNCEMENTS = 5
+_UNTIL = "until a server says that the host wasn't fenced"
+_REASON_LAG_SECONDS = 0.2
+"""When the node agent kills the command, its reason arrives within so many seconds."""
+_DYING_SECONDS = 2.0
+"""The turn waits so long for killed processes to end, and then goes on without that."""
+
+
+@dataclass(frozen=True, slots=True)
+class End:
+    """How a turn has ended.
+
+    `status` is the status with which the run exits, or None if the run goes back into the queue. `event` (from
+    common/service_events.py) and `text` are reported to the registry. `is_taken` says that a move, a drain or a fence
+    has taken the volume away.
+    """
+
+    status: int | None = None
+    event: str = ""
+    text: str = ""
+    is_taken: bool = False
+
+
+class Turn:
+    """Runs the service once on this host.
+
+    For each volume, `directories` says where it is mounted, and `holds` has the fields that name its hold in a request
+    to the node agent. `placed` are the service's addresses, each with its network device.
+    """
+
+    def __init__(
+        self,
+        service: Service,
+        news: News,
+        agent: Agent,
+        children: Children,
+        *,
+        holds: Mapping[str, Line],
+        directories: Mapping[str, str],
+        cgroup: Path | None,
+        placed: Sequence[Address],
+    ) -> None:
+        self._service, self._news, self._agent, self._children = service, news, agent, children
+        self._holds, self._directories, self._cgroup, self._addresses = holds, directories, cgroup, placed
+        self._clock = asyncio.get_running_loop().time
+        self._variables = {name: value for name, value in os.environ.items() if name != systemd.SOCKET_VARIABLE}
+        self._variables |= {"VOLSTORE_VOLUME": service.volume, "VOLSTORE_PATH": directories[service.volume]}
+        self._variables |= {f"VOLSTORE_PATH_{number}": path for number, path in enumerate(directories.values(), 1)}
+        self._storage = [
+            StorageCheck(children, volume, directory, service.storage_seconds, news.wake, lambda: self.may_be_fenced)
+            for volume, directory in (directories.items() if service.storage_seconds else ())
+        ]
+        self._running = f"running: {', '.join(f'{volume} is at {path}' for volume, path in directories.items())}"
+        self.command: Child | None = None
+        self._last_hook: Child | None = None
+        self._taken = ""
+        """The node agent's reason for taking the volume away, such as a move. It is empty while the volume may stay."""
+        self._failure = ""
+        """The failure of the health check that ends this turn, or "" if there is none."""
+        self._defect: BaseException | None = None
+        """An unexpected exception of a background task. It is raised once the service has been stopped."""
+        self._killed_at = math.inf
+        self._is_gone = True
+        self._told = RECOVERED
+        """What the registry has last heard about this host: RECOVERED, AILING or STUCK."""
+        self._served = asyncio.Event()
+
+    @property
+    def is_sick(self) -> bool:
+        """Whether the storage doesn't work, the command doesn't die, or the registry still takes this host for sick."""
+        return bool(self._storage_fault(alone=True)) or not self._is_gone or self._told != RECOVERED
+
+    @property
+    def was_killed(self) -> bool:
+        """Whether the command was killed instead of ending in order. It then had no chance to stop what a daemon runs
+        on its behalf, such as a Docker container."""
+        return self.command is not None and self.command.status in (None, -signal.SIGKILL)
+
+    @property
+    def has_told_stuck(self) -> bool:
+        return self._told == STUCK
+
+    def _note_defect(self, error: BaseException) -> None:
+        self._defect = error
+        self._news.wake()
+
+    @contextlib.asynccontextmanager
+    async def _tasks(self) -> AsyncIterator[Supervisor]:
+        """Yield a supervisor whose tasks end with the block. If a task fails, the service is stopped, and the task's
+        exception is raised at the end of the block."""
+        tasks = Supervisor(self._note_defect)
+        try:
+            yield tasks
+        finally:
+            await tasks.stop()
+        if self._defect is not None:
+            raise self._defect
+
+    @contextlib.asynccontextmanager
+    async def watched(self) -> AsyncIterator[None]:
+        """Report this host's sickness to the registry while the block runs. The block must contain both `serve` and the
+        release of the volumes, because a sick host can get stuck in either."""
+        async with self._tasks() as tasks:
+            tasks.start(self._keep_time())
+            tasks.start(self._tell_sickness())
+            for check in self._storage:
+                tasks.start(self._follow_recovery(check))
+            yield
+
+    async def serve(self) -> End:
+        """Run the service until it ends or must be stopped. Raises Failed if the node agent refuses a request."""
+        try:
+            async with self._tasks() as tasks:
+                for check in self._storage:
+                    tasks.start(check.watch())
+                for names in self._holds.values():
+                    tasks.start(self._watch_hold(names))
+                end = await self._with_addresses()
+                await self._look_at_storage()
+        finally:
+            await asyncio.gather(*(check.end() for check in self._storage))
+            self._served.set()
+        if fault := self._storage_fault(alone=True):
+            return End(end.status, FAILED, fault, end.is_taken)
+        return end
+
+    async def _with_addresses(self) -> End:
+        """Add the addresses, run the command between its two hooks, and remove the addresses again."""
+        if not await self._confirm_before_start():
+            return self._not_started(self._storage_fault())
+        try:
+            async with self._tasks() as tasks:
+                try:
+                    for address in self._addresses:
+                        await addresses.add(address, self._children.output_of)
+                except OSError as error:
+                    return self._not_started(f"its address can't be added: {error}")
+                tasks.start(self._guard())
+                if not await self._may_start():
+                    return self._not_started(self._storage_fault())
+                try:
+                    if failure := await self._hook("--on-start", self._service.on_start, may_be_cut=True):
+                        return self._not_started(failure)
+                    return await self._run_command()
+                finally:
+                    # After a fence the next host has run --on-start already, and --on-stop could undo that.
+                    if not self.may_be_fenced and (failure := await self._hook("--on-stop", self._service.on_stop)):
+                        self._news.say(failure)
+        finally:
+            if self._cgroup is not None:
+                cgroups.kill(self._cgroup)  # Nothing that a hook has started may act once the next host has its turn.
+            for address in self._addresses:
+                await self._remove(address)
+
+    async def _may_start(self) -> bool:
+        """Wait while this host may have been fenced. Returns False if the turn must end instead."""
+        await self._news.until(lambda: not self.may_be_fenced or self._must_stop())
+        return not self._must_stop()
+
+    def _not_started(self, failure: str) -> End:
+        """End a turn whose command never started. That is no failure if the turn was ended from outside."""
+        if self._taken or self._news.ending or self._news.is_fenced:
+            return End(is_taken=bool(self._taken))
+        self._news.say(f"not starting the command: {failure}")
+        return End(None, FAILED, failure)
+
+    async def _hook(self, option: str, command: str, *, may_be_cut: bool = False) -> str:
+        """Run a hook with sh. Returns a description of its failure, or "" if it has succeeded or isn't set.
+
+        A fence kills any hook. With `may_be_cut`, so does every other reason to stop the service. Processes that a
+        successful hook leaves behind, such as a FUSE daemon, go on until the service ends.
+        """
+        if not command:
+            return ""
+        self._news.say(f"running {option}")
+        try:
+            hook = self._children.start(["/bin/sh", "-c", command], self._variables, cgroup=self._leaf("hooks"))
+        except OSError as error:
+            return f"{option} can't be run: {error.strerror}"
+        self._last_hook, seconds = hook, max(self._service.stop_seconds, HOOK_SECONDS)
+        try:
+            await self._news.until(
+                lambda: hook.status is not None or self._news.is_fenced or (may_be_cut and self._must_stop()), seconds
+            )
+        finally:
+            if (status := hook.status) != 0:
+                hook.kill()
+        await self._await_reason(hook)
+        return "" if status == 0 else f"{option} {ending_of(status, seconds)}"
+
+    async def _await_reason(self, child: Child) -> None:
+        """Wait briefly to learn why a child was killed. At a fence the node agent kills first, and says so later."""
+        if child.status == -signal.SIGKILL:
+            await self._news.until(lambda: self._news.is_fenced or self._taken, _REASON_LAG_SECONDS)
+
+    def _leaf(self, name: str) -> Path | None:
+        """Return the cgroup for the command, the check or the hooks, or None if this turn has no cgroup."""
+        return self._cgroup and self._cgroup / name
+
+    # Starting and stopping the command.
+
+    async def _run_command(self) -> End:
+        service, news = self._service, self._news
+        if not await self._may_start():
+            return self._not_started(self._storage_fault())
+        try:
+            self.command = command = self._children.start(
+                service.command, self._variables, cgroup=self._leaf("command"), user=service.user
+            )
+        except OSError as error:
+            complain(f"Error: {service.command[0]} can't be run: {error.strerror}")
+            status = NOT_FOUND if isinstance(error, FileNotFoundError) else CAN_NOT_RUN
+            return End(status, FAILED, f"its command can't be run: {error.strerror}")
+        self._is_gone = False
+        try:
+            news.say(self._running)
+            async with self._tasks() as tasks:
+                tasks.start(self._watch_health())
+                await news.until(lambda: command.status is not None or self._must_stop())
+            await self._await_reason(command)
+            failure = self._failure or self._storage_fault()
+            is_stopped = command.status is None
+            if is_stopped and not news.is_fenced:
+                await self._stop(command, self._taken or failure)
+        finally:
+            await self._kill(command)
+        if news.is_fenced:
+            news.say("killed the command: this node was fenced")
+        status = -signal.SIGKILL if command.status is None else command.status
+        if news.is_fenced or self._taken:
+            return End(None if news.ending is None else status, is_taken=True)
+        if news.ending is not None:
+            return End(status)
+        if is_stopped:
+            return End(None, FAILED, failure)
+        return End(status, FAILED if status else ENDED, f"its command {ending_of(status)}")
+
+    def _must_stop(self) -> bool:
+        """Return whether the service must be stopped, or must not start.
+
+        Of the signals, only SIGTERM stops a running command. The others are passed on, and the command decides.
+        """
+        news = self._news
+        is_ending = news.ending == signal.SIGTERM or (news.ending is not None and self.command is None)
+        return bool(
+            is_ending or news.is_fenced or self._taken or self._failure or self._defect or self._storage_fault()
+        )
+
+    async def _stop(self, command: Child, why: str) -> None:
+        """Send the stop signal, and wait until the command has ended or its time is over."""
+        news, seconds = self._news, self._service.stop_seconds
+
+        def is_over() -> bool:
+            return news.is_fenced or command.status is not None
+
+        command.send(self._service.stop_signal)
+        if not self.may_be_fenced:  # Without a cgroup, SIGCONT would thaw a command that is frozen after a standstill.
+            command.send(signal.SIGCONT)  # A process that SIGSTOP has paused would not handle the stop signal.
+        news.say(f"stopping the command{': ' + why if why else ''}")
+        await news.until(lambda: is_over() or self._storage_fault(), seconds)
+        if self._storage_fault():
+            await news.until(is_over, seconds := min(seconds, SICK_STOP_SECONDS))
+        if not is_over():
+            news.say(f"killing the command: it hasn't stopped within {seconds:g} s")
+
+    async def _kill(self, command: Child) -> None:
+        """Kill all processes of the command, and wait briefly for their end. If a process doesn't die, the turn goes on
+        anyway, so that the service's addresses are removed."""
+        self._killed_at = self._clock()
+        while self._clock() < self._killed_at + _DYING_SECONDS:
+            if self._try_to_kill(command):
+                return
+            await asyncio.sleep(0.01)
+
+    def _try_to_kill(self, command: Child) -> bool:
+        """Send SIGKILL to all processes of the command. Returns whether they are all gone."""
+        command.kill()
+        if self._cgroup is None:
+            # The command's children can be found as orphans only after it has ended.
+            has_ended = command.status is not None
+            self._is_gone = not self._children.kill_orphans() and has_ended
+        else:
+            cgroups.kill(self._cgroup)
+            self._is_gone = command.status is not None and not cgroups.is_populated(self._cgroup)
+        return self._is_gone
+
+    async def until_gone(self) -> None:
+        """Wait until the last process of the command has died. It could write until then, so the hold must stay."""
+        while self.command is not None and not self._is_gone and not self._try_to_kill(self.command):
+            self._news.say(f"the command doesn't end, although it was killed: {self._doubt() or 'see dmesg'}")
+            await asyncio.sleep(TICK_SECONDS)
+
+    # What the turn watches while the service runs.
+
+    async def _watch_hold(self, names: Line) -> None:
+        """Wait until the node agent asks for a volume back, and note whether the reason is a fence."""
+
+        def hear(line: Line) -> None:
+            self._news.is_fenced |= line.get("Kind") == "revoked"
+
+        why = await self._agent.done("watch-hold", names, hear)
+        self._taken = self._taken or why
+        self._news.wake()
+
+    async def _watch_health(self) -> None:
+        """Run the health check, and tell the registry once the service has run well for WELL_SECONDS."""
+        service, check = self._service, None
+        async with asyncio.TaskGroup() as group:
+            if service.health is not None:
+                check = HealthCheck(self._children, service.health, self._variables, self._leaf("check"), service.user)
+                group.create_task(self._until_unhealthy(check))
+            await asyncio.sleep(WELL_SECONDS)
+            await self._news.until(lambda: check is None or check.has_passed)
+            await self._report(WELL)
+
+    async def _until_unhealthy(self, check: HealthCheck) -> None:
+        """End the turn when the health check has failed. A frozen command can't pass, so its failures don't count."""
+        self._failure = await check.until_failed(
+            lambda text: self._news.say(f"{self._running}; {text}"), is_excused=lambda: self.may_be_fenced
+        )
+        self._news.wake()
+
+    def _doubt(self) -> str:
+        return next(filter(None, (check.doubt for check in self._storage)), "")
+
+    def _storage_fault(self, *, alone: bool = False) -> str:
+        """Describe the fault of the storage that is a reason to stop the service, or return "" if there is none.
+
+        Errors always count. Storage that hangs counts only if a standby could take over, because a service that waits
+        for its NFS server goes on unharmed when the server is back. With `alone`, it counts without a standby too.
+        """
+        hanging_counts = alone or self._news.relief != ""
+        return next(
+            (check.doubt for check in self._storage if check.is_broken or (hanging_counts and check.is_hung)), ""
+        )
+
+    async def _follow_recovery(self, check: StorageCheck) -> None:
+        await self._served.wait()
+        await check.until_recovered()
+
+    async def _look_at_storage(self) -> None:
+        """Check the storage once more after the service has ended. Dead storage may be the reason for that end, and
+        would keep the volume from leaving this host."""
+        self._killed_at = min(self._killed_at, self._clock())
+        for check in self._storage:
+            check.look_now()
+
+        def is_known() -> bool:
+            return self.may_be_fenced or all(check.is_settled or check.is_hung for check in self._storage)
+
+        if not await self._news.until(is_known, 1):
+            self._news.say("waits for an answer of the storage")
+            await self._news.until(is_known)
+
+    async def _keep(self, address: Address) -> None:
+        """Announce an address to the network, and add it again whenever something removes it."""
+        run, announcements = self._children.output_of, _ANNOUNCEMENTS
+        while True:
+            try:
+                for _ in range(announcements):  # The announcement is repeated, because a single packet may get lost.
+                    await run(addresses.announcement(address))
+                    await asyncio.sleep(0.2)
+                await asyncio.sleep(ADDRESS_SECONDS)
+                announcements = _ANNOUNCEMENTS if await addresses.add(address, run) else 0
+            except OSError as error:
+                complain(f"Warning: clients may not find the address {address}: {error}")
+                await asyncio.sleep(ADDRESS_SECONDS)
+                announcements = 0
+
+    async def _remove(self, address: Address) -> None:
+        """Remove an address, however many tries that takes. If the volume were released first, the next host would add
+        the address while this host still has it."""
+        while True:
+            try:
+                return await addresses.remove(address, self._children.output_of)
+            except OSError as error:
+                self._news.say(f"the address {address} can't be removed: {error}")
+                await asyncio.sleep(1)
+
+    async def _keep_time(self) -> None:
+        """Wake the waits whose conditions depend on the time."""
+        while True:
+            await asyncio.sleep(TICK_SECONDS)
+            self._news.wake()
+
+    # After a standstill (standstills.py).
+
+    @property
+    def may_be_fenced(self) -> bool:
+        """Whether this host was fenced, or has stood still and no server has said yet that it wasn't fenced."""
+        news = self._news
+        return news.is_fenced or (news.agent_takes_reports and news.standstills.are_unsettled)
+
+    async def _guard(self) -> None:
+        """Keep the addresses in place, and hold the whole service back whenever this host may have been fenced.
+
+        The command and the hooks are frozen, and the addresses are removed because the next host may have them. All of
+        that is undone once a server has said that this host wasn't fenced.
+        """
+        news = self._news
+        while True:
+            async with self._tasks() as tasks:
+                for address in self._addresses:
+                    tasks.start(self._keep(address))
+                await news.until(lambda: self.may_be_fenced)
+            if news.is_fenced:
+                return
+            self._freeze(frozen=True)
+            news.say(f"this host has stood still: the command {'is frozen' if self.command else 'waits'} {_UNTIL}")
+            await self._change_addresses(addresses.remove, "removed")
+            count = await self._confirm()
+            if not news.is_fenced:
+                await self._change_addresses(addresses.add, "added again")
+                news.standstills.settle(count)
+                news.wake()
+            if not self.may_be_fenced:
+                self._freeze(frozen=False)
+                news.say(self._running if self.command and self.command.status is None else "this host wasn't fenced")
+
+    def _freeze(self, *, frozen: bool) -> None:
+        """Freeze or thaw the command and the hooks. No child may be started in a frozen cgroup, because starting it
+        would block this process."""
+        for child in filter(None, (self.command, self._last_hook)):
+            child.freeze(frozen=frozen)
+
+    async def _change_addresses(self, change: Callable[[Address, addresses.Run], Awaitable[object]], done: str) -> None:
+        """Try once to add or remove each address. A failure is only a warning, because `_keep` and `_remove` go on
+        trying."""
+        for address in self._addresses:
+            try:
+                await change(address, self._children.output_of)
+            except OSError as error:
+                complain(f"Warning: the address {address} can't be {done}: {error}")
+
+    async def _confirm(self) -> int:
+        """Ask the registry whether this host was fenced, and note the answer in the news. Returns the number of the
+        standstills that the answer covers."""
+        news = self._news
+        count = news.standstills.count()
+
+        def hear(line: Line) -> None:
+            news.is_fenced |= line.get("Kind") == "revoked"
+
+        async with news.beside(self._agent.done("confirm", {}, hear)) as asking:
+            await news.until(lambda: asking.done() or news.is_fenced, news.standstills.patience)
+            if asking.done() and asking.exception() is not None:
+                news.is_fenced = True  # The registry doesn't know this node any more.
+        news.wake()
+        return count
+
+    async def _confirm_before_start(self) -> bool:
+        """If the host has stood still before its volumes were mounted, ask whether the turn is still its own. Returns
+        whether the service may be set up."""
+        news = self._news
+        while self.may_be_fenced and not self._must_stop():
+            news.say(f"this host has stood still: the command waits {_UNTIL}")
+            async with news.beside(self._confirm()) as confirming:
+                await news.until(lambda: confirming.done() or self._must_stop())
+                if confirming.done() and not news.is_fenced:
+                    news.standstills.settle(confirming.result())
+        return not self.may_be_fenced
+
+    # Reports to the registry.
+
+    async def _tell_sickness(self) -> None:
+        """Tell the registry whenever this host becomes ailing, stuck, or well again."""
+        all_ways = [way for directory in self._directories.values() for way in ways_to(directory)]
+        heard_at = math.inf
+        while True:
+            event, text = self._sickness(heard_at)
+            if event == self._told:
+                await asyncio.sleep(TICK_SECONDS)
+                continue
+            # A standby takes the storage for healthy if any way to it works. So it must get only the ways of the volume
+            # that has the fault.
+            ways = next((check.ways for check in self._storage if check.doubt), all_ways)
+            await self._report(event, text, Ways=ways[:MOST_WAYS])
+            self._told, heard_at = event, math.inf if event == RECOVERED else min(heard_at, self._clock())
+
+    def _sickness(self, heard_at: float) -> tuple[str, str]:
+        """Return the event and the text that describe this host now.
+
+        `heard_at` is when the registry first heard of the sickness. The host is stuck only STUCK_SECONDS after that. A
+        release needs the registry too, so the time in which no server answered must not count against the host.
+        """
+        now = self._clock()
+        is_heard = now - heard_at >= STUCK_SECONDS
+        patience = STUCK_SECONDS if any(check.is_hung for check in self._storage) else BROKEN_STUCK_SECONDS
+        if is_heard and (fault := self._storage_fault(alone=True)) and now - self._killed_at >= patience:
+            return STUCK, fault
+        if not self._is_gone and now - self._killed_at >= UNKILLABLE_SECONDS / 2:
+            is_stuck = is_heard and now - self._killed_at >= UNKILLABLE_SECONDS
+            return STUCK if is_stuck else AILING, "its command doesn't end, although it was killed"
+        return (AILING, doubt) if (doubt := self._doubt()) else (RECOVERED, "")
+
+    async def _report(self, event: str, text: str = "", **more: object) -> None:
+        if self._news.agent_takes_reports:
+            try:
+                await self._agent.done("report", {"Event": event, "Text": text, **more})
+            except Failed as error:  # The node agent has been replaced by an older version, which takes no reports.
+                complain(f"Warning: the registry isn't told how the service fares: {error.message}")

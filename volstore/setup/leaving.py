@@ -1,0 +1,198 @@
+"""The first half of `volstore setup remove`: the machine's node and server leave their cluster.
+
+If setup only deleted the machine's files, the cluster would keep counting the server for its majority, and the
+machine's tokens would stay valid. The functions here only check, and return the change as a `Step` that runs later. So
+if the server may not leave, the node on the same machine stays as it was, and the other way round.
+"""
+
+from __future__ import annotations
+
+import socket
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from volstore.cli.common import contexts
+from volstore.cli.common.output import Failed, complain, failing
+from volstore.cli.operator.server_removal import backup_keys_of_servers, end_token, remove_member, without
+from volstore.client import ClientError, Connection, HttpError, SyncClient, segment
+from volstore.common.quorum import majority
+from volstore.common.text import command_line
+from volstore.common.text_files import parse_token, read_text
+from volstore.node.host import state_dir
+from volstore.node.settings import NodeSettings
+from volstore.server.config import keys
+from volstore.server.config.config import AgentConfig, load
+from volstore.server.offline import REMOVED_MARKER
+from volstore.setup.joining import context_file, urls
+from volstore.setup.machine import Machine
+
+_SECONDS = 10.0
+
+
+class CannotLeave(Failed):
+    """The cluster can't be asked, or would end with this machine. With `--force`, the removal goes on all the same."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__(f"Error: {why}. Nothing was changed; --force removes this machine's files all the same")
+        self.why = why
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """A change that has not been made yet. `words` describes it for the user, and begins with a verb: "remove …"."""
+
+    words: str
+    do: Callable[[], object]
+
+
+def server_config(settings: Path) -> AgentConfig:
+    """Load the server's settings from this file. Raises ConfigError."""
+    return load({}, {}, hostname=socket.gethostname(), config_file=str(settings))[0]
+
+
+def _secret(file: Path) -> str:
+    return parse_token(read_text(file), file)
+
+
+def _accepts(client: SyncClient, path: str) -> bool:
+    """Tell whether the cluster still knows the client's secret. Raises ClientError if no server answers."""
+    try:
+        client.get(path)
+    except HttpError as error:
+        if error.status not in (403, 404):
+            raise
+        return False
+    return True
+
+
+def node_leaving(machine: Machine, settings: NodeSettings) -> Step | None:
+    """Return the step that removes the node from the cluster, or None if the cluster has removed it already. Raises
+    CannotLeave, and Failed if the node still has volumes."""
+    identity, learnt = state_dir.load_identity(settings.state_dir), settings.state_dir / "servers"
+    servers = dict.fromkeys([*(read_text(learnt).strip().split(",") if learnt.exists() else ()), *settings.servers])
+    connection = Connection(",".join(servers), identity.secret, cacert=str(machine.ca))
+    client, path = SyncClient(connection, _SECONDS), f"/v1/node/{segment(identity.id)}"
+    try:
+        if _accepts(client, f"{path}/work"):
+            _wait_until_empty(client, path)
+        # The leader forgets a node that was down for long. But the node's token would let it register again, so the
+        # token must still be revoked.
+        else:
+            client = SyncClient(replace(connection, token=_secret(settings.state_dir / "token")), _SECONDS)
+            if not _accepts(client, "/v1/acl/token/self"):
+                return None
+    except ClientError as error:
+        remove = command_line("node remove", settings.name)
+        raise CannotLeave(f"no server answers, so one of them must run `{remove}` later: {error}") from None
+
+    def leave() -> None:
+        try:
+            warnings = client.put(f"{path}/remove", None)["Warnings"]
+        except ClientError as error:
+            is_old = isinstance(error, HttpError) and error.status in (404, 405)
+            cause = "its servers must have version 0.3.0 for that" if is_old else str(error)
+            raise CannotLeave(f"the cluster doesn't remove this node: {cause}") from None
+        for warning in warnings:
+            complain(f"Warning: {warning}")
+
+    return Step(f"remove the node {settings.name} from the cluster, with its token and policy", leave)
+
+
+def _wait_until_empty(client: SyncClient, path: str) -> None:
+    """Wait until the cluster has no disk on this node. A disk that was just unmounted takes a moment to be detached.
+    Raises Failed and ClientError."""
+    end = time.monotonic() + _SECONDS
+    while disks := sorted({row["ExternalID"] for row in client.get(f"{path}/work")["Attachments"]}):
+        if time.monotonic() > end:
+            raise Failed(
+                f"Error: the cluster still has the disks {', '.join(disks)} on this node: see `volstore mounts`, "
+                "unmount them, and repeat this command. Nothing was changed"
+            )
+        time.sleep(0.25)
+
+
+def server_leaving(machine: Machine, config: AgentConfig, own_node_id: str) -> tuple[Step | None, bool]:
+    """Return the step that removes the server, or None if it is no longer a member. Also return whether a remaining
+    server has the same key for backups; if none has, the key must not be deleted here.
+
+    Raises CannotLeave, and Failed if the remaining servers would have no majority.
+    """
+    secret = _secret(machine.etc / "admin-token")
+    client = SyncClient(Connection(_servers(machine, config, secret), secret, cacert=str(machine.ca)), _SECONDS)
+    try:
+        if not _accepts(client, "/v1/acl/token/self"):
+            # The token ended with `volstore server remove`, which has already compared the keys for backups.
+            return _without_token(client, config), True
+        members = client.get("/v1/operator/raft/configuration")["Servers"]
+        if [member["Name"] for member in members] == [config.name]:
+            return _end_of_cluster(client, own_node_id), False
+        _check_majority(client, config.name, [member["Name"] for member in members if member["Voter"]])
+        others, accessor_id = without(client, config.name), client.get("/v1/acl/token/self")["AccessorID"]
+        keys_of_others = {key for name, key in backup_keys_of_servers(client).items() if name != config.name}
+    except ClientError as error:
+        if (config.data_dir / REMOVED_MARKER).exists():
+            return None, False
+        raise CannotLeave(
+            f"the cluster doesn't answer, and may need {config.name} for its majority: start the servers, and repeat "
+            f"this command ({error})"
+        ) from None
+
+    def leave() -> None:
+        with failing("removing this server from the cluster"):
+            remove_member(others, config.name)
+            end_token(others, accessor_id)
+
+    step = Step(f"remove the server {config.name} from the cluster, and end its token", leave)
+    return step, _backup_key(config) in keys_of_others
+
+
+def _backup_key(config: AgentConfig) -> str | None:
+    """Return the name of the key with which the server encrypts backups, or None if it has no readable key."""
+    try:
+        return None if config.backup_key_file is None else keys.names(config.backup_key_file)[0]
+    except keys.KeysError:
+        return None
+
+
+def _servers(machine: Machine, config: AgentConfig, secret: str) -> str:
+    """List the addresses of all servers that this machine has heard of, from its settings and its contexts."""
+    context_file(machine)
+    remembered = [context["address"] for context in contexts.load().named.values() if context.get("token") == secret]
+    return ",".join(dict.fromkeys(",".join([*urls([config.http_advertise, *config.join]), *remembered]).split(",")))
+
+
+def _without_token(client: SyncClient, config: AgentConfig) -> Step | None:
+    """Check that a server whose token is invalid has really left the cluster. Its removal revokes the token, but
+    somebody may also have deleted the token of a server that is still a member. Raises CannotLeave."""
+    if config.raft_advertise in SyncClient(replace(client.connection, token=""), _SECONDS).get("/v1/status/peers"):
+        remove = command_line("server remove", config.name)
+        raise CannotLeave(f"{config.name} is a member, and its token has ended: run `{remove}` on another server first")
+    return None
+
+
+def _check_majority(client: SyncClient, name: str, voters: list[str]) -> None:
+    staying = [voter for voter in voters if voter != name]
+    answering = {server["Name"] for server in client.get("/v1/operator/health")["Nodes"] if server["Node"]}
+    away = [voter for voter in staying if voter not in answering]
+    if not staying or len(staying) - len(away) < majority(len(staying)):
+        cause = f"{' and '.join(away)} can't be reached" if away else "none of them has a vote yet"
+        raise Failed(
+            f"Error: without {name} the other servers would have no majority, as {cause}: bring a server back, or "
+            "remove it by `volstore server remove`, and repeat this command. Nothing was changed"
+        )
+
+
+def _end_of_cluster(client: SyncClient, own_node_id: str) -> Step:
+    if nodes := [node["Name"] or node["ID"] for node in client.get("/v1/nodes") if node["ID"] != own_node_id]:
+        raise CannotLeave(
+            f"this is the last server, and the nodes {', '.join(nodes[:10])} need it: run `volstore setup remove` on "
+            "them first, or `volstore node remove NODE` here"
+        )
+    volumes = len(client.get("/v1/volumes", type="csi", namespace="*"))
+    return Step(
+        f"end the cluster, as this is its last server: it forgets its {volumes} volume(s), whose disks stay "
+        "(`volstore operator snapshot save FILE` makes a backup first)",
+        lambda: None,  # The cluster ends when a later step deletes the server's data.
+    )

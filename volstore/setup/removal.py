@@ -1,0 +1,253 @@
+"""The steps of `volstore setup remove`, which undoes what `volstore setup` did on a machine.
+
+Setup keeps no list of its files. They are recognised by their fixed names, or by the line `services.MARK`, so the
+removal also works on a machine that an earlier version has set up. All other files stay, above all the data of volumes.
+The settings and tokens, which show that setup has run here, are deleted last, so that a removal that was killed can be
+repeated.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+from volstore.backup.destinations import SUFFIX
+from volstore.cli.common import contexts
+from volstore.cli.common.output import Failed, complain, echo
+from volstore.common.settings import ConfigError
+from volstore.common.text_files import read_text
+from volstore.linux import mountinfo, syscalls
+from volstore.node import settings as node_settings
+from volstore.node.host import state_dir
+from volstore.plugins.dir import identity as dir_identity
+from volstore.plugins.dir import shared_folder
+from volstore.setup.handover import BACKUP_KEYS, DATA_KEYS, REVOKED
+from volstore.setup.joining import context_file, is_of_setup
+from volstore.setup.leaving import CannotLeave, Step, node_leaving, server_config, server_leaving
+from volstore.setup.machine import Machine
+from volstore.setup.services import is_marked, services_of
+
+
+class Removal:
+    """Removes volstore from a machine. With `force`, it goes on although the cluster can't be told. The methods raise
+    Failed and OSError."""
+
+    def __init__(self, machine: Machine, *, force: bool) -> None:
+        self._machine, self._force = machine, force
+        self._services = services_of(machine)
+        self._server_settings, self._admin_token = machine.etc / "volstore.toml", machine.etc / "admin-token"
+        self._node_settings, self._state = machine.etc / "node.toml", machine.lib / "node"
+        self._services.check_rights()
+        try:
+            self._server = server_config(self._server_settings) if self._server_settings.exists() else None
+            self._node = node_settings.load({}, {}, str(self._node_settings)) if self._node_settings.exists() else None
+        except ConfigError as error:
+            raise Failed(f"Error: {error}") from None
+        for settings, is_foreign in (
+            (self._server_settings, self._server is not None and not self._admin_token.exists()),
+            (self._node_settings, self._node is not None and self._node.token_file != self._state / "token"),
+        ):
+            if is_foreign:
+                raise Failed(f"Error: {settings} is not from `volstore setup`, so this machine is left as it is")
+        self._base = os.path.realpath(self._node.base_dir if self._node else machine.lib / "csi")
+        data = self._server.data_dir.resolve() if self._server is not None else None
+        self._data_elsewhere = None if data == machine.lib.resolve() / "data" else data
+        """The server's data directory, if a setting or a symbolic link has moved it from its usual place. Setup didn't
+        make that directory, so it isn't deleted."""
+
+    def steps(self) -> list[Step]:
+        """List the steps of the removal in order, without changing anything. Refuse if the machine can't be removed
+        now."""
+        self.refuse_while_mounted()
+        leaving, key_is_shared = self._leaving()
+        files = self._files(key_is_shared=key_is_shared)
+        if not files:
+            return []
+        return [
+            *leaving,
+            *(Step(f"stop {name}", partial(self._services.remove, name)) for name in self._services.installed()),
+            *self._contexts(),
+            *(Step(f"delete {path}", partial(self._delete, path)) for path in files),
+        ]
+
+    def tidy(self) -> None:
+        """Finish after the last step: remove empty directories, and tell the user which files stay."""
+        machine = self._machine
+        # The node agent binds this directory onto itself, so that mounts below it reach containers.
+        if _is_bound_onto_itself(self._base):
+            syscalls.unmount(self._base)
+        for directory in (Path(self._base), *(machine.run / name for name in ("plugins", "dev", "tickets", "locks"))):
+            _prune(directory)
+        if self._node is not None:
+            _prune(self._node.device_dir)
+        places = self._services.own_directories()
+        for directory in (*_inside(machine.lib), *places):
+            with suppress(OSError):  # This fails for a directory that isn't empty, which then stays.
+                directory.rmdir()
+        kept = sorted({path for directory in places for path in _inside(directory)})
+        self._services.uninstall(kept)
+        for path in kept:
+            echo(f"Kept {path}")
+        if machine.etc / BACKUP_KEYS in kept:
+            echo(f"{BACKUP_KEYS} may be the last key of the cluster's backups: delete it once you have another copy")
+        if self._data_elsewhere is not None:
+            complain(f"Warning: {self._data_elsewhere} stays, as setup didn't make it. It has the registry's secrets")
+        if machine.directory is None and _fstab_has_volumes():
+            complain("Warning: /etc/fstab has lines of the type volstore: remove them before the next boot")
+
+    def refuse_while_mounted(self) -> None:
+        if points := mountinfo.read().below(self._base):
+            raise Failed(
+                f"Error: volumes are mounted on this machine, for example at {points[0]}: `volstore mounts` lists "
+                "them. Stop what uses them, unmount them, and repeat this command"
+            )
+
+    def _leaving(self) -> tuple[list[Step], bool]:
+        """Return the steps by which node and server leave the cluster, and whether a remaining server has this server's
+        key for backups."""
+        node_step = server_step = None
+        key_is_shared, node_id = False, ""
+        if self._node is not None and (self._node.state_dir / "token").exists() and self._machine.ca.exists():
+            node_id = read_text(self._node.state_dir / state_dir.NODE_ID).strip()
+            with self._unless_forced():
+                node_step = node_leaving(self._machine, self._node)
+            if node_step is not None:
+                node_step = Step(node_step.words, self._unless_forced()(node_step.do))
+        if self._server is not None and self._machine.ca.exists():
+            with self._unless_forced():
+                server_step, key_is_shared = server_leaving(self._machine, self._server, node_id)
+        return [step for step in (node_step, server_step) if step is not None], key_is_shared
+
+    @contextmanager
+    def _unless_forced(self) -> Iterator[None]:
+        try:
+            yield
+        except CannotLeave as refusal:
+            if not self._force:
+                raise
+            complain(f"Warning: {refusal.why}")
+
+    def _contexts(self) -> Iterator[Step]:
+        file = context_file(self._machine)
+        for name, context in contexts.load().named.items():
+            if is_of_setup(self._machine, name, context):
+                yield Step(f"remove the context {name} from {file}", partial(_remove_context, name))
+
+    def _files(self, *, key_is_shared: bool) -> list[Path]:
+        etc, lib = self._machine.etc, self._machine.lib
+        is_server = self._admin_token.exists()
+        is_node = self._node is not None or (self._state / "token").exists()
+        files = [*self._services.files(), *filter(is_marked, _inside(etc))]
+        if is_server or is_node:
+            files.insert(0, self._machine.ca)
+        if is_server:
+            files += [lib / "data", lib / "tls", etc / "join.env", etc / REVOKED, etc / DATA_KEYS, etc / BACKUP_KEYS]
+            files += [self._server_settings, self._admin_token]
+        if is_node:
+            files += [*self._sockets(), Path(self._base, "lock"), self._state, self._node_settings]
+        present = [path for path in dict.fromkeys(files) if os.path.lexists(path)]
+        for path in present:
+            _refuse_mount_inside(path)
+        last_keys = self._last_keys(key_is_shared=key_is_shared)
+        return [part for path in present for part in self._deletable(path, last_keys)]
+
+    def _last_keys(self, *, key_is_shared: bool) -> set[Path]:
+        """Return the key files that must stay, because they may hold the only key of the backups, or of a data
+        directory that isn't deleted."""
+        etc, server = self._machine.etc, self._server
+        files: list[Path | None] = []
+        if not key_is_shared:
+            files += [etc / BACKUP_KEYS, server.backup_key_file if server is not None else None]
+        if server is not None and self._data_elsewhere is not None:
+            files += [etc / DATA_KEYS, server.encryption_key_file]
+        return {file.resolve() for file in files if file is not None}
+
+    def _deletable(self, path: Path, last_keys: set[Path]) -> list[Path]:
+        """Return the path itself if all of it may be deleted. Otherwise return those parts of it that may."""
+        if path.resolve() in last_keys or self._is_the_users(path):
+            return []
+        entries = [] if path.is_symlink() else _inside(path)
+        parts = [part for entry in entries for part in self._deletable(entry, last_keys)]
+        return [path] if parts == entries else parts
+
+    def _is_the_users(self, path: Path) -> bool:
+        """Tell whether the path is a backup, an audit log or a folder of volumes, which must stay. Users put these into
+        the server's data directory, because the server's unit lets it write almost nowhere else."""
+        audit = self._server.audit_file if self._server is not None else None
+        if audit is not None and path.name.startswith(audit.name) and path.parent.resolve() == audit.parent.resolve():
+            return True
+        return path.match(f"volstore-*{SUFFIX}") or any(
+            os.path.lexists(path / sign) for sign in (shared_folder.MARKER, dir_identity.FILE)
+        )
+
+    def _sockets(self) -> list[Path]:
+        run = self._machine.run
+        locks = [*run.glob("tickets/*"), *run.glob("locks/*/*")]  # The LVM plugin leaves these if it is killed.
+        return [*run.glob("node.sock*"), *locks, *self._services.plugin_sockets()]
+
+    def _delete(self, path: Path) -> None:
+        # With --force, the node was still in the cluster, so its agent may have mounted a volume just before it was
+        # stopped.
+        self.refuse_while_mounted()
+        if path.is_symlink() or not path.is_dir():
+            path.unlink(missing_ok=True)
+            return
+        _refuse_mount_inside(path)
+        for entry in path.iterdir():
+            self._delete_tree(entry)
+        if not path.is_mount():
+            path.rmdir()
+
+    @staticmethod
+    def _delete_tree(path: Path) -> None:
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path)
+        else:
+            path.unlink()
+
+
+def _refuse_mount_inside(path: Path) -> None:
+    if not path.is_symlink() and (points := mountinfo.read().below(os.path.realpath(path))):
+        raise Failed(f"Error: {points[0]} is mounted inside {path}: unmount it, and repeat this command")
+
+
+def _inside(directory: Path) -> list[Path]:
+    return sorted(directory.iterdir()) if directory.is_dir() else []
+
+
+def _is_bound_onto_itself(path: str) -> bool:
+    table = mountinfo.read()
+    mounts, beneath = table.at(path), table.under(path)
+    return bool(mounts) and beneath is not None and mounts[-1].origin == (beneath[0].device, beneath[1])
+
+
+def _prune(directory: Path) -> None:
+    """Remove the empty directories of a tree. Directories with files, and mount points, stay."""
+    if directory.is_dir() and not directory.is_symlink() and not mountinfo.read().at(str(directory)):
+        for entry in _inside(directory):
+            _prune(entry)
+        with suppress(OSError):
+            directory.rmdir()
+
+
+def _remove_context(name: str) -> None:
+    known = contexts.load()
+    known.named.pop(name, None)
+    known.current = known.current if known.current in known.named else ""
+    if known.named:
+        contexts.save(known)
+        return
+    file = contexts.path()
+    file.unlink(missing_ok=True)
+    with suppress(OSError):  # The directory stays if it has other files.
+        file.parent.rmdir()
+
+
+def _fstab_has_volumes() -> bool:
+    fstab = Path("/etc/fstab")
+    lines = fstab.read_text(errors="replace").splitlines() if fstab.exists() else []
+    return any(line.split()[2:3] == ["volstore"] for line in lines if not line.lstrip().startswith("#"))

@@ -1,0 +1,424 @@
+"""The steps of `volstore setup server`: found or join a cluster, write keys and settings, and start the server.
+
+The settings file is written after all that it refers to. So if the file exists, a repeated command knows that only the
+start is left, and never makes a second identity for the same machine.
+"""
+
+from __future__ import annotations
+
+import datetime
+import os
+import re
+import shlex
+import socket
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NoReturn
+
+from volstore.backup.destinations import S3
+from volstore.cli.common.output import Failed, complain, echo, failing
+from volstore.client import ClientError, Connection, HttpError, SyncClient, segment
+from volstore.common.join_token import TTLS, JoinToken
+from volstore.common.private_files import replace_private
+from volstore.common.quorum import majority
+from volstore.common.text import host_and_port, join_address
+from volstore.formats.toml import toml, toml_line
+from volstore.http.auth.caller import hash_secret
+from volstore.server.config.config import AgentConfig, ConfigError, load
+from volstore.server.config.safeguards import why_not_join
+from volstore.server.config.settings import is_loopback
+from volstore.setup.handover import BACKUP_KEYS, DATA_KEYS, REVOKED, take_over
+from volstore.setup.joining import check_cluster, context_file, join, keep_context, urls
+from volstore.setup.machine import (
+    Machine,
+    address_towards,
+    own_address,
+    secret_in,
+    show_plan,
+    write,
+    write_key,
+    write_once,
+)
+from volstore.setup.services import Service, services_of, wait_for
+from volstore.tls import certificates
+from volstore.tls.authority import Authority
+from volstore.tls.certificates import Role, pem_of, read_certificates, read_key
+
+PORT = 4646
+_HEADING = "A server of volstore; `volstore agent --help` lists all settings."
+_DIAGNOSIS_SECONDS = 3.0
+"""While this server isn't ready, setup asks the other servers for the reason at this interval."""
+_BOOTSTRAP_HASH = re.compile(rb"^acl_bootstrap_hash = .*$", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class Wishes:
+    """The options of `volstore setup server`. An option that wasn't given is None."""
+
+    token: JoinToken | None
+    name: str | None
+    host: str | None
+    port: int | None
+    ca_cert: Path | None
+
+
+class ServerSetup:
+    """Sets up the server on a machine. The methods raise Failed."""
+
+    def __init__(self, machine: Machine, wishes: Wishes, name: str) -> None:
+        self._machine, self._wishes, self._name = machine, wishes, name
+        self._services = services_of(machine)
+        self._settings, self._secret = machine.etc / "volstore.toml", machine.etc / "admin-token"
+        self._variables = machine.etc / "join.env"
+        self._data, self._tls = machine.lib / "data", machine.lib / "tls"
+        self._certificate, self._key = self._tls / "server.pem", self._tls / "server-key.pem"
+        self._ca_key = self._tls / "ca-key.pem"
+        self._service = Service("volstore", ("agent", "--config", str(self._settings)), self._variables)
+
+    def plan(self) -> None:
+        self._check()
+        token = self._wishes.token
+        if not self._settings.exists():
+            cluster = "a new cluster" if token is None else f"the cluster at {', '.join(token.servers)}"
+            echo(f"Would make this machine the server {self._name} of {cluster}, at {self._address()}")
+            if token is not None:
+                echo("Would take over the cluster's settings for encryption, backups, audit, revocation and limits")
+        elif self._new_host(self._config()):
+            echo(f"Would change the address in {self._settings} to {self._wishes.host}, and restart the server")
+        ca_key = [] if self._wishes.ca_cert else [self._ca_key]
+        show_plan([self._secret, self._key, *ca_key, self._machine.ca, self._certificate, self._settings])
+        echo(f"Would keep a context in {context_file(self._machine)}")
+        self._services.plan([self._service])
+
+    def run(self) -> None:
+        self._services.check(self._service)
+        with self._machine.changing():
+            self._check()
+            if not self._settings.exists():
+                self._configure()
+            is_moving = self._correct_address()
+            self._services.install()
+            own = (self._tls, self._key, self._certificate, self._ca_key, self._settings, self._machine.ca)
+            taken_over = [self._machine.etc / name for name in (DATA_KEYS, BACKUP_KEYS, REVOKED)]
+            self._services.hand_over([self._machine.etc, *own, *taken_over])
+            config, secret = self._config(), secret_in(self._secret)
+            url = f"https://{config.http_advertise}"
+            client = SyncClient(Connection(url, secret, cacert=str(self._machine.ca)))
+            if config.join and not self._has_data():
+                self._prepare_first_start(config, secret)
+            self._start(config, client, again=is_moving)
+            if config.acl_bootstrap_hash:
+                self._bootstrap(config, client)
+            _name_first_token(client, config.name)
+            keep_context(self._machine, "server", [url, *urls(config.join)], secret)
+        echo(f"{config.name} is a server of the cluster, at {url}")
+        if is_moving:
+            echo("A node that knows no other server needs `volstore setup node --join TOKEN` again, with a new token")
+        if self._wishes.token is None:
+            _invite(client)
+
+    def _check(self) -> None:
+        wishes, etc = self._wishes, self._machine.etc
+        try:
+            check_cluster(self._machine, wishes.token)
+            if self._settings.exists():
+                self._check_present(self._config())
+            elif self._has_data():
+                raise Failed(f"Error: {self._data} holds the data of an earlier server: move it away first")
+            elif wishes.token is None and (self._variables.exists() or self._trusts_another()):
+                raise Failed(f"Error: {etc} belongs to a cluster already: to make this a server of it, give --join")
+        except certificates.CertificateError as error:
+            raise Failed(f"Error: {error}") from None
+        except OSError as error:
+            raise Failed(f"Error: {error.filename}: {error.strerror}") from None
+
+    def _has_data(self) -> bool:
+        return self._data.is_dir() and any(self._data.iterdir())
+
+    def _trusts_another(self) -> bool:
+        """Tell whether the machine already has another authority than the one that a new cluster would get here."""
+        ca, given = self._machine.ca, self._wishes.ca_cert
+        if given is not None:
+            return self._ca_key.exists() or (ca.exists() and read_certificates(ca) != read_certificates(given))
+        return ca.exists() and not self._ca_key.exists()
+
+    def _check_present(self, config: AgentConfig) -> None:
+        if not self._secret.exists():
+            raise Failed(f"Error: this machine has a server, and no {self._secret}: {self._settings} is left as it is")
+        _, port = host_and_port(config.http_advertise)
+        for option, wish, present in (
+            ("--name", self._wishes.name, config.name),
+            ("--port", self._wishes.port, port),
+        ):
+            if wish not in (None, present):
+                raise Failed(f"Error: this machine has a server already, whose {option} is {present}")
+
+    def _config(self) -> AgentConfig:
+        try:
+            return load({}, {}, hostname=socket.gethostname(), config_file=str(self._settings))[0]
+        except ConfigError as error:
+            raise Failed(f"Error: {error}") from None
+
+    def _address(self) -> str:
+        token, host = self._wishes.token, self._wishes.host
+        if host is None and token is not None:
+            host = address_towards(token.servers)
+        elif host is None:
+            host = own_address() if self._machine.directory is None else "127.0.0.1"
+        return join_address(host, self._wishes.port or PORT)
+
+    def _configure(self) -> None:
+        host, port = host_and_port(self._address())
+        listening = _listening(host)
+        for number in (port, port + 1):
+            _check_free(listening, number)
+        secret = secret_in(self._secret)
+        write_key(self._key)
+        token = self._wishes.token
+        cluster = self._found(secret) if token is None else self._join(token, secret)
+        self._certify(host, str(cluster["region"]))
+        settings = {
+            "name": self._name,
+            "data_dir": self._data,
+            "http_addr": join_address(listening, port),
+            "raft_addr": join_address(listening, port + 1),
+            "raft_advertise": join_address(host, port + 1),
+            **cluster,
+            "acl_enabled": True,
+            "tls_http": True,
+            "tls_ca_file": self._machine.ca,
+            "tls_cert_file": self._certificate,
+            "tls_key_file": self._key,
+            **({"tls_ca_key_file": self._ca_key} if self._ca_key.exists() else {}),
+        }
+        write(self._settings, toml(_HEADING, settings))
+
+    def _found(self, secret: str) -> dict[str, object]:
+        """Create the authority of a new cluster, or copy the one of --ca-cert. Returns the settings that are specific
+        to this cluster."""
+        if (given := self._wishes.ca_cert) is not None:
+            write_once(self._machine.ca, lambda: b"".join(map(pem_of, read_certificates(given))))
+        else:
+            write_key(self._ca_key)
+            key = read_key(self._ca_key)
+            write_once(self._machine.ca, lambda: pem_of(certificates.new_authority(key, now=_now())))
+        return {"region": "global", "acl_bootstrap_hash": hash_secret(secret).hex()}
+
+    def _join(self, token: JoinToken, secret: str) -> dict[str, object]:
+        """Join a running cluster, and store the authority and keys that it sends. Returns the settings that are
+        specific to this cluster."""
+        authorities, answer = join(token, {"Name": self._name, "SecretID": secret})
+        self._write_variables(secret)
+        write_once(self._machine.ca, lambda: authorities)
+        if answer["AuthorityKey"]:
+            write_once(self._ca_key, answer["AuthorityKey"].encode)
+        # A server before 0.3.0 doesn't send its safeguards. `_prepare_first_start` then tells the user what to set.
+        rules = take_over(self._machine, answer["Handover"]) if "Handover" in answer else {}
+        return {"region": answer["Region"], "join": answer["Servers"], **rules}
+
+    def _new_host(self, config: AgentConfig) -> str:
+        """Return --host if it differs from the server's present address, and "" otherwise."""
+        wish = self._wishes.host
+        return "" if wish is None or wish == host_and_port(config.http_advertise)[0] else wish
+
+    def _correct_address(self) -> bool:
+        """Write a changed --host into the settings, and return whether there was a change. The leader notes the new
+        address when the server connects from it."""
+        config = self._config()
+        self._name = config.name
+        if not (host := self._new_host(config)):
+            return False
+        _check_own(host)
+        if not self._ca_key.exists() and host not in certificates.hosts_of(read_certificates(self._certificate)[0]):
+            self._ask_for_signature(host, config.region)
+        port, raft_port = host_and_port(config.http_advertise)[1], host_and_port(config.raft_advertise)[1]
+        self._check_others_can_follow(config, join_address(host, raft_port))
+        changes: dict[str, object] = {
+            "http_addr": join_address(_listening(host), port),
+            "http_advertise": join_address(host, port),
+            "raft_addr": join_address(_listening(host), raft_port),
+            "raft_advertise": join_address(host, raft_port),
+        }
+        if config.join == (config.http_advertise,):
+            changes["join"] = [join_address(host, port)]
+        self._change_settings(changes)
+        echo(f"Changed the address in {self._settings} to {host}")
+        return True
+
+    def _check_others_can_follow(self, config: AgentConfig, new_address: str) -> None:
+        """Refuse a new address if the other servers alone have no majority.
+
+        Only a leader can note the new address, and until then this server can't vote, so the cluster would stop for
+        good. If the cluster doesn't answer, this only warns, because the wrong address may be the very cause.
+        """
+        servers = ",".join(urls(dict.fromkeys([config.http_advertise, *config.join])))
+        client = SyncClient(Connection(servers, secret_in(self._secret), cacert=str(self._machine.ca)))
+        try:
+            members = client.get("/v1/operator/raft/configuration")["Servers"]
+            answering = {server["Name"] for server in client.get("/v1/operator/health")["Nodes"] if server["Node"]}
+        except ClientError as error:
+            complain(f"Warning: the other servers must be a majority to note the new address, and can't say: {error}")
+            return
+        voters = {member["Name"]: member["Address"] for member in members if member["Voter"]}
+        others = voters.keys() - {config.name}
+        is_known_there = voters.get(config.name, new_address) == new_address
+        if others and not is_known_there and len(others & answering) < majority(len(voters)):
+            raise Failed(
+                f"Error: without {config.name} the servers have no majority, so they couldn't note its new address, "
+                "and the cluster would stop. Start or add another server first. Nothing was changed"
+            )
+
+    def _change_settings(self, changes: Mapping[str, object]) -> None:
+        """Replace the lines of these settings, if the file has them. Comments and all other lines stay."""
+        lines = self._settings.read_text().splitlines(keepends=True)
+        names = [line.partition("=")[0].strip() for line in lines]
+        text = "".join(
+            f"{toml_line(name, changes[name])}\n" if name in changes else line
+            for name, line in zip(names, lines, strict=True)
+        )
+        replace_private(self._settings, text.encode(), like=self._settings.stat())
+
+    def _prepare_first_start(self, config: AgentConfig, secret: str) -> None:
+        """Stop before the server copies any data, if it would lack a safeguard that a member has, such as
+        encryption."""
+        with failing("comparing this server's settings with the cluster's"):
+            health = self._others(config, secret).get("/v1/operator/health")
+        if why_not := why_not_join(config, os.environ, health, of_any_member=True):
+            raise Failed(f"Error: {why_not}. Change {self._settings}, and repeat this command")
+        if config.backup_to is not None and not config.backup_to.startswith(S3):
+            self._services.let_server_write(Path(config.backup_to))
+
+    def _others(self, config: AgentConfig, secret: str) -> SyncClient:
+        return SyncClient(Connection(",".join(urls(config.join)), secret, cacert=str(self._machine.ca)))
+
+    def _write_variables(self, secret: str) -> None:
+        write_once(self._variables, f"VOLSTORE_TOKEN={secret}\n".encode)
+
+    def _certify(self, host: str, region: str) -> None:
+        key = read_key(self._key)
+        if self._ca_key.exists():
+            lifetime = certificates.lifetime(certificates.CERTIFICATE_DAYS)
+            authority = Authority(self._machine.ca, self._ca_key, region, lifetime)
+            write(self._certificate, authority.sign(key.public_key(), Role.SERVER, self._name, [host], _now()))
+        elif not self._certificate.exists():
+            self._ask_for_signature(host, region)
+        elif certificates.read_public_key(self._certificate) != key.public_key():
+            raise Failed(f"Error: {self._certificate} is not for this machine's key, {self._key}")
+
+    def _ask_for_signature(self, host: str, region: str) -> NoReturn:
+        public = self._tls / "server-public.pem"
+        write_once(public, lambda: certificates.public_pem(read_key(self._key)))
+        flags = shlex.join(["--name", self._name, "--host", host, "--region", region, "--public-key", public.name])
+        echo(
+            f"The authority's key is kept offline. Copy {public} to it, and there run:\n"
+            f"  volstore tls cert create --server {flags}\n"
+            f"Copy the new server-{self._name}.pem to {self._certificate}, and repeat this command."
+        )
+        lack = (
+            f"{self._certificate} is not for {host}"
+            if self._certificate.exists()
+            else f"there is no {self._certificate}"
+        )
+        raise Failed(f"Error: {lack} yet")
+
+    def _start(self, config: AgentConfig, client: SyncClient, *, again: bool) -> None:
+        diagnosis, diagnosed_at = "", time.monotonic()
+
+        def why_not() -> str:
+            nonlocal diagnosis, diagnosed_at
+            try:
+                client.transfer("GET", "/v1/agent/health/ready")
+            except ClientError as error:
+                if set(config.join) - {config.http_advertise} and time.monotonic() > diagnosed_at + _DIAGNOSIS_SECONDS:
+                    diagnosis = _problems_about(self._others(config, client.connection.token), config)
+                    diagnosed_at = time.monotonic()
+                return diagnosis or str(error)
+            return ""
+
+        if config.join and (again or why_not()):
+            self._write_variables(client.connection.token)
+        self._services.start(self._service, again=again)
+        wait_for(self._services, self._service, why_not)
+        if again:
+            wait_for(self._services, self._service, lambda: _why_not_moved(client, config))
+        self._variables.unlink(missing_ok=True)
+
+    def _bootstrap(self, config: AgentConfig, client: SyncClient) -> None:
+        with failing("making the first token"):
+            try:
+                client.get("/v1/acl/token/self")
+            except HttpError as error:
+                if error.status != 403:
+                    raise
+                client.put("/v1/acl/bootstrap", {"BootstrapSecret": client.connection.token})
+        # The setting `join` replaces the hash of the first token. Without `join`, a server that has lost its data would
+        # found a second, empty cluster with the same certificates.
+        line = toml_line("join", [config.http_advertise]).encode()
+        text = _BOOTSTRAP_HASH.sub(lambda _: line, self._settings.read_bytes())
+        replace_private(self._settings, text, like=self._settings.stat())
+
+
+def _name_first_token(client: SyncClient, name: str) -> None:
+    """Rename the cluster's first token to "server NAME". Joined servers' tokens are named so, and `volstore server
+    remove` finds a server's token by that name."""
+    with failing("naming this server's token"):
+        token = client.get("/v1/acl/token/self")
+        if token["Name"] == "Bootstrap Token":
+            client.put(f"/v1/acl/token/{segment(token['AccessorID'])}", token | {"Name": f"server {name}"})
+
+
+def _problems_about(others: SyncClient, config: AgentConfig) -> str:
+    """Ask the other servers why this server doesn't become ready. If its port is closed, only they can see that."""
+    try:
+        problems = others.get("/v1/operator/health")["Problems"]
+    except ClientError as error:
+        return f"the other servers can't be asked: {error}"
+    name = re.compile(rf"(?<![\w.-]){re.escape(config.name)}(?![\w.-])")
+    found = "; ".join(problem for problem in problems if name.search(problem))
+    ports = f"The servers must reach each other's ports, here {config.raft_advertise} and {config.http_advertise}"
+    return f"{found}. {ports}" if found else ""
+
+
+def _why_not_moved(client: SyncClient, config: AgentConfig) -> str:
+    try:
+        members = client.get("/v1/operator/raft/configuration")["Servers"]
+    except ClientError as error:
+        return str(error)
+    address = next((member["Address"] for member in members if member["Name"] == config.name), "")
+    return "" if address == config.raft_advertise else f"the cluster still has the address {address} for {config.name}"
+
+
+def _listening(host: str) -> str:
+    return host if is_loopback(host) else "::" if ":" in host else "0.0.0.0"
+
+
+def _check_own(host: str) -> None:
+    """Warn if the host is no address of this machine. That is no error, because behind NAT the right address belongs to
+    the router."""
+    try:
+        socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+    except OSError:
+        complain(f"Warning: {host} is no address of this machine. If it is mistyped, repeat this with the right one")
+
+
+def _invite(client: SyncClient) -> None:
+    for role, where, more in (("server", "each further server", ""), ("node", "each node", " --nfs HOST:/PATH")):
+        with failing("making a join token"):
+            token = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
+        echo(f"\nOn {where}, within {TTLS[role]}:\n  volstore setup {role} --join {token}{more}")
+    echo("\nFor other storage than NFS, such as --lvm VG or --plugin dir: volstore setup node --help")
+    echo("For new tokens: volstore setup token create --help")
+
+
+def _check_free(host: str, port: int) -> None:
+    try:
+        socket.create_server((host, port), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+    except OSError as error:
+        reason = (error.strerror or str(error)).partition(" (while")[0]
+        raise Failed(f"Error: can't listen on {join_address(host, port)}: {reason}; choose another --port") from None
+
+
+def _now() -> datetime.datetime:
+    return datetime.datetime.now(datetime.UTC)

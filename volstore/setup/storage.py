@@ -1,0 +1,96 @@
+"""What the storage options of `volstore setup node` have in common.
+
+Each of them runs one of volstore's own plugins on the node, and gives the cluster a class for that plugin.
+"""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Protocol
+
+from volstore.cli.common.output import Failed, complain, echo
+from volstore.client import ClientError, HttpError, SyncClient, segment
+from volstore.common import refusals
+from volstore.setup.services import Service
+
+_REPORT_SECONDS = 60.0
+"""How long the servers may take to hear of a plugin that is healthy on its node."""
+
+
+class Storage(Protocol):
+    """`provider` is the name that the plugin gives itself. The methods raise Failed and OSError."""
+
+    plugin_id: str
+    provider: str
+    socket: str
+    service: Service
+
+    def check(self) -> None:
+        """Refuse storage that can't work, before anything is written."""
+
+    def files(self) -> Sequence[Path]:
+        """The files that `prepare` writes on this machine."""
+
+    def prepare(self, topologies: Mapping[str, Mapping[str, str]]) -> bool:
+        """Write what the service needs. `topologies` has the segments that the plugin reports on each node that runs it
+        already, by the node's ID. Returns whether a service that runs must be started again."""
+
+
+def topologies_of(node: SyncClient, storage: Storage) -> dict[str, dict[str, str]]:
+    """Raises Failed if the cluster has another driver under the plugin's ID: it would get this plugin's calls."""
+    try:
+        plugin = node.get(f"/v1/plugin/csi/{segment(storage.plugin_id)}")
+    except ClientError as error:
+        if isinstance(error, HttpError) and error.status == 404:
+            return {}
+        raise Failed(f"Error asking for the plugin {storage.plugin_id}: {error}") from None
+    if plugin["Provider"] not in ("", storage.provider):
+        raise Failed(
+            f"Error: the cluster's plugin {storage.plugin_id} is the driver {plugin['Provider']}: give this storage "
+            "another ID, as in ID=STORAGE"
+        )
+    reported = {id: instance.get("NodeInfo") or {} for id, instance in (plugin["Nodes"] or {}).items()}
+    return {id: (info.get("AccessibleTopology") or {}).get("Segments") or {} for id, info in reported.items()}
+
+
+def give_class(node: SyncClient, maker: SyncClient | None, plugin_id: str) -> None:
+    """`node` has the node's own token, which may make no class. `maker` has a token that may. Raises Failed."""
+    try:
+        classes = {row["Name"]: row["PluginID"] for row in node.get("/v1/classes")}
+    except ClientError as error:
+        raise Failed(f"Error listing the classes: {error}") from None
+    if name := next((name for name, its_plugin in classes.items() if its_plugin == plugin_id), ""):
+        echo(f"Class {name} makes its volumes")
+    elif why := _ask_for_class(maker, plugin_id) if maker is not None else "this command has no join token":
+        request = shlex.quote(f"/v1/join/class/{plugin_id}")
+        complain(
+            f"Warning: plugin {plugin_id} has no class yet, as {why}. Repeat this command with a new --join token, or "
+            f"run this on a server: volstore operator api -X PUT {request}"
+        )
+    else:
+        echo(f"Class {plugin_id} makes its volumes")
+        if len(classes) == 1 and "default" not in classes:
+            complain(f"Warning: {next(iter(classes))} was the only class: a container's new volume must name one now")
+
+
+def _ask_for_class(maker: SyncClient, plugin_id: str) -> str:
+    """Returns why there is no class; "" if there is one now."""
+    end = time.monotonic() + _REPORT_SECONDS
+    while True:
+        try:
+            maker.put(f"/v1/join/class/{segment(plugin_id)}", None)
+        except HttpError as error:
+            if error.reason != refusals.NO_PLUGIN or time.monotonic() > end:
+                return (
+                    "the join token has expired, or lacks the right"
+                    if error.status == 403
+                    else f"the server says: {error.text}"
+                )
+        except ClientError as error:
+            return f"no server answers: {error}"
+        else:
+            return ""
+        time.sleep(0.5)
