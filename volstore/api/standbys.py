@@ -25,6 +25,7 @@ from volstore.core.standbys.rows import CALLED, HOLDING, STANDBY, Service, Stand
 from volstore.core.standbys.services import ReportService, pause_left, recent_failures
 from volstore.core.standbys.sickness import relief
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import RowChanged
 from volstore.core.wording import node_name
@@ -149,7 +150,7 @@ def _list(call: Call) -> Query:
 
 def service_work(state: State, row: Standby) -> ServiceWorkView | None:
     """Collect what the node agent of a standby must know about the standby's service."""
-    if state.level < 10:
+    if not state.has(levels.SERVICES):
         return None
     key = row.namespace, row.volume_id
     # A queue that was made before level 10 has no row in the table of services.

@@ -21,6 +21,7 @@ from volstore.core.facts.rows import facts_id
 from volstore.core.nodes.plugins import release_plugin
 from volstore.core.schedules.rows import VolumeSchedule
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 
 
@@ -203,7 +204,7 @@ def remove_volume(state: State, volume: Volume) -> None:
 def namespace_obstacle(state: State, name: str) -> str:
     """Return what keeps the namespace from being deleted, or "" if nothing does."""
     for entry in TABLES:
-        is_checked = state.level >= 10 or entry.table in _CHECKED_BEFORE_LEVEL_10
+        is_checked = state.has(levels.NAMESPACE_OBSTACLES) or entry.table in _CHECKED_BEFORE_LEVEL_10
         if isinstance(entry, OfNamespace) and is_checked and (obstacle := entry.obstacle(state, name)):
             return obstacle
     return ""

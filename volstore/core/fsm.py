@@ -16,12 +16,12 @@ from volstore.core.codec import Stamped
 from volstore.core.commands import DECLARATIONS, level_of, may
 from volstore.core.events import Event
 from volstore.core.kept import bin, keeping, older_disks
-from volstore.core.lifecycle import lives
 from volstore.core.nodes.commands import end_drains
 from volstore.core.rules import Refusal, Result
 from volstore.core.schedules import running as schedules
 from volstore.core.standbys import queue
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import CAPACITY, Idempotency, Outcome, encode_outcome
 from volstore.core.store.snapshot import Captured
@@ -79,8 +79,8 @@ def apply(state: State, stamped: Stamped) -> Outcome:
     command, declared = stamped.command, DECLARATIONS[type(stamped.command)]
     state.advance(stamped.time if type(command) is not AdvanceTime else 0)
     if state.level < LEVEL and (level := level_of(command)) > state.level:
-        was_in_force, state.level = lives.in_force(state), level
-        if lives.in_force(state) and not was_in_force:
+        kept_volumes_before, state.level = state.has(levels.KEPT_VOLUMES), level
+        if state.has(levels.KEPT_VOLUMES) and not kept_volumes_before:
             older_disks.follow_upgrade(state)
     state.recorder.begin(stamped.caller, declared.cause)
     state.outcomes.forget_expired(state.log_time)

@@ -156,6 +156,10 @@ class State:
 
     # Reads.
 
+    def has(self, rule: int) -> bool:
+        """Whether the cluster has reached the feature level of a rule that store/levels.py names."""
+        return self.level >= rule
+
     def namespace(self, name: str) -> Namespace | None:
         return self.namespace_rows.get(name)
 

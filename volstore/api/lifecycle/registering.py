@@ -26,6 +26,7 @@ from volstore.core.lifecycle.rows import VALIDATE, Question
 from volstore.core.nodes import executors as able
 from volstore.core.rules import Refusal, operations_in, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import RegisterVolumes, Registration, rewriting_refusal, stated_capacity
 from volstore.core.volumes.rows import REDACTED, Key, Volume
@@ -35,7 +36,6 @@ Warnings = list[tuple[str, str]]
 """Each warning is a pair of a volume's ID and a text."""
 
 STRICT = Parameter("strict", "Wait for the plugin, and refuse what it objects to, instead of warning.", BOOLEAN)
-_LEVEL = 9
 _QUESTION_SECONDS, _ALL_SECONDS = 1.0, 3.5
 """A register that isn't strict waits `_QUESTION_SECONDS` for each kind of answer, and `_ALL_SECONDS` for its
 expansions, counted from the start of the request."""
@@ -44,7 +44,7 @@ _NODE_SECONDS = 30.0
 
 
 def asks_plugins(state: State, command: Registration) -> bool:
-    if not state.attachments.used or state.level < _LEVEL:
+    if not state.attachments.used or not state.has(levels.QUESTIONS):
         return False
     return any(placement.is_served(state, plugin_id) for plugin_id in {given.plugin_id for given in command.volumes})
 

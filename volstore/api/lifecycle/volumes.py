@@ -33,6 +33,7 @@ from volstore.core.lifecycle.lives import may_write
 from volstore.core.lifecycle.rows import CREATE, LEAKED
 from volstore.core.rules import operations_in
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import rewriting_refusal
 from volstore.core.volumes.rows import Key, Volume
@@ -186,7 +187,7 @@ async def _before_growth(call: Call, volume: Volume, low: int) -> None:
     """Ask the driver where the disk lies and how large it is, before an expansion. Below level 10, this also raises
     ApiError if the disk might shrink. From level 10 on, the state machine checks that itself."""
     state = call.service.registry.state
-    if not lives.in_force(state) and (refusal := sizes.shrink_refusal(state, volume, low)):
+    if not state.has(levels.KNOWN_SIZES) and (refusal := sizes.shrink_refusal(state, volume, low)):
         raise ApiError(*refusal)
     await learning.learn_homes(call, [volume])
     await learning.learn_capacities(call, [volume])
@@ -277,7 +278,7 @@ async def _completed(call: Call, command: DeleteVolume) -> DeleteVolume:
     if volume is not None and snapshots_survive(state, volume):
         command = replace(command, despite_snapshots=True)
     # While some server is at level 9, the older delete command is proposed. It ignores snapshots, so check them here.
-    is_unchecked = volume is not None and not command.despite_snapshots and not lives.in_force(state)
+    is_unchecked = volume is not None and not command.despite_snapshots and not state.has(levels.GUARDED_DELETES)
     if volume is not None and is_unchecked and (refusal := bin.snapshots_refusal(state, volume)):
         raise ApiError(*refusal)
     return await learning.located(call, command)

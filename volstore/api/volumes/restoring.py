@@ -24,11 +24,11 @@ from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
 from volstore.core.kept.commands import RestoreVolume, meant_by
 from volstore.core.kept.rows import KeptVolume
-from volstore.core.lifecycle import lives
 from volstore.core.rules import Refusal
 from volstore.core.schedules.commands import SetSchedule
 from volstore.core.schedules.giving import schedule_of_words
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.commands import (
@@ -144,7 +144,7 @@ async def _from_the_log(
     failover = facts.pop(FAILOVER.name, "")
     register = replace(_registering(row), failover={key: failover} if failover else {})
     await _ask_for_the_disk(call, register)
-    is_one_step = bool(facts) and lives.in_force(state)
+    is_one_step = bool(facts) and state.has(levels.FACTS)
     try:
         done = await commit(further(call), RegisterWithFacts(register, {key: facts}) if is_one_step else register)
     except Refused as refused:

@@ -17,12 +17,10 @@ from volstore.core.claims.rules import other_node_refusal, writers_refusal
 from volstore.core.rules import Refusal
 from volstore.core.standbys import one_writer
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Volume
 
 _ONE_WRITER = "multi-node-single-writer"
-_FENCED = 7
-"""The feature level from which a fence also frees unlisted volumes. Below it, the refusal doesn't advise a fence: its
-text may be stored, and so must not change."""
 
 
 def check_disk(state: State, volume: Volume, allocation: Allocation, mode: int) -> Refusal | None:
@@ -92,7 +90,11 @@ def _unlisted_refusal(state: State, volume: Volume, allocation: Allocation, mode
     attachments = state.attachments
     for id in attachments.unlisted_on(volume.plugin_id, volume.external_id):
         if id != allocation.node_id:
-            fence = f", or, if that host is off for good: volstore node fence {id}" if state.level >= _FENCED else ""
+            fence = (
+                f", or, if that host is off for good: volstore node fence {id}"
+                if state.has(levels.FENCES_FREE_UNLISTED)
+                else ""
+            )
             return Refusal(
                 409,
                 f"volume max claim reached: node {id} has it, though the registry doesn't list that: run volstore node "

@@ -18,13 +18,13 @@ from volstore.core.claims.holders import claims_of, holders
 from volstore.core.claims.rows import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.history.changes import ALLOCATION_ENDED, REQUEST
-from volstore.core.history.recorder import USERS_LEVEL
 from volstore.core.host_volumes import commands as host_volumes
 from volstore.core.host_volumes.tables import volume_ids
 from volstore.core.nodes.plugins import put_plugin
 from volstore.core.quota import LEAST_REWRITTEN, LOOKED_AT, SMALL_STUB_BYTES, namespace_full, volume_cost
 from volstore.core.rules import Refusal, Result, id_refusal, partly, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.tables import AT_MOST_LATER
 from volstore.core.volumes.rows import Key
 
@@ -161,7 +161,7 @@ def put_allocations(state: State, allocations: Iterable[Allocation]) -> None:
     with_new_users = []
     for allocation in allocations:
         old = state.allocation(allocation.id)
-        if old is not None and state.level >= USERS_LEVEL and _has_new_users(old, allocation):
+        if old is not None and state.has(levels.USERS_IN_HISTORY) and _has_new_users(old, allocation):
             with_new_users.append(allocation.id)
         state.put_allocation(
             replace(

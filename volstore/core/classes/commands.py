@@ -14,6 +14,7 @@ from volstore.core.history.changes import REQUEST
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import REDACTED, Capability
 
 MOST_CLASSES = 256
@@ -42,7 +43,9 @@ class PutGuardedClass(Command, frozen=True, tag="put-class-v2"):
 
 def _has_secrets(state: State, row: VolumeClass) -> bool:
     """Whether the class has secrets. From level 10 on, a mount flag such as `password=…` counts as a secret too."""
-    flags = row.mount_options.mount_flags if row.mount_options is not None and state.level >= 10 else ()
+    flags = (
+        row.mount_options.mount_flags if row.mount_options is not None and state.has(levels.SECRET_MOUNT_FLAGS) else ()
+    )
     return bool(row.secrets) or any(map(may_be_secret, flags))
 
 

@@ -12,12 +12,13 @@ from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.acl.rights import Acl
 from volstore.core.classes.rows import VolumeClass, guarded
 from volstore.core.facts.rows import facts_id
-from volstore.core.lifecycle import lives, sizes
+from volstore.core.lifecycle import sizes
 from volstore.core.lifecycle.lives import owner_allows
 from volstore.core.lifecycle.rows import Root
 from volstore.core.lifecycle.sizes import exactly
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import MountOptions, Volume
 
 SUBDIRECTORY = "data"
@@ -120,7 +121,7 @@ def filled(state: State, given: Volume, class_name: str) -> tuple[Volume, Root |
         return Refusal(
             400, f"validation: the requested capacity is {exactly(low)}, and its source has {exactly(usual)}"
         )
-    if not low and lives.in_force(state):
+    if not low and state.has(levels.KNOWN_SIZES):
         low = _size_unasked(state, volume_class, given, usual)
     low = low or usual or min(volume_class.default_size, high or volume_class.default_size)
     if refusal := size_refusal(volume_class, max(low, high)):
@@ -174,9 +175,11 @@ def _source_size(state: State, volume_class: VolumeClass, given: Volume) -> int 
     refused, because the caller's rights to it can't be checked."""
     if given.snapshot_id:
         if (snapshot := state.lifecycle.snapshot(volume_class.plugin_id, given.snapshot_id)) is not None:
-            return max(snapshot.size, sizes.of_source(state, snapshot)) if lives.in_force(state) else snapshot.size
+            return (
+                max(snapshot.size, sizes.of_source(state, snapshot)) if state.has(levels.KNOWN_SIZES) else snapshot.size
+            )
     elif (source := state.first_on_disk(volume_class.plugin_id, given.clone_id)) is not None:
-        return sizes.for_a_copy_of(state, source) if lives.in_force(state) else source.capacity
+        return sizes.for_a_copy_of(state, source) if state.has(levels.KNOWN_SIZES) else source.capacity
     kind = "snapshot" if given.snapshot_id else "volume with the external ID"
     named = quoted(given.snapshot_id or given.clone_id)
     return Refusal(
@@ -191,7 +194,7 @@ def follow_root(state: State, old: VolumeClass, new: VolumeClass) -> None:
     a mistyped owner, and changes no volume that has been used.
     """
     changed = [name for name in ("owner", "group", "mode") if getattr(old, name) != getattr(new, name)]
-    for disk in state.lifecycle.disks_of_class(new.name) if changed and lives.in_force(state) else ():
+    for disk in state.lifecycle.disks_of_class(new.name) if changed and state.has(levels.FACTS) else ():
         if disk.root is not None and disk.plugin_id == new.plugin_id:
             taken = {name: getattr(new, name) for name in changed if getattr(disk.root, name) == getattr(old, name)}
             state.lifecycle.put_disk(replace(disk, root=replace(disk.root, **taken)))

@@ -19,14 +19,13 @@ from volstore.core.lifecycle.rows import DELETE, full_operation
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, Result, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Key, Volume
 
-_FIRST_LEVEL = 10
-
 
 def _level_of_facts(names: Iterable[str]) -> int:
-    return max((BY_NAME[name].level for name in names if name in BY_NAME), default=_FIRST_LEVEL)
+    return max((BY_NAME[name].level for name in names if name in BY_NAME), default=levels.FACTS)
 
 
 class SetFacts(Command, frozen=True, tag="set-facts"):

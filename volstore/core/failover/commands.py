@@ -14,10 +14,11 @@ from volstore.core.commands import Command, Declaration, in_namespace, managemen
 from volstore.core.failover import fencing
 from volstore.core.failover.hosts import remember_if_wrong
 from volstore.core.failover.rows import FAILED, OFF, ON, RESULTS, DeviceCheck, FailoverPause, FenceDevice
-from volstore.core.failover.rules import FENCES_IN_GROUPS, can_execute, set_failover
+from volstore.core.failover.rules import can_execute, set_failover
 from volstore.core.history.changes import POWERED_OFF, REQUEST
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
+from volstore.core.store import levels
 
 # Fence devices. The command that sets one is in device_commands.py.
 
@@ -126,7 +127,7 @@ def _take_check(state: State, command: ReportCheck) -> Refusal | None:
     still_off = command.again and command.result == last.result == OFF and last.node_index == node.modify_index
     # A node may be "ready" only because no leader has missed it yet. So from level 10 on it is the leader that finds a
     # device untrustworthy, by the heartbeats that it hears (DistrustDevice).
-    caught = still_off and node.status == "ready" and state.level < FENCES_IN_GROUPS
+    caught = still_off and node.status == "ready" and not state.has(levels.FENCES_IN_GROUPS)
     check = DeviceCheck(
         node_id=command.checker,
         result=command.result,

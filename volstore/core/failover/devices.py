@@ -16,10 +16,11 @@ from volstore.common.fence_devices import (
 )
 from volstore.common.text import command_line
 from volstore.core.failover.rows import FAILED, OFF, FenceDevice, GroupedDevice, Groups, Switch
-from volstore.core.failover.rules import FENCES_IN_GROUPS, can_execute
+from volstore.core.failover.rules import can_execute
 from volstore.core.nodes.rows import reported
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.wording import node_name
 
 MOST_GROUPS, MOST_IN_GROUP = 4, 4
@@ -128,7 +129,7 @@ def device_problem(state: State, device: FenceDevice) -> str:
         return f"the host still runs in the boot that {fence_id} should have ended: check its volumes' data"
     if why := unusable(state, device):
         return why
-    if state.level < FENCES_IN_GROUPS and node.status == "ready" and says_off(state, device):
+    if not state.has(levels.FENCES_IN_GROUPS) and node.status == "ready" and says_off(state, device):
         return f"{device.program} says that the host is off, although it was heard: is this its device?"
     for check in device.checks:
         if check.result == FAILED and can_execute(state, check.node_id):

@@ -35,9 +35,10 @@ from volstore.core.failover.rows import (
     is_ours,
     reason_of,
 )
-from volstore.core.failover.rules import FENCES_IN_GROUPS, can_execute, paused
+from volstore.core.failover.rules import can_execute, paused
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.wording import node_name
 
 SECOND = 10**9
@@ -79,7 +80,7 @@ def has_cut(state: State, node_id: str) -> bool:
 def cause_while_heard(state: State, node_id: str) -> str:
     """Return why the host must be switched off even if its heartbeats arrive, or "" if nobody wants that. The cause is
     an operator's request, or a volume that the host can't give up."""
-    if state.level < FENCES_IN_GROUPS:
+    if not state.has(levels.FENCES_IN_GROUPS):
         return ""
     return state.failover.notes_of(node_id).request or demand.sickness(state, node_id)
 
@@ -128,7 +129,7 @@ def own_obstacle(state: State, node_id: str) -> str:
         return "it has no fence device"
     if device.untrusted:
         return "its fence device has called it off while it ran"
-    if state.level >= FENCES_IN_GROUPS and (why := devices.unusable(state, device)):
+    if state.has(levels.FENCES_IN_GROUPS) and (why := devices.unusable(state, device)):
         return f"its fence device isn't used: {why}"
     if not (insisted or cut) and is_spared(state, node_id) and not devices.says_off(state, device):
         return "only its node agent has stopped, and its services may still run"
@@ -166,7 +167,7 @@ def begin(state: State, node_id: str, node_index: int, executor: str) -> Refusal
     # The device may have changed since the leader chose the executor. A node agent of 0.2.0 would run only the first
     # switch of a group, and so give a false proof.
     if not can_execute(state, executor) or (
-        state.level >= FENCES_IN_GROUPS and not devices.can_run(state, executor, device)
+        state.has(levels.FENCES_IN_GROUPS) and not devices.can_run(state, executor, device)
     ):
         return Refusal(409, f"node {short(executor)} can't run a fence program")
     fence = state.failover.fence_of(node_id) or Fence(
@@ -178,7 +179,7 @@ def begin(state: State, node_id: str, node_index: int, executor: str) -> Refusal
         create_index=state.index,
     )
     lease = LEASE
-    if state.level >= FENCES_IN_GROUPS:
+    if state.has(levels.FENCES_IN_GROUPS):
         fence, lease = _with_cause(state, caused(fence), heard=node.status != "down"), lease_of(device)
     _put(
         state,
@@ -233,7 +234,7 @@ def outdated(state: State, fence: Fence) -> str:
         return "the node was heard or changed meanwhile"
     if device is None or device.revision != fence.revision or device.untrusted:
         return "its fence device has changed meanwhile"
-    if state.level >= FENCES_IN_GROUPS and (why := devices.unusable(state, device)):
+    if state.has(levels.FENCES_IN_GROUPS) and (why := devices.unusable(state, device)):
         return why
     return ""
 

@@ -15,14 +15,14 @@ from msgspec.structs import replace
 from volstore.core.attachments import fences
 from volstore.core.events import HostChanged
 from volstore.core.failover.rows import FenceDevice, HostNotes, grouped, is_ours
-from volstore.core.failover.rules import FENCES_IN_GROUPS
 from volstore.core.standbys import one_writer
 from volstore.core.state import State
+from volstore.core.store import levels
 
 
 def keep_settings(state: State, node_id: str) -> None:
     """Save the node's fence device, and a fence by hand, in its notes. Call this before the node's row is removed."""
-    if state.level < FENCES_IN_GROUPS:
+    if not state.has(levels.FENCES_IN_GROUPS):
         return
     host, device = state.attachments.host(node_id), state.failover.devices.get(node_id)
     fence, earlier = state.failover.fence_of(node_id), state.failover.notes_of(node_id)
@@ -73,7 +73,7 @@ def remember_if_wrong(state: State, device: FenceDevice) -> None:
     """Note that a device which is being deleted was found to be wrong. Otherwise a restore would bring it back as a
     device that is trusted."""
     why = grouped(device).wrong or ("it has called the host off while that was heard" if device.untrusted else "")
-    if why and state.level >= FENCES_IN_GROUPS:
+    if why and state.has(levels.FENCES_IN_GROUPS):
         state.failover.put_notes(replace(state.failover.notes_of(device.node_id), deleted_as_wrong=why))
 
 
@@ -83,7 +83,7 @@ def keep_at_restore(before: State, after: State) -> None:
 
     Call this once `after` has all its hosts.
     """
-    if before.level < FENCES_IN_GROUPS:
+    if not before.has(levels.FENCES_IN_GROUPS):
         return
     for device in before.failover.devices:
         if after.attachments.host(device.node_id) is None:

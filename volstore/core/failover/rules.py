@@ -13,10 +13,9 @@ from volstore.core.failover.rows import VolumeFailover, setting_id
 from volstore.core.history.changes import FAILOVER_AUTOMATIC, FAILOVER_MANUAL
 from volstore.core.nodes.rows import ReportedNode
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 
-FENCES_IN_GROUPS = 10
-"""The feature level from which devices have groups, fences have causes, and hosts have notes."""
 BEING_FENCED = "node {} is being fenced, and gets no work until that has ended: see volstore operator failover status"
 
 
@@ -88,7 +87,7 @@ def can_execute(state: State, node_id: str) -> bool:
     node, host = state.node(node_id), state.attachments.host(node_id)
     if node is None or host is None or node.status != "ready" or host.fenced or state.failover.agent_fails(node_id):
         return False
-    if state.level >= 10 and state.access.acl_of_node(node_id).denies_area("node"):
+    if state.has(levels.EXECUTOR_RIGHTS) and state.access.acl_of_node(node_id).denies_area("node"):
         return False  # The node's policy forbids it to see other hosts' fence devices, which hold passwords.
     return knows_fencing(state, node_id) and not state.failover.under_way(node_id)
 

@@ -39,11 +39,9 @@ from volstore.core.history.changes import (
 )
 from volstore.core.history.table import PLUGINS, RESTORES, Histories, HistoryBounds
 from volstore.core.nodes.rows import Plugin
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 
-LEVEL = 3
-USERS_LEVEL = 10
-"""The feature level from which changes record the users behind claims."""
 _SECOND = 10**9
 
 
@@ -51,10 +49,11 @@ class Present(Protocol):
     """What the recorder reads of the `State` that holds it."""
 
     index: int
-    level: int
     log_time: int
     stamp: int
     access: Access
+
+    def has(self, rule: int) -> bool: ...
 
     def allocation(self, id: str) -> Allocation | None: ...
 
@@ -102,7 +101,7 @@ class Recorder:
     def volume(self, state: Present, old: Volume | None, new: Volume | None, claimants: Collection[str] | None) -> None:
         """Record that a volume was added, changed or removed; `claimants` as in events.VolumeChanged."""
         volume = new or old
-        if state.level < LEVEL or volume is None:
+        if not state.has(levels.HISTORY) or volume is None:
             return
         if old is not None and new is not None and old.modify_index == new.modify_index:
             return  # an allocation shown with it changed
@@ -110,14 +109,14 @@ class Recorder:
             self.added(state, (volume,))
             return
         context = self._context_of(state)
-        users_of = partial(_users_of, state) if state.level >= USERS_LEVEL else None
+        users_of = partial(_users_of, state) if state.has(levels.USERS_IN_HISTORY) else None
         change = difference(context, old, new, claimants, users_of)
         if change is not None:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at, gone=new is None)
 
     def added(self, state: Present, volumes: Iterable[Volume]) -> None:
         """Record that these volumes were added."""
-        if state.level < LEVEL:
+        if not state.has(levels.HISTORY):
             return
         if self._caller is None and self._cause not in (SWEPT, BROUGHT_BACK):
             self.table.begin(state.index)
@@ -141,7 +140,7 @@ class Recorder:
 
     def users(self, state: Present, key: tuple[str, str], allocation_id: str) -> None:
         """Record that an allocation which claims the volume has new users, unless the command has changed the volume
-        already. Call this only from USERS_LEVEL on."""
+        already. The caller checks `levels.USERS_IN_HISTORY`."""
         changes, context = self.table.changes(key), self._context_of(state)
         change = users_changed(context, _users_of(state, [allocation_id]))
         if change is not None and (not changes or changes[-1].index != state.index):
@@ -151,7 +150,7 @@ class Recorder:
         """Record that the plugin's volumes can no longer be mounted, or can again."""
         before, after = old is not None and old.schedulable, new is not None and new.schedulable
         plugin = new or old
-        if state.level < LEVEL or plugin is None or before == after:
+        if not state.has(levels.HISTORY) or plugin is None or before == after:
             return
         self._beside(state, (PLUGINS, plugin.id), PLUGIN_BACK if after else PLUGIN_LOST)
 
@@ -161,7 +160,7 @@ class Recorder:
 
     def restored(self, state: Present) -> None:
         """Record that a backup replaced `state`."""
-        if state.level >= LEVEL:
+        if state.has(levels.HISTORY):
             self._beside(state, RESTORES, RESTORED)
 
     def _beside(self, state: Present, key: tuple[str, str], cause: int) -> None:

@@ -24,6 +24,7 @@ from volstore.core.lifecycle import deleting, guards, lives, operations, snapsho
 from volstore.core.lifecycle.rows import CANCELLED, DELETE, DONE, SECOND, VolumeOperation
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Volume
 
@@ -60,7 +61,7 @@ def delete_volume(
 ) -> str | Refusal:
     """Delete a registered volume. Returns the ID of the operation that destroys its disk, or an empty text if the
     volume went to the bin."""
-    if not lives.in_force(state):
+    if not state.has(levels.GUARDED_DELETES):
         return deleting.begin(state, volume, secrets, home)
     if why := guards.revert_words(state, volume):
         return Refusal(409, f"volume in use: {volume.id}: {why}; wait for that, or cancel it")

@@ -18,6 +18,7 @@ from volstore.core.lifecycle import lives
 from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.rows import Capability, StatedVolume, Volume, is_top_level, registered_modes, stated
 
@@ -31,7 +32,7 @@ def manages_disks(state: State) -> bool:
 def is_tracked(state: State, volume: Volume) -> bool:
     """Whether the volume is kept when it leaves the registry. It isn't kept if its plugin runs only on nodes without a
     node agent, such as the nodes of a scheduler or of a drill."""
-    if not (lives.in_force(state) and volume.external_id and manages_disks(state)):
+    if not (state.has(levels.KEPT_VOLUMES) and volume.external_id and manages_disks(state)):
         return False
     if state.lifecycle.disk_of(volume) is not None or state.plugin(volume.plugin_id) is None:
         return True

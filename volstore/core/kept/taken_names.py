@@ -15,6 +15,7 @@ from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 
 
 def kept_under(state: State, namespace: str, volume_id: str) -> KeptVolume | None:
@@ -28,7 +29,7 @@ def create_refusal(state: State, create: VolumeOperation, *, at_first_use: bool,
     `keeps_name` says that the driver will be asked for the user's own name, in the place where an earlier disk of that
     name was made.
     """
-    if not lives.in_force(state) or (create.copies and not at_first_use):
+    if not state.has(levels.KEPT_VOLUMES) or (create.copies and not at_first_use):
         return None
     row = kept_under(state, create.namespace, create.volume_id)
     if row is None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.lifecycle import lives, names, operations
+from volstore.core.lifecycle import names, operations
 from volstore.core.lifecycle.rows import (
     CANCELLED,
     CLEAN_UP,
@@ -32,6 +32,7 @@ from volstore.core.lifecycle.rows import (
 )
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 
 MOST_LEAKED_SNAPSHOTS = 10
 """At most this many leaked snapshots are listed for one volume. Without a limit, a schedule that keeps failing would
@@ -72,7 +73,7 @@ def begin(state: State, original: VolumeOperation, found: str = "", *, resumes: 
         looked_at=state.log_time,
         modify_time=original.modify_time,
     )
-    if lives.in_force(state):
+    if state.has(levels.CLEAN_UPS_OF_COPIES):
         # If the source is left out, a driver may take the call for a new request and lose track of the first copy.
         source_first, asked = original.copies and original.doubt and not found, full_operation(original)
         clean_up = replace(
@@ -139,7 +140,7 @@ def leak(state: State, operation: VolumeOperation, why: str) -> None:
     text = (
         f"plugin {operation.plugin_id} may have {what}{f' with the ID {quoted(id)}' if id else ''} that nothing lists"
     )
-    if operation.of_snapshot and lives.in_force(state) and _dismiss_oldest(state, operation):
+    if operation.of_snapshot and state.has(levels.CLEAN_UPS_OF_COPIES) and _dismiss_oldest(state, operation):
         text += ", and more such snapshots of this volume than are shown"
     operations.end(state, operation, LEAKED, Refusal(409, f"{text}: {why}"))
     _resume(state, operation)
@@ -184,7 +185,7 @@ def _resume(state: State, clean_up: VolumeOperation) -> None:
 def abandon(state: State, operation: VolumeOperation, how: str, refusal: Refusal, found: str = "") -> None:
     """End a create or snapshot that won't get its result. What it may have made is cleaned up if that is safe, and is
     reported as leaked otherwise. `found` is the driver's ID of what it made, if that is known."""
-    if (found or operation.doubt) and lives.in_force(state):
+    if (found or operation.doubt) and state.has(levels.DISK_LIVES):
         if (
             disk := None
             if operation.of_snapshot

@@ -53,6 +53,7 @@ from volstore.core.nodes.executors import CREATE_DELETE
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, Result, operations_begun, quoted, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.frozen import Frozen
 from volstore.core.turns.granting import cancel_refusal
 from volstore.core.volumes.commands import RegisterVolumes, Registration
@@ -261,7 +262,7 @@ def _may_copy(state: State, rights: Rights, given: Volume) -> bool:
         snapshot = state.lifecycle.snapshot(plugin_id, given.snapshot_id)
         if given.plugin_id in ("", plugin_id):
             owners |= {row.namespace for row in (*sources, snapshot) if row is not None}
-            if given.clone_id and lives.in_force(state):
+            if given.clone_id and state.has(levels.DISK_OWNERS):
                 owners |= {lives.owner(state, *disk)} - {""}
     return all(rights.acl.allows(MOUNT, namespace) for namespace in owners - {given.namespace})
 
@@ -305,7 +306,7 @@ def _expand(state: State, command: ExpandVolume) -> Refusal | Result | None:
         return Refusal(404, f"volume not found: {short(command.id)}")
     if refusal := expanding.bounds_refusal(volume, command.low, command.high):
         return refusal
-    if command.low <= (lives.known_size(state, volume) if lives.in_force(state) else volume.capacity):
+    if command.low <= (lives.known_size(state, volume) if state.has(levels.KNOWN_SIZES) else volume.capacity):
         return None
     if refusal := expanding.expansion_refusal(state, volume, command.low, command.high):
         return refusal
@@ -521,7 +522,7 @@ Declaration(
 Declaration(
     ForgetSnapshot,
     apply=_forget,
-    level=lives.LEVEL,
+    level=10,
     may=_may_drop,
     cause=REQUEST,
     names=lambda command: [f"{command.plugin_id}/{command.id}"],
@@ -731,7 +732,7 @@ def _note_disk(state: State, command: NoteDisk) -> Refusal | None:
 Declaration(
     NoteDisk,
     apply=_note_disk,
-    level=lives.LEVEL,
+    level=10,
     may=lambda state, rights, command: (
         not command.home and may_change_disk(state, rights, command.namespace, command.id)
     ),

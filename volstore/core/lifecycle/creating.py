@@ -48,6 +48,7 @@ from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.commands import RegisterVolumes, merge_form_refusal, put_volume
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, REDACTED, Topology, TopologyRequest, Volume
@@ -122,7 +123,9 @@ def planned(
         place=request.required if request is not None else (),
     )
     placed = _with_source(state, create, given) if create.copies else create
-    return placed if isinstance(placed, Refusal) or not lives.in_force(state) else _completed(state, placed, given)
+    return (
+        placed if isinstance(placed, Refusal) or not state.has(levels.KNOWN_SIZES) else _completed(state, placed, given)
+    )
 
 
 def _completed(state: State, plan: VolumeOperation, given: Volume) -> FullOperation | Refusal:
@@ -223,7 +226,7 @@ def _at_its_namesake(state: State, create: VolumeOperation) -> VolumeOperation |
     Many drivers use the name as the ID. Another host would make a second disk with the same ID, and the registry
     couldn't tell the two apart. None means that the create can't go there, and needs a generated name instead.
     """
-    place = _place_of(state, create.plugin_id, create.name) if lives.in_force(state) else ()
+    place = _place_of(state, create.plugin_id, create.name) if state.has(levels.DISK_PLACES) else ()
     if not place:
         return create
     is_within = not create.place or any(reaches(topology, create.place) for topology in place)
@@ -245,7 +248,7 @@ def _place_of(state: State, plugin_id: str, external_id: str) -> tuple[Topology,
 
 def _is_a_second_disk(state: State, create: VolumeOperation, result: CallResult) -> bool:
     """Whether the driver answered with the ID of a known disk, but for a disk in another place."""
-    known = _place_of(state, create.plugin_id, result.id) if lives.in_force(state) and result.topologies else ()
+    known = _place_of(state, create.plugin_id, result.id) if state.has(levels.DISK_PLACES) and result.topologies else ()
     return bool(known) and not _overlap(known, result.topologies)
 
 
@@ -260,7 +263,7 @@ def _given_up(state: State, create: VolumeOperation) -> list[VolumeOperation]:
     older data, so a new create must reach that disk instead of making an empty disk under another name."""
     held = state.lifecycle.unsettled_with_disk_name(create.plugin_id, create.name, state.log_time)
     ended = [other for other in held if other.kind == CREATE and other.ended and not other.partner]
-    return [other for other in ended if other.namespace == create.namespace] if lives.in_force(state) else []
+    return [other for other in ended if other.namespace == create.namespace] if state.has(levels.DISK_LIVES) else []
 
 
 def _keeps_name(state: State, create: VolumeOperation) -> bool:
@@ -286,7 +289,7 @@ def _keeps_name(state: State, create: VolumeOperation) -> bool:
     is_unfit = not names.suits_drivers(create.name) or lifecycle.has_csi_name(create.plugin_id, create.name)
     # On a file share, a directory of this name may already contain other disks.
     is_unfit = is_unfit or bool(lifecycle.disks_around(create.plugin_id, parameters.directory_of_name(create)))
-    if is_unfit and disk is None and lives.in_force(state):
+    if is_unfit and disk is None and state.has(levels.DISK_LIVES):
         return False
     # Many drivers use the name as the ID, so a delete of that ID that arrives late would destroy the new disk.
     is_held = len(lifecycle.unsettled_with_disk_name(create.plugin_id, create.name, now)) > len(
@@ -305,7 +308,7 @@ def succeeded(state: State, create: VolumeOperation, result: CallResult) -> None
     owner = other or disk
     is_in_bin = any(row.in_bin for row in state.kept.on_disk(create.plugin_id, result.id))
     # Only the host that made a local disk can find or remove it, so any further call must go there.
-    if lives.in_force(state) and _is_local(create, result):
+    if state.has(levels.DISK_PLACES) and _is_local(create, result):
         create = replace(create, home=create.executor, place=result.topologies)
     if _is_a_second_disk(state, create, result):
         clean_ups.leak(
@@ -313,7 +316,7 @@ def succeeded(state: State, create: VolumeOperation, result: CallResult) -> None
         )
     elif create.cancelled:
         found = "" if owner else result.id
-        if disk is not None and lives.in_force(state):
+        if disk is not None and state.has(levels.DISK_LIVES):
             state.lifecycle.put_disk(replace(disk, late_until=max(disk.late_until, create.late_until)))
         clean_ups.abandon(state, replace(create, doubt=False), CANCELLED, cancellation(create), found)
     elif owner is not None and (owner.namespace != create.namespace or is_in_bin) and create.csi_name == create.name:
@@ -381,11 +384,11 @@ def _register(state: State, create: VolumeOperation, given: Volume, result: Call
         home=create.executor if _is_local(create, result) else "",
         asked=sizes.asked_of_driver(create),
     )
-    disk = _with_life(state, create, made, known, result) if lives.in_force(state) else known or made
+    disk = _with_life(state, create, made, known, result) if state.has(levels.DISK_LIVES) else known or made
     late_until = max(disk.late_until, create.late_until)
     state.lifecycle.put_disk(replace(disk, volume_id=create.volume_id, csi_name=create.csi_name, late_until=late_until))
     set_facts(state, volume, full_operation(create).facts)
-    if lives.in_force(state):
+    if state.has(levels.KNOWN_SIZES):
         create = replace(create, partner=_grow_if_too_small(state, create, volume))
     operations.end(state, replace(create, external_id=result.id, late_until=0), DONE)
 
@@ -431,7 +434,7 @@ def begin_again(state: State, operation: VolumeOperation) -> None:
     that half, and the operation then goes on under a new name.
     """
     # The half can't be removed if it may hold older data, and a new name might lead to the same place. So give up.
-    if lives.in_force(state) and names.why_maybe_older(operation):
+    if state.has(levels.CLEAN_UPS_OF_COPIES) and names.why_maybe_older(operation):
         clean_ups.abandon(state, operation, FAILED, Refusal(502, operation.error))
         return
     if operation.restarts + 1 >= MOST_COPIES:

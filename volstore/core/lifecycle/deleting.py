@@ -16,7 +16,7 @@ from volstore.core.claims.holders import holders
 from volstore.core.history.changes import DELETED
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import Deletion, remember
-from volstore.core.lifecycle import clean_ups, lives, names, operations, parameters, placement, snapshots
+from volstore.core.lifecycle import clean_ups, names, operations, parameters, placement, snapshots
 from volstore.core.lifecycle.rows import (
     CLEAN_UP,
     CREATE,
@@ -30,6 +30,7 @@ from volstore.core.lifecycle.rows import (
 from volstore.core.nodes.executors import CREATE_DELETE
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.rows import TopologyRequest, Volume
 
@@ -59,7 +60,7 @@ def _taking_back(state: State, volume: Volume) -> VolumeOperation | None:
     """The running create that has the name of this kept disk. The driver will answer that create with this disk, so the
     disk must not be deleted meanwhile."""
     disk = state.lifecycle.disk_of(volume)
-    if disk is None or not lives.in_force(state) or state.first_on_disk(disk.plugin_id, disk.external_id):
+    if disk is None or not state.has(levels.DISK_LIVES) or state.first_on_disk(disk.plugin_id, disk.external_id):
         return None
     named = state.lifecycle.unsettled_with_disk_name(disk.plugin_id, disk.csi_name or disk.external_id, state.log_time)
     return next((operation for operation in named if operation.kind == CREATE and not operation.ended), None)
@@ -118,7 +119,7 @@ def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> s
         return operation.id
     for operation in lifecycle.cloning(volume.plugin_id, volume.external_id):
         return Refusal(409, f"volume in use: {volume.id}: operation {operation.id} clones it")
-    if lives.in_force(state) and (in_the_way := _directory_refusal(state, volume)):
+    if state.has(levels.GUARDED_DELETES) and (in_the_way := _directory_refusal(state, volume)):
         return in_the_way
     refusal = placement.plugin_refusal(
         state,
@@ -172,7 +173,7 @@ def succeeded(state: State, delete: VolumeOperation) -> None:
     if volume is state.volume(volume.namespace, volume.id):
         state.recorder.begin(delete.caller, DELETED)
         remove_volume(state, volume)
-    if lives.in_force(state):
+    if state.has(levels.KEPT_VOLUMES):
         keeping.drop_all_on(state, volume.plugin_id, volume.external_id)
         remember(state.deletions.disks, Deletion(volume.plugin_id, volume.external_id, state.index, state.stamp))
     operations.end(state, delete, DONE)

@@ -16,6 +16,7 @@ from volstore.core.lifecycle.rows import DONE, EXPAND, EXPAND_VOLUME, CallResult
 from volstore.core.nodes import executors as able
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.commands import UNITS
 from volstore.core.volumes.rows import Capability, Volume, dated
 
@@ -28,7 +29,7 @@ _SHOWN = 1024
 def grows(state: State, volume: Volume, low: int, high: int) -> bool:
     """Whether a repeated create with these bounds asks for a larger disk. A request that merely repeats the volume's
     present minimum doesn't."""
-    if not lives.in_force(state):
+    if not state.has(levels.KNOWN_SIZES):
         return low > volume.capacity and (low, high) != (volume.requested_capacity_min, volume.requested_capacity_max)
     known = lives.known_size(state, volume)
     return low > known and low != volume.requested_capacity_min if known else low > volume.requested_capacity_min
@@ -90,7 +91,7 @@ def expansion_refusal(
         return Refusal(501, f"validation: {refusal.text}")
     if refusal is not None and not waits:
         return refusal
-    if lives.in_force(state) and (refusal := sizes.shrink_refusal(state, volume, low, stated)):
+    if state.has(levels.KNOWN_SIZES) and (refusal := sizes.shrink_refusal(state, volume, low, stated)):
         return refusal
     if not able.expands_online(state, volume.plugin_id) and _is_used(state, volume):
         return Refusal(409, f"{texts.ONLINE.format(disk=quoted(volume.external_id))}: unmount it first")
@@ -108,7 +109,7 @@ def begin(state: State, volume: Volume, low: int, high: int) -> str:
         if volume.secrets != expansion.secrets:
             state.lifecycle.store_quietly(replace(expansion, secrets=volume.secrets))
         return expansion.id
-    disk = lives.pin(state, volume) if lives.in_force(state) else state.lifecycle.disk_of(volume)
+    disk = lives.pin(state, volume) if state.has(levels.KNOWN_SIZES) else state.lifecycle.disk_of(volume)
     asked = Volume(
         volume.id,
         mount_options=volume.mount_options,
@@ -146,7 +147,7 @@ def succeeded(state: State, expansion: VolumeOperation, result: CallResult) -> N
             volume_id=expansion.volume_id,
         )
         _put(state, replace(disk, expand_to=max(capacity, disk.expand_to), expanded_on=(), expand_error=""))
-    if lives.in_force(state):
+    if state.has(levels.KNOWN_SIZES):
         # Note the result before `late_until` is cleared, because the disk's row must remember the unanswered calls.
         sizes.note_end(state, expansion, DONE)
     operations.end(state, replace(expansion, late_until=0), DONE)

@@ -19,19 +19,13 @@ from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.acl.rights import Acl
 from volstore.core.lifecycle.rows import Disk, FullDisk, FullSnapshot, VolumeSnapshot, full_disk, full_snapshot
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 
-LEVEL = 10
 LONG_AGO = 1
 """This stands for the birth of a disk from before level 10 if the true index is unknown or doesn't matter."""
 _SHARING = 100
 """If several volumes name one disk, at most this many of them are looked at."""
-
-
-def in_force(state: State) -> bool:
-    """Whether the cluster has reached feature level 10. Until then, every command must have exactly the effect that it
-    had in release 0.2.0, or servers of the two releases would diverge."""
-    return state.level >= LEVEL
 
 
 def _oldest_volume(state: State, plugin_id: str, external_id: str) -> Volume | None:
@@ -144,7 +138,7 @@ def owner_allows(state: State, acl: Acl, namespace: str, volume_id: str, capabil
     and delete the disks of every other namespace.
     """
     volume = state.volume(namespace, volume_id)
-    if volume is None or not volume.external_id or not in_force(state):
+    if volume is None or not volume.external_id or not state.has(levels.DISK_LIVES):
         return True
     disk_owner = owner(state, volume.plugin_id, volume.external_id)
     return disk_owner == namespace or state.namespace(disk_owner) is None or acl.allows(capability, disk_owner)

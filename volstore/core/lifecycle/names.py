@@ -11,10 +11,11 @@ from __future__ import annotations
 import re
 from hashlib import blake2b
 
-from volstore.core.lifecycle import lives, parameters
+from volstore.core.lifecycle import parameters
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.rules import short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 
 LONGEST = 128
@@ -40,7 +41,7 @@ def generated(state: State, operation: VolumeOperation) -> str:
     text = f"{operation.namespace}/{operation.volume_id}/{operation.name}/{state.index}/{state.stamp}"
     seed = text.encode(errors="replace")
     stem, suffix = _NOT_IN_STEMS.sub("-", operation.name).lower(), blake2b(seed, digest_size=6).hexdigest()
-    if not lives.in_force(state):
+    if not state.has(levels.GENERATED_NAMES):
         return f"{stem[:40].strip('-') or 'volume'}-{suffix}"
     plugin = state.plugin_row(operation.plugin_id)
     if not operation.of_snapshot and plugin is not None and plugin.provider in _WANT_KUBERNETES_NAMES:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.lifecycle import lives, placement, sizes
+from volstore.core.lifecycle import placement, sizes
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     CLEAN_UP,
@@ -28,6 +28,7 @@ from volstore.core.lifecycle.tables import has_low_priority
 from volstore.core.nodes.executors import Executor, at_once, executors
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.rows import Topology
 
@@ -56,7 +57,7 @@ def begin(state: State, operation: VolumeOperation) -> str:
     number = 0
     while state.lifecycle.operations.get(id := f"{OPERATION_PREFIX}{state.index}-{number}") is not None:
         number += 1
-    if lives.in_force(state):
+    if state.has(levels.OPERATION_PROGRESS):
         operation = replace(full_operation(operation), progress_at=state.log_time)
     caller = operation.caller or state.recorder.caller
     # The command that moves log time carries no date, so the operation then keeps the date that it was given.
@@ -84,7 +85,7 @@ def requeue(state: State, operation: VolumeOperation, seconds: int = 0) -> None:
 def end(state: State, operation: VolumeOperation, how: str, refusal: Refusal | None = None) -> None:
     """End the operation in the state `how`, and drop its secrets. A leaked operation stays until somebody dismisses it,
     and any other is forgotten after a while."""
-    if operation.kind == EXPAND and lives.in_force(state):
+    if operation.kind == EXPAND and state.has(levels.KNOWN_SIZES):
         sizes.note_end(state, operation, how)
     forget_at = 0 if how == LEAKED else max(state.log_time + FORGOTTEN_AFTER, operation.late_until)
     status, error = (refusal.status, refusal.text) if refusal else (0, "")

@@ -15,7 +15,6 @@ from volstore.core.lifecycle import (
     creating,
     deleting,
     expanding,
-    lives,
     names,
     operations,
     placement,
@@ -46,6 +45,7 @@ from volstore.core.lifecycle.rows import (
 from volstore.core.nodes.executors import executors
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
+from volstore.core.store import levels
 
 MOST_REFUSALS = 10
 """An operation gives up after this many errors of the driver in a row. With the pauses, that takes about five
@@ -135,7 +135,7 @@ def _fail(state: State, operation: VolumeOperation, code: str, message: str, ope
             operation.kind == CLEAN_UP
             and operation.of_snapshot
             and operation.refusals >= _PATIENCE
-            and lives.in_force(state)
+            and state.has(levels.CLEAN_UPS_OF_COPIES)
         ):
             _stop_holding_up(state, operation)
 
@@ -144,14 +144,16 @@ def _copies(state: State, operation: VolumeOperation) -> bool:
     """Whether the operation's call copies data, and so may stop halfway. Once a snapshot has its ID, further calls only
     ask whether it is ready."""
     if operation.kind == SNAPSHOT:
-        return not operation.snapshot_id and lives.in_force(state)
+        return not operation.snapshot_id and state.has(levels.CLEAN_UPS_OF_COPIES)
     return operation.kind == CREATE and operation.copies
 
 
 def _with_part_removed(state: State, operation: VolumeOperation) -> VolumeOperation:
     """Prepare a refused copy for its end, so that any part which the driver has already written is cleaned up. Other
     operations are returned unchanged."""
-    if not (lives.in_force(state) and _copies(state, operation) and operation.code in _MAY_LEAVE_A_PART):
+    if not (
+        state.has(levels.CLEAN_UPS_OF_COPIES) and _copies(state, operation) and operation.code in _MAY_LEAVE_A_PART
+    ):
         return operation
     if operation.doubt or names.why_maybe_older(operation):
         # For an operation in doubt, `_give_up` begins the clean-up or reports the leak.
@@ -162,7 +164,7 @@ def _with_part_removed(state: State, operation: VolumeOperation) -> VolumeOperat
 def _with_room_elsewhere(state: State, create: VolumeOperation) -> VolumeOperation | None:
     """If the controller had no room and another topology may have some, return the create prepared for an attempt
     there. Otherwise return None."""
-    if not (lives.in_force(state) and create.kind == CREATE and create.code == "RESOURCE_EXHAUSTED"):
+    if not (state.has(levels.DISK_PLACES) and create.kind == CREATE and create.code == "RESOURCE_EXHAUSTED"):
         return None
     if create.copies or create.doubt or create.home or create.executor_at is None:
         return None

@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from volstore.core.attachments.claiming import reaches
-from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import CREATE, EXPAND_VOLUME, FullOperation, VolumeOperation
 from volstore.core.nodes import executors as able
 from volstore.core.nodes.executors import Executor
 from volstore.core.nodes.rows import shows_controller
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Topology
 
 _MOST_OFFERED = 64
@@ -48,7 +48,7 @@ def choose(state: State, operation: VolumeOperation, executors: Sequence[Executo
     """Choose the controller for the next attempt. None means that the operation must wait."""
     pool = fitting(executors, operation.place) or (list(executors) if _others_may_call(state, operation) else [])
     # The disk has no topology, but only one node's controller knew it when the controllers were asked.
-    if operation.home and not operation.place and lives.in_force(state):
+    if operation.home and not operation.place and state.has(levels.DISK_PLACES):
         pool = [executor for executor in pool if executor.node_id == operation.home]
     if isinstance(operation, FullOperation) and operation.exhausted:
         pool = untried(pool, operation.exhausted) or pool
@@ -88,7 +88,9 @@ def topology_of(state: State, node_id: str, plugin_id: str) -> Topology | None:
 
 def _others_may_call(state: State, operation: VolumeOperation) -> bool:
     """Whether a controller outside the operation's place may make the call, given that none inside is available."""
-    return not _may_return(state, operation) and (not lives.in_force(state) or _is_served_from_afar(state, operation))
+    return not _may_return(state, operation) and (
+        not state.has(levels.DISK_PLACES) or _is_served_from_afar(state, operation)
+    )
 
 
 def _is_served_from_afar(state: State, operation: VolumeOperation) -> bool:

@@ -15,6 +15,7 @@ from volstore.core.lifecycle import expanding, lives, placement
 from volstore.core.nodes.executors import EXPAND, advertises
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.commands import Registration, check_merge, merge_volumes, stated_capacity
 from volstore.core.volumes.rows import Volume
 
@@ -85,7 +86,7 @@ def update(state: State, command: Registration, growing: Sequence[Volume]) -> li
 
 def grown_by_register(state: State, command: Registration) -> list[Volume]:
     """Those of the command's volumes whose disks `RegisterAndExpand` would grow."""
-    if not lives.in_force(state):
+    if not state.has(levels.KNOWN_SIZES):
         return [given for given in command.volumes if asks_for_more(state, given) and can_expand(state, given)]
     raised = (given for given in command.volumes if raises_minimum(state, given) and can_expand(state, given))
     return [given for given in raised if _was_made_here(state, given) or not growth_refusal(state, given)]

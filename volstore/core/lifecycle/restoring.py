@@ -11,10 +11,11 @@ from msgspec.structs import replace
 
 from volstore.core.attachments.unanswered_attach import LATE
 from volstore.core.kept import after_restore, older_disks
-from volstore.core.lifecycle import clean_ups, lives, operations
+from volstore.core.lifecycle import clean_ups, operations
 from volstore.core.lifecycle.rows import ASSIGNED, CLEAN_UP, CREATE, FAILED, SNAPSHOT, FullDisk, VolumeOperation
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store import levels
 
 
 def keep(before: State, after: State, *, knows_all: bool) -> None:
@@ -28,11 +29,11 @@ def keep(before: State, after: State, *, knows_all: bool) -> None:
         """Convert a log time to the backup's clock. 0 means "no time", and stays 0."""
         return time and max(1, time + shift)
 
-    in_force = lives.in_force(before)
-    if in_force:
+    keeps_volumes = before.has(levels.KEPT_VOLUMES)
+    if keeps_volumes:
         after_restore.follow_storage(before, after, knows_all=knows_all)
     for key, disk in old.disks.rows.items():
-        if not (in_force and after_restore.is_better_known(new.disks.get(key), disk)):
+        if not (keeps_volumes and after_restore.is_better_known(new.disks.get(key), disk)):
             if isinstance(disk, FullDisk):
                 disk = replace(disk, expands_until=moved(disk.expands_until))
             new.put_disk(replace(disk, late_until=moved(disk.late_until)))
@@ -50,7 +51,7 @@ def keep(before: State, after: State, *, knows_all: bool) -> None:
         else:
             _stop(after, operation, why, may_have_run=operation.state == ASSIGNED)
     _forget_questions(after)
-    if in_force:
+    if keeps_volumes:
         older_disks.take_in(after)
         after_restore.keep_safeguards(before, after)
 

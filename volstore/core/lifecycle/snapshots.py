@@ -34,6 +34,7 @@ from volstore.core.lifecycle.rows import (
 from volstore.core.nodes import executors as able
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.rows import Volume
 
@@ -50,10 +51,10 @@ def take_refusal(state: State, volume: Volume, name: str) -> Refusal | None:
     row = lifecycle.snapshot_named(plugin_id, volume.namespace, name)
     operation = lifecycle.taking(plugin_id, volume.namespace, name)
     known = row or operation
-    is_of_the_past = row is not None and lives.in_force(state) and not lives.has_source(state, row)
+    is_of_the_past = row is not None and state.has(levels.DISK_LIVES) and not lives.has_source(state, row)
     if known is not None and (known.external_id != volume.external_id or is_of_the_past):
         text = texts.OTHER_SOURCE.format(name=quoted(name), disk=quoted(volume.external_id))
-        if lives.in_force(state):
+        if state.has(levels.DISK_LIVES):
             whose = "an earlier disk of this volume" if known.volume_id == volume.id else f"volume {known.volume_id}"
             text += f": it is of {whose}, and a name stands for one snapshot in a namespace; choose another name"
         return Refusal(409, text)
@@ -114,9 +115,9 @@ def take(
         home=disk.home if disk else "",
     )
     held = lifecycle.naming(plugin_id, name, state.log_time, snapshot=True)
-    if row is None and (lives.in_force(state) or held or lifecycle.has_csi_name(plugin_id, name)):
+    if row is None and (state.has(levels.GENERATED_NAMES) or held or lifecycle.has_csi_name(plugin_id, name)):
         operation = replace(operation, csi_name=names.generated(state, operation))
-    if lives.in_force(state):
+    if state.has(levels.DISK_LIVES):
         source = lives.pin(state, volume)
         operation = replace(
             full_operation(operation),
@@ -204,7 +205,7 @@ def _record(state: State, row: VolumeSnapshot, old: str, new: str) -> None:
 
 def _source(state: State, snapshot: VolumeSnapshot | VolumeOperation) -> Volume | None:
     """The volume of which the snapshot is or was taken, if that volume is still registered with the same disk."""
-    if isinstance(snapshot, VolumeSnapshot) and lives.in_force(state) and not lives.has_source(state, snapshot):
+    if isinstance(snapshot, VolumeSnapshot) and state.has(levels.DISK_LIVES) and not lives.has_source(state, snapshot):
         return None
     volume = state.volume(snapshot.namespace, snapshot.volume_id)
     return (
@@ -217,7 +218,12 @@ def _source(state: State, snapshot: VolumeSnapshot | VolumeOperation) -> Volume 
 def gives_way(state: State, operation: VolumeOperation) -> bool:
     """Whether the operation is a scheduled snapshot that has no ID yet, and may be cancelled for a delete or a revert.
     Otherwise a schedule that keeps failing would block its volume's delete for ever."""
-    return lives.in_force(state) and operation.kind == SNAPSHOT and operation.scheduled and not operation.snapshot_id
+    return (
+        state.has(levels.GUARDED_DELETES)
+        and operation.kind == SNAPSHOT
+        and operation.scheduled
+        and not operation.snapshot_id
+    )
 
 
 def make_way(state: State, volume: Volume) -> None:
@@ -271,7 +277,7 @@ def begin_delete(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NO
         lifecycle.store_quietly(replace(earlier, secrets=earlier.secrets | secrets))
         return earlier.id
     refusal = placement.plugin_refusal(state, plugin_id, (able.SNAPSHOT,), "plugin does not support snapshot")
-    if refusal is not None and row.name and lives.in_force(state):
+    if refusal is not None and row.name and state.has(levels.DISK_LIVES):
         remedy = f"if the plugin is gone for good, run {command_line('volume snapshot forget', row.name)}"
         return refusal._replace(text=f"{refusal.text}; {remedy}")
     if refusal := refusal or operations.crowd_refusal(state, row.namespace):
@@ -310,7 +316,7 @@ def _disk_refusal(state: State, row: VolumeSnapshot) -> Refusal | None:
     Some drivers keep disks and snapshots in one directory, and delete whatever has the name. A generated name can't
     collide with a disk. But a snapshot that wasn't taken here, or that has its user's name, can.
     """
-    if not lives.in_force(state):
+    if not state.has(levels.DISK_LIVES):
         return None
     plugin = state.plugin_row(row.plugin_id)
     if not row.csi_name and lives.born(state, row.plugin_id, row.id):
@@ -342,7 +348,7 @@ def delete_succeeded(state: State, operation: VolumeOperation) -> None:
     """Handle a successful DeleteSnapshot. If a late call could still take the snapshot again, a clean-up follows."""
     if (row := state.lifecycle.snapshot(operation.plugin_id, operation.snapshot_id)) is not None:
         state.lifecycle.remove_snapshot(row, state.index)
-        if lives.in_force(state):
+        if state.has(levels.KEPT_VOLUMES):
             remember(state.deletions.snapshots, Deletion(row.plugin_id, row.id, state.index, state.stamp))
         _record(state, row, row.name, "")
         if row.may_return:

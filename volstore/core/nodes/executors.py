@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from volstore.core.nodes.rows import Node, calls_attribute, controller_calls, expansion_attribute, full, reported
 from volstore.core.state import State
+from volstore.core.store import levels
 
 ATTACH, CREATE_DELETE, CLONE = "supports_attach_detach", "supports_create_delete", "supports_clone"
 SNAPSHOT, LIST_SNAPSHOTS = "supports_create_delete_snapshot", "supports_list_snapshots"
@@ -13,8 +14,6 @@ LIST_VOLUMES, EXPAND = "supports_list_volumes", "supports_expand"
 """Abilities, as the fields of ControllerFlags."""
 VALIDATE = ""
 """Every controller has this one."""
-_SEVERAL = 9
-"""The level since which a plugin may get several calls at once."""
 
 
 class Executor(NamedTuple):
@@ -65,7 +64,7 @@ def why_no_executor(state: State, plugin_id: str, *abilities: str) -> str:
 def at_once(state: State, plugin_id: str) -> int:
     """The most calls that the plugin gets at once in the whole cluster: the least number that any of its controllers'
     agents states."""
-    return state.instances.least_calls(plugin_id) if state.level >= _SEVERAL else 1
+    return state.instances.least_calls(plugin_id) if state.has(levels.SEVERAL_CALLS) else 1
 
 
 def expands_online(state: State, plugin_id: str) -> bool:

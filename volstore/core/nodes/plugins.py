@@ -13,10 +13,7 @@ from msgspec.structs import asdict, replace
 from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, Plugin
 from volstore.core.nodes.tables import effective, requires_controller
 from volstore.core.state import State
-
-_DATED = 3
-_CONTROLLED = 9
-"""The level since which plugins have dates."""
+from volstore.core.store import levels
 
 
 class Agreed(NamedTuple):
@@ -50,7 +47,7 @@ def follow_node(state: State, old: Node | None, new: Node | None, agreed: Mappin
 
 def put_plugin(state: State, plugin: Plugin) -> None:
     """Store the row. It gets dates once a command of the level that has them was applied (levels.py)."""
-    if state.level >= _DATED:
+    if state.has(levels.PLUGIN_DATES):
         if not isinstance(plugin, DatedPlugin):
             plugin = DatedPlugin(**asdict(plugin))
         created = state.stamp if plugin.create_index == state.index else plugin.create_time
@@ -117,7 +114,7 @@ def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step, agreed
         moved = replace(moved, provider=agreed.provider, controller_required=agreed.controller_required)
     elif controllers.reported is not None:
         moved = replace(moved, controller_required=requires_controller(controllers.reported))
-    if state.level >= _CONTROLLED and controllers.after is not None:
+    if state.has(levels.CONTROLLER_FROM_REPORTS) and controllers.after is not None:
         moved = _with_controller(moved, controllers.after.requires_controller_plugin and not moved.controller_required)
     renamed = moved.provider != row.provider
     for fingerprint in (controllers.after, nodes.after) if renamed else (controllers.reported, nodes.reported):

@@ -22,6 +22,7 @@ from volstore.core.rules import Refusal, short
 from volstore.core.schedules.giving import as_class, drop, own_schedule, store
 from volstore.core.schedules.rows import OFF, VolumeSchedule
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Volume
 
@@ -77,7 +78,7 @@ def expired(state: State, volume: Volume, keep: int) -> list[VolumeSnapshot]:
         if snapshot.scheduled and (snapshot.plugin_id, snapshot.external_id) == (volume.plugin_id, volume.external_id)
     ]
     # Spare the snapshots of a deleted volume that had the same ID, because they are the only way back to its data.
-    if lives.in_force(state):
+    if state.has(levels.DISK_LIVES):
         own = [snapshot for snapshot in own if lives.has_source(state, snapshot)]
     # A snapshot that is being deleted doesn't count as good, so it can't justify deleting an older snapshot.
     good = [

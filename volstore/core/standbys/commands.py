@@ -19,6 +19,7 @@ from volstore.core.rules import Refusal, short
 from volstore.core.standbys import queue
 from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby
 from volstore.core.state import State
+from volstore.core.store import levels
 
 LONGEST_QUEUE = 100
 MOST_ON_NODE = 1000
@@ -67,7 +68,7 @@ def _join(state: State, command: JoinQueue | JoinQueueWithOthers, others: tuple[
         return Refusal(413, f"validation: a node may have {MOST_ON_NODE} standbys")
     if refusal := _volumes_refusal(state, command, others):
         return refusal
-    if state.level >= 10:
+    if state.has(levels.SERVICES):
         _name_volumes(state, key, others)
     row = Standby(
         id=sha256("\0".join((*key, node_id)).encode()).hexdigest()[:32],

@@ -10,16 +10,16 @@ from __future__ import annotations
 from volstore.core.attachments.rows import DETACHING, LEAVING, Attachment
 from volstore.core.claims.rows import WRITE
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 
-_LEVEL = 10
 _MANY_WRITERS = "multi-node-multi-writer"
 _MOST_ALIASES = 100
 
 
 def is_guarded(state: State, use: Volume | Attachment) -> bool:
     """Whether the access mode admits many writers, but a volume of this disk has a queue and so allows only one."""
-    if use.access_mode != _MANY_WRITERS or state.level < _LEVEL:
+    if use.access_mode != _MANY_WRITERS or not state.has(levels.ONE_WRITER_IN_QUEUES):
         return False
     disk = use.plugin_id, use.external_id
     # A backup from before the queue began has no standbys. The disk must stay guarded until their hosts have joined
@@ -71,4 +71,4 @@ def may_still_write(state: State, attachment: Attachment) -> bool:
     """
     if attachment.fenced or any(claim.mode == WRITE for claim in attachment.claims):
         return True
-    return state.level >= _LEVEL and attachment.state in (LEAVING, DETACHING)
+    return state.has(levels.ONE_WRITER_IN_QUEUES) and attachment.state in (LEAVING, DETACHING)

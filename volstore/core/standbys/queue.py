@@ -22,6 +22,7 @@ from volstore.core.rules import Refusal
 from volstore.core.standbys import one_writer
 from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Key, Volume
 
@@ -225,7 +226,7 @@ def settle(state: State, key: Key) -> None:
         else:
             now = CALLED if row is first and not holder else WAITING
         put(state, replace(row, state=now, obstacle=obstacle(state, row), holder=holder))
-    if state.level >= 10:
+    if state.has(levels.SERVICES):
         _settle_service(state, key)
 
 
@@ -295,7 +296,7 @@ def _wake(state: State, changed: Standby) -> None:
     """Wake the changed standby's node agent. Also wake that of the standby which is called or holding, because it must
     know whether another standby could take over."""
     state.attachments.touch(changed.node_id, state.index)
-    if state.level >= 10:
+    if state.has(levels.SERVICES):
         for row in state.standbys.of_volume(changed.namespace, changed.volume_id):
             if row.state != WAITING:
                 state.attachments.touch(row.node_id, state.index)

@@ -16,14 +16,68 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-LEVEL = 10
-"""The level of this build."""
+LEVEL = 11
+"""The level of this build. It is open until a release has it, and only an open level can get new commands and rules."""
 
 FLOOR = 8
 """The lowest level of a member that may connect. The data of lower levels still opens."""
 
 META = "level"
 """Key of a member's level in its handshake."""
+
+# The rules by which a command acts differently once the cluster has reached a level. Each value is that level, and code
+# asks for a rule only with `state.has(levels.NAME)`. Below its level, a command must do exactly what the earlier
+# release did, because servers of that release apply the same log.
+
+HISTORY = 3
+"""Volumes have a history."""
+PLUGIN_DATES = 3
+"""Plugins have the dates of their first and their latest change."""
+
+FENCES_FREE_UNLISTED = 7
+"""A fence also frees volumes that the registry doesn't list on the node, so a refusal may advise a fence for them."""
+
+QUESTIONS = 9
+"""A server can ask a plugin a question through the log, as it does to check a register."""
+SEVERAL_CALLS = 9
+"""A plugin may get several controller calls at once."""
+CONTROLLER_FROM_REPORTS = 9
+"""A plugin's row says whether it has a controller, even if the plugin needs none to attach a disk."""
+
+CLEAN_UPS_OF_COPIES = 10
+"""A snapshot or clone that may have stopped halfway is cleaned up, and a failing clean-up holds up nothing else."""
+DISK_LIVES = 10
+"""A disk that is deleted and made again under its ID counts as another disk (lifecycle/lives.py)."""
+DISK_OWNERS = 10
+"""A clone needs rights in the namespace that had the source's disk first."""
+DISK_PLACES = 10
+"""The registry knows on which host a local disk lies, and sends all calls for the disk there."""
+EXECUTOR_RIGHTS = 10
+"""A node carries out fences only if its policy lets it see other nodes."""
+FACTS = 10
+"""Volumes have facts (common/volume_facts.py), and a change of a class reaches the facts of its disks."""
+FENCES_IN_GROUPS = 10
+"""Fence devices have groups, fences have causes, and hosts have notes."""
+GENERATED_NAMES = 10
+"""Every snapshot gets a generated name at its driver, and generated names have a form that all known drivers accept."""
+GUARDED_DELETES = 10
+"""A delete respects protection, the bin, snapshots and shared directories. Scheduled snapshots give way to a delete."""
+KEPT_VOLUMES = 10
+"""A disk whose volume leaves the registry stays known as a kept volume, and deleted disks are remembered."""
+KNOWN_SIZES = 10
+"""The registry records the true sizes of disks and snapshots, so that no disk shrinks and no copy is too small."""
+NAMESPACE_OBSTACLES = 10
+"""Every kind of row that belongs to a namespace can keep the namespace from being deleted."""
+ONE_WRITER_IN_QUEUES = 10
+"""A volume with a queue of standbys has one writing host, even if its access mode allows many."""
+OPERATION_PROGRESS = 10
+"""An operation records when it last made progress."""
+SECRET_MOUNT_FLAGS = 10
+"""A mount flag of a class that may hold a password counts as a secret."""
+SERVICES = 10
+"""A queue of standbys has a service, with further volumes and a count of failures."""
+USERS_IN_HISTORY = 10
+"""A volume's history names the containers and services behind its claims."""
 
 
 @dataclass(frozen=True, slots=True)
