@@ -200,6 +200,7 @@ SNAPSHOT = Message(
     ready_to_use=(5, BOOL),
     group_snapshot_id=(6, STRING),
 )
+_STORED_ITEM = Message(id=(1, STRING), used_bytes=(2, INT_VALUE), used_inodes=(3, INT))
 
 
 def _capabilities(rpc: Enum) -> Message:
@@ -207,11 +208,12 @@ def _capabilities(rpc: Enum) -> Message:
 
 
 class Call(NamedTuple):
-    """One RPC: its service's name without `csi.v1.`, and its two messages."""
+    """One RPC: its service's name, its two messages, and the service's package."""
 
     service: str
     request: Message
     response: Message
+    package: str = "csi.v1"
 
 
 CALLS: dict[str, Call] = {
@@ -377,9 +379,22 @@ CALLS: dict[str, Call] = {
         ),
         Message(capacity_bytes=(1, INT)),
     ),
+    # This call is volstore's own. storage_report.py explains it.
+    "GetStorageReport": Call(
+        "Storage",
+        Message(with_contents=(1, BOOL)),
+        Message(
+            name=(1, STRING),
+            shared_id=(2, STRING),
+            limits=(3, Many(Message(kind=(1, STRING), used=(2, INT), available=(3, INT), cure=(4, STRING)))),
+            faults=(4, Many(STRING)),
+            contents=(5, Message(disks=(1, Many(_STORED_ITEM)), snapshots=(2, Many(_STORED_ITEM)))),
+        ),
+        package="volstore.v1",
+    ),
 }
 
 
 def path(call: str) -> str:
     """The call's name on the wire."""
-    return f"/csi.v1.{CALLS[call].service}/{call}"
+    return f"/{CALLS[call].package}.{CALLS[call].service}/{call}"
