@@ -102,7 +102,8 @@ def _describe(root: Path, version: str, architecture: str) -> None:
     settings = [file.path for file in shipped.files("/lib/systemd/system") if file.path.is_relative_to("/etc")]
     _write(root / "DEBIAN/conffiles", "".join(f"{path}\n" for path in settings))
     for script in ("postinst", "prerm"):
-        _copy(_HERE / "debian" / script, root / "DEBIAN" / script)
+        _write(root / "DEBIAN" / script, shipped.with_plugin_units((_HERE / "debian" / script).read_text()))
+        (root / "DEBIAN" / script).chmod(0o755)
 
 
 def _write(path: Path, text: str) -> None:

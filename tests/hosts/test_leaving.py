@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import until
 from tests.hosts.test_setup import as_after_pip, typed
+from volstore import shipped
 
 PASSWORD = "a-password-that-must-not-lie-around"
 _GUARD = """
@@ -101,7 +102,7 @@ def test_every_server_is_replaced_and_removed_hosts_are_as_before(lab):
     assert list((lab.shared / "backups").iterdir())
 
     assert "volumes are mounted" in h1.run("volstore setup remove --yes").stdout
-    h1.write("/root/prerm", (CHECKOUT / "deploy/packages/debian/prerm").read_text())
+    h1.write("/root/prerm", shipped.with_plugin_units((CHECKOUT / "deploy/packages/debian/prerm").read_text()))
     assert re.search("volumes of volstore are mounted.*/srv/db", h1.sh("sh /root/prerm remove"), re.DOTALL)
     typed(h1, "volstore setup node --plugin dir")  # as after installing the package again
     typed(h1, "volstore unmount db; volstore setup remove --yes")  # It knows only servers that came after it.

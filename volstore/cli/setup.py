@@ -14,15 +14,18 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
 import click
 
 from volstore.cli.common.arguments import Duration, Group, connected, output_options, read_file, reading
 from volstore.cli.common.output import Failed, Form, NotFound, complain, echo, failing, table
 from volstore.cli.common.paging import Paging, choice_options
+from volstore.cli.common.setup_options import SetupOptions
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.join_token import ROLES, TTLS, JoinToken, parse_join_token
 from volstore.common.text import bare_token
+from volstore.plugins import modules
 
 _TYPE = "join-"
 """The type of a join token begins with this, and ends with the role, as in "join-node"."""
@@ -98,80 +101,44 @@ def server(
         steps.run()
 
 
+_OF_PLUGINS: dict[str, SetupOptions] = {folder: module.SETUP for folder, module in modules("verb").items()}
+_BY_NAME = [folder for folder, options in _OF_PLUGINS.items() if options.by_name]
+_NODE_HELP = """Start a node agent that mounts the cluster's volumes on this machine.
+
+The node may mount the volumes of the namespace default, and create them from classes. The command line on this machine
+gets a context that may read. On a node, repeat it to add a plugin."""
+
+
 @setup.command(
+    help="\n\n".join([_NODE_HELP, *(options.help for options in _OF_PLUGINS.values())]),
     examples=[
-        "volstore setup node --join TOKEN --nfs nas:/export/volumes",
-        "volstore setup node --join TOKEN --lvm san --shared",
-        "volstore setup node --join TOKEN --shared-dir ceph=/mnt/cephfs/volumes",
+        *(example for options in _OF_PLUGINS.values() for example in options.examples),
         "volstore setup node --join TOKEN --plugin ebs=/run/ebs/csi.sock",
-        "volstore setup node --plugin dir",
-    ]
+    ],
+    params=[option for options in _OF_PLUGINS.values() for option in options.options],
 )
 @_join
-@click.option(
-    "--nfs",
-    "exports",
-    metavar="[ID=]HOST:/PATH",
-    multiple=True,
-    help="Keep volumes in this NFS export. The plugin and its class are called ID. [ID: nfs]",
-)
-@click.option(
-    "--shared-dir",
-    "shared_directories",
-    metavar="[ID=]PATH",
-    multiple=True,
-    help="Keep volumes in this folder, which you mount on every node (CephFS, GlusterFS). [ID: shared]",
-)
-@click.option(
-    "--lvm",
-    "volume_groups",
-    metavar="VG",
-    multiple=True,
-    help="Keep volumes in this LVM volume group. The plugin and its class are called lvm-VG.",
-)
-@click.option("--shared", is_flag=True, help="Several hosts see the group of --lvm, so its volumes can move.")
 @click.option(
     "--plugin",
     "plugins",
     metavar="ID=SOCKET",
     multiple=True,
-    help="A CSI plugin on this machine; may be repeated. `dir` alone also starts `volstore plugin dir`.",
+    help="A CSI plugin on this machine; may be repeated. "
+    + " ".join(f"`{folder}` alone also starts `volstore plugin {folder}`." for folder in _BY_NAME),
 )
 @_name
 @_directory
 @_dry_run
 def node(
-    join: str | None,
-    exports: tuple[str, ...],
-    shared_directories: tuple[str, ...],
-    volume_groups: tuple[str, ...],
-    shared: bool,
-    plugins: tuple[str, ...],
-    name: str | None,
-    directory: Path | None,
-    dry_run: bool,
+    join: str | None, plugins: tuple[str, ...], name: str | None, directory: Path | None, dry_run: bool, **given: Any
 ) -> None:
-    """Start a node agent that mounts the cluster's volumes on this machine.
-
-    The node may mount the volumes of the namespace default, and create them from classes. The command line on this
-    machine gets a context that may read. On a node, repeat it to add a plugin.
-
-    With --nfs or --shared-dir, the sizes of volumes aren't enforced, and a snapshot is a copy of all files. The join
-    token lets the first such node give the cluster a class for that storage.
-
-    With --lvm, sizes are enforced, and the node gives the cluster a class in the same way. A group of one host gets a
-    thin pool of 90% of its free space, with snapshots and clones. A group with --shared has neither.
-    """
-    from volstore.plugins.dir import setup as shared_storage
-    from volstore.plugins.lvm import setup as lvm
     from volstore.setup.machine import Machine
     from volstore.setup.node import NodeSetup
-    from volstore.setup.storage import Storage
+    from volstore.setup.storage import storages_of
 
     machine = Machine(directory)
-    storages: list[Storage] = [*shared_storage.from_options(machine, exports, shared_directories)]
-    storages += lvm.from_options(machine, volume_groups, shared=shared)
-    steps = NodeSetup(machine, _token(join, "node"), name, _own_name(name), plugins, storages)
+    storages, others = storages_of(machine, plugins, given)
+    steps = NodeSetup(machine, _token(join, "node"), name, _own_name(name), others, storages)
     if dry_run:
         steps.plan()
     else:

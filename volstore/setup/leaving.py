@@ -15,7 +15,6 @@ from pathlib import Path
 
 from volstore.cli.common import contexts
 from volstore.cli.common.output import Failed, complain, failing
-from volstore.cli.operator.server_removal import backup_keys_of_servers, end_token, remove_member, without
 from volstore.client import ClientError, Connection, HttpError, SyncClient, segment
 from volstore.common.quorum import majority
 from volstore.common.text import command_line
@@ -27,6 +26,7 @@ from volstore.server.config.config import AgentConfig, load
 from volstore.server.offline import REMOVED_MARKER
 from volstore.setup.joining import context_file, urls
 from volstore.setup.machine import Machine
+from volstore.setup.members import backup_keys_of_servers, end_token, remove_member, without
 
 _SECONDS = 10.0
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import click
 
-from volstore.cli.attachments.mount import answer
+from volstore.cli.common.node_socket import answer
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.common.join_token import JoinToken
@@ -25,16 +25,12 @@ from volstore.linux import mountinfo
 from volstore.node.host import state_dir
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir
 from volstore.node.settings import NodeSettings, load
-from volstore.plugins.dir import identity as dir_identity
-from volstore.plugins.dir import local_folder
 from volstore.setup.joining import check_cluster, context_file, join, keep_context, urls
 from volstore.setup.machine import Machine, secret_in, show_plan, write, write_key, write_once
 from volstore.setup.services import Service, services_of, wait_for
 from volstore.setup.storage import Storage, give_class, topologies_of
 from volstore.tls.certificates import CertificateError, public_pem, read_key
 
-DIR_PLUGIN = "dir"
-"""`--plugin dir`, without a socket, means that setup itself starts `volstore plugin dir`."""
 _HEADING = "A node agent of volstore; `volstore node run --help` lists all settings."
 _PLUGIN_SECONDS = 10.0
 
@@ -56,17 +52,12 @@ class NodeSetup:
         self._settings, self._state = machine.etc / "node.toml", machine.lib / "node"
         self._secret = self._state / "token"
         self._certificate, self._key = self._state / "node.pem", self._state / "node-key.pem"
-        self._runs_dir = DIR_PLUGIN in plugins
-        """This is false for `--plugin dir=SOCKET`, even with the same path. Such a plugin is the user's own, and may
-        serve another directory."""
-        dir_socket = str(machine.run / "plugins/dir/csi.sock")
-        self._plugins = _sockets([f"dir={dir_socket}" if plugin == DIR_PLUGIN else plugin for plugin in plugins])
+        self._plugins = _sockets(plugins)
         self._storages = storages
         ids = [*self._plugins, *(storage.plugin_id for storage in storages)]
         if twice := next((id for id in ids if ids.count(id) > 1), None):
             raise click.UsageError(f"two plugins have the ID {twice}: give each its own, as in ID=…")
         self._agent = Service("volstore-node", ("node", "run", "--config", str(self._settings)))
-        self._dir = Service("volstore-dir", ("plugin", "dir", str(machine.lib / "volumes"), "--socket", dir_socket))
 
     def plan(self) -> None:
         present = self._check()
@@ -80,11 +71,10 @@ class NodeSetup:
             show_plan([self._settings])
         show_plan(file for storage in self._storages for file in storage.files())
         echo(f"Would keep a context in {context_file(self._machine)}")
-        self._services.plan(
-            [*[self._dir] * self._runs_dir, *(storage.service for storage in self._storages), self._agent]
-        )
+        self._services.plan([*(storage.service for storage in self._storages), self._agent])
         for storage in self._storages:
-            echo(f"Would check the storage of plugin {storage.plugin_id}, and give it a class unless it has one")
+            if storage.gets_class:
+                echo(f"Would check the storage of plugin {storage.plugin_id}, and give it a class unless it has one")
 
     def run(self) -> None:
         if os.geteuid() != 0:
@@ -95,8 +85,6 @@ class NodeSetup:
         for storage in self._storages:
             storage.check()
         with self._machine.changing():
-            if self._runs_dir:
-                local_folder.check_disk_is_mounted(self._machine.lib / "volumes")
             present = self._check()
             if self._token is not None and (present is None or not self._is_known(present)):
                 self._join(self._token, present)
@@ -107,10 +95,6 @@ class NodeSetup:
                 write(self._settings, changed)
             settings = self._load()
             self._services.install()
-            if self._runs_dir:
-                node_id = state_dir.load_identity(self._state).id
-                dir_identity.give(self._machine.lib / "volumes", f"{settings.name}-{node_id[:8]}")
-                self._services.start(self._dir)
             for storage, again in zip(self._storages, restarts, strict=True):
                 self._services.start(storage.service, again=again)
             # A running agent has read older settings, so it is restarted. Its volumes stay mounted meanwhile.
@@ -122,7 +106,8 @@ class NodeSetup:
         echo(f"{settings.name} is a node of the cluster")
         _show_plugins(settings)
         for storage in self._storages:
-            give_class(self._client(settings), self._class_maker(settings), storage.plugin_id)
+            if storage.gets_class:
+                give_class(self._client(settings), self._class_maker(settings), storage.plugin_id)
 
     def _servers(self) -> list[str]:
         return read_text(self._state / "servers").strip().split(",")

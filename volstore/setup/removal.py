@@ -23,13 +23,12 @@ from volstore.common.text_files import read_text
 from volstore.linux import mountinfo, syscalls
 from volstore.node import settings as node_settings
 from volstore.node.host import state_dir
-from volstore.plugins.dir import identity as dir_identity
-from volstore.plugins.dir import shared_folder
 from volstore.setup.handover import BACKUP_KEYS, DATA_KEYS, REVOKED
 from volstore.setup.joining import context_file, is_of_setup
 from volstore.setup.leaving import CannotLeave, Step, node_leaving, server_config, server_leaving
 from volstore.setup.machine import Machine
 from volstore.setup.services import is_marked, services_of
+from volstore.setup.storage import plugin_setups
 
 
 class Removal:
@@ -181,13 +180,12 @@ class Removal:
         if audit is not None and path.name.startswith(audit.name) and path.parent.resolve() == audit.parent.resolve():
             return True
         return path.match(f"volstore-*{SUFFIX}") or any(
-            os.path.lexists(path / sign) for sign in (shared_folder.MARKER, dir_identity.FILE)
+            plugin.holds_volumes(path) for plugin in plugin_setups().values()
         )
 
     def _sockets(self) -> list[Path]:
-        run = self._machine.run
-        locks = [*run.glob("tickets/*"), *run.glob("locks/*/*")]  # The LVM plugin leaves these if it is killed.
-        return [*run.glob("node.sock*"), *locks, *self._services.plugin_sockets()]
+        of_plugins = (path for plugin in plugin_setups().values() for path in plugin.left_behind(self._machine))
+        return [*self._machine.run.glob("node.sock*"), *self._services.sockets(), *of_plugins]
 
     def _delete(self, path: Path) -> None:
         # With --force, the node was still in the cluster, so its agent may have mounted a volume just before it was

@@ -94,8 +94,8 @@ class Services(Protocol):
     def files(self) -> list[Path]:
         """List the files that `install` and `start` have made."""
 
-    def plugin_sockets(self) -> list[Path]:
-        """List the sockets that volstore's own plugins may leave behind."""
+    def sockets(self) -> list[Path]:
+        """List the sockets that the way of running services adds, and that may be left behind."""
 
     def own_directories(self) -> list[Path]:
         """List the directories in which volstore keeps its files."""
@@ -236,8 +236,8 @@ class Systemd:
         candidates = {*_UNITS.glob("*"), *_UNITS.glob("*.d/*"), *(file.path for file in shipped.files(str(_UNITS)))}
         return sorted(filter(is_marked, candidates))
 
-    def plugin_sockets(self) -> list[Path]:
-        return [_ENGINE_SOCKET, *_sockets_of_own_plugins(self._machine.run)]
+    def sockets(self) -> list[Path]:
+        return [_ENGINE_SOCKET]
 
     def own_directories(self) -> list[Path]:
         machine, others = self._machine, (Path("/var/lib/volstore-backups"), Path("/run/volstore-exports"))
@@ -276,12 +276,6 @@ def _stop_holds(name: str) -> None:
         with suppress(OSError):  # The directory stays if it has other drop-ins.
             drop_in.parent.rmdir()
         _run("systemctl", "daemon-reload")
-
-
-def _sockets_of_own_plugins(run: Path) -> list[Path]:
-    """Find the sockets only under the IDs that setup gives its plugins, because other drivers may keep theirs in the
-    same directory. The socket of a shared folder's plugin is removed by systemd."""
-    return [path for name in ("dir", "lvm-*") for path in run.glob(f"plugins/{name}/csi.sock*")]
 
 
 def _has_user() -> bool:
@@ -437,10 +431,8 @@ class Processes:
         names = [file.stem for file in self._directory.glob("volstore*.pid")]
         return [self._directory / f"{name}.{suffix}" for name in sorted(names) for suffix in ("log", "stat", "pid")]
 
-    def plugin_sockets(self) -> list[Path]:
-        shared = (file.stem.removeprefix("shared-") for file in self._directory.glob("shared-*.toml"))
-        of_shared = [path for plugin_id in shared for path in self._directory.glob(f"plugins/{plugin_id}/csi.sock*")]
-        return [*_sockets_of_own_plugins(self._directory), *of_shared]
+    def sockets(self) -> list[Path]:
+        return []
 
     def own_directories(self) -> list[Path]:
         return [self._directory]

@@ -1,19 +1,24 @@
 """What the storage options of `volstore setup node` have in common.
 
-Each of them runs one of volstore's own plugins on the node, and gives the cluster a class for that plugin.
+Each of them runs one of volstore's own plugins on the node, and most give the cluster a class for that plugin.
 """
 
 from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol, cast
 
 from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli.common.setup_options import SetupOptions
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common import refusals
+from volstore.node.host import state_dir
+from volstore.node.settings import load
+from volstore.plugins import modules
+from volstore.setup.machine import Machine
 from volstore.setup.services import Service
 
 _REPORT_SECONDS = 60.0
@@ -21,12 +26,14 @@ _REPORT_SECONDS = 60.0
 
 
 class Storage(Protocol):
-    """`provider` is the name that the plugin gives itself. The methods raise Failed and OSError."""
+    """`provider` is the name that the plugin gives itself. With `gets_class`, setup gives the cluster a class for the
+    plugin. The methods raise Failed and OSError."""
 
     plugin_id: str
     provider: str
     socket: str
     service: Service
+    gets_class: bool
 
     def check(self) -> None:
         """Refuse storage that can't work, before anything is written."""
@@ -37,6 +44,45 @@ class Storage(Protocol):
     def prepare(self, topologies: Mapping[str, Mapping[str, str]]) -> bool:
         """Write what the service needs. `topologies` has the segments that the plugin reports on each node that runs it
         already, by the node's ID. Returns whether a service that runs must be started again."""
+
+
+class PluginSetup(Protocol):
+    """The functions in a plugin's setup.py."""
+
+    def from_options(self, machine: Machine, **options: Any) -> Sequence[Storage]:
+        """Return the storages that the plugin's options of `volstore setup node` ask for. Raises click.UsageError."""
+
+    def left_behind(self, machine: Machine) -> Iterable[Path]:
+        """List the sockets and locks that the plugin may leave when it stops. `volstore setup remove` deletes them."""
+
+    def holds_volumes(self, directory: Path) -> bool:
+        """Whether the plugin keeps volumes in this directory, which `volstore setup remove` then never deletes."""
+
+
+def plugin_setups() -> dict[str, PluginSetup]:
+    return cast("dict[str, PluginSetup]", modules("setup"))
+
+
+def storages_of(machine: Machine, plugins: Sequence[str], given: Mapping[str, Any]) -> tuple[list[Storage], list[str]]:
+    """Return the storages that the command line asks for, and those values of --plugin that name other drivers.
+    `given` has the values of the plugins' options. Raises click.UsageError."""
+    storages: list[Storage] = []
+    others = list(plugins)
+    for folder, plugin in plugin_setups().items():
+        declared: SetupOptions = modules("verb")[folder].SETUP
+        values = {option.name: given[option.name] for option in declared.options if option.name}
+        if declared.by_name:
+            values["named"] = folder in plugins
+            others = [other for other in others if other != folder]
+        storages += plugin.from_options(machine, **values)
+    return storages, others
+
+
+def unique_name(machine: Machine) -> str:
+    """Return a name for this node that no other node has, even if two hosts have the same name. `prepare` may call
+    this, because the node has joined by then."""
+    settings = load({}, {}, str(machine.etc / "node.toml"))
+    return f"{settings.name}-{state_dir.load_identity(machine.lib / 'node').id[:8]}"
 
 
 def topologies_of(node: SyncClient, storage: Storage) -> dict[str, dict[str, str]]:

@@ -1,12 +1,15 @@
 """The files that belong on a host beside the program: units, mount helpers, and podman's entry for the volume plugin.
 
-They are written in deploy/. The links in this folder bring them into the wheel.
+They are written in deploy/, and the links in this folder bring them into the wheel. The units of a plugin are in that
+plugin's folder. deploy/systemd has links to three of those, for scripts that have copied them from there since 0.3.0.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from pathlib import Path
+
+from volstore import plugins
 
 HOME = "/opt/volstore"
 """The virtual environment that the files name."""
@@ -19,15 +22,26 @@ class File:
     mode: int
 
 
+def plugin_units() -> list[Path]:
+    folder = Path(plugins.__file__).parent
+    return [unit for name in plugins.PLUGINS for unit in sorted((folder / name).glob("units/*"))]
+
+
 def files(units: str = "/etc/systemd/system", home: str = HOME) -> list[File]:
     """All of them, with the units in the directory `units`, for a program in the virtual environment `home`."""
+    here = Path(__file__).parent
     places = (
-        ("systemd", units, 0o644),
-        ("helpers", "/sbin", 0o755),
-        ("podman", "/etc/containers/containers.conf.d", 0o644),
+        ([*here.glob("systemd/*"), *plugin_units()], units, 0o644),
+        (here.glob("helpers/*"), "/sbin", 0o755),
+        (here.glob("podman/*"), "/etc/containers/containers.conf.d", 0o644),
     )
     return [
-        File(Path(directory, source.name), source.read_text().replace(HOME, home), mode)
-        for folder, directory, mode in places
-        for source in sorted(Path(__file__).parent.glob(f"{folder}/*"))
+        File(Path(directory, name), source.read_text().replace(HOME, home), mode)
+        for sources, directory, mode in places
+        for name, source in sorted({source.name: source for source in sources}.items())
     ]
+
+
+def with_plugin_units(script: str) -> str:
+    """Put the names of the plugins' units into a script of the Debian package."""
+    return script.replace("@PLUGIN_UNITS@", " ".join(unit.name for unit in plugin_units()))

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from volstore.common import plugin_properties
 from volstore.common.service_events import CUT_OFF, REACHES
 from volstore.common.tasks import Supervisor
 from volstore.node.frontends import service_reports
@@ -20,6 +21,7 @@ from volstore.run.turn import Turn
         ("ebs.csi.aws.com", True, "disk:only-the-holder-has-it", []),
         ("ebs.csi.aws.com", False, "disk:only-the-holder-has-it", [CUT_OFF]),
         ("lvm.csi.volstore", True, "disk:without-a-shared-name", [REACHES]),
+        ("zfs.csi.volstore", True, "disk:without-a-shared-name", []),
         ("iscsi.csi.k8s.io", True, "tcp:127.0.0.1:{open}", [REACHES]),
         ("iscsi.csi.k8s.io", True, "tcp:127.0.0.1:{closed}", [CUT_OFF]),
     ],
@@ -37,7 +39,8 @@ async def test_a_standby_says_that_it_reaches_the_storage_only_if_it_has_seen_th
     async def attempt(key, event, **more):
         reports.append(event)
 
-    plugin = SimpleNamespace(driver=SimpleNamespace(call=call), fingerprint=SimpleNamespace(provider=provider))
+    fingerprint = SimpleNamespace(properties=plugin_properties.read({}, plugin_properties.MANIFEST, provider))
+    plugin = SimpleNamespace(driver=SimpleNamespace(call=call), fingerprint=fingerprint)
     with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         ways = [way.format(open=server.getsockname()[1], closed=closed.getsockname()[1])]

@@ -22,6 +22,7 @@ from volstore.core.attachments.problems import is_lost, is_stuck
 from volstore.core.attachments.rows import ATTACHING, Attachment, HostClaim
 from volstore.core.claims.rows import WRITE, Claim
 from volstore.core.lifecycle.lives import has_source, known_size
+from volstore.core.nodes.declared import declared_on
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.usage.board import Board, Usage
@@ -52,9 +53,9 @@ PAGE = 500
 MOST_HOLDERS = 200
 """The answer about a volume lists at most so many holders, because thousands of allocations may share the volume."""
 _HOLDERS_IN_A_LIST = 3
-_KEYS_OF_ONE_HOST = ("/node", "/nodename", "/host", "/hostname", "lvm.csi.volstore/pool")
+_KEYS_OF_ONE_HOST = ("/node", "/nodename", "/host", "/hostname")
 """A topology key with one of these endings means a single host. This is the drivers' custom: CSI gives keys no
-meaning."""
+meaning. A plugin may declare another key."""
 
 
 class UseView(View):
@@ -199,8 +200,11 @@ def _home_of(state: State, volume: Volume) -> str:
     disk = state.lifecycle.disk_of(volume)
     if disk is None or not disk.home:
         return ""
-    keys = (key.lower() for topology in volume.topologies for key in topology.segments or ())
-    return disk.home if any(key.endswith(_KEYS_OF_ONE_HOST) for key in keys) else ""
+    keys = {key for topology in volume.topologies for key in topology.segments or ()}
+    if any(key.lower().endswith(_KEYS_OF_ONE_HOST) for key in keys):
+        return disk.home
+    declared = declared_on(state, disk.home, volume.plugin_id, volume.provider)
+    return disk.home if declared.host_key in keys else ""
 
 
 def _use_view(usage: Usage) -> UseView:

@@ -2,7 +2,7 @@
 
 CSI demands that a plugin either keeps the snapshots or refuses the delete. But democratic-csi with ZFS destroys them
 without a word, and other drivers may too. So the user must confirm the delete of a volume with snapshots, unless its
-plugin is listed here.
+plugin declares that it keeps them, or is listed here.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from __future__ import annotations
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.names import provider_of
 from volstore.core.lifecycle.rows import VolumeSnapshot
+from volstore.core.nodes.declared import declared_by
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
-_OWN_PLUGINS = ".csi.volstore"
 _PROVIDERS = frozenset(
     ("hostpath.csi.k8s.io", "nfs.csi.k8s.io", "ebs.csi.aws.com", "pd.csi.storage.gke.io", "disk.csi.azure.com")
 )
@@ -29,7 +29,7 @@ def snapshots_survive(state: State, volume: Volume) -> bool:
     snapshots, provider = lives.snapshots_of(state, volume), provider_of(state, volume)
     if any(map(_may_need_its_disk, snapshots)):
         return False
-    if provider in _PROVIDERS or provider.endswith(_OWN_PLUGINS):
+    if provider in _PROVIDERS or all(said.keeps_snapshots for said in declared_by(state, volume.plugin_id, provider)):
         return True
     if volume.context.get("provisioner_driver") in _DEMOCRATIC_COPIES:
         return True

@@ -17,8 +17,9 @@ from typing import Any, NoReturn
 
 import click
 
-from volstore.cli.attachments.mount import NoAgent, ask, first_use, socket_option
+from volstore.cli.attachments.mount import first_use, socket_option
 from volstore.cli.common.arguments import Duration, SingleDash
+from volstore.cli.common.node_socket import NoAgent, ask
 from volstore.cli.common.output import Failed, complain
 from volstore.common.volume_options import OF_ONE_VOLUME, first_use_fields
 from volstore.linux import mount_points, mountinfo, syscalls

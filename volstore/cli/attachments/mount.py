@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import os
-import select
-import socket
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -14,27 +11,14 @@ from typing import Any
 import click
 
 from volstore.cli.common.arguments import Duration, SingleDash, output_options, polled
-from volstore.cli.common.output import Failed, Form, complain, echo, inodes_text, space_text, table
+from volstore.cli.common.node_socket import answer, ask
+from volstore.cli.common.output import Form, complain, echo, inodes_text, space_text, table
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.volumes import overview
 from volstore.common.volume_users import SERVICE, USED_BY, listed, reported_users
 
-# Requests to this host's node agent go over its Unix socket, and need no token.
-
-
 SOCKET_VARIABLE = "VOLSTORE_NODE_SOCKET"
 DEFAULT_SOCKET = "/run/volstore/node.sock"
-_SILENT_SECONDS = 1.7
-"""After so many seconds without an answer, the user is told that the node agent is silent. A working node agent says
-what a request waits for a little sooner."""
-
-
-class NoAgent(Failed):
-    """No node agent has answered. `broke_off` says that a node agent had accepted the request, and then hung up."""
-
-    def __init__(self, message: str, *, broke_off: bool) -> None:
-        super().__init__(message)
-        self.broke_off = broke_off
 
 
 def socket_option(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -55,45 +39,6 @@ own_node = click.option("--self", "own", is_flag=True, help="The node of this ma
 def own_node_id() -> str:
     """Ask this host's node agent for its node ID. Raises Failed if it doesn't answer."""
     return str(answer(Path(os.environ.get(SOCKET_VARIABLE, DEFAULT_SOCKET)), {"Do": "status"})["NodeID"])
-
-
-def ask(path: Path, request: dict[str, Any], *, tells: bool = False) -> Iterator[dict[str, Any]]:
-    """Send a request to the node agent, and yield the lines of its answer. The last line has the key "Done".
-
-    With `tells`, a line for the user is also yielded if the node agent stays silent. Raises Failed if the request is
-    refused, and NoAgent if no node agent answers.
-    """
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
-        try:
-            connection.connect(os.fspath(path))
-            connection.sendall(json.dumps(request).encode() + b"\n")
-            if tells and not select.select([connection], [], [], _SILENT_SECONDS)[0]:
-                yield {"Kind": "waits", "Text": f"the node agent at {path} hasn't answered yet"}
-            with connection.makefile("rb") as lines:
-                for line in lines:
-                    said = json.loads(line)
-                    if "Failed" in said:
-                        raise Failed(f"Error: {said['Failed']}")
-                    yield said
-                    if "Done" in said:
-                        return
-        except OSError as error:
-            raise NoAgent(
-                f"Error: no node agent answers at {path} ({error.strerror or error}): start it with "
-                "systemctl start volstore-node, or without systemd with volstore node run",
-                broke_off=isinstance(error, ConnectionResetError),
-            ) from None
-        except ValueError:
-            raise Failed(f"Error: the program at {path} is no node agent") from None
-    raise NoAgent("Error: the node agent broke off its answer; see its log, and repeat", broke_off=True)
-
-
-def answer(path: Path, request: dict[str, Any]) -> Any:
-    """Send a request, and return only its result, which is the value of "Done". Raises Failed as `ask` does."""
-    found = None
-    for said in ask(path, request):
-        found = said.get("Done", found)
-    return found
 
 
 def first_use(volume_class: str, size: str) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from volstore.cli.attachments.mount import answer, ask, socket_option
+from volstore.cli.attachments.mount import socket_option
 from volstore.cli.common.arguments import (
     LARGEST_FILE_BYTES,
     Duration,
@@ -23,6 +23,7 @@ from volstore.cli.common.arguments import (
     reading,
     sections_of,
 )
+from volstore.cli.common.node_socket import answer, ask
 from volstore.cli.common.output import Failed, Form, complain, echo, table
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.nodes.drain import whole_node_id

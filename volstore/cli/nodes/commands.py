@@ -12,9 +12,10 @@ from typing import Any
 import click
 
 from volstore.cli.attachments.fstab import mount_helper, seal, umount_helper
-from volstore.cli.attachments.mount import answer, own_node, own_node_id, release, socket_option
+from volstore.cli.attachments.mount import own_node, own_node_id, release, socket_option
 from volstore.cli.attachments.node_agent import COMMANDS, node_wait
 from volstore.cli.common.arguments import Group, complete_ids, output_options, reading
+from volstore.cli.common.node_socket import answer
 from volstore.cli.common.output import Failed, Form, echo, failing, fields, only_match, print_json, table
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.common.short_ids import matching_nodes

@@ -26,8 +26,7 @@ from volstore.cli.common.paging import NOT_PAGED, Paging, list_options
 from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import show_allocations
 from volstore.client import HttpError, SyncClient, segment
-from volstore.plugins.dir.verb import plugin_dir
-from volstore.plugins.lvm.verb import plugin_lvm
+from volstore.plugins import modules
 
 _Nodes = dict[str, dict[str, Any]]
 
@@ -62,8 +61,8 @@ def plugin() -> None:
     """Inspect storage plugins, and run a small one."""
 
 
-plugin.add_command(plugin_dir)
-plugin.add_command(plugin_lvm)
+for _module in modules("verb").values():
+    plugin.add_command(_module.verb)
 
 
 @plugin.command(examples=["volstore plugin status", "volstore plugin status --verbose ebs"])

@@ -1,23 +1,19 @@
 """`volstore server remove`: takes a server out of the cluster, and revokes its management token.
 
 Removing only the member from Raft would leave that token valid, so whoever gets the old machine could still do
-everything. `volstore setup remove` uses the same functions on the server itself.
+everything.
 """
 
 from __future__ import annotations
-
-from dataclasses import replace
 
 import click
 
 from volstore.cli.common.arguments import SingleDash, connected
 from volstore.cli.common.output import Failed, NotFound, complain, echo, failing
 from volstore.cli.nodes.removal import tokens_of_machines
-from volstore.client import HttpError, SyncClient, members_of, segment
+from volstore.client import SyncClient
 from volstore.common.text import command_line
-
-PATIENCE = 30.0
-"""Requests are repeated for so many seconds, because the remaining servers may have to elect a new leader."""
+from volstore.setup.members import backup_keys_of_servers, end_token, remove_member, without
 
 
 @click.command("remove", cls=SingleDash, examples=["volstore server remove s3"])
@@ -55,42 +51,6 @@ def _check_backup_key(client: SyncClient, name: str) -> None:
             f"Error: no other server that answers has the key {key} of {name}, without which its backups can't be "
             "read: copy its backup_key_file to the other servers, set it there, and repeat this command"
         )
-
-
-def backup_keys_of_servers(client: SyncClient) -> dict[str, str]:
-    """Return the name of each server's key for backups, or "" if it has none. Servers that don't answer are left
-    out."""
-    servers = client.get("/v1/operator/health")["Nodes"]
-    return {server["Name"]: server["Node"].get("backup_key", "") for server in servers if server["Node"]}
-
-
-def without(client: SyncClient, name: str) -> SyncClient:
-    """Make a client for the servers that stay. The given client may know only the server that is being removed."""
-    addresses = [member.connection.address for other, member in members_of(client).items() if other != name]
-    connection = replace(client.connection, address=",".join([*addresses, client.connection.address]))
-    return SyncClient(connection, patience=PATIENCE)
-
-
-def remove_member(client: SyncClient, name: str) -> bool:
-    """Remove the server from the members of the log, and return whether it was a member."""
-    if name not in (member["Name"] for member in client.get("/v1/operator/raft/configuration")["Servers"]):
-        return False
-    try:
-        client.request("DELETE", "/v1/operator/raft/peer", {"id": name})
-    except HttpError as error:
-        if error.status != 404:  # With 404, an earlier try has removed the server, and only its answer was lost.
-            raise
-    return True
-
-
-def end_token(client: SyncClient, accessor_id: str) -> None:
-    """Delete a server's token, unless nobody could manage the cluster without it."""
-    managing = client.get("/v1/acl/tokens", filter='Type == "management"')
-    if all(token["AccessorID"] == accessor_id or token["ExpirationTime"] for token in managing):
-        complain(f"Warning: the server's token {accessor_id} stays, as it is the cluster's only management token")
-        return
-    client.delete(f"/v1/acl/token/{segment(accessor_id)}")
-    echo(f"Ended the server's token {accessor_id}")
 
 
 def _warn_of_first_token(client: SyncClient, name: str) -> None:

@@ -35,8 +35,6 @@ RECOVERY_SECONDS = 120.0
 """How long storage must be back after an outage before a standby reports that it reaches the storage. The holder needs
 time to notice the return, and an NFS server refuses new opens for 90 s. The holder must not be fenced merely because it
 recovers last."""
-_OWN_PLUGINS = ".csi.volstore"
-"""The names of volstore's own plugins end like this. Only their Probe is known to touch the storage."""
 _RETRY = Backoff(0.2, 2)
 _LONGEST_TEXT = 250
 
@@ -139,7 +137,7 @@ class Witness:
     def _probes_storage(self, plugin_id: str) -> bool:
         plugin = self._plugins.get(plugin_id)
         fingerprint = plugin.fingerprint if plugin is not None else None
-        return fingerprint is not None and fingerprint.provider.endswith(_OWN_PLUGINS)
+        return fingerprint is not None and fingerprint.properties.probes_storage
 
     async def _is_ready(self, plugin_id: str) -> bool:
         plugin = self._plugins.get(plugin_id)

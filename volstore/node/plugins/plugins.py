@@ -17,6 +17,8 @@ from typing import Any, Protocol
 import msgspec
 import structlog
 
+from volstore.common import plugin_properties
+from volstore.common.plugin_properties import MANIFEST, Properties
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import Supervisor
 from volstore.csi.calls import CallFailed, Driver, shown
@@ -55,6 +57,7 @@ class Fingerprint(msgspec.Struct, frozen=True, kw_only=True):
     node_id: str = ""
     max_volumes: int = 0
     topology: dict[str, str] | None = None
+    properties: Properties = Properties()
 
     @property
     def attaches(self) -> bool:
@@ -117,6 +120,7 @@ async def take_fingerprint(driver: Calls, *, as_controller: bool = True, as_node
         node_id=node_id,
         max_volumes=max(0, node.get("max_volumes_per_node", 0)),
         topology=_topology(node),
+        properties=plugin_properties.read(info.get("manifest", {}), MANIFEST, name),
     )
 
 

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any
 
 from volstore.csi.requests import Unsupported, confirmation, page, path_in, required, rpcs, segments_of, size_range
-from volstore.csi.serving import Answer, Refusal
+from volstore.csi.serving import Answer, Refusal, plugin_info
 from volstore.csi.targets import remove_target
 from volstore.linux import mountinfo
-from volstore.plugins.dir import binds, files, loop_devices, volumes
+from volstore.plugins.dir import NAME, PROPERTIES, binds, files, loop_devices, volumes
 from volstore.plugins.dir.capabilities import Capability, capability_of
 from volstore.plugins.dir.local_folder import LocalFolder
 from volstore.plugins.dir.shared_folder import SharedFolder
@@ -28,7 +28,6 @@ from volstore.plugins.dir.volumes import Content, Volumes, is_block, kind_of, si
 
 log = logging.getLogger(__name__)
 
-NAME = "dir.csi.volstore"
 TOPOLOGY_KEY = f"{NAME}/node"
 FOLDER_KEY = f"{NAME}/folder"
 PROBE_SECONDS = 4.0
@@ -116,9 +115,7 @@ class DirPlugin:
             await asyncio.to_thread(files.forget_cache, self.shared.path)
 
     async def get_plugin_info(self, request: dict[str, Any]) -> dict[str, Any]:
-        from importlib.metadata import version  # imported here, as it takes half as long as all other imports
-
-        return {"name": NAME, "vendor_version": version("volstore")}
+        return plugin_info(NAME, PROPERTIES)
 
     async def get_plugin_capabilities(self, request: dict[str, Any]) -> dict[str, Any]:
         services = ["CONTROLLER_SERVICE"] + (["VOLUME_ACCESSIBILITY_CONSTRAINTS"] if self._place else [])

@@ -1,4 +1,8 @@
-"""`volstore setup node --nfs` and `--shared-dir`: the directory plugin on a folder that all nodes have."""
+"""The directory plugin's part of `volstore setup node`.
+
+`--plugin dir` runs the plugin on a folder of this host. `--nfs` and `--shared-dir` run it on a folder that all nodes
+have.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +18,12 @@ import click
 from volstore.cli.common.output import Failed, echo
 from volstore.formats.toml import toml
 from volstore.linux import mountinfo
-from volstore.plugins.dir import nfs, shared_folder
-from volstore.plugins.dir.plugin import FOLDER_KEY, NAME
+from volstore.plugins.dir import NAME, identity, local_folder, nfs, shared_folder
+from volstore.plugins.dir.plugin import FOLDER_KEY
 from volstore.plugins.dir.verb import read_settings
 from volstore.setup.machine import Machine, write
 from volstore.setup.services import MARK, Service
+from volstore.setup.storage import Storage, unique_name
 
 _WITH_ID = re.compile(r"([^/:=]*)=(.*)", re.DOTALL)
 _ID = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
@@ -26,9 +31,11 @@ _EXPORTS = Path("/run/volstore-exports")
 """Not below /run/volstore or /var/lib/volstore: whoever removes those to start over must not remove the volumes."""
 
 
-def from_options(machine: Machine, exports: Sequence[str], directories: Sequence[str]) -> list[SharedStorage]:
+def from_options(
+    machine: Machine, exports: Sequence[str], directories: Sequence[str], *, named: bool = False
+) -> list[Storage]:
     """Raises click.UsageError."""
-    storages = []
+    storages: list[Storage] = [LocalStorage(machine)] if named else []
     for given in exports:
         plugin_id, export = _split("--nfs", given, "nfs")
         try:
@@ -45,6 +52,18 @@ def from_options(machine: Machine, exports: Sequence[str], directories: Sequence
     return storages
 
 
+def left_behind(machine: Machine) -> list[Path]:
+    """Other drivers may keep their sockets in the same directory, so only the IDs that setup has given are searched. On
+    a real machine, systemd removes the socket of a shared folder's plugin."""
+    shared = machine.etc.glob("shared-*.toml") if machine.directory is not None else ()
+    ids = ["dir", *(file.stem.removeprefix("shared-") for file in shared)]
+    return [path for plugin_id in ids for path in machine.run.glob(f"plugins/{plugin_id}/csi.sock*")]
+
+
+def holds_volumes(directory: Path) -> bool:
+    return any(os.path.lexists(directory / sign) for sign in (shared_folder.MARKER, identity.FILE))
+
+
 def _split(option: str, given: str, default_id: str) -> tuple[str, str]:
     found = _WITH_ID.fullmatch(given)
     plugin_id, rest = (found[1], found[2]) if found else (default_id, given)
@@ -53,10 +72,38 @@ def _split(option: str, given: str, default_id: str) -> tuple[str, str]:
     return plugin_id, rest
 
 
+class LocalStorage:
+    """A `Storage` in a folder of this host. It gets no class, because a container's new volume would then be bound to
+    one host without anybody having asked for that."""
+
+    plugin_id = "dir"
+    provider = NAME
+    gets_class = False
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine, self._directory = machine, machine.lib / "volumes"
+        self.socket = str(machine.run / "plugins/dir/csi.sock")
+        self.service = Service("volstore-dir", ("plugin", "dir", str(self._directory), "--socket", self.socket))
+
+    def files(self) -> Sequence[Path]:
+        return []
+
+    def check(self) -> None:
+        try:
+            local_folder.check_disk_is_mounted(self._directory)
+        except OSError as error:
+            raise Failed(f"Error: {error.filename}: {error.strerror}") from None
+
+    def prepare(self, topologies: Mapping[str, Mapping[str, str]]) -> bool:
+        identity.give(self._directory, unique_name(self._machine))
+        return False
+
+
 class SharedStorage:
     """A `Storage`. With an `export`, the plugin mounts that at `directory`; without one, the user mounts the folder."""
 
     provider = NAME
+    gets_class = True
 
     def __init__(self, machine: Machine, plugin_id: str, directory: Path, export: str) -> None:
         self.plugin_id, self._directory, self._export = plugin_id, directory, export

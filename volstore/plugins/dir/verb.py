@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import socket
 from pathlib import Path
@@ -12,16 +11,43 @@ import click
 
 from volstore.cli.common.arguments import SingleDash
 from volstore.cli.common.output import Failed, complain, echo
-from volstore.common.text_files import Unreadable, parse_toml, read_text
+from volstore.cli.common.setup_options import SetupOptions
 
 if TYPE_CHECKING:
     from volstore.plugins.dir.plugin import DirPlugin
 
 _KEYS = {"directory": str, "socket": str, "node_id": str, "shared": bool, "folder_id": str, "nfs": str}
 
+SETUP = SetupOptions(
+    options=[
+        click.Option(
+            ["--nfs", "exports"],
+            metavar="[ID=]HOST:/PATH",
+            multiple=True,
+            help="Keep volumes in this NFS export. The plugin and its class are called ID. [ID: nfs]",
+        ),
+        click.Option(
+            ["--shared-dir", "directories"],
+            metavar="[ID=]PATH",
+            multiple=True,
+            help="Keep volumes in this folder, which you mount on every node (CephFS, GlusterFS). [ID: shared]",
+        ),
+    ],
+    help="With --nfs or --shared-dir, the sizes of volumes aren't enforced, and a snapshot is a copy of all files. The "
+    "join token lets the first such node give the cluster a class for that storage.",
+    examples=[
+        "volstore setup node --join TOKEN --nfs nas:/export/volumes",
+        "volstore setup node --join TOKEN --shared-dir ceph=/mnt/cephfs/volumes",
+        "volstore setup node --plugin dir",
+    ],
+    by_name=True,
+)
+
 
 def read_settings(path: Path) -> dict[str, object]:
     """Read and check the settings file of --config. Raises Failed."""
+    from volstore.common.text_files import Unreadable, parse_toml, read_text
+
     try:
         settings = parse_toml(read_text(path), path)
     except Unreadable as error:
@@ -75,7 +101,7 @@ def _use_settings(context: click.Context, parameter: click.Parameter, path: Path
     callback=_use_settings,
     help=f"A TOML file with defaults for {', '.join(_KEYS)}.",
 )
-def plugin_dir(directory: Path, socket_path: Path, node_id: str | None, shared: bool, folder_id: str, nfs: str) -> None:
+def verb(directory: Path, socket_path: Path, node_id: str | None, shared: bool, folder_id: str, nfs: str) -> None:
     """Run a CSI plugin whose volumes are in DIRECTORY.
 
     Each directory in it is a volume with a file system, which the plugin bind mounts. Each NAME.img is a block device,
@@ -85,6 +111,8 @@ def plugin_dir(directory: Path, socket_path: Path, node_id: str | None, shared: 
     Mount flags are those of a bind mount, such as ro, noexec, nosuid, nodev and noatime; others are ignored with a
     warning. `volstore setup node` starts this plugin for --plugin dir, --nfs and --shared-dir.
     """
+    import asyncio
+
     from volstore.plugins.dir import identity, local_folder
     from volstore.plugins.dir.nfs import parse_export
     from volstore.plugins.dir.plugin import DirPlugin

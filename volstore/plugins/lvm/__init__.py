@@ -4,3 +4,9 @@ It calls LVM's and the file systems' own programs, and keeps all that it knows i
 of one host has its volumes in a thin pool. A group that several hosts see has plain volumes, and a host changes it only
 while it has the turn (turn.py). docs/storage.md describes both.
 """
+
+from volstore.common.plugin_properties import Properties
+
+NAME = "lvm.csi.volstore"
+# A shared volume group reserves and erases a volume's whole size, so volumes begin small and can be grown.
+PROPERTIES = Properties(keeps_snapshots=True, probes_storage=True, default_size=2**30, host_key=f"{NAME}/pool")

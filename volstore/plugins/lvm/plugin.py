@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
-from volstore.csi.serving import Answer, serve
-from volstore.plugins.lvm.controller import NAME, Controller
+from volstore.csi.serving import Answer, plugin_info, serve
+from volstore.plugins.lvm import NAME, PROPERTIES
+from volstore.plugins.lvm.controller import Controller
 from volstore.plugins.lvm.node import Node
 from volstore.plugins.lvm.storage import Storage
 
 
 def answers(storage: Storage, node_id: str) -> dict[str, Answer]:
     """The served calls by name."""
-    info = {"name": NAME, "vendor_version": version("volstore")}
+    info = plugin_info(NAME, PROPERTIES)
 
     async def get_plugin_info(request: dict[str, Any]) -> dict[str, Any]:
         return info

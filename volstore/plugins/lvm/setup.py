@@ -14,9 +14,9 @@ import click
 
 from volstore.cli.common.output import Failed, complain
 from volstore.csi.serving import Refusal
-from volstore.plugins.lvm import declaration, programs
+from volstore.plugins.lvm import NAME, declaration, programs
 from volstore.plugins.lvm import group as groups
-from volstore.plugins.lvm.controller import LOCAL_KEY, NAME, SHARED_KEY
+from volstore.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY
 from volstore.plugins.lvm.group import Group
 from volstore.plugins.lvm.verb import checked_name, plugin_id_of, socket_of
 from volstore.setup.machine import Machine, write
@@ -32,10 +32,19 @@ def from_options(machine: Machine, group_names: Sequence[str], *, shared: bool) 
     return [LvmStorage(machine, checked_name(name), shared=shared) for name in dict.fromkeys(group_names)]
 
 
+def left_behind(machine: Machine) -> list[Path]:
+    return [path for files in ("plugins/lvm-*/csi.sock*", "tickets/*", "locks/*/*") for path in machine.run.glob(files)]
+
+
+def holds_volumes(directory: Path) -> bool:
+    return False
+
+
 class LvmStorage:
     """A `Storage`."""
 
     provider = NAME
+    gets_class = True
 
     def __init__(self, machine: Machine, group_name: str, *, shared: bool) -> None:
         self._name, self._shared = group_name, shared

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import socket
 from pathlib import Path
@@ -11,8 +10,24 @@ import click
 
 from volstore.cli.common.arguments import SingleDash
 from volstore.cli.common.output import Failed, echo
+from volstore.cli.common.setup_options import SetupOptions
 
 _RUN = Path("/run/volstore")
+
+SETUP = SetupOptions(
+    options=[
+        click.Option(
+            ["--lvm", "group_names"],
+            metavar="VG",
+            multiple=True,
+            help="Keep volumes in this LVM volume group. The plugin and its class are called lvm-VG.",
+        ),
+        click.Option(["--shared"], is_flag=True, help="Several hosts see the group of --lvm, so its volumes can move."),
+    ],
+    help="With --lvm, sizes are enforced, and the node gives the cluster a class in the same way. A group of one host "
+    "gets a thin pool of 90% of its free space, with snapshots and clones. A group with --shared has neither.",
+    examples=["volstore setup node --join TOKEN --lvm san --shared"],
+)
 
 
 def plugin_id_of(group_name: str) -> str:
@@ -52,7 +67,7 @@ def checked_name(group_name: str) -> str:
     show_default=True,
     help="The socket of this host's node agent, which gives the turn to change a shared group.",
 )
-def plugin_lvm(group_name: str, shared: bool, socket_path: Path | None, node_socket: Path) -> None:
+def verb(group_name: str, shared: bool, socket_path: Path | None, node_socket: Path) -> None:
     """Run a CSI plugin whose volumes are logical volumes of the LVM volume group VG.
 
     `volstore setup node --lvm VG` runs this as a service. Volumes have ext4 or xfs, or are block devices. They have
@@ -61,6 +76,8 @@ def plugin_lvm(group_name: str, shared: bool, socket_path: Path | None, node_soc
     In a group of one host, the plugin makes a thin pool of 90% of the free space, with snapshots and clones. In a
     shared group it makes plain volumes, and changes the group only while the servers give this host the turn.
     """
+    import asyncio
+
     from volstore.plugins.lvm.plugin import run
     from volstore.plugins.lvm.storage import Storage
 

@@ -1,11 +1,16 @@
 import pytest
 
-from tests.csi.lvm.model import Model
+from tests.plugins.lvm.model import Model
 from volstore.plugins.lvm import declaration, devices, programs, storage
 
 
 @pytest.fixture
 def model(tmp_path, monkeypatch):
+    return modelled(tmp_path, monkeypatch)
+
+
+def modelled(tmp_path, monkeypatch):
+    """Make the plugin call a model in place of LVM's programs."""
     (tmp_path / "mapper").mkdir()
     (tmp_path / "machine-id").write_text("0123\n")
     model = Model(tmp_path / "mapper")

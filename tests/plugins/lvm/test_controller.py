@@ -8,7 +8,7 @@ import json
 
 import pytest
 
-from tests.csi.lvm.model import EXTENT, Volume, is_locked
+from tests.plugins.lvm.model import EXTENT, Volume, is_locked
 from volstore.common.tickets import ticket_directory
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import group, storage

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.csi.lvm.model import EXTENT, Volume
+from tests.plugins.lvm.model import EXTENT, Volume
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import declaration, group
 

@@ -9,8 +9,8 @@ import threading
 
 import pytest
 
-from tests.csi.test_dir_plugin import BLOCK, MOUNT
 from tests.csi.world import needs_root
+from tests.plugins.dir.test_plugin import BLOCK, MOUNT
 from volstore.csi.serving import Refusal
 from volstore.plugins.dir import files, identity, local_folder, nfs, plugin, shared_folder
 from volstore.plugins.dir.plugin import FOLDER_KEY, DirPlugin

@@ -1,0 +1,23 @@
+"""How a plugin adds its options to `volstore setup node`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import click
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SetupOptions:
+    """The values of the `options` are passed to the function `from_options` in the plugin's setup.py. `help` is a
+    paragraph of the command's help.
+
+    With `by_name`, the plugin can also be asked for as `--plugin FOLDER`. `from_options` then gets the argument
+    `named`, which says whether that was given.
+    """
+
+    options: Sequence[click.Option] = ()
+    help: str
+    examples: Sequence[str]
+    by_name: bool = False

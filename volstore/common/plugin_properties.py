@@ -1,0 +1,68 @@
+"""What a plugin promises beyond the CSI specification, and how that promise reaches the servers.
+
+A plugin declares its properties in the manifest of its answer to GetPluginInfo. The node agent copies them into the
+node's attributes, where the servers read them. A plugin that declares nothing is promised nothing, whatever its name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+
+MANIFEST = "volstore."
+"""The keys of the properties in a plugin's manifest begin with this."""
+_LONGEST_KEY = 256
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Properties:
+    keeps_snapshots: bool = False
+    """A volume's snapshots stay usable after the volume is deleted. Otherwise the user must confirm such a delete."""
+    probes_storage: bool = False
+    """A probe succeeds only if the storage answers. A standby then takes a good probe as evidence for a fence."""
+    never_shrinks: bool = False
+    """An expansion to less than a disk has doesn't harm the disk, so a disk of unknown size may be expanded."""
+    reports_storage: bool = False
+    """The plugin answers the call GetStorageReport (volstore/csi/storage_report.py), which isn't part of CSI."""
+    default_size: int | None = None
+    """The default size in the class that `volstore setup node` makes; 0 if volumes need no size. With None, setup can't
+    make a class for the plugin."""
+    host_key: str = ""
+    """The topology key that binds a volume to a single host, if the plugin has such a key."""
+
+    def texts(self, prefix: str) -> dict[str, str]:
+        """Return the declared properties as entries of a manifest or of a node's attributes."""
+        nothing = asdict(Properties())
+        return {
+            prefix + name: "true" if value is True else str(value)
+            for name, value in asdict(self).items()
+            if value != nothing[name]
+        }
+
+
+_RELEASED = {
+    "dir.csi.volstore": Properties(keeps_snapshots=True, probes_storage=True, never_shrinks=True, default_size=0),
+    "lvm.csi.volstore": Properties(
+        keeps_snapshots=True, probes_storage=True, default_size=2**30, host_key="lvm.csi.volstore/pool"
+    ),
+}
+"""The plugins and node agents of 0.3.0 declare nothing, so this is what those two plugins did. Never add to it."""
+
+
+def attribute_prefix(plugin_id: str) -> str:
+    return f"csi.{plugin_id}.declares."
+
+
+def read(texts: Mapping[str, str], prefix: str, provider: str) -> Properties:
+    """Read the properties of the driver `provider` from a manifest or from a node's attributes. A value that can't be
+    read counts as not declared."""
+    size, key = texts.get(f"{prefix}default_size", ""), texts.get(f"{prefix}host_key", "")
+    declared = Properties(
+        keeps_snapshots=texts.get(f"{prefix}keeps_snapshots") == "true",
+        probes_storage=texts.get(f"{prefix}probes_storage") == "true",
+        never_shrinks=texts.get(f"{prefix}never_shrinks") == "true",
+        reports_storage=texts.get(f"{prefix}reports_storage") == "true",
+        default_size=int(size) if size.isascii() and size.isdecimal() and len(size) <= 18 else None,
+        host_key=key if len(key) <= _LONGEST_KEY and key.isprintable() else "",
+    )
+    return declared if declared != Properties() else _RELEASED.get(provider, declared)
