@@ -17,6 +17,7 @@ import msgspec
 
 from tests.csi.driver import write_whole
 from volstore.node.host.host import Host, read_boot_id
+from volstore.node.parts import WorkFeed, run_until
 from volstore.node.plugins.plugins import Plugins
 from volstore.node.reconcile import reconciler
 from volstore.node.reconcile.paths import Paths, VolumeKey
@@ -141,19 +142,15 @@ async def run(settings: AgentSettings) -> None:
         Host(Paths(settings.base)),
         DyingJournal(settings.state, settings),
         plugins,
-        FileSource(settings.work),
         FileReports(settings),
         boot_id=settings.boot_id or read_boot_id(),
         call_seconds=settings.call_seconds,
         clean_apart_seconds=settings.clean_apart_seconds,
         late_seconds=settings.late_seconds,
     )
-    task = asyncio.create_task(agent.run())
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-    try:
-        await task
-    except asyncio.CancelledError:
-        return
+    stop = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+    await run_until(stop, [agent, WorkFeed(FileSource(settings.work), [agent], agent.poll_pause)])
 
 
 if __name__ == "__main__":

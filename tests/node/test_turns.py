@@ -81,7 +81,7 @@ class Host:
 
     def start_agent(self):
         self.kill_agent()
-        self.agent = turns.GroupTurns(self, self, self.name, self.directory)
+        self.agent = turns.GroupTurns(self, self.name, self.directory)
         self.tasks = [self.world.start(self, work) for work in (self._follow_work(), self.agent.run())]
 
     def kill_agent(self):
@@ -92,7 +92,8 @@ class Host:
     async def _follow_work(self):
         while True:
             with suppress(RegistryUnavailable):
-                work = await self.agent.poll(0)
+                work = await self.poll(0)
+                await self.agent.take_work(work, 0)
                 report(self.world.machine, self.name, index=work.index)
 
     def act(self):

@@ -1,4 +1,4 @@
-"""Builds the parts of the node agent, connects them, and runs them until the service is stopped.
+"""Builds the list of the node agent's parts, and runs them until the service is stopped.
 
 Mounted volumes stay mounted when the node agent stops, so that a restart or an upgrade disturbs no service. The next
 node agent carries on with them.
@@ -7,19 +7,23 @@ node agent carries on with them.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ctypes
 import fcntl
 import os
 import signal
+import ssl
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import structlog
 
 from volstore.common.descriptors import raise_descriptor_limit
 from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.common.libraries import UnfitLibrary, check_node_agent
-from volstore.common.tasks import first_failure
 from volstore.common.tickets import ticket_directory
 from volstore.csi.sockets import make_room
 from volstore.linux import mountinfo, syscalls, systemd
@@ -28,16 +32,16 @@ from volstore.node import lifeline
 from volstore.node.fencing import FenceWork
 from volstore.node.frontends.claiming import Claiming, OwnAllocations
 from volstore.node.frontends.control import Control
-from volstore.node.frontends.engines.listener import open_socket
+from volstore.node.frontends.engines.listener import Listening, open_socket
 from volstore.node.frontends.engines.names import VolumeNames
 from volstore.node.frontends.engines.plugin import VolumePlugin
 from volstore.node.frontends.mounting import Mounting, Unmounts
 from volstore.node.frontends.standbys import LocalStandbys
 from volstore.node.frontends.used_names import UsedNames
-from volstore.node.holds.hold_claims import ThisBoot
 from volstore.node.holds.hold_names import HoldNames
 from volstore.node.holds.hold_paths import HoldPaths
 from volstore.node.holds.hold_store import HoldStore
+from volstore.node.holds.hold_table import HoldTable
 from volstore.node.holds.holds import Holds
 from volstore.node.holds.refused import RefusalKeeper
 from volstore.node.holds.stopping import Stopping
@@ -48,6 +52,7 @@ from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStat
 from volstore.node.lifecycle.expansion import Expansions
 from volstore.node.lifecycle.operations import TakenAttempts, VolumeOperations
 from volstore.node.lifecycle.usage import Usages
+from volstore.node.parts import Part, WorkFeed, run_until
 from volstore.node.plugins.fence_programs import FencePrograms
 from volstore.node.plugins.host_volumes import HostVolumePlugins, HostVolumeWork
 from volstore.node.plugins.plugins import Discovery, Plugins
@@ -80,173 +85,200 @@ async def run(settings: NodeSettings) -> None:
     _check_system()
     _keep_out_of_core_dumps()
     raise_descriptor_limit()
-    try:
-        check_node_agent()
-        host = Host(Paths(settings.base_dir))
-        locks = [_lock(Path(settings.base_dir), "base_dir")]
-        # This fails if another node agent has the socket, and must do so before a second node is registered.
-        make_room(settings.socket)
-        state_dir.check(
-            settings.state_dir, StateDirOwner(machine=machine(), base_dir=settings.base_dir), mountinfo.read()
-        )
-        identity = load_identity(settings.state_dir)
-        locks.append(_lock(settings.state_dir, "state_dir"))
-        store = RecordStore(settings.state_dir / "volumes")
-        way, earlier = lifeline.way_of(settings, identity), lifeline.last_way()
-        tls = way.tls()
-        # Begin with the server that answered last. Trying a server that is off would use up seconds of the time that
-        # this host has for its next heartbeat.
-        servers = sorted(settings.servers, key=lambda server: earlier is None or server != earlier.servers[0])
-        registry = Registry(tuple(servers), identity, tls=tls, token_file=settings.token_file)
-        for_engines = open_socket(settings.engine_socket)
-    except (UnfitLibrary, WrongStateDir, IdentityError, RecordStoreError, ValueError, OSError) as error:
-        raise CannotRun(str(error)) from None
-    registration: Registration | None = None
+    with contextlib.ExitStack() as locks:
+        try:
+            node = _open(settings, locks)
+        except (UnfitLibrary, WrongStateDir, IdentityError, RecordStoreError, ValueError, OSError) as error:
+            raise CannotRun(str(error)) from None
+        try:
+            await _serve(node, await _parts(node))
+        except Exception as error:
+            _raise(error)
 
-    def plugins(on_change: Any) -> Plugins:
-        def changed(plugin_id: str) -> None:
-            on_change(plugin_id)
-            if registration is not None:
-                registration.changed()
 
-        return Plugins(settings.plugins, changed)
+@dataclass(frozen=True)
+class _Node:
+    """What the node agent opens before it builds its parts. `has_device` says that the host had a fence device when the
+    last node agent of this boot ran."""
 
-    def changed() -> None:
-        if registration is not None:
-            registration.changed()
+    settings: NodeSettings
+    host: Host
+    records: RecordStore
+    registry: Registry
+    way: lifeline.Way
+    tls: ssl.SSLContext | None
+    has_device: bool
+    engine_socket: Listening | None
 
-    making = HostVolumePlugins(settings.host_volumes_dir, settings.host_volume_plugin_dir, identity.id)
-    taken = TakenAttempts(settings.state_dir / "attempts.json")
-    fencing = FenceWork(registry, FencePrograms(settings.fence_dir))
-    turns = GroupTurns(fencing, registry, identity.id, ticket_directory(settings.socket))
-    operations = VolumeOperations(turns, registry, lambda id: reconciler.plugins.get(id), taken)
-    host_volumes = HostVolumeWork(operations, registry, making, changed)
 
-    refresh = Refresh(settings, registry, tls, changed)
+def _open(settings: NodeSettings, locks: contextlib.ExitStack) -> _Node:
+    """Check and lock the node agent's directories, and read its identity."""
+    check_node_agent()
+    host = Host(Paths(settings.base_dir))
+    locks.callback(os.close, _lock(Path(settings.base_dir), "base_dir"))
+    # This fails if another node agent has the socket, and must do so before a second node is registered.
+    make_room(settings.socket)
+    state_dir.check(settings.state_dir, StateDirOwner(machine=machine(), base_dir=settings.base_dir), mountinfo.read())
+    identity = load_identity(settings.state_dir)
+    locks.callback(os.close, _lock(settings.state_dir, "state_dir"))
+    records = RecordStore(settings.state_dir / "volumes")
+    way, earlier = lifeline.way_of(settings, identity), lifeline.last_way()
+    tls = way.tls()
+    # Begin with the server that answered last. Trying a server that is off would use up seconds of the time that this
+    # host has for its next heartbeat.
+    servers = sorted(settings.servers, key=lambda server: earlier is None or server != earlier.servers[0])
+    registry = Registry(tuple(servers), identity, tls=tls, token_file=settings.token_file)
+    return _Node(settings, host, records, registry, way, tls, earlier is not None, open_socket(settings.engine_socket))
 
-    def about() -> dict[str, Any]:
-        return {
-            "Name": settings.name,
-            "Datacenter": settings.datacenter,
-            "NodeClass": settings.node_class,
-            "NodePool": settings.node_pool,
-            "Meta": dict(settings.meta),
-            "Attributes": {
-                "volstore.roots": "true",
-                **facts,
-                **host_volumes.attributes(),
-                **refresh.attributes(),
-                ATTRIBUTE: str(settings.fence_dir),
-                GROUPS_ATTRIBUTE: "true",
-            },
-            "HostVolumes": host_volumes.report(),
-        }
 
-    facts = attributes()
-    await host_volumes.fingerprint()
-    links = DeviceLinks(settings.device_dir, host.paths)
-    boot_id = read_boot_id()
+async def _parts(node: _Node) -> list[Part]:
+    """Build the parts. Each gets all that it needs in its constructor. Raises RecordStoreError and OSError."""
+    settings, host, registry = node.settings, node.host, node.registry
+    node_id, boot_id = registry.identity.id, read_boot_id()
+    changed = asyncio.Event()  # A part sets this event when the node must be registered again.
+
     allocations = OwnAllocations(registry, settings.name, boot_id)
-    source = ThisBoot(host_volumes, allocations)
-    reconciler: Reconciler = Reconciler(host, store, plugins, source, registry, boot_id=boot_id, on_report=links.follow)
-    registration = Registration(registry, reconciler.plugins.all, about)
+    unmounts, hold_table = Unmounts(settings.state_dir, allocations), HoldTable()
+    reconciler = Reconciler(
+        host,
+        node.records,
+        partial(_plugins, settings, changed),
+        registry,
+        boot_id=boot_id,
+        on_report=DeviceLinks(settings.device_dir, host.paths).follow,
+        has_ended=allocations.has_ended,
+        held_by=hold_table.held_by,
+        is_expected=unmounts.is_expected,
+    )
+    operations = VolumeOperations(registry, reconciler.plugins.get, TakenAttempts(settings.state_dir / "attempts.json"))
+    expansions = Expansions(reconciler, registry.expansion)
+    usages = Usages(reconciler, host.table, registry.usage)
+    turns = GroupTurns(registry, node_id, ticket_directory(settings.socket))
+    host_volume_plugins = HostVolumePlugins(settings.host_volumes_dir, settings.host_volume_plugin_dir, node_id)
+    host_volumes = HostVolumeWork(registry, host_volume_plugins, changed.set)
+    await host_volumes.fingerprint()
+
+    refresh = Refresh(settings, registry, node.tls, changed.set)
+    about = partial(_about, settings, attributes(), host_volumes, refresh)
+    registration = Registration(registry, reconciler.plugins.all, about, changed)
+    if node.has_device:
+        registration.heartbeats.hurry()
+    fencing = FenceWork(registry, FencePrograms(settings.fence_dir), registration.heartbeats.hurry)
+
     used_names = UsedNames(reconciler, settings.state_dir)
     claiming = Claiming(registry, allocations, lambda: registration.problem, used_names)
-    mounting = Mounting(reconciler, claiming, Unmounts(settings.state_dir))
-    try:
-        holds = Holds(reconciler, mounting, claiming, HoldStore(settings.state_dir / "holds"), HoldPaths(host), boot_id)
-    except (RecordStoreError, OSError) as error:
-        raise CannotRun(str(error)) from None
-    fencing.got_device = registration.heartbeats.hurry
-    if earlier is not None:
-        registration.heartbeats.hurry()
-    stand_in = lifeline.StandIn(way, registry, tls, lambda: fencing.has_device, changed)
-    reconciler.is_expected = mounting.is_expected
-    expansions = Expansions(reconciler, registry.expansion)
-    mounting.is_growing = expansions.is_growing
-    usages = Usages(reconciler, host.table, registry.usage)
+    mounting = Mounting(reconciler, claiming, unmounts, hold_table.wanted_by, expansions.is_growing)
+    hold_store = HoldStore(settings.state_dir / "holds")
+    holds = Holds(reconciler, mounting, claiming, hold_table, hold_store, HoldPaths(host), boot_id)
     standbys = LocalStandbys(reconciler, registry, holds, mounting, boot_id)
     refused = RefusalKeeper(reconciler, registry, claiming, mounting, settings.state_dir, boot_id)
-    claiming.awaits_failover = refused.awaits_failover
-    stopping_users = Stopping(reconciler, holds)
+    stopping = Stopping(reconciler, holds)
     engines = None
-    if for_engines is not None:
+    if node.engine_socket is not None:
         names = VolumeNames(registry, settings.engine_namespace, settings.state_dir)
-        engines = VolumePlugin(for_engines, registry, names, holds, refused, used_names)
-    control = Control(
-        settings.socket,
+        engines = VolumePlugin(node.engine_socket, registry, names, holds, refused, used_names)
+    status = partial(_status, node, registration, reconciler, host_volumes, engines)
+
+    # The parts get the node's work in this order. `fencing` is first, so that no other part delays a fence. `turns`
+    # must precede `reconciler`, because the servers must hear of a turn in use before they get a report on that work.
+    parts: list[Part] = [
+        fencing,
+        turns,
+        operations,
+        host_volumes,
+        reconciler,
+        registration,
+        usages,
+        expansions,
+        lifeline.StandIn(node.way, registry, node.tls, lambda: fencing.has_device, changed.set),
         mounting,
         holds,
-        standbys,
-        stopping_users,
+        HoldNames(reconciler, holds),
+        used_names,
         refused,
-        lambda: {
-            "NodeID": identity.id,
-            "Registered": registration.registered.is_set() and not registration.problem,
-            "Problem": registration.problem,
-            "Missing": [*_missing(reconciler), *host_volumes.missing()],
-            "Servers": list(settings.servers),
-            "Plugins": [
-                {"ID": plugin.id, "Healthy": not plugin.why_not, "Description": plugin.why_not}
-                for plugin in reconciler.plugins.all()
-            ],
-            "PluginSockets": {plugin.id: plugin.settings.socket for plugin in reconciler.plugins.all()},
-            "ControllerOnly": [plugin.id for plugin in reconciler.plugins.all() if not plugin.settings.node],
-            "BaseDir": settings.base_dir,
-            "MountNamespace": str(Path("/proc/self/ns/mnt").readlink()),
-            "Engines": engines and engines.status(),
-            **reconciler.status(),
-        },
-    )
-    control.usage = usages.shown
-    control.take_turn = turns.take
+        stopping,
+        standbys,
+        Control(settings.socket, mounting, holds, standbys, stopping, refused, turns, usages.shown, status, _ready),
+    ]
+    if engines is not None:
+        parts.append(engines)
+    if settings.refresh:
+        parts.append(refresh)
+    if settings.plugin_dir is not None:
+        discovery = Discovery(settings.plugin_dir, reconciler.plugins)
+        # Find the plugins before the first registration, in which they would otherwise seem to be gone.
+        discovery.look()
+        parts.append(discovery)
+    return [*parts, WorkFeed(registry, parts, reconciler.poll_pause)]
+
+
+async def _serve(node: _Node, parts: list[Part]) -> None:
+    """Run the parts until a signal arrives, and then tell the servers that the node agent has stopped on purpose."""
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    log.info("node_agent_starts", node=identity.id, servers=list(settings.servers), plugins=sorted(settings.plugins))
-    async with registry:
-        running = [
-            first_failure(),
-            reconciler.run(),
-            registration.run(),
-            host_volumes.run(),
-            operations.run(),
-            usages.run(),
-            expansions.run(),
-            fencing.run(),
-            stand_in.run(),
-            turns.run(),
-            mounting.run(),
-            holds.run(),
-            HoldNames(reconciler, holds).run(),
-            used_names.run(),
-            refused.run(),
-            stopping_users.run(),
-            standbys.run(),
-            control.serve(_tell_systemd),
-        ]
-        if engines is not None:
-            running.append(engines.run())
-        if settings.refresh:
-            running.append(refresh.run())
-        if settings.plugin_dir is not None:
-            discovery = Discovery(settings.plugin_dir, reconciler.plugins)
-            # Find the plugins before the first registration, in which they would otherwise seem to be gone.
-            discovery.look()
-            running.append(discovery.run())
-        tasks = [asyncio.create_task(work) for work in running]
-        stopping = asyncio.create_task(stop.wait())
-        await asyncio.wait((*tasks, stopping), return_when=asyncio.FIRST_COMPLETED)
-        ended = [task for task in tasks if task.done()]
-        for task in (*tasks, stopping):
-            task.cancel()
-        await asyncio.gather(*tasks, stopping, return_exceptions=True)
-        if not ended:
-            await lifeline.say_goodbye(registry)
-    for lock in locks:
-        os.close(lock)
-    for task in ended:
-        _raise(task.exception())
+    servers, plugins = list(node.settings.servers), sorted(node.settings.plugins)
+    log.info("node_agent_starts", node=node.registry.identity.id, servers=servers, plugins=plugins)
+    async with node.registry:
+        await run_until(stop, parts)
+        await lifeline.say_goodbye(node.registry)
+
+
+def _plugins(settings: NodeSettings, changed: asyncio.Event, tell_reconciler: Callable[[str], None]) -> Plugins:
+    def on_change(plugin_id: str) -> None:
+        tell_reconciler(plugin_id)
+        changed.set()
+
+    return Plugins(settings.plugins, on_change)
+
+
+def _about(
+    settings: NodeSettings, of_host: Mapping[str, str], host_volumes: HostVolumeWork, refresh: Refresh
+) -> dict[str, Any]:
+    """Return the fields of the node's registration, apart from its plugins."""
+    return {
+        "Name": settings.name,
+        "Datacenter": settings.datacenter,
+        "NodeClass": settings.node_class,
+        "NodePool": settings.node_pool,
+        "Meta": dict(settings.meta),
+        "Attributes": {
+            "volstore.roots": "true",
+            **of_host,
+            **host_volumes.attributes(),
+            **refresh.attributes(),
+            ATTRIBUTE: str(settings.fence_dir),
+            GROUPS_ATTRIBUTE: "true",
+        },
+        "HostVolumes": host_volumes.report(),
+    }
+
+
+def _status(
+    node: _Node,
+    registration: Registration,
+    reconciler: Reconciler,
+    host_volumes: HostVolumeWork,
+    engines: VolumePlugin | None,
+) -> dict[str, Any]:
+    """Return the answer to a "status" request on the node agent's socket."""
+    plugins = reconciler.plugins.all()
+    return {
+        "NodeID": node.registry.identity.id,
+        "Registered": registration.registered.is_set() and not registration.problem,
+        "Problem": registration.problem,
+        "Missing": [*_missing(reconciler), *host_volumes.missing()],
+        "Servers": list(node.settings.servers),
+        "Plugins": [
+            {"ID": plugin.id, "Healthy": not plugin.why_not, "Description": plugin.why_not} for plugin in plugins
+        ],
+        "PluginSockets": {plugin.id: plugin.settings.socket for plugin in plugins},
+        "ControllerOnly": [plugin.id for plugin in plugins if not plugin.settings.node],
+        "BaseDir": node.settings.base_dir,
+        "MountNamespace": str(Path("/proc/self/ns/mnt").readlink()),
+        "Engines": engines and engines.status(),
+        **reconciler.status(),
+    }
 
 
 def _missing(reconciler: Reconciler) -> list[str]:
@@ -298,13 +330,13 @@ def _lock(directory: Path, setting: str) -> int:
     return descriptor
 
 
-def _raise(error: BaseException | None) -> None:
+def _raise(error: BaseException) -> NoReturn:
+    """Raise a part's failure, as CannotRun if the host is at fault and not the program."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     if isinstance(error, RecordStoreError | HostRefused | OSError):
         raise CannotRun(str(error)) from None
-    if error is not None:
-        raise error
+    raise error
 
 
 def _keep_out_of_core_dumps() -> None:
@@ -312,6 +344,6 @@ def _keep_out_of_core_dumps() -> None:
     ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_DUMPABLE, 0, 0, 0, 0)
 
 
-def _tell_systemd() -> None:
+def _ready() -> None:
     log.info("node_agent_serves")
     systemd.notify("READY=1")

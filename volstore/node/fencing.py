@@ -34,15 +34,20 @@ log = structlog.get_logger()
 
 
 class FenceWork:
-    """Passes the node's work on as a WorkSource, and handles the fencing in it. `clock` returns seconds, and never goes
-    back."""
+    """Runs the fence attempts and checks in the node's work. `got_device` is invoked when this node's own host has got
+    a fence device. `clock` returns seconds, and never goes back."""
 
-    def __init__(self, registry: Registry, programs: power.Programs, clock: Callable[[], float] = lease_clock) -> None:
+    def __init__(
+        self,
+        registry: Registry,
+        programs: power.Programs,
+        got_device: Callable[[], None],
+        clock: Callable[[], float] = lease_clock,
+    ) -> None:
         self._registry = registry
         self._programs = programs
         self._clock = clock
-        self.got_device: Callable[[], None] = lambda: None
-        """This callback is invoked when this node's own host has got a fence device."""
+        self._got_device = got_device
         self.has_device: bool | None = None
         """Whether this node's own host has a fence device. It is None until the servers have answered."""
         self._wanted = Fencing()
@@ -54,18 +59,15 @@ class FenceWork:
         """The attempts that were assigned before this process started."""
         self._news = asyncio.Event()
 
-    async def poll(self, index: int) -> Work:
-        sent_at = self._clock()
-        work = await self._registry.poll(index)
+    async def take_work(self, work: Work, answered_at: float) -> None:
         wanted = work.fencing or Fencing()
         if wanted.has_device and not self._wanted.has_device:
-            self.got_device()
-        if not index:
+            self._got_device()
+        if self.has_device is None:  # This is the first work of this process.
             self._inherited = {(attempt.id, attempt.attempt) for attempt in wanted.attempts}
-        self._wanted, self._answered_at = wanted, sent_at + work.held_ns / 1e9
+        self._wanted, self._answered_at = wanted, answered_at
         self.has_device = wanted.has_device
         self._news.set()
-        return work
 
     async def run(self) -> None:
         """Start the attempts and checks that the work lists, until the task is cancelled. Each attempt runs once, and

@@ -92,26 +92,24 @@ class HeartbeatSender:
 
 class Registration:
     """Keeps the node registered. `plugins` returns this host's plugins, and `about` returns the other fields of the
-    node."""
+    node. Other parts set `changed` when the result of either function has changed."""
 
     def __init__(
         self,
         registry: Registry,
         plugins: Callable[[], list[Plugin]],
         about: Callable[[], Mapping[str, Any]],
+        changed: asyncio.Event,
     ) -> None:
         self._registry = registry
         self._plugins = plugins
         self._about = about
-        self._changed = asyncio.Event()
+        self._changed = changed
         self.heartbeats = HeartbeatSender(registry, self._missed)
         self._failure: RegistryUnavailable | None = None
         self.registered = asyncio.Event()
         self.problem = "this node hasn't registered yet"
         """Why the last registration or heartbeat failed, or "" if the node is registered."""
-
-    def changed(self) -> None:
-        self._changed.set()
 
     def _missed(self, error: RegistryUnavailable) -> None:
         self._failure = error

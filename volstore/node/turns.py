@@ -26,7 +26,7 @@ from volstore.common.tickets import TICKET_ID
 from volstore.linux.lock_files import remove_if_free
 from volstore.node.frontends.claiming import RequestFailed, Update
 from volstore.node.registry import Refused
-from volstore.node.work import RegistryUnavailable, Ticket, Work, WorkSource
+from volstore.node.work import RegistryUnavailable, Ticket, Work
 
 LOOK_SECONDS = 0.05
 """How often the locks are checked while this node has tickets."""
@@ -49,10 +49,9 @@ class _Drawing(msgspec.Struct, frozen=True, rename={"id": "ID", "group": "Group"
 
 
 class GroupTurns:
-    """Passes the node's work on as a WorkSource, and follows the tickets in it. Their lock files are in `directory`."""
+    """Follows the tickets in the node's work. Their lock files are in `directory`."""
 
-    def __init__(self, source: WorkSource, registry: Requests, node_id: str, directory: Path) -> None:
-        self._source = source
+    def __init__(self, registry: Requests, node_id: str, directory: Path) -> None:
         self._registry = registry
         self._path = f"/v1/node/{segment(node_id)}/ticket"
         self._directory = directory
@@ -60,23 +59,20 @@ class GroupTurns:
         self._news = asyncio.Event()
         """This event is set, and replaced by a new event, whenever the listed tickets change."""
 
-    async def poll(self, index: int) -> Work:
-        work = await self._source.poll(index)
+    async def take_work(self, work: Work, answered_at: float) -> None:
         listed = {ticket.id: ticket for ticket in work.tickets}
         if listed != self._listed:
             self._listed = listed
             self._news.set()
             self._news = asyncio.Event()
         await self._tell_of_unlisted_turns()
-        return work
 
     async def _tell_of_unlisted_turns(self) -> None:
         """Tell the servers of each turn that a plugin here is using and that they don't list. Raises
         RegistryUnavailable.
 
         Servers that have lost the end of their log may not know that this host has a turn. They grant no turn until
-        every host has reported on the new work. So they must hear of the turn before that work is passed on to the
-        reconciler.
+        every host has reported on the new work. So they must hear of the turn before the reconciler gets that work.
         """
         for note in sorted(self._directory.glob(f"*{_GRANTED}")):
             listed = self._listed.get(note.stem)

@@ -408,8 +408,6 @@ class PollAgain(RegistryUnavailable):
 
 
 class WorkSource(Protocol):
-    """Supplies the node's work. Sources are chained: each handles its own part of the work, and passes the work on."""
-
     async def poll(self, index: int) -> Work:
         """Wait until the work's index exceeds `index`, or until some time has passed, and return the work. It is never
         older than the work that was returned before. Raises RegistryUnavailable."""

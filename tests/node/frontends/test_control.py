@@ -14,8 +14,8 @@ from volstore.node.frontends.control import Control
 
 async def test_a_client_that_stays_connected_does_not_keep_the_agent_from_stopping(tmp_path: Path) -> None:
     path, serves = tmp_path / "node.sock", asyncio.Event()
-    control = Control(path, None, None, None, None, None, lambda: {"Problem": ""})
-    serving = asyncio.create_task(control.serve(serves.set))
+    control = Control(path, None, None, None, None, None, None, None, lambda: {"Problem": ""}, serves.set)
+    serving = asyncio.create_task(control.run())
     await serves.wait()
     silent = await asyncio.open_unix_connection(path)
     reader, writer = await asyncio.open_unix_connection(path)
@@ -32,11 +32,11 @@ async def test_a_client_that_stays_connected_does_not_keep_the_agent_from_stoppi
 
 async def test_a_second_agent_takes_no_socket_from_the_first(tmp_path: Path) -> None:
     path, serves = tmp_path / "node.sock", asyncio.Event()
-    control = Control(path, None, None, None, None, None, lambda: {"Problem": ""})
-    serving = asyncio.create_task(control.serve(serves.set))
+    control = Control(path, None, None, None, None, None, None, None, lambda: {"Problem": ""}, serves.set)
+    serving = asyncio.create_task(control.run())
     await serves.wait()
     with pytest.raises(OSError, match="another process listens at"):
-        await control.serve(lambda: None)
+        await control.run()
     reader, writer = await asyncio.open_unix_connection(path)
     writer.write(b'{"Do": "status"}\n')
     assert await reader.readline() == b'{"Done": {"Problem": ""}}\n'

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from volstore.node.frontends.awaited_failovers import AwaitedFailovers
 from volstore.node.frontends.claiming import RequestFailed, Update
 from volstore.node.holds.refused import PERMANENT, RefusalKeeper, Use
 
@@ -24,7 +25,7 @@ async def test_a_failed_comeback_is_tried_again_unless_somebody_has_unmounted_it
 
     reconciler = SimpleNamespace(work=object(), news=asyncio.Event().wait)
     registry = SimpleNamespace(identity=SimpleNamespace(id="n1"), known=asyncio.Event())
-    claiming = SimpleNamespace(problem=lambda: "")
+    claiming = SimpleNamespace(problem=lambda: "", failovers=AwaitedFailovers())
     keeper = RefusalKeeper(reconciler, registry, claiming, SimpleNamespace(mount=mount), tmp_path, "boot")
     use = Use(PERMANENT, "/srv/db", "default", "db1")
     keeper.note(use, RequestFailed("the fence of this node has ended the mount"))

@@ -9,6 +9,7 @@ import pytest
 from volstore.node.holds import hold_users
 from volstore.node.holds.hold_paths import HoldPaths
 from volstore.node.holds.hold_store import CONTAINER, Hold, HoldKey
+from volstore.node.holds.hold_table import HoldTable
 from volstore.node.holds.holds import STARTING_SECONDS, UNUSED_SECONDS, Holds
 
 
@@ -19,7 +20,9 @@ def hold(id, **fields):
 
 def holds_of(*stored):
     """Returns them, and a function that tells them a search's result and returns the IDs that are left."""
-    holds = Holds(mock.Mock(), mock.Mock(), mock.Mock(), mock.Mock(load=lambda: stored), HoldPaths(None), "boot")
+    holds = Holds(
+        mock.Mock(), mock.Mock(), mock.Mock(), HoldTable(), mock.Mock(load=lambda: stored), HoldPaths(None), "boot"
+    )
     began = asyncio.get_running_loop().time()
 
     def search(seconds, *, users):

@@ -11,7 +11,7 @@ from volstore.csi.serving import Refusal, Served, listen
 from volstore.node.lifecycle.operations import TakenAttempts, VolumeOperations
 from volstore.node.plugins.plugins import Plugin, take_fingerprint
 from volstore.node.settings import PluginSettings
-from volstore.node.work import Operation, RegistryUnavailable, Work
+from volstore.node.work import Operation, RegistryUnavailable, Work, lease_clock
 from volstore.plugins.dir.plugin import DirPlugin
 
 MOUNT = {"mount": {}, "access_mode": {"mode": "SINGLE_NODE_SINGLE_WRITER"}}
@@ -28,7 +28,7 @@ class Stage:
 
     def __init__(self, folder):
         self.folder = folder
-        self.works, self.outcomes, self.arrived = asyncio.Queue(), asyncio.Queue(), asyncio.Queue()
+        self.outcomes, self.arrived = asyncio.Queue(), asyncio.Queue()
         self.go, self.calls, self.renewals, self.lease, self.refusal = asyncio.Event(), [], asyncio.Queue(), 60.0, None
         self.go.set()
         self.driver = DirPlugin(folder, "h1", shared=True)
@@ -47,9 +47,6 @@ class Stage:
 
         return {name: held(name, answer) for name, answer in self.driver.answers().items()}
 
-    async def poll(self, index):
-        return await self.works.get()
-
     async def outcome(self, id, outcome):
         self.outcomes.put_nowait((id, outcome))
 
@@ -64,7 +61,7 @@ class Stage:
         self.plugin = Plugin("p", PluginSettings(str(self.folder / ".csi.sock"), controller_calls=calls), print)
         self.plugin.fingerprint, self.plugin.why_not = await take_fingerprint(self.plugin.driver), ""
         taken = TakenAttempts(self.folder / ".attempts.json")
-        self.operations = VolumeOperations(self, self, {"p": self.plugin}.get, taken)
+        self.operations = VolumeOperations(self, {"p": self.plugin}.get, taken)
         running = asyncio.create_task(self.operations.run())
         try:
             yield
@@ -74,8 +71,8 @@ class Stage:
             self.plugin.close()
 
     async def give(self, *operations, restored=0):
-        self.works.put_nowait(Work(index=1, operations=list(operations), restored_index=restored))
-        return await self.operations.poll(0)
+        work = Work(index=1, operations=list(operations), restored_index=restored)
+        await self.operations.take_work(work, lease_clock())
 
     async def ends(self, count=1):
         found = dict([await self.outcomes.get() for _ in range(count)])
@@ -96,7 +93,7 @@ async def test_a_call_is_made_once_in_the_terms_of_its_driver_and_attaches_pass_
     create = operation("v", secrets={"k": "hush"}, accessibility_requirements={"requisite": [{"segments": {"a": "b"}}]})
     attach = operation("a", "attach")
     async with stage.agent():
-        assert (await stage.give(create, attach)).operations == [attach]
+        await stage.give(create, attach)
         _, outcome = await stage.outcomes.get()
         await stage.give(create, operation("list", "ListVolumes"))
         assert await stage.ends() == {"list": ("OK", False)}

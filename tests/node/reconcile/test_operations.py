@@ -12,6 +12,7 @@ import msgspec
 
 from tests.csi.driver import SECRET, Fault
 from tests.csi.world import World, needs_root, until
+from volstore.node.parts import WorkFeed
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.work import Operation, Work
 
@@ -127,10 +128,10 @@ def test_a_call_that_the_plugin_does_not_advertise_is_not_called(world: World) -
     world.start_agent()
     plugin_is_known(world)
     until(world.report, "a report")
-    world.want(operations=[operation(), operation("detach", plugin_id="nosuch"), operation("repair", args={})])
-    until(lambda: len(outcomes(world)) == 3, "three outcomes")
+    world.want(operations=[operation(), operation("detach", plugin_id="nosuch")])
+    until(lambda: len(outcomes(world)) == 2, "two outcomes")
     by_id = {one["ID"]: one["Outcome"]["Code"] for one in outcomes(world)}
-    assert by_id == {"op-attach": "UNIMPLEMENTED", "op-detach": "NOT_SENT", "op-repair": "UNIMPLEMENTED"}
+    assert by_id == {"op-attach": "UNIMPLEMENTED", "op-detach": "NOT_SENT"}
     assert [call for call in world.calls() if call["call"].startswith("ControllerP")] == []
 
 
@@ -170,8 +171,9 @@ async def test_no_call_begins_after_a_suspend_that_has_outlasted_the_lease(monke
     )
     host, store = SimpleNamespace(table=lambda: None), SimpleNamespace(is_new=False, damaged=[])
     source, reports = SimpleNamespace(poll=poll), SimpleNamespace(outcome=outcome)
-    agent = Reconciler(host, store, lambda on_change: {"dirs": plugin}, source, reports, boot_id="boot")
-    polling = asyncio.create_task(agent._poll())
+    agent = Reconciler(host, store, lambda on_change: {"dirs": plugin}, reports, boot_id="boot")
+    agent._prepared.set()
+    polling = asyncio.create_task(WorkFeed(source, [agent], agent.poll_pause).run())
     async with asyncio.timeout(60):
         await polled.wait()
         await agent._operations.over(3)

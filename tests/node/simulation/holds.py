@@ -23,8 +23,8 @@ from volstore.core.claims.rows import READ, READY_TO_FREE, WRITE
 from volstore.core.wording import for_people
 from volstore.node.frontends.claiming import Claiming, OwnAllocations, RequestFailed, Update, WantedMount
 from volstore.node.frontends.mounting import Mounting, Unmounts
-from volstore.node.holds.hold_claims import ThisBoot
 from volstore.node.holds.hold_store import CONTAINER, FSTAB, RUN, Hold, HoldKey
+from volstore.node.holds.hold_table import HoldTable
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
 from volstore.node.host.host import HostRefused
@@ -223,11 +223,13 @@ class HoldsWorld(World):
         site, boot_id = self.sites[computer.name], f"boot-{computer.boot}"
         requests, paths = Requests(self, computer), Paths(computer, site)
         allocations = OwnAllocations(requests, computer.name, boot_id)
-        agent = self.reconciler(computer, paths, ThisBoot(self.links[computer.name], allocations))
+        table = HoldTable()
+        agent = self.reconciler(computer, paths, has_ended=allocations.has_ended, held_by=table.held_by)
         claiming = Claiming(requests, allocations, lambda: "")
-        site.mounting = Mounting(agent, claiming, Unmounts(Path("/nonexistent")))  # it is for mounts with a path
-        site.holds = Holds(agent, site.mounting, claiming, Files(site), paths, boot_id)
-        await asyncio.gather(agent.run(), site.mounting.run(), site.holds.run())
+        unmounts = Unmounts(Path("/nonexistent"), allocations)  # it is for mounts with a path
+        site.mounting = Mounting(agent, claiming, unmounts, table.wanted_by, lambda key: False)
+        site.holds = Holds(agent, site.mounting, claiming, table, Files(site), paths, boot_id)
+        await self.run_parts(computer, agent, site.mounting, site.holds)
 
     def kill_agent(self, computer: Computer) -> None:
         super().kill_agent(computer)

@@ -12,29 +12,17 @@ from msgspec.structs import replace
 
 from tests.core.lifecycle.driver import Driver, Refused
 from tests.core.lifecycle.fleet import ABLE, wanted
-from tests.node.simulation.computers import ATTACHING, SECRET, HostSide
+from tests.node.simulation.computers import ATTACHING, SECRET
 from tests.node.simulation.world import VOLUMES, World
 from volstore.api.lifecycle.work import args_of, result_of
 from volstore.core.legacy.fall_backs import DeleteVolumeV1
 from volstore.core.lifecycle.commands import CreateVolumes, DeleteSnapshot, ReportCall, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import ASSIGNED, DELETE_VOLUME
-from volstore.node.reconcile.operations import CALLS
 from volstore.node.reconcile.paths import VolumeKey
 
 ID = "logs"
 """The volume that comes and goes."""
 ANSWER_SECONDS = 80.0
-
-
-class _OnlyAttaches:
-    """A node's work without the calls that the world makes."""
-
-    def __init__(self, link):
-        self._link = link
-
-    async def poll(self, index):
-        work = await self._link.poll(index)
-        return replace(work, operations=[one for one in work.operations if one.kind in CALLS])
 
 
 class LifecycleWorld(World):
@@ -47,9 +35,6 @@ class LifecycleWorld(World):
         self._tried = set()
         self.later(1.0, self._change)
         self.later(1.0, self._execute)
-
-    async def serve(self, computer):
-        await self.reconciler(computer, HostSide(computer), _OnlyAttaches(self.links[computer.name])).run()
 
     def _told(self, computer):
         told = super()._told(computer)

@@ -6,8 +6,9 @@ import pytest
 
 from tests.node.simulation.holds import story
 from tests.node.simulation.mistakes import Mistake, made
-from volstore.node.holds.hold_claims import HoldClaims, ThisBoot
-from volstore.node.holds.holds import Holds
+from volstore.node.holds.hold_claims import HoldClaims
+from volstore.node.holds.hold_table import HoldTable
+from volstore.node.reconcile.reconciler import Reconciler
 
 FOUND = {
     12: "a request that failed undid a mount which another one had been given",
@@ -15,12 +16,18 @@ FOUND = {
 }
 MISTAKES = {
     "claims of an earlier boot count as released": Mistake(
-        ThisBoot._now, "not any(map(self._has_ended, attachment.claims))", "True", "nothing of a hold is mounted", 0
+        Reconciler._in_this_boot,
+        "not any(map(self._has_ended, attachment.claims))",
+        "True",
+        "nothing of a hold is mounted",
+        0,
     ),
     "a claim without holds is released": Mistake(
         HoldClaims.look, "self.release(claim)", "pass", "each claim has a hold", 0
     ),
-    "a claim with a hold stays": Mistake(Holds._is_used, "allocation_id in self._uses", "False", "no release under", 0),
+    "a claim with a hold stays": Mistake(
+        HoldTable.is_used, "allocation_id in self.uses", "False", "no release under", 0
+    ),
 }
 
 

@@ -56,9 +56,9 @@ from volstore.core.store.outcomes import Outcome
 from volstore.core.volumes.commands import RegisterVolumes, Registration
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Capability, Volume
+from volstore.node.parts import Part, WorkFeed
 from volstore.node.reconcile import reconciler
 from volstore.node.reconcile.paths import VolumeKey
-from volstore.node.work import WorkSource
 
 NAMES = ("h1", "h2", "h3")
 TTL_SECONDS = 30.0
@@ -228,18 +228,23 @@ class World:
         self.note(computer.name, "agent starts")
 
     async def serve(self, computer: Computer) -> None:
-        await self.reconciler(computer, HostSide(computer), self.links[computer.name]).run()
+        await self.run_parts(computer, self.reconciler(computer, HostSide(computer)))
 
-    def reconciler(self, computer: Computer, host: HostSide, source: WorkSource) -> reconciler.Reconciler:
+    async def run_parts(self, computer: Computer, agent: reconciler.Reconciler, *others: Part) -> None:
+        parts = [agent, *others]
+        feed = WorkFeed(self.links[computer.name], parts, agent.poll_pause, asyncio.get_running_loop().time)
+        await asyncio.gather(*(part.run() for part in (*parts, feed)))
+
+    def reconciler(self, computer: Computer, host: HostSide, **about_holds) -> reconciler.Reconciler:
         agent = reconciler.Reconciler(
             host,  # type: ignore[arg-type]  # these play the parts of real ones
             Memory(computer),  # type: ignore[arg-type]
             lambda on_change: Drivers(computer, on_change),  # type: ignore[arg-type, return-value]
-            source,
             self.links[computer.name],
             boot_id=f"boot-{computer.boot}",
             clock=asyncio.get_running_loop().time,
             lease_clock=asyncio.get_running_loop().time,
+            **about_holds,
         )
         computer.on_mounts = agent.reconcile
         return agent

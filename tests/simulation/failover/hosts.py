@@ -174,8 +174,7 @@ class Agent:
         self._at = self.world.random.randrange(len(self.world.members))
         self._news = None
         self._heartbeats = HeartbeatSender(self, lambda error: None)
-        self._fencing = FenceWork(self, Programs(self), self.loop.time)
-        self._fencing.got_device = self._heartbeats.hurry
+        self._fencing = FenceWork(self, Programs(self), self._heartbeats.hurry, self.loop.time)
         self._tasks = list(map(self.loop.create_task, (self._heartbeats.run(), self._fencing.run(), self._run())))
 
     @property
@@ -270,7 +269,9 @@ class Agent:
             self._tasks.append(self.loop.create_task(self._start_containers()))
         for failures in count():
             try:
-                work = await self._fencing.poll(index)
+                sent_at = self.loop.time()
+                work = await self.poll(index)
+                await self._fencing.take_work(work, sent_at + work.held_ns / 1e9)
                 await self._follow(work)
                 index = work.index
             except RegistryUnavailable:

@@ -33,6 +33,7 @@ from volstore.common.refusals import (
 from volstore.common.retry import Backoff, until_done
 from volstore.common.text import command_line
 from volstore.common.volume_users import HOLD_SUFFIX, MOST_USERS, MOUNT, MOUNT_JOB, USED_BY, User, reported_users
+from volstore.node.frontends.awaited_failovers import AwaitedFailovers
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.registry import ANSWER_SECONDS, OperationRuns, Refused, Registry
 from volstore.node.work import READ, WRITE, Claim, RegistryUnavailable, is_hold
@@ -291,8 +292,7 @@ class Claiming:
         self._used = used
         self.creating: set[tuple[str, str]] = set()
         """The namespaces and names of the volumes that are being created for a waiting claim."""
-        self.awaits_failover: Callable[[WantedMount, bool], None] = lambda wanted, is_so: None
-        """After each answer to a claim, this callback learns whether the claim waits for a dead host to be fenced."""
+        self.failovers = AwaitedFailovers()
 
     async def claim(
         self,
@@ -330,7 +330,7 @@ class Claiming:
                 index = await self._claim_or_create(wanted, allocation_id, resume=resume)
             except Refused as error:
                 why, reason = str(error), error.reason
-                self.awaits_failover(wanted, reason == FAILING_OVER)
+                self.failovers.note(wanted.namespace, wanted.volume, awaited=reason == FAILING_OVER)
                 yields = wanted.for_holds or wanted.yields
                 if error.status != 409 or reason in (NEVER, DISK_KEPT) or (yields and reason == NODE_CLOSED):
                     raise failed(why, reason) from None
@@ -346,7 +346,7 @@ class Claiming:
             except RegistryUnavailable as error:
                 why, reason = f"the registry can't be asked: {error}", ""
             else:
-                self.awaits_failover(wanted, False)
+                self.failovers.note(wanted.namespace, wanted.volume, awaited=False)
                 yield Update("step", "claimed", index)
                 return
             failures += 1

@@ -32,6 +32,7 @@ from volstore.node.holds.hold_store import FSTAB, RUN, HoldKey
 from volstore.node.holds.holds import Holds
 from volstore.node.holds.refused import SYSTEMD, RefusalKeeper, Use
 from volstore.node.holds.stopping import Stopping
+from volstore.node.turns import GroupTurns
 from volstore.node.work import READ, is_hold
 
 LONGEST_LINE = 64 * 1024
@@ -44,7 +45,11 @@ MODE = 0o660
 
 
 class Control:
-    """Passes each request to the front end that handles it. `status` returns the answer to a "status" request."""
+    """Passes each request to the front end that handles it.
+
+    `status` returns the answer to a "status" request. `usage` returns the usage of a disk, as further fields for the
+    list of mounts. `ready` is invoked once the socket takes requests.
+    """
 
     def __init__(
         self,
@@ -54,7 +59,10 @@ class Control:
         standbys: LocalStandbys,
         stopping: Stopping,
         refused: RefusalKeeper,
+        turns: GroupTurns,
+        usage: Callable[[str, str], dict[str, Any]],
         status: Callable[[], dict[str, Any]],
+        ready: Callable[[], None],
     ) -> None:
         self._stopping = stopping
         self._refused = refused
@@ -63,12 +71,11 @@ class Control:
         self._mounting = mounting
         self._holds = holds
         self._status = status
-        self.usage: Callable[[str, str], dict[str, Any]] = lambda plugin_id, external_id: {}
-        """This callback returns the usage of a disk, as further fields for the list of mounts."""
-        self.take_turn: Callable[[str, str, str], AsyncGenerator[Update]] | None = None
-        """This callback gets a plugin the turn to change a shared volume group (volstore/node/turns.py)."""
+        self._turns = turns
+        self._usage = usage
+        self._ready = ready
 
-    async def serve(self, ready: Callable[[], None]) -> None:
+    async def run(self) -> None:
         """Serve until the task is cancelled. Raises OSError if the socket can't be made."""
         self._path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
         make_room(self._path)
@@ -86,7 +93,7 @@ class Control:
             os.chown(self._path, -1, grp.getgrnam(GROUP).gr_gid)
             self._path.chmod(MODE)
         try:
-            ready()
+            self._ready()
             await asyncio.Event().wait()
         finally:
             server.close()
@@ -143,13 +150,13 @@ class Control:
                     wait=float(asked.get("Wait", 300)),
                 )
                 await self._tell(updates, reader, writer, asked)
-            case "turn" if self.take_turn is not None:
-                updates = self.take_turn(str(asked["Ticket"]), str(asked["Group"]), str(asked["GroupName"]))
+            case "turn":
+                updates = self._turns.take(str(asked["Ticket"]), str(asked["Group"]), str(asked["GroupName"]))
                 await self._tell(updates, reader, writer)
             case "adopt":
                 await self._tell(self._mounting.adopt(), reader, writer)
             case "mounts":
-                mounts = [mount | self.usage(mount["Plugin"], mount["ExternalID"]) for mount in self._mounts()]
+                mounts = [mount | self._usage(mount["Plugin"], mount["ExternalID"]) for mount in self._mounts()]
                 await _say(writer, {"Done": mounts})
             case "status":
                 await _say(writer, {"Done": self._status()})

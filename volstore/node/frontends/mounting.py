@@ -21,7 +21,15 @@ import structlog
 
 from volstore.common.text import command_line
 from volstore.node.frontends.claimed import Claimed, Claims
-from volstore.node.frontends.claiming import Claiming, NothingMade, RequestFailed, Update, WantedMount, wanted_by
+from volstore.node.frontends.claiming import (
+    Claiming,
+    NothingMade,
+    OwnAllocations,
+    RequestFailed,
+    Update,
+    WantedMount,
+    wanted_by,
+)
 from volstore.node.host import host, user_path
 from volstore.node.reconcile import orphans
 from volstore.node.reconcile.observe import COMING, PUBLISHED, UNPUBLISHING
@@ -59,7 +67,8 @@ class Unmounts:
     write is only logged, so that a full disk holds up no unmount.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, allocations: OwnAllocations) -> None:
+        self._allocations = allocations
         self._directory = directory
         self._ids = {file.name.removeprefix(_UNMOUNT_PREFIX) for file in directory.glob(f"{_UNMOUNT_PREFIX}*")}
 
@@ -68,6 +77,15 @@ class Unmounts:
 
     def __iter__(self) -> Iterator[str]:
         return iter(sorted(self._ids))
+
+    def is_expected(self, target: Target) -> bool:
+        """Return whether services on this host still expect the volume at the target's path.
+
+        They do if `volstore mount` put it there, and no user here has asked to unmount it. A scheduler stops its own
+        tasks, so nothing expects a volume at the path of a scheduler's claim.
+        """
+        id = target.allocation_id
+        return id == self._allocations.id(_adopted(target)) and id not in self._ids
 
     def add(self, id: str) -> None:
         self._ids.add(id)
@@ -114,19 +132,28 @@ class _Reasons:
 
 
 class Mounting:
-    """Serves the requests to mount, unmount and adopt volumes."""
+    """Serves the requests to mount, unmount and adopt volumes.
 
-    def __init__(self, reconciler: Reconciler, claiming: Claiming, unmounts: Unmounts) -> None:
-        self._unmounts = unmounts
+    `held_by` names the holds that use a claim or are about to use it, and returns "" if there are none. `is_growing`
+    says whether a volume's file system is being grown. A mount waits for that within its time limit, because the
+    service may need the space when it starts.
+    """
+
+    def __init__(
+        self,
+        reconciler: Reconciler,
+        claiming: Claiming,
+        unmounts: Unmounts,
+        held_by: Callable[[Claim], str],
+        is_growing: Callable[[VolumeKey], bool],
+    ) -> None:
+        self.unmounts = unmounts
         self._reconciler = reconciler
         self._allocations = claiming.allocations
         self._claiming = claiming
         self.claims = Claims(reconciler)
-        self.held_by: Callable[[Claim], str] = lambda claim: ""
-        """This callback names the holds that use a claim or are about to use it. It returns "" if there are none."""
-        self.is_growing: Callable[[VolumeKey], bool] = lambda key: False
-        """This callback says whether a volume's file system is being grown. A mount waits for that within its time
-        limit, because the service may need the space when it starts."""
+        self._held_by = held_by
+        self._is_growing = is_growing
         self._ending: Counter[str] = Counter()
         """The number of running unmounts, by allocation."""
         self._asking: Counter[str] = Counter()
@@ -174,9 +201,9 @@ class Mounting:
         for id, wanted in list(self._own.items()):
             if self.claims.find(id) is None and id not in self._asking and not self.claims.is_set_up(id):
                 self._complete(id, wanted)
-        for id in self._unmounts:
+        for id in self.unmounts:
             if self.claims.find(id) is None and id not in self._undoing and not self.claims.targets(id):
-                self._unmounts.discard(id)
+                self.unmounts.discard(id)
 
     def _complete(self, allocation_id: str, wanted: WantedMount) -> asyncio.Task[None]:
         self._own.pop(allocation_id, None)
@@ -184,18 +211,9 @@ class Mounting:
 
     # These methods look at the present state.
 
-    def is_expected(self, target: Target) -> bool:
-        """Return whether services on this host still expect the volume at the target's path.
-
-        They do if `volstore mount` put it there, and no user here has asked to unmount it. A scheduler stops its own
-        tasks, so nothing expects a volume at the path of a scheduler's claim.
-        """
-        id = target.allocation_id
-        return id == self._allocations.id(_adopted(target)) and id not in self._unmounts
-
     def _note_unmount(self, wanted: WantedMount, allocation_id: str) -> None:
         if wanted.path and allocation_id == self._allocations.id(wanted):
-            self._unmounts.add(allocation_id)
+            self.unmounts.add(allocation_id)
 
     def _knows(self, index: int) -> bool:
         """Return whether the node's work includes the servers' changes up to this log index."""
@@ -327,7 +345,7 @@ class Mounting:
                 ):
                     claimed, index = update.kind == "step", update.index
                     if claimed:
-                        self._unmounts.discard(allocation_id)
+                        self.unmounts.discard(allocation_id)
                     yield update
             async for update in self._come_up(allocation_id, index, deadline, wanted.patience):
                 yield update
@@ -444,7 +462,7 @@ class Mounting:
             if found is not None and not found.claim.released:
                 listed = True
                 name = next((name for name in self._reached(found) if name not in told), None)
-                if name and not (name == PUBLISHED and left > 0 and self.is_growing(found.key)):
+                if name and not (name == PUBLISHED and left > 0 and self._is_growing(found.key)):
                     told.add(name)
                     yield Update("step", name)
                     if name == PUBLISHED:
@@ -521,7 +539,7 @@ class Mounting:
                 pass
         except RequestFailed as error:
             return Update("waits", f"{name} can't be adopted: {error}; volstore unmount --force removes it here")
-        self._unmounts.discard(target.allocation_id)
+        self.unmounts.discard(target.allocation_id)
         return Update("step", f"{name} is adopted")
 
     # These methods unmount a volume.
@@ -540,7 +558,7 @@ class Mounting:
         if len(places) > 1:
             raise RequestFailed(f"volume {what} is mounted more than once ({', '.join(places)}): give the path")
         reasons = _Reasons(self._reconciler)
-        if found and not force and (holders := self.held_by(found[0])):
+        if found and not force and (holders := self._held_by(found[0])):
             raise RequestFailed(f"volume {found[0].volume_id} is in use here by {holders}: end that first")
         if found:
             self._note_unmount(wanted_by(found[0]), found[0].allocation_id)
@@ -566,7 +584,7 @@ class Mounting:
             raise RequestFailed(f"{reasons.last()}; the node agent goes on trying{hint}") from None
         finally:
             if not released and self.claims.is_taken(found[0].allocation_id):
-                self._unmounts.discard(found[0].allocation_id)
+                self.unmounts.discard(found[0].allocation_id)
 
     def _named(self, what: str, namespace: str) -> list[Claim]:
         """Return the claims at a path, or the claims of a volume. The claims of holds count only if there is no

@@ -10,37 +10,15 @@ import asyncio
 import math
 from collections.abc import Callable
 
-from msgspec.structs import replace
-
 from volstore.common.volume_users import User
-from volstore.node.frontends.claiming import Claiming, OwnAllocations, WantedMount, wanted_by
+from volstore.node.frontends.claiming import Claiming, WantedMount, wanted_by
 from volstore.node.frontends.mounting import Mounting, once
-from volstore.node.work import Attachment, Claim, Work, WorkSource, is_hold
+from volstore.node.work import Claim, is_hold
 
 LINGER_SECONDS = 5.0
 """How long a claim outlasts its last hold, so that a service that restarts doesn't lose its volume."""
 NAMES_SECONDS = 30.0
 """How long to wait before sending the names of a claim's users again, if no server has taken them."""
-
-
-class ThisBoot:
-    """Passes the work on with the claims of earlier boots' holds marked as released, so that they are never mounted
-    again."""
-
-    def __init__(self, source: WorkSource, allocations: OwnAllocations) -> None:
-        self._source = source
-        self._has_ended = allocations.has_ended
-
-    async def poll(self, index: int) -> Work:
-        work = await self._source.poll(index)
-        return replace(work, attachments=[self._now(attachment) for attachment in work.attachments])
-
-    def _now(self, attachment: Attachment) -> Attachment:
-        if not any(map(self._has_ended, attachment.claims)):
-            return attachment
-        return replace(
-            attachment, claims=[replace(c, released=True) if self._has_ended(c) else c for c in attachment.claims]
-        )
 
 
 class HoldClaims:

@@ -33,6 +33,7 @@ from volstore.node.holds import hold_users
 from volstore.node.holds.hold_claims import LINGER_SECONDS, HoldClaims
 from volstore.node.holds.hold_paths import HoldPaths
 from volstore.node.holds.hold_store import CONTAINER, FSTAB, RUN, Hold, HoldKey, HoldStore
+from volstore.node.holds.hold_table import HoldTable
 from volstore.node.holds.hold_users import Process
 from volstore.node.host.host import HostRefused
 from volstore.node.reconcile.reconciler import Reconciler
@@ -83,6 +84,7 @@ class Holds:
         reconciler: Reconciler,
         mounting: Mounting,
         claiming: Claiming,
+        table: HoldTable,
         store: HoldStore,
         paths: HoldPaths,
         boot_id: str,
@@ -91,18 +93,16 @@ class Holds:
         self._mounting = mounting
         self._claims = mounting.claims
         self.claiming = claiming
+        self._table = table
         self._store = store
         self._paths = paths
         self._boot_id = boot_id
         self._changed, self._ready, self._to_search = asyncio.Event(), asyncio.Event(), asyncio.Event()
-        self._shared = HoldClaims(mounting, claiming, self._is_used, self._changed.set)
+        self._shared = HoldClaims(mounting, claiming, self._table.is_used, self._changed.set)
         self.name_users = self._shared.name_users
         self.came_or_went = asyncio.Event()
         """This event is set whenever a hold begins or ends. hold_names.py waits for it."""
-        self._by_volume: dict[tuple[str, str], dict[HoldKey, Hold]] = {}
         self._by_path: dict[str, HoldKey] = {}
-        self._uses: Counter[str] = Counter()
-        """For each allocation, the number of its holds and of the requests that are taking a hold."""
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         """Each path has a lock, so that only one request at a time works on it."""
         self._taken_at: dict[HoldKey, float] = {}
@@ -123,18 +123,17 @@ class Holds:
         for hold in found:
             if hold.boot_id == boot_id:
                 self._add(hold)
-        reconciler.held_by, mounting.held_by = self._held_by, self._wanted_by
 
     # These methods only read.
 
     def get(self, key: HoldKey) -> Hold | None:
-        return self._by_volume.get((key.namespace, key.volume), {}).get(key)
+        return self._table.by_volume.get((key.namespace, key.volume), {}).get(key)
 
     def of(self, namespace: str, volume: str) -> list[Hold]:
-        return list(self._by_volume.get((namespace, volume), {}).values())
+        return list(self._table.by_volume.get((namespace, volume), {}).values())
 
     def every(self) -> list[Hold]:
-        return [hold for some in self._by_volume.values() for hold in some.values()]
+        return [hold for some in self._table.by_volume.values() for hold in some.values()]
 
     def at(self, path: str) -> HoldKey | None:
         return self._by_path.get(path)
@@ -158,17 +157,6 @@ class Holds:
     def problem_of(self, hold: Hold) -> str:
         """Return why the hold's path can't be unmounted, or ""."""
         return self._busy[hold.key].why if hold.key in self._busy else ""
-
-    def _is_used(self, allocation_id: str) -> bool:
-        return allocation_id in self._uses
-
-    def _held_by(self, claim: Claim) -> str:
-        """Name up to three holds that use a claim. Return "" if there are none."""
-        holds = self._by_volume.get((claim.namespace, claim.volume_id), {}).values()
-        return ", ".join([str(hold) for hold in holds if hold.allocation_id == claim.allocation_id][:3])
-
-    def _wanted_by(self, claim: Claim) -> str:
-        return self._held_by(claim) or ("a waiting request" if self._is_used(claim.allocation_id) else "")
 
     def _why_lost(self, allocation_id: str) -> str:
         """Return why the volume is being taken away from an allocation's holds, or "" if it stays."""
@@ -253,7 +241,7 @@ class Holds:
     @contextlib.contextmanager
     def using(self, allocation_id: str) -> Iterator[None]:
         """Keep an allocation's claim from being released, as a hold would, for the duration of the block."""
-        self._uses[allocation_id] += 1
+        self._table.uses[allocation_id] += 1
         try:
             yield
         finally:
@@ -261,9 +249,9 @@ class Holds:
             self._changed.set()
 
     def _unuse(self, allocation_id: str) -> None:
-        self._uses[allocation_id] -= 1
-        if not self._uses[allocation_id]:
-            del self._uses[allocation_id]
+        self._table.uses[allocation_id] -= 1
+        if not self._table.uses[allocation_id]:
+            del self._table.uses[allocation_id]
 
     async def _check_path(self, key: HoldKey, wanted: WantedMount) -> bool:
         """Check that the hold may use its path, and clear a dead hold away from there. Return whether the node agent
@@ -420,8 +408,8 @@ class Holds:
         log.info("hold_taken", kind=hold.key.kind, id=hold.key.id, volume=hold.key.volume, count=hold.count)
 
     def _add(self, hold: Hold) -> None:
-        self._by_volume.setdefault((hold.key.namespace, hold.key.volume), {})[hold.key] = hold
-        self._uses[hold.allocation_id] += 1
+        self._table.by_volume.setdefault((hold.key.namespace, hold.key.volume), {})[hold.key] = hold
+        self._table.uses[hold.allocation_id] += 1
         self.came_or_went.set()
         self._taken_at[hold.key] = asyncio.get_running_loop().time()
         if hold.path:
@@ -429,9 +417,9 @@ class Holds:
 
     def _remove(self, hold: Hold) -> None:
         volume = hold.key.namespace, hold.key.volume
-        del self._by_volume[volume][hold.key]
-        if not self._by_volume[volume]:
-            del self._by_volume[volume]
+        del self._table.by_volume[volume][hold.key]
+        if not self._table.by_volume[volume]:
+            del self._table.by_volume[volume]
         self._unuse(hold.allocation_id)
         self.came_or_went.set()
         self._by_path.pop(hold.path, None)
@@ -448,7 +436,7 @@ class Holds:
         if hold.target in self._surplus:
             self._to_search.set()
         if hold.count > 1:
-            hold = self._by_volume[key.namespace, key.volume][key] = replace(hold, count=hold.count - 1)
+            hold = self._table.by_volume[key.namespace, key.volume][key] = replace(hold, count=hold.count - 1)
             try:
                 self._store.write(hold)
             except OSError as error:  # A wrong count does no harm, because a hold without a container ends by itself.
@@ -475,7 +463,7 @@ class Holds:
             raise RequestFailed(f"{why}; the node agent goes on trying") from None
         yield Update("step", "ended")
         found = self._claims.find(hold.allocation_id) if hold is not None and at_once else None
-        if found is not None and is_hold(id := found.claim.allocation_id) and not self._is_used(id):
+        if found is not None and is_hold(id := found.claim.allocation_id) and not self._table.is_used(id):
             async for update in self._release(found, deadline):
                 yield update
 
@@ -483,7 +471,7 @@ class Holds:
         """Release the volume's claims that no hold uses, and wait until they are unmounted. Raises RequestFailed."""
         deadline = asyncio.get_running_loop().time() + wait
         for found in self._claims.of_volume(namespace, volume):
-            if is_hold(id := found.claim.allocation_id) and not self._is_used(id):
+            if is_hold(id := found.claim.allocation_id) and not self._table.is_used(id):
                 async for _ in self._release(found, deadline):
                     pass
 
@@ -507,7 +495,7 @@ class Holds:
     def _drop(self, hold: Hold, linger: float) -> None:
         self._remove(hold)
         self._forget(hold)
-        if not self._is_used(hold.allocation_id):
+        if not self._table.is_used(hold.allocation_id):
             self._shared.keep(hold.allocation_id, 0 if self._closing else linger)
             if (found := self._claims.find(hold.allocation_id)) is not None and found.claim.released:
                 self._freed = True
@@ -579,7 +567,7 @@ class Holds:
         self._closing += 1
         self._to_search.set()
         try:
-            if self._by_volume or self._reconciler.records:
+            if self._table.by_volume or self._reconciler.records:
                 async for update in self._mounting.first_work(wait):
                     yield update
             problems = await self._release_present(deadline)

@@ -37,9 +37,6 @@ SYSTEMD, PERMANENT, OTHER = "systemd", "permanent", "other"
 """Besides the two engines, these can start a refused use again. PERMANENT stands for the node agent itself, and OTHER
 means that the node agent knows nobody who can."""
 LOOK_SECONDS = 1.0
-WANTED_SECONDS = 20.0
-"""How long after a refused claim the servers are still told that a failover is wanted. That bridges the pause until
-Swarm or systemd tries again."""
 KEPT_SECONDS = 60.0
 """How long a refusal is remembered while no failed container or unit is found for it. An engine may be slow to record
 the failure."""
@@ -107,8 +104,9 @@ class RefusalKeeper:
         self._boot_id = boot_id
         self._clock = asyncio.get_running_loop().time
         self._refusals = {use: _Refusal(why, self._clock()) for use, why in self._load()}
-        self._wanted_until: dict[tuple[str, str], float] = {}
-        self._to_start, self._to_report = asyncio.Event(), asyncio.Event()
+        self._to_start = asyncio.Event()
+        self._to_report = claiming.failovers.changed
+        """The refusals and the awaited failovers are sent in one report, so one event stands for a change of either."""
 
     def _load(self) -> list[tuple[Use, str]]:
         """Read the stored refusals. Of an earlier boot's, keep only the permanent mounts, because each boot tries its
@@ -168,16 +166,6 @@ class RefusalKeeper:
             self.forget(use)
         return bool(meant)
 
-    def awaits_failover(self, wanted: WantedMount, is_so: bool) -> None:
-        """Note whether the latest answer to a claim said that a dead host has the volume and must be fenced."""
-        volume = wanted.namespace, wanted.volume
-        if is_so != (volume in self._wanted_until):
-            self._to_report.set()
-        if is_so:
-            self._wanted_until[volume] = self._clock() + WANTED_SECONDS
-        else:
-            self._wanted_until.pop(volume, None)
-
     async def run(self) -> None:
         """Report the refused uses and start them again, until the task is cancelled."""
         async with asyncio.TaskGroup() as group:
@@ -199,7 +187,7 @@ class RefusalKeeper:
                 noted.clear()
                 continue
             for record in filter(None, map(records.get, self._reconciler.revoked)):
-                for target in filter(self._mounting.is_expected, record.targets.values()):
+                for target in filter(self._mounting.unmounts.is_expected, record.targets.values()):
                     use = Use(
                         PERMANENT, target.path, target.namespace, target.volume_id, target.read_only, record.block
                     )
@@ -280,11 +268,9 @@ class RefusalKeeper:
     # These methods report to the servers.
 
     def _report(self) -> list[dict[str, Any]]:
-        now = self._clock()
-        self._wanted_until = {volume: until for volume, until in self._wanted_until.items() if until > now}
         uses: list[dict[str, Any]] = [
             {"Namespace": namespace, "VolumeID": volume, "AwaitsFailover": True}
-            for namespace, volume in self._wanted_until
+            for namespace, volume in self._claiming.failovers.volumes()
         ]
         for use, refusal in self._refusals.items():
             if user := shortened(_described(use, refusal), 200):

@@ -16,7 +16,6 @@ from typing import Any, Protocol
 
 import msgspec
 import structlog
-from msgspec.structs import replace
 
 from volstore.common.private_files import replace_private
 from volstore.common.retry import Retry
@@ -27,7 +26,7 @@ from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.reconcile.operations import CALLS, RETRY, disowned, tell
 from volstore.node.reconcile.requests import known_mode
 from volstore.node.reconcile.worker import CALL_SECONDS
-from volstore.node.work import Operation, Outcome, RegistryUnavailable, Reports, Work, WorkSource, lease_clock
+from volstore.node.work import Operation, Outcome, RegistryUnavailable, Reports, Work, lease_clock
 
 Attempt = tuple[str, int]
 """An attempt is identified by its operation's ID and its number."""
@@ -111,19 +110,16 @@ class _AttemptLease:
 
 
 class VolumeOperations:
-    """Wraps the node's source of work. It takes the volume operations out of the work and runs them, and passes the
-    rest on to the code that mounts. `plugin` finds a plugin by its ID."""
+    """Runs the operations in the node's work, except attaches and detaches. `plugin` finds a plugin by its ID."""
 
     def __init__(
         self,
-        source: WorkSource,
         registry: Leases,
         plugin: Callable[[str], Plugin | None],
         taken: TakenAttempts,
         *,
         call_seconds: float = CALL_SECONDS,
     ) -> None:
-        self._source = source
         self._registry = registry
         self._plugin = plugin
         self._taken = taken
@@ -131,16 +127,9 @@ class VolumeOperations:
         self._running: dict[Attempt, tuple[asyncio.Task[None], _AttemptLease]] = {}
         self._new: asyncio.Queue[tuple[list[Operation], float, int]] = asyncio.Queue()
 
-    async def poll(self, index: int) -> Work:
-        sent_at = lease_clock()
-        work = await self._source.poll(index)
+    async def take_work(self, work: Work, answered_at: float) -> None:
         ours = [operation for operation in work.operations if operation.kind not in CALLS]
-        self._new.put_nowait((ours, sent_at + work.held_ns / 1e9, work.restored_index))
-        return (
-            replace(work, operations=[operation for operation in work.operations if operation.kind in CALLS])
-            if ours
-            else work
-        )
+        self._new.put_nowait((ours, answered_at, work.restored_index))
 
     async def run(self) -> None:
         """Start a task for each new attempt in the work. This runs until it is cancelled."""

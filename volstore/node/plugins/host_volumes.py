@@ -26,7 +26,7 @@ from volstore.linux import children as programs
 from volstore.linux import mountinfo
 from volstore.linux.children import in_child
 from volstore.node.registry import Refused
-from volstore.node.work import HostVolume, RegistryUnavailable, Work, WorkSource
+from volstore.node.work import HostVolume, RegistryUnavailable, Work
 
 # Host volumes are made by the built-in plugin mkdir, or by programs like those of Nomad's clients.
 #
@@ -259,13 +259,9 @@ class _Failure(NamedTuple):
 
 
 class HostVolumeWork:
-    """Passes the node's work on as a WorkSource, and handles the host volumes in it. `changed` is invoked when the set
-    of existing volumes changes."""
+    """Handles the host volumes in the node's work. `changed` is invoked when the set of existing volumes changes."""
 
-    def __init__(
-        self, source: WorkSource, outcomes: HostVolumeReports, plugins: HostVolumePlugins, changed: Callable[[], None]
-    ) -> None:
-        self._source = source
+    def __init__(self, outcomes: HostVolumeReports, plugins: HostVolumePlugins, changed: Callable[[], None]) -> None:
         self._outcomes = outcomes
         self._plugins = plugins
         self._changed = changed
@@ -279,11 +275,9 @@ class HostVolumeWork:
         self._failed: dict[str, _Failure] = {}
         self.versions: dict[str, str] = {}
 
-    async def poll(self, index: int) -> Work:
-        work = await self._source.poll(index)
+    async def take_work(self, work: Work, answered_at: float) -> None:
         self._wanted = {volume.id: volume for volume in work.host_volumes}
         self._news.set()
-        return work
 
     def attributes(self) -> dict[str, str]:
         """Return the plugins as node attributes, by which the servers choose a node for a new volume."""

@@ -75,17 +75,14 @@ class Operations:
         self._calling: dict[tuple[str, int], _Calling] = {}
         self._listed: Collection[tuple[str, int]] = ()
 
-    def take(self, operations: Iterable[Operation], sent_at: float, held_ns: int, index: int) -> None:
-        """Start the operations that aren't running yet.
-
-        A lease counts from the servers' answer, which can't have been earlier than `sent_at` plus `held_ns`. `sent_at`
-        is when the poll was sent, and `held_ns` is how long the server held it. `index` is the index of the work.
-        """
+    def take(self, operations: Iterable[Operation], answered_at: float, index: int) -> None:
+        """Start the operations that aren't running yet. Their leases count from `answered_at`, and `index` is the index
+        of the work."""
         listed = {(operation.id, operation.attempt): operation for operation in operations}
         self._listed = frozenset(listed)
         for key, operation in listed.items():
             if key not in self._running:
-                lease = _Lease(sent_at + (held_ns + operation.lease_ns) / 1e9)
+                lease = _Lease(answered_at + operation.lease_ns / 1e9)
                 self._calling[key] = _Calling(index, asyncio.Event())
                 self._running[key] = self._supervisor.start(self._run(operation, lease))
         for key in [key for key, task in self._running.items() if task.done() and key not in listed]:
@@ -172,8 +169,6 @@ def _unfit(operation: Operation, plugin: Plugin | None) -> tuple[str, str] | Non
     """Return a code and a message if this node can't make the operation's CSI call at all, and otherwise None."""
     if plugin is None:
         return NOT_SENT, f"this node has no plugin {operation.plugin_id}"
-    if operation.kind not in CALLS:
-        return "UNIMPLEMENTED", f"this node agent doesn't know operations of the kind {operation.kind!r}"
     if operation.kind == ATTACH and not operation.args.get("volume_id"):
         return "INVALID_ARGUMENT", NO_EXTERNAL_ID
     if plugin.fingerprint is None:

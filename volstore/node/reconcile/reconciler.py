@@ -19,17 +19,18 @@ from typing import Any, NamedTuple
 import structlog
 from msgspec.structs import replace
 
-from volstore.common.retry import Backoff, Retry
+from volstore.common.retry import Retry
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.csi.codes import BACKOFFS, FINAL, UNKNOWN, WAITS, classify
 from volstore.csi.codes import DONE as CERTAIN
 from volstore.linux.mountinfo import MountTable, MountWatch
 from volstore.node.host.dead_mounts import DeadMounts
 from volstore.node.host.host import Host
+from volstore.node.parts import REGISTRY_RETRY
 from volstore.node.plugins.plugins import Plugins
 from volstore.node.reconcile import observe
 from volstore.node.reconcile.observe import look
-from volstore.node.reconcile.operations import Operations
+from volstore.node.reconcile.operations import CALLS, Operations
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import ABSENT, Record, Seen, Target
 from volstore.node.reconcile.record_store import RecordStore
@@ -68,11 +69,9 @@ from volstore.node.work import (
     Attachment,
     Claim,
     HostReport,
-    PollAgain,
     RegistryUnavailable,
     Reports,
     Work,
-    WorkSource,
     lease_clock,
 )
 
@@ -214,7 +213,6 @@ SECONDS_A_STEP, SECONDS_A_LISTENER = 0.005, 0.001
 between two of them grows by this much for each running step, and for each waiting request."""
 LONGEST_APART = 4.0
 """The longest of these pauses. Only a host with hundreds of steps at once reaches it."""
-REGISTRY_RETRY = Backoff(0.2, 10)
 
 log = structlog.get_logger()
 
@@ -222,8 +220,13 @@ log = structlog.get_logger()
 class Reconciler:
     """Runs the comparison for all volumes of this node.
 
-    `on_report` gets each report before the waiting requests and the servers do. Both clocks return seconds. `clock`
-    stands still while the host is suspended, as the plugins whose late calls it times do. `lease_clock` goes on.
+    - `on_report` gets each report before the waiting requests and the servers do.
+    - `has_ended` says whether a claim belongs to the holds of an earlier boot. Such a claim counts as released, so that
+      it is never mounted again.
+    - `held_by` names the holds that use a claim. A released claim's target stays until they have ended.
+    - `is_expected` says whether services here still expect the volume at a target's path, even if its claim has ended.
+    - Both clocks return seconds. `clock` stands still while the host is suspended, as the plugins whose late calls it
+      times do. `lease_clock` goes on.
     """
 
     def __init__(
@@ -231,7 +234,6 @@ class Reconciler:
         host: Host,
         store: RecordStore,
         plugins: Callable[[Callable[[str], None]], Plugins],
-        source: WorkSource,
         reports: Reports,
         *,
         boot_id: str,
@@ -241,16 +243,20 @@ class Reconciler:
         clock: Callable[[], float] = time.monotonic,
         lease_clock: Callable[[], float] = lease_clock,
         on_report: Callable[[HostReport, Mapping[VolumeKey, Record]], None] = lambda report, records: None,
+        has_ended: Callable[[Claim], bool] = lambda claim: False,
+        held_by: Callable[[Claim], str] = lambda claim: "",
+        is_expected: Callable[[Target], bool] = lambda target: False,
     ) -> None:
+        self._has_ended = has_ended
+        self._held_by = held_by
+        self._is_expected = is_expected
         self._on_report = on_report
         self._host = host
         self._store = store
         self.plugins = plugins(self._plugin_changed)
-        self._source = source
         self._reports = reports
         self._boot_id = boot_id
         self._clock = clock
-        self._lease_clock = lease_clock
         self._clean_apart = clean_apart_seconds
         self._late_seconds = late_seconds
         self._worker = functools.partial(StepWorker, host, store, call_seconds)
@@ -263,11 +269,8 @@ class Reconciler:
         self.work: Work | None = None
         self.seen: HostReport | None = None
         """The last report, which describes the host as it was last observed."""
-        self.is_expected: Callable[[Target], bool] = lambda target: False
-        """This callback says whether services here still expect the volume at a target's path, even if its claim has
-        ended."""
-        self.held_by: Callable[[Claim], str] = lambda claim: ""
-        """This callback names the holds that use a claim. A released claim's target stays until they have ended."""
+        self._prepared = asyncio.Event()
+        """This event is set once the host is prepared and the records are loaded. No work is taken before that."""
         self._news = asyncio.Event()
         self._listeners = 0
         self._desired: dict[VolumeKey, Attachment] = {}
@@ -297,10 +300,10 @@ class Reconciler:
         self.plugins.start()
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(self._poll())
                 group.create_task(self._report())
                 group.create_task(self._dead_mounts.watch())
                 with MountWatch(lambda: self.reconcile()):
+                    self._prepared.set()
                     await asyncio.Event().wait()
         finally:
             await self._stop()
@@ -313,34 +316,33 @@ class Reconciler:
         await self._operations.close()
         await self.plugins.close()
 
-    async def _poll(self) -> None:
-        index, retry = 0, Retry(REGISTRY_RETRY)
-        while True:
-            sent_at = self._lease_clock()
-            try:
-                work = await self._source.poll(index)
-            except PollAgain:
-                continue
-            except RegistryUnavailable as error:
-                if not retry.failures:
-                    log.warning("registry_unavailable", reason=str(error))
-                await retry.pause()
-                continue
-            self.take(work)
-            if not index:
-                self._operations.disown(work.operations)
-            self._operations.take(work.operations, sent_at, work.held_ns, work.index)
-            retry.succeeded()
-            index = work.index
-            if (apart := self._apart()) > REPORT_APART_SECONDS:
-                await asyncio.sleep(min(apart, LONGEST_APART))
+    async def take_work(self, work: Work, answered_at: float) -> None:
+        await self._prepared.wait()
+        is_first = self.work is None
+        self._take_attachments(replace(work, attachments=[self._in_this_boot(one) for one in work.attachments]))
+        operations = [operation for operation in work.operations if operation.kind in CALLS]
+        if is_first:
+            self._operations.disown(operations)
+        self._operations.take(operations, answered_at, work.index)
+
+    def _in_this_boot(self, attachment: Attachment) -> Attachment:
+        """Return the attachment with the claims of earlier boots' holds marked as released."""
+        if not any(map(self._has_ended, attachment.claims)):
+            return attachment
+        claims = [replace(claim, released=True) if self._has_ended(claim) else claim for claim in attachment.claims]
+        return replace(attachment, claims=claims)
+
+    def poll_pause(self) -> float:
+        """Return how many seconds to wait before the next poll for work. Only a busy node waits."""
+        apart = self._apart()
+        return min(apart, LONGEST_APART) if apart > REPORT_APART_SECONDS else 0
 
     def _apart(self) -> float:
         """Return how long to pause between two reports, or between two polls, under the present load."""
         running = sum(volume.task is not None for volume in self._volumes.values())
         return running * SECONDS_A_STEP + self._listeners * SECONDS_A_LISTENER
 
-    def take(self, work: Work) -> None:
+    def _take_attachments(self, work: Work) -> None:
         """Take new work from the servers, and start the steps that it makes possible."""
         desired = {
             VolumeKey(attachment.plugin_id, attachment.external_id): attachment for attachment in work.attachments
@@ -472,7 +474,7 @@ class Reconciler:
         record = self._without_old_doubts(volume, record, seen)
         backing_off = volume.backing_off(now) | self._nesting.waits(key, self.records, table)
         for claim in desired.claims if desired and key not in self._revoked else ():
-            if claim.released and not claim.force and (holders := self.held_by(claim)):
+            if claim.released and not claim.force and (holders := self._held_by(claim)):
                 backing_off[claim.allocation_id] = f"it is in use by {holders}"
         view = self.plugins.view(key.plugin_id)
         step = next_step(desired, record, seen, view, revoked=key in self._revoked, backing_off=backing_off)
@@ -573,7 +575,7 @@ class Reconciler:
     def _stays_sealed(self, key: VolumeKey, target: Target) -> bool:
         """Return whether a mount point stays sealed after its volume has left. After a fence or a drain, services on
         this host are still set to start on that path."""
-        return key in self._revoked or self.is_expected(target)
+        return key in self._revoked or self._is_expected(target)
 
     def _begun(self, key: VolumeKey, before: Record, record: Record) -> None:
         self.records[key] = record
