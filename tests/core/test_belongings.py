@@ -5,7 +5,7 @@ import pytest
 from tests.core.lifecycle.fleet import Fleet
 from tests.core.machine import Machine
 from volstore.backup.differences import differences
-from volstore.core.belongings import TABLES, OfVolume
+from volstore.core.belongings import DECLARED, TABLES, WORLD, OfVolume
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
 from volstore.core.host_volumes.rows import HostVolume
@@ -19,6 +19,12 @@ FACTS = {"failover": "manual", "snapshot_schedule": "every 6h, kept for 24h", "p
 def test_every_table_is_listed_in_belongings():
     stored = sorted(stored.table.name for stored in State()._stored())
     assert sorted(entry.table for entry in TABLES) == stored, "list your table in volstore/core/belongings.py"
+
+
+@pytest.mark.parametrize("entry", TABLES, ids=lambda entry: entry.table)
+def test_every_table_says_whether_a_restore_brings_it_back(entry):
+    assert entry.content in (DECLARED, WORLD)
+    assert entry.content is WORLD or entry.compared, "the preview of a restore must show a table that it changes"
 
 
 def test_a_removed_volume_leaves_no_row_in_the_tables_of_volumes():

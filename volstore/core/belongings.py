@@ -1,9 +1,9 @@
-"""Lists what each table of the state belongs to: a volume, a namespace, or the cluster.
+"""Lists what each table of the state belongs to, and whether the restore of a backup brings its rows back.
 
 A feature that was written earlier easily overlooks a new table. A new volume then inherits the rows of a removed one,
 or a namespace is deleted while it still has rows. So every table is listed here, and tests/core/test_belongings.py
-fails for a table that isn't. The removal of a volume, the delete of a namespace and the comparison of backups all read
-this list.
+fails for a table that isn't. The removal of a volume, the delete of a namespace, the restore and the comparison of
+backups all go by this list.
 
 What users set for a volume must also come back with `volume restore`, and be in an export. Make such a setting a fact
 (volstore/common/volume_facts.py), which needs no new table and no line here.
@@ -12,6 +12,7 @@ What users set for a volume must also come back with `volume restore`, and be in
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from enum import Enum
 from operator import attrgetter
 from typing import Any, NamedTuple
 
@@ -23,6 +24,20 @@ from volstore.core.schedules.rows import VolumeSchedule
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
+
+
+class Content(Enum):
+    """What a table's rows are. If in doubt, ask whether an old row could be false today."""
+
+    DECLARED = "declared"
+    """People have set the rows, and a restore brings back those of the backup. Such a table needs a step in
+    backups/declared.py."""
+    WORLD = "world"
+    """The rows mirror disks, machines or work in progress. A restore changes none of these, so it leaves the rows
+    alone."""
+
+
+DECLARED, WORLD = Content.DECLARED, Content.WORLD
 
 
 class Compared(NamedTuple):
@@ -38,6 +53,7 @@ class OfVolume(NamedTuple):
     """A table whose rows are removed with their volume."""
 
     table: str
+    content: Content
     compared: Compared | None
     remove: Callable[[State, str, str], None] | None
     """Removes the rows of the volume with this namespace and ID, if it has any. It is None if another module does that
@@ -48,6 +64,7 @@ class OfNamespace(NamedTuple):
     """A table whose rows keep their namespace from being deleted."""
 
     table: str
+    content: Content
     compared: Compared | None
     obstacle: Callable[[State, str], str]
     """Returns which rows of this table the namespace has, and what to do about them, or "" if it has none."""
@@ -57,6 +74,7 @@ class OfCluster(NamedTuple):
     """A table that is left alone when a volume is removed or a namespace is deleted."""
 
     table: str
+    content: Content
     compared: Compared | None = None
 
 
@@ -87,20 +105,24 @@ def _so_many(count: int, what: str, remedy: str) -> str:
 _by_id, _by_name = attrgetter("id"), attrgetter("name")
 
 TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
-    OfCluster("namespaces", Compared("namespace", lambda state: state.namespaces(), _by_name)),
+    OfCluster("namespaces", DECLARED, Compared("namespace", lambda state: state.namespaces(), _by_name)),
+    # A volume's definition is declared. Its disk and its claims are not, and a restore leaves them alone.
     OfNamespace(
         "volumes",
+        DECLARED,
         Compared("volume", lambda state: state.newest_volumes(), _in_namespace),
         lambda state, name: _some(state.volumes_in(name), "volumes", "deregister them first"),
     ),
     OfNamespace(
         "allocations",
+        WORLD,
         Compared("allocation", lambda state: state.allocations(), _by_id),
         lambda state, name: _some(state.allocations(namespace=name), "allocations", "they must go first"),
     ),
     # A volume can't be removed while it has attachments.
     OfCluster(
         "attachments",
+        WORLD,
         Compared(
             "attachment",
             lambda state: state.attachments.rows,
@@ -109,6 +131,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     ),
     OfVolume(
         "standbys",
+        WORLD,
         Compared(
             "standby",
             lambda state: state.standbys.rows,
@@ -118,19 +141,24 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     ),
     OfVolume(
         "volume_failover",
+        DECLARED,
         Compared("volume's failover", lambda state: state.failover.volumes, _by_id),
         remove=lambda state, namespace, id: state.failover.remove_setting(namespace, id, state.index),
     ),
-    OfVolume("schedules", Compared("schedule", lambda state: map(_schedule_as_set, state.schedules), _by_id), None),
-    OfVolume("volume_facts", Compared("volume's facts", lambda state: state.facts, _by_id), _remove_facts),
-    OfVolume("services", None, remove=None),
+    OfVolume(
+        "schedules", DECLARED, Compared("schedule", lambda state: map(_schedule_as_set, state.schedules), _by_id), None
+    ),
+    OfVolume("volume_facts", DECLARED, Compared("volume's facts", lambda state: state.facts, _by_id), _remove_facts),
+    OfVolume("services", WORLD, None, remove=None),
     OfNamespace(
         "volume-snapshots",
+        WORLD,
         Compared("volume snapshot", lambda state: state.lifecycle.snapshots, lambda row: f"{row.namespace}/{row.name}"),
         lambda state, name: _so_many(state.lifecycle.snapshots_in(name), "snapshots of volumes", "delete them first"),
     ),
     OfNamespace(
         "volume-ops",
+        WORLD,
         Compared("operation", lambda state: state.lifecycle.unfinished(), lambda row: f"{row.id} ({row.kind})"),
         lambda state, name: _so_many(
             state.lifecycle.unfinished_in(name), "unfinished operations", "wait for them, or cancel them"
@@ -138,55 +166,68 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     ),
     OfNamespace(
         "host_volumes",
+        WORLD,
         Compared("host volume", lambda state: state.host_volumes.all(), _in_namespace),
         lambda state, name: _some(state.host_volumes.matching("", name), "host volumes", "delete them first"),
     ),
     # A kept volume outlasts its namespace, as Terraform deregisters volumes and then deletes their namespace.
     OfNamespace(
         "kept_volumes",
+        WORLD,
         Compared("kept volume", lambda state: (replace(row, destroy_at=0) for row in state.kept), _by_id),
         lambda state, name: _so_many(
             sum(row.in_bin and row.namespace == name for row in state.kept), "volumes in the bin", "empty it first"
         ),
     ),
     # A task group's claims are removed with their host volume.
-    OfCluster("group_claims", Compared("host volume claim", lambda state: state.host_volumes.claims, _in_namespace)),
-    OfCluster("classes", Compared("class", lambda state: state.classes, _by_name)),
-    OfCluster("plugins", Compared("plugin", lambda state: state.plugins(), _by_id)),
-    OfCluster("node_pools", Compared("node pool", lambda state: state.pools.all(), _by_name)),
-    OfCluster("nodes", Compared("node", lambda state: state.nodes(), _by_id)),
-    OfCluster("fence_devices", Compared("fence device", lambda state: state.failover.devices, attrgetter("node_id"))),
-    OfCluster("failover_pause", Compared("setting", lambda state: (state.failover.pause,), lambda row: "failover")),
-    OfCluster("acl-policies", Compared("policy", lambda state: state.access.policies, _by_name)),
-    OfCluster("acl-roles", Compared("role", lambda state: state.access.roles, _by_id)),
-    OfCluster("acl-tokens", Compared("token", lambda state: state.access.tokens, attrgetter("accessor_id"))),
-    OfCluster("acl-methods", Compared("auth method", lambda state: state.access.methods, _by_name)),
-    OfCluster("acl-rules", Compared("binding rule", lambda state: state.access.rules, _by_id)),
     OfCluster(
-        "history bounds", Compared("setting", lambda state: (state.recorder.table.bounds,), lambda row: "history")
+        "group_claims", WORLD, Compared("host volume claim", lambda state: state.host_volumes.claims, _in_namespace)
+    ),
+    OfCluster("classes", DECLARED, Compared("class", lambda state: state.classes, _by_name)),
+    OfCluster("plugins", WORLD, Compared("plugin", lambda state: state.plugins(), _by_id)),
+    OfCluster("node_pools", DECLARED, Compared("node pool", lambda state: state.pools.all(), _by_name)),
+    OfCluster("nodes", WORLD, Compared("node", lambda state: state.nodes(), _by_id)),
+    OfCluster(
+        "fence_devices", DECLARED, Compared("fence device", lambda state: state.failover.devices, attrgetter("node_id"))
+    ),
+    OfCluster(
+        "failover_pause", WORLD, Compared("setting", lambda state: (state.failover.pause,), lambda row: "failover")
+    ),
+    # The tokens of servers and nodes stay as they are, and so does the policy of a node that has joined or left.
+    OfCluster("acl-policies", DECLARED, Compared("policy", lambda state: state.access.policies, _by_name)),
+    OfCluster("acl-roles", DECLARED, Compared("role", lambda state: state.access.roles, _by_id)),
+    OfCluster("acl-tokens", DECLARED, Compared("token", lambda state: state.access.tokens, attrgetter("accessor_id"))),
+    OfCluster("acl-methods", DECLARED, Compared("auth method", lambda state: state.access.methods, _by_name)),
+    OfCluster(
+        "acl-bootstraps", DECLARED, Compared("setting", lambda state: state.access.bootstraps, lambda row: "bootstrap")
+    ),
+    OfCluster("acl-rules", DECLARED, Compared("binding rule", lambda state: state.access.rules, _by_id)),
+    OfCluster(
+        "history bounds",
+        WORLD,
+        Compared("setting", lambda state: (state.recorder.table.bounds,), lambda row: "history"),
     ),
     # The rows of a disk and of a history both outlast their volume.
-    OfCluster("disks"),
-    OfCluster("history"),
+    OfCluster("disks", WORLD),
+    OfCluster("history", WORLD),
     # The remaining tables are the cluster's own bookkeeping, which no user sets.
-    OfCluster("acl-bootstraps"),
-    OfCluster("acl-keys"),
-    OfCluster("acl-one-time"),
-    OfCluster("conditions"),
-    OfCluster("deleted_disks"),
-    OfCluster("deleted_snaps"),
-    OfCluster("departures"),
-    OfCluster("fences"),
-    OfCluster("host_notes"),
-    OfCluster("hosts"),
-    OfCluster("losses"),
-    OfCluster("operations"),
-    OfCluster("outcomes"),
-    OfCluster("questions"),
-    OfCluster("refused-uses"),
-    OfCluster("staged"),
-    OfCluster("tickets"),
-    OfCluster("timers"),
+    OfCluster("acl-keys", WORLD),
+    OfCluster("acl-one-time", WORLD),
+    OfCluster("conditions", WORLD),
+    OfCluster("deleted_disks", WORLD),
+    OfCluster("deleted_snaps", WORLD),
+    OfCluster("departures", WORLD),
+    OfCluster("fences", WORLD),
+    OfCluster("host_notes", WORLD),
+    OfCluster("hosts", WORLD),
+    OfCluster("losses", WORLD),
+    OfCluster("operations", WORLD),
+    OfCluster("outcomes", WORLD),
+    OfCluster("questions", WORLD),
+    OfCluster("refused-uses", WORLD),
+    OfCluster("staged", WORLD),
+    OfCluster("tickets", WORLD),
+    OfCluster("timers", WORLD),
 )
 _REMOVALS = tuple(entry.remove for entry in TABLES if isinstance(entry, OfVolume) and entry.remove is not None)
 _CHECKED_BEFORE_LEVEL_10 = ("volumes", "allocations", "volume-snapshots", "volume-ops")
