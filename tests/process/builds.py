@@ -16,7 +16,7 @@ from volstore.core.store.levels import LEVEL
 
 HERE = Path(__file__).parents[2]
 
-FIRST_RELEASE, LAST_RELEASE = "a31797f", "cc3796d3"
+FIRST_RELEASE, LAST_RELEASE = "a31797f", "91cd7c68"
 
 _OFTEN = {"cluster/member/applier.py": [("MARK_EVERY = 1024", "MARK_EVERY = 16")]}
 """Members compare their states every few entries: a difference between builds can't hide in a short test."""
@@ -73,6 +73,12 @@ def this_build() -> Path:
 @cache
 def next_build() -> Path:
     return _copy(_OFTEN, _NEXT)
+
+
+def with_a_new_fact() -> Path:
+    """This tree after the guide's recipe for a fact was followed."""
+    new_fact = f'FACTS = (\n    Fact("note", level={LEVEL}),\n'
+    return _copy(_OFTEN, {"volstore/common/volume_facts.py": [("\nFACTS = (\n", "\n" + new_fact)]})
 
 
 def _folder() -> Path:

@@ -196,6 +196,44 @@ def parameters(function):
     return [[one.name, one.kind.name, one.default is not one.empty or "VAR" in one.kind.name] for one in found]
 
 
+# The lists that appliers read.
+
+
+NOT_READ_BY_APPLIERS = ("volstore.core.wording", "volstore.common.refusals", "volstore.common.text_files")
+WITH_ALL_FACTS = (("volstore.core.facts.values", "_OF_DISKS"), ("volstore.core.history.changes", "_NOTED"))
+"""These lists follow from FACTS, so they grow with it. Each fact is pinned by itself, with its level."""
+
+
+def lists():
+    """Print the name and the value of each list, table or pattern in the core and in the helpers that it imports.
+
+    Such a list looks as if anybody could add to it, but it is part of the effect of the commands that read it.
+    """
+    module_of("Fsm")
+    facts = module_of("Fact").FACTS
+    found = {(f"fact {fact.name}", json.dumps(fact[1:5])) for fact in facts}
+    for name, module in list(sys.modules.items()):
+        if name.startswith(("volstore.core.", "volstore.common.")) and name not in NOT_READ_BY_APPLIERS:
+            for constant in re.findall(r"^(_?[A-Z][A-Z0-9_]*)\b.* = ", inspect.getsource(module), re.MULTILINE):
+                value = None if (name, constant) in WITH_ALL_FACTS else plain(getattr(module, constant))
+                if value and isinstance(value, list | dict) and "<object>" not in (text := json.dumps(value)):
+                    found.add((constant.lstrip("_"), text))
+    sys.stdout.write("[\n" + ",\n".join(f'["{constant}", {text}]' for constant, text in sorted(found)) + "\n]\n")
+
+
+def plain(value):
+    """The value as JSON has it. Whatever isn't made of texts and numbers becomes "<object>"."""
+    if isinstance(pattern := getattr(value, "__self__", value), re.Pattern):
+        return {"pattern": str(pattern.pattern)}
+    if isinstance(value, dict):
+        return {str(key): plain(item) for key, item in value.items()}
+    if isinstance(value, set | frozenset):
+        return sorted(map(plain, value), key=json.dumps)
+    if type(value) in (list, tuple):
+        return list(map(plain, value))
+    return value if isinstance(value, str | int | None) else "<object>"
+
+
 # Histories: lists of commands, each from an empty state.
 
 
@@ -301,5 +339,5 @@ def node_files(directory):
 
 
 if __name__ == "__main__":
-    programs = {one.__name__: one for one in (serve, serve_story, surface, histories, node_files)}
+    programs = {one.__name__: one for one in (serve, serve_story, surface, lists, histories, node_files)}
     sys.exit(programs[sys.argv[1]](*sys.argv[2:]))

@@ -4,6 +4,7 @@ The release's own code, from git's history, writes everything into recorded/COMM
 All keys, tokens and secrets in it are throw-away values.
 
 surface.json      commands of the log, command lines, settings, routes, metrics, Python names
+lists.json        the lists and patterns that its commands read
 story.tar.xz      a plain and an encrypted data directory and backup with every kind of command (story.py), with the
                   digest after each command and the release's answers to reads
 histories.xz      short lists of commands from the release's own tests, with their outcomes, digests and states
@@ -57,6 +58,10 @@ def record_surface(tree, folder, target):
         lines = [f"{json.dumps(name)}: {json.dumps(things[name], sort_keys=True)}" for name in sorted(things)]
         parts.append(f'"{part}": {{\n' + ",\n".join(lines) + "\n}")
     (target / "surface.json").write_text("{\n" + ",\n".join(parts) + "\n}\n")
+
+
+def record_lists(tree, folder, target):
+    (target / "lists.json").write_text(trees.inside(tree, folder, "lists"))
 
 
 def record_story(tree, folder, target):
@@ -139,7 +144,7 @@ def main(commit):
     target.mkdir(parents=True)
     with tempfile.TemporaryDirectory() as scratch:
         tree = trees.check_out(commit, Path(scratch, "tree"))
-        for record in (record_surface, record_story, record_files, record_histories):
+        for record in (record_surface, record_lists, record_story, record_files, record_histories):
             record(tree, Path(tempfile.mkdtemp(dir=scratch)), target)
 
 

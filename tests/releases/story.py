@@ -141,6 +141,10 @@ async def tell(log, machine):
         import story_of_level_9  # It imports this module.
 
         await story_of_level_9.tell(do)
+    if "set-facts" in do.kinds:
+        import story_of_level_10
+
+        await story_of_level_10.tell(do)
     if "take-claim" in do.kinds:
         for chapter in (access, claims, nodes, attachments, host_volumes):
             await chapter(do)

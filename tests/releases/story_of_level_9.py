@@ -246,7 +246,8 @@ async def standbys(do):
     await do("set-volume-failover", **named("served"), failover="automatic")
     await do.refused("join-queue", **place(A, boot_id="boot"))  # The node has no fence device yet.
     for node_id in (A, B, C):
-        await do("put-fence-device", node_id=node_id, program="fence_ipmilan", options={"password": "throw-away"})
+        options = {"ip": f"bmc-{node_id[:8]}.example", "password": "throw-away"}
+        await do("put-fence-device", node_id=node_id, program="fence_ipmilan", options=options)
         await do("join-queue", **place(node_id, boot_id="boot"))
     await mount(do, "served", A)
     await do("move-volume", **named("served"), node_id=C)

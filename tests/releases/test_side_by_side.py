@@ -11,9 +11,9 @@ import pytest
 from tests.csi.world import needs_root
 from tests.csi.world import until as wait_until
 from tests.process.agents import PLUGIN, digests_agree, get, until, volume
-from tests.process.builds import FIRST_RELEASE, LAST_RELEASE, release, this_build
+from tests.process.builds import FIRST_RELEASE, LAST_RELEASE, release, this_build, with_a_new_fact
 from tests.process.test_operations import calm, loaded, more, quiet, registered
-from tests.process.test_upgrade import cluster, started
+from tests.process.test_upgrade import cluster, started, turned
 from tests.releases import trees
 from tests.releases.live_node import live_node, shape
 from volstore.core.store.levels import LEVEL
@@ -116,10 +116,13 @@ SCRIPTED = (
 """Common commands whose columns, names of fields and exit codes must stay. New columns may follow the old ones."""
 
 
+BEFORE_MEASURING = "1db1853f"
+"""This release differs from the later ones in `mounts` once a volume is measured, and their columns hold."""
+
+
 def scripted(node, tree, commit):
-    """The two releases differ in `mounts` once a volume is measured, and the later one's columns hold."""
     later = (f"mounts {node.socket}", "class list", "node status --output wide", "node status h1", "node volumes h1")
-    ended = {line: node.run(tree, line) for line in (*SCRIPTED, *(later if commit == LAST_RELEASE else ()))}
+    ended = {line: node.run(tree, line) for line in (*SCRIPTED, *(later if commit != BEFORE_MEASURING else ()))}
     return {line: (done.returncode, *shape(done.stdout)) for line, done in ended.items()}
 
 
@@ -130,13 +133,13 @@ def a_live_mount(servers, commit):
     with live_node([server.url for server in servers]) as node:
         node.start(old)
         node.mount(old)
-        if commit == LAST_RELEASE:
+        if commit != BEFORE_MEASURING:
             wait_until(lambda: "Inodes" in node.done(old, f"mounts {node.socket}"), "the volume is measured", 180)
         before = scripted(node, old, commit)
         with node.writing():
             yield
             node.start(new)
-        if commit == LAST_RELEASE:
+        if commit != BEFORE_MEASURING:
             wait_until(lambda: "Inodes" in node.done(new, f"mounts {node.socket}"), "the volume is measured", 180)
         for line, (code, columns, names) in scripted(node, new, commit).items():
             old_code, old_columns, old_names = before[line]
@@ -186,3 +189,26 @@ async def test_a_rolling_upgrade_fails_no_write_keeps_mounts_and_changes_no_outp
         first.start()
         assert await asyncio.to_thread(first.process.wait, 120) == 1
         assert f"feature level {LEVEL}" in first.output()[-2000:]
+
+
+@pytest.mark.timeout(900)
+async def test_a_server_with_a_new_fact_runs_beside_two_of_the_last_release(tmp_path):
+    new = with_a_new_fact()
+    async with cluster(tmp_path, release(LAST_RELEASE), 3) as (servers, session):
+
+        async def write(path, body):
+            async with session.put(f"{servers[0].url}/v1/volume/csi/{path}", json=body) as answer:
+                return answer.status, await answer.text()
+
+        await turned(session, servers, servers[0], new)
+        assert (await write("v", {"Volumes": [volume("v")]}))[0] == 200
+        for path, body in (("v/facts", {"Note": "early"}), ("w", {"Volumes": [volume("w") | {"Note": "early"}]})):
+            status, text = await write(path, body)
+            assert (status, "upgrade it" in text) == (503, True), text
+        assert (await write("v/facts", {"Protected": True}))[0] == 200
+        await digests_agree(session, servers)
+
+        for server in servers[1:]:
+            await turned(session, servers, server, new)
+        assert (await write("v/facts", {"Note": "in time"}))[0] == 200
+        await digests_agree(session, servers)
