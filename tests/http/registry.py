@@ -17,6 +17,7 @@ from volstore.core.store.errors import NoLeader
 from volstore.core.store.levels import KnownMember
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.usage.board import Board
+from volstore.core.usage.storage_board import StorageBoard
 from volstore.http.server.registry import ClusterView, Contact, Heard, ServerView
 from volstore.http.watch.waiters import MAX_WAITERS, Watch
 from volstore.server.leader.duties import Leading, hear
@@ -46,6 +47,7 @@ class InProcessRegistry:
         self._watch = VolumeWatch(max_waiters)
         self.events = EventBuffer()
         self.usage = Board(b"test")
+        self.storage = StorageBoard(b"test")
         self.heartbeats = Heartbeats(HeartbeatSettings(), clock=time.monotonic, asleep_too=time.monotonic)
         self.leading = Leading(
             self,

@@ -51,6 +51,7 @@ from volstore.node.host.host import Host, HostRefused, read_boot_id
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir, load_identity, machine
 from volstore.node.lifecycle.expansion import Expansions
 from volstore.node.lifecycle.operations import TakenAttempts, VolumeOperations
+from volstore.node.lifecycle.storage import StorageReports
 from volstore.node.lifecycle.usage import Usages
 from volstore.node.parts import Part, WorkFeed, run_until
 from volstore.node.plugins.fence_programs import FencePrograms
@@ -189,6 +190,7 @@ async def _parts(node: _Node) -> list[Part]:
         reconciler,
         registration,
         usages,
+        StorageReports(reconciler.plugins, registry),
         expansions,
         lifeline.StandIn(node.way, registry, node.tls, lambda: fencing.has_device, changed.set),
         mounting,

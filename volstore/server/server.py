@@ -23,7 +23,7 @@ from cluster.storage import identity, snapshots
 from cluster.storage.disk import RealDisk
 from cluster.storage.disk_decorators import TimedDisk
 from cluster.storage.kept import KeepingDisk
-from volstore.api.attachments import health, usage
+from volstore.api.attachments import health, storage, usage
 from volstore.api.backups import make_backup
 from volstore.api.events.buffer import EventBuffer
 from volstore.api.failover import audit as fence_audit
@@ -50,6 +50,7 @@ from volstore.core.store.errors import NoLeader, NotKnownToAll, Overloaded
 from volstore.core.store.levels import FLOOR, LEVEL, KnownMember, lacking
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.usage.board import Board
+from volstore.core.usage.storage_board import StorageBoard
 from volstore.http.auth.audit import AuditLog
 from volstore.http.server.registry import ClusterView, Contact, Heard
 from volstore.http.server.request_metrics import Histogram, sample_delays
@@ -218,7 +219,7 @@ class RunningServer:
         self.watch = VolumeWatch()
         self._clock = LogClock(asyncio.get_running_loop().time, time.time_ns)
         self._flapping = health.Flapping()
-        self.usage = Board(os.urandom(8))
+        self.usage, self.storage = Board(os.urandom(8)), StorageBoard(os.urandom(8))
         self.events = EventBuffer(config.event_buffer_indexes, config.event_buffer_bytes)
         self._machine = WatchedFsm(self.watch, self._clock, self.events)
         self._machine.replaced = lambda state: gc_policy.free_in_slices(state.containers())
@@ -270,7 +271,7 @@ class RunningServer:
             *operator_routes(
                 self.admin,
                 sealing,
-                lambda: [*health.details(self.state, self._flapping), *renewal_problems(self.state)],
+                lambda: [*health.details(self.state, self._flapping, self.storage), *renewal_problems(self.state)],
             ),
             *joining_routes(
                 lambda: authority_of(self._reloaded) if config.tls_http else None,
@@ -434,12 +435,16 @@ class RunningServer:
         return cluster_view(self.config, self.log.status(), self.state.index)
 
     def _answer(self, question: bytes) -> bytes | None:
-        if question.startswith(usage_sharing.MARK):
-            return usage_sharing.answer(self.usage, question)
+        for subject, board in ((usage_sharing.USAGE, self.usage), (usage_sharing.STORAGE, self.storage)):
+            if question.startswith(subject.mark):
+                return usage_sharing.answer(subject, board, question)
         return self._leading.answer(question)
 
     def _shares_usage(self) -> bool:
         return bool(self.state.attachments.rows) and self._led_term() is None
+
+    def _shares_storage(self) -> bool:
+        return self.state.attachments.used and self._led_term() is None
 
     def _applied(self, events: Iterable[Event]) -> None:
         self._leading.applied(events)
@@ -450,7 +455,8 @@ class RunningServer:
         cluster = families(self.admin.status(), self.state, len(self.watch), self._figures)
         named = self.config.metrics_require_token or not self.config.acl_enabled
         used = usage.families(self.usage, self.state, named=named)
-        return chain(cluster, health.families(self.state, self._flapping), used)
+        stored = storage.families(self.storage, self.state, named=named)
+        return chain(cluster, health.families(self.state, self._flapping), used, stored)
 
     # Starting, reloading and stopping.
 
@@ -472,7 +478,8 @@ class RunningServer:
             watch_directory(self._disk, self.log.fail),
             self._retention.run(),
             self._adopt_level(),
-            usage_sharing.share(self.usage, self.log.ask_leader, self._shares_usage),
+            usage_sharing.share(usage_sharing.USAGE, self.usage, self.log.ask_leader, self._shares_usage),
+            usage_sharing.share(usage_sharing.STORAGE, self.storage, self.log.ask_leader, self._shares_storage),
             sample_delays(self._figures.delays),
             keep_snapshot(self._disk, self.log),
         ]

@@ -28,7 +28,7 @@ KEPT_WHOLE = {"reportAllocation"}
 OURS = {
     *("fenceNode", "pauseFailover", "putFenceDevice", "setVolumeFailover"),
     *("reportHostVolume", "reportAttachments", "reportOutcome", "renewLease", "reportExpansion"),
-    *("reportConditions", "reportUsage", "reportFenceCheck", "reportFenceOutcome"),
+    *("reportConditions", "reportUsage", "reportStorage", "reportFenceCheck", "reportFenceOutcome"),
     *("addFenceDevice", "requestPowerOff", "reportAgentState"),
 }
 """Only volstore's own node agent and command line send these: they have no fields of others' to pass over."""

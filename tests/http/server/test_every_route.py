@@ -61,6 +61,7 @@ BODIES: dict[str, Any] = {
     "drawTicket": {"ID": "t", "Group": "g", "GroupName": "vg", "InUse": True},
     "moveVolume": {"NodeID": "v"},
     "reportUsage": {"Volumes": [{"PluginID": "p", "ExternalID": "v", "Usage": {"UsedBytes": 1}}]},
+    "reportStorage": {"PluginID": "p", "Name": "/srv", "Limits": [{"Kind": "space", "Used": 1, "Available": 1}]},
     "reportConditions": {"Volumes": [{"PluginID": "p", "ExternalID": "v", "Condition": "worn"}]},
     "reportOutcome": {"Attempt": 1, "Code": "OK"},
     "putFenceDevice": {"Program": "fence_apc"},

@@ -10,7 +10,7 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 
 from prometheus_client.core import Metric
 
@@ -42,6 +42,9 @@ from volstore.core.refused.reading import START_REFUSED, of_refused_uses
 from volstore.core.schedules.running import SCHEDULE_FAILS
 from volstore.core.standbys.problems import NO_STANDBY, SERVICE_DOWN, SERVICE_FAILING
 from volstore.core.state import State
+from volstore.core.usage.problems import STORAGE_NEARLY_FULL, STORAGE_UNMEASURED, of_storages, of_volumes_storage
+from volstore.core.usage.storage_board import StorageBoard
+from volstore.core.usage.storages import storages
 from volstore.core.wording import for_people
 from volstore.http.toolkit import NAMESPACE, READ_VOLUME, READS, Need, NotFound, Read
 
@@ -50,6 +53,9 @@ LOSSES = 3
 """A plugin that loses its health so many times within the window counts as flapping."""
 MOST_SHOWN = 20
 """`operator health` lists at most so many problems of each kind."""
+WARNINGS = (VOLUME_ABNORMAL, STORAGE_NEARLY_FULL, STORAGE_UNMEASURED)
+"""These kinds don't fail the check of health. A driver's opinion of a mount may be wrong, and that of the driver
+hostpath always is."""
 _MOST = 10_000
 """At most so many instances of plugins are remembered. Beyond that, the instance that was lost longest ago is
 forgotten."""
@@ -115,12 +121,13 @@ def _lost(old: Mapping[str, Fingerprint], new: Mapping[str, Fingerprint]) -> set
     return {id for id, seen in new.items() if not seen.healthy and id in old and old[id].healthy}
 
 
-def details(state: State, flapping: Flapping) -> list[Problem]:
+def details(state: State, flapping: Flapping, board: StorageBoard | None = None) -> list[Problem]:
     """List the problems for the operator. The limit applies to each kind separately, so that many problems of one kind
     don't hide those of another."""
     flaps = (problem._replace(text=for_people(state, problem.text)) for problem in flapping.problems())
     counts, shown = Counter[str](), []
-    for problem in (*of_registry(state, time.time_ns()), *of_failover(state), *of_refused_uses(state), *flaps):
+    stored = of_storages(state, storages(board, state, time.monotonic())) if board is not None else ()
+    for problem in (*stored, *of_registry(state, time.time_ns()), *of_failover(state), *of_refused_uses(state), *flaps):
         counts[problem.kind] += 1
         if counts[problem.kind] <= MOST_SHOWN:
             shown.append(problem)
@@ -195,11 +202,12 @@ def problem_view(problem: Problem) -> ProblemView:
     return ProblemView(**problem._asdict())
 
 
-def _problems(namespace: str, id: str, state: State) -> list[ProblemView]:
+def _problems(board: StorageBoard, namespace: str, id: str, state: State) -> list[ProblemView]:
     volume = state.volume(namespace, id)
     if volume is None:
         raise NotFound("volume not found")
-    found = islice(of_volume(state, volume, time.time_ns()), MOST)
+    stored = of_volumes_storage(state, storages(board, state, time.monotonic()), volume)
+    found = islice(chain(stored, of_volume(state, volume, time.time_ns())), MOST)
     return [problem_view(problem) for problem in found]
 
 
@@ -211,7 +219,9 @@ READ = Read(
     answer=list[ProblemView],
     parameters=(NAMESPACE, *READS),
     statuses=(404,),
-    ask=lambda call: immediate(partial(_problems, call.query.namespace, call.path_id("missing volume ID"))),
+    ask=lambda call: immediate(
+        partial(_problems, call.service.registry.storage, call.query.namespace, call.path_id("missing volume ID"))
+    ),
     blocking=False,
 )
 

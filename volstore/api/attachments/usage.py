@@ -175,7 +175,7 @@ class TotalUsageView(View):
 class _Found(NamedTuple):
     volume: Key
     node_id: str
-    measured: Measured
+    measured: Measured[Usage]
 
 
 def _latest(board: Board, volume: Key, rows: Iterable[Attachment], now: float) -> _Found | None:

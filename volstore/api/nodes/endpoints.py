@@ -118,6 +118,7 @@ NO_NODES = frozenset(
         "service",
         "standby",
         "status",
+        "storage-report",
         "ticket",
         "usage",
         "volumes",

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from volstore.api.attachments.health import problem_view
+from volstore.api.attachments.health import WARNINGS, problem_view
 from volstore.api.backups import backup_endpoints
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import ZERO_TIME, View, encode
@@ -19,7 +19,7 @@ from volstore.api.volumes.restoring import restore_volume
 from volstore.backup.sealed import BackupKeys
 from volstore.common.quorum import majority
 from volstore.common.text import command_line, host_and_port
-from volstore.core.attachments.problems import SERVER, VOLUME_ABNORMAL, Problem
+from volstore.core.attachments.problems import SERVER, Problem
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds, refusal_of
 from volstore.core.state import State
@@ -398,9 +398,7 @@ class _On:
         problems = [
             Problem(SERVER, problem) if isinstance(problem, str) else problem for problem in (*found.problems, *more)
         ]
-        # A driver's opinion of a mount may be wrong, and that of the driver hostpath always is. So it doesn't fail the
-        # check.
-        faults = [problem.text for problem in problems if problem.kind != VOLUME_ABNORMAL]
+        faults = [problem.text for problem in problems if problem.kind not in WARNINGS]
         servers = [{"Name": report.name, "Node": report.status, "Why": report.why} for report in reports]
         return _json(
             msgspec.to_builtins(
@@ -411,7 +409,7 @@ class _On:
                     "Healthy": not faults,
                     "Nodes": servers,
                     "Problems": faults,
-                    "Warnings": [problem.text for problem in problems if problem.kind == VOLUME_ABNORMAL],
+                    "Warnings": [problem.text for problem in problems if problem.kind in WARNINGS],
                 }
             )
         )

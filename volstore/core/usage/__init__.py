@@ -1,1 +1,1 @@
-"""How mounted volumes fare. Changes of their condition are in the log; figures of their usage are not."""
+"""How volumes and their storage fare. Changes of a volume's condition are in the log; figures and reports are not."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable
 from itertools import islice, takewhile
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
 
 from volstore.core.attachments.rows import AttachmentKey
 from volstore.core.store.frozen import Frozen
@@ -18,6 +18,9 @@ KEPT_SECONDS = 600.0
 NEARLY_FULL = 0.9
 MOST_AT_ONCE = 1000
 """The most figures in each direction of one exchange."""
+
+K = TypeVar("K")
+V = TypeVar("V")
 
 
 class Usage(Frozen, frozen=True):
@@ -49,67 +52,71 @@ def _share(used: int, available: int, total: int) -> float:
     return min(1.0, used / whole) if whole else 0.0
 
 
-class Measured(NamedTuple):
+class Measured(NamedTuple, Generic[V]):
     """`at`: on this server's clock. `number` counts the changes of its board."""
 
-    usage: Usage
+    usage: V
     at: float
     number: int
 
 
-class UsageExchange(Frozen, frozen=True):
+class Exchange(Frozen, Generic[K, V], frozen=True):
     """A follower's question, or the leader's answer. `figures` have their ages. With them, the follower has those of
     the leader's `board` up to `number`."""
 
     board: bytes
     number: int
-    figures: tuple[tuple[AttachmentKey, Usage, float], ...]
+    figures: tuple[tuple[K, V, float], ...]
 
 
-class Board:
-    """`id` differs for each start of each server."""
+class SharedBoard(Generic[K, V]):
+    """The newest value for each key. `id` differs for each start of each server. A value is forgotten after
+    `kept_seconds`, and one exchange carries `most_at_once` values in each direction."""
 
-    def __init__(self, id: bytes) -> None:
-        self._id = id
-        self._figures: OrderedDict[AttachmentKey, Measured] = OrderedDict()
-        self._told: dict[AttachmentKey, None] = {}
+    def __init__(self, id: bytes, kept_seconds: float, most_at_once: int) -> None:
+        self._id, self._kept_seconds, self._most_at_once = id, kept_seconds, most_at_once
+        self._figures: OrderedDict[K, Measured[V]] = OrderedDict()
+        self._told: dict[K, None] = {}
         self._heard = (b"", 0)
         self._number = 0
 
-    def get(self, key: AttachmentKey, now: float) -> Measured | None:
+    def get(self, key: K, now: float) -> Measured[V] | None:
         found = self._figures.get(key)
-        return found if found is not None and now - found.at < KEPT_SECONDS else None
+        return found if found is not None and now - found.at < self._kept_seconds else None
 
-    def tell(self, key: AttachmentKey, usage: Usage, now: float) -> None:
+    def all(self, now: float) -> list[tuple[K, Measured[V]]]:
+        return [(key, found) for key, found in self._figures.items() if now - found.at < self._kept_seconds]
+
+    def tell(self, key: K, usage: V, now: float) -> None:
         """Take what a node has just measured."""
         self._take([(key, usage, 0.0)], now)
         self._told[key] = None
 
-    def question(self, now: float) -> UsageExchange:
+    def question(self, now: float) -> Exchange[K, V]:
         """If it gets lost, the nodes' next figures make up for it."""
-        keys = list(islice(self._told, MOST_AT_ONCE))
+        keys = list(islice(self._told, self._most_at_once))
         for key in keys:
             del self._told[key]
-        return UsageExchange(*self._heard, self._aged(keys, now))
+        return Exchange(*self._heard, self._aged(keys, now))
 
-    def answer(self, question: UsageExchange, now: float) -> UsageExchange:
+    def answer(self, question: Exchange[K, V], now: float) -> Exchange[K, V]:
         """As the leader."""
         self._take(question.figures, now)
         known = question.number if question.board == self._id else 0
         keys = list(takewhile(lambda key: self._figures[key].number > known, reversed(self._figures)))
-        keys = keys[: -MOST_AT_ONCE - 1 : -1]
-        return UsageExchange(self._id, self._figures[keys[-1]].number if keys else known, self._aged(keys, now))
+        keys = keys[: -self._most_at_once - 1 : -1]
+        return Exchange(self._id, self._figures[keys[-1]].number if keys else known, self._aged(keys, now))
 
-    def answered(self, answer: UsageExchange, now: float) -> bool:
+    def answered(self, answer: Exchange[K, V], now: float) -> bool:
         """Returns whether there is more to exchange."""
         self._take(answer.figures, now)
         self._heard = answer.board, answer.number
-        return bool(self._told) or len(answer.figures) == MOST_AT_ONCE
+        return bool(self._told) or len(answer.figures) == self._most_at_once
 
-    def _aged(self, keys: list[AttachmentKey], now: float) -> tuple[tuple[AttachmentKey, Usage, float], ...]:
+    def _aged(self, keys: list[K], now: float) -> tuple[tuple[K, V, float], ...]:
         return tuple((key, found.usage, now - found.at) for key in keys if (found := self.get(key, now)))
 
-    def _take(self, figures: Iterable[tuple[AttachmentKey, Usage, float]], now: float) -> None:
+    def _take(self, figures: Iterable[tuple[K, V, float]], now: float) -> None:
         for key, usage, age in figures:
             known = self._figures.get(key)
             if known is None or known.at <= now - age:
@@ -119,3 +126,10 @@ class Board:
         while self._figures and self.get(oldest := next(iter(self._figures)), now) is None:
             del self._figures[oldest]
             self._told.pop(oldest, None)
+
+
+class Board(SharedBoard[AttachmentKey, Usage]):
+    """The figures of each volume on each node."""
+
+    def __init__(self, id: bytes) -> None:
+        super().__init__(id, KEPT_SECONDS, MOST_AT_ONCE)

@@ -15,9 +15,10 @@ from volstore.core.state import State
 from volstore.core.store.outcomes import Idempotency, Outcome
 from volstore.http.watch.waiters import Watch
 
-# Only the endpoints use the board of usage figures. This package knows no resource, so it imports only the type.
+# Only the endpoints use the boards of figures. This package knows no resource, so it imports only their types.
 if TYPE_CHECKING:
     from volstore.core.usage.board import Board
+    from volstore.core.usage.storage_board import StorageBoard
 
 
 class Contact(Struct, frozen=True):
@@ -108,6 +109,9 @@ class Registry(Protocol):
 
     @property
     def usage(self) -> Board: ...
+
+    @property
+    def storage(self) -> StorageBoard: ...
 
     def log_now(self) -> int:
         """Return log time as this server measures it. Tokens expire by that time."""

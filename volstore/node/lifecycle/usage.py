@@ -1,7 +1,10 @@
 """Measures how full and how healthy the mounted volumes are, and reports that to the servers.
 
 The plugin is asked if it offers such figures, and otherwise the file system is. Either can hang when the storage is
-away. So no mount or unmount waits for a measurement, and a measurement that hangs delays no other.
+away. So no mount or unmount waits for a measurement.
+
+Some drivers walk over all files to measure a volume, with the same threads that serve their mounts and probes. So each
+plugin gets only a few measurements at a time, a slow volume is measured rarely, and its figures are kept meanwhile.
 """
 
 from __future__ import annotations
@@ -11,7 +14,6 @@ import contextlib
 import math
 import os
 import time
-from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
@@ -21,8 +23,8 @@ import structlog
 from msgspec.structs import replace
 
 from volstore.common.text import shortened
-from volstore.csi.calls import CallFailed, secrets_in, shown
-from volstore.linux.children import TookTooLong, ask_child, slot
+from volstore.csi.calls import CallFailed, Driver, secrets_in, shown
+from volstore.linux.children import TookTooLong, ask_child
 from volstore.linux.mountinfo import Mount, MountTable
 from volstore.node.plugins.plugins import Plugin
 from volstore.node.reconcile import requests
@@ -37,16 +39,32 @@ SECONDS_A_VOLUME = 0.06
 is longer."""
 LOOK_SECONDS = 1.0
 """New mounts are looked for at this interval, so that they needn't wait for the next round."""
-CALL_SECONDS = 30.0
-PAUSE_FACTOR, LONGEST_PAUSE = 20, 300.0
-"""Some drivers read the whole volume to measure it. So the next measurement of a volume waits `PAUSE_FACTOR` times as
-long as the last one took, but at most `LONGEST_PAUSE` seconds."""
-_AT_ONCE, _SLOW_SECONDS = 2, 1.0
-"""A plugin gets `_AT_ONCE` measurements at a time. A measurement that has taken more than `_SLOW_SECONDS` stops
-counting towards that limit."""
+SLOW_SECONDS = 1.0
+"""A volume counts as slow if its last measurement took longer than this."""
+CALL_SECONDS, SLOW_CALL_SECONDS = 30.0, 600.0
+"""The time limits for a volume that was quick, and for any other. A driver goes on walking after its caller has given
+up, so a short limit would only lose the result, and let the walks pile up."""
+PAUSE_FACTOR, LONGEST_PAUSE = 20, 3600.0
+"""The next measurement of a volume waits `PAUSE_FACTOR` times as long as the last one took, but at most
+`LONGEST_PAUSE` seconds."""
 _GATHER_SECONDS, _IN_A_REPORT, _LONGEST_MESSAGE = 1.0, 100, 300
 
 log = structlog.get_logger()
+
+
+class _Worker:
+    """Makes the measurements of one plugin, over a connection that no mount or probe uses. New, quick and slow volumes
+    wait in separate lines, so that the slow volumes hold up only each other."""
+
+    def __init__(self, plugin: Plugin) -> None:
+        self.driver = Driver(plugin.settings.socket)
+        self._new, self._quick, self._slow = asyncio.Semaphore(2), asyncio.Semaphore(1), asyncio.Semaphore(1)
+
+    def line(self, took: float | None) -> tuple[asyncio.Semaphore, float]:
+        """The line and the time limit for a volume whose last measurement took so many seconds."""
+        if took is not None and took <= SLOW_SECONDS:
+            return self._quick, CALL_SECONDS
+        return self._new if took is None else self._slow, SLOW_CALL_SECONDS
 
 
 class Usages:
@@ -68,10 +86,19 @@ class Usages:
         """For each volume, this is the time before which it isn't measured again. A new mount has no entry yet."""
         self._unsent: dict[VolumeKey, Measure] = {}
         self._to_send = asyncio.Event()
-        self._slots: defaultdict[str, asyncio.Semaphore] = defaultdict(partial(asyncio.Semaphore, _AT_ONCE))
+        self._took: dict[VolumeKey, float] = {}
+        """The seconds that the plugin needed for each volume's last measurement."""
+        self._workers: dict[str, _Worker] = {}
 
     async def run(self) -> None:
-        """Start the measurements that are due. This runs until it is cancelled."""
+        """Measure until the task is cancelled."""
+        try:
+            await self._start_those_due()
+        finally:
+            for worker in self._workers.values():
+                worker.driver.close()
+
+    async def _start_those_due(self) -> None:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._send())
             next_round = 0.0
@@ -81,13 +108,22 @@ class Usages:
                 for gone in self._paused_until.keys() - mounted:
                     del self._paused_until[gone]
                     self._latest.pop(gone, None)
+                    self._took.pop(gone, None)
                 due, now = mounted - self._paused_until.keys(), time.monotonic()
                 if now >= next_round:
                     due |= {key for key, until in self._paused_until.items() if until <= now}
+                    self._repeat(self._latest.keys() - due)
                     next_round = now + max(ROUND_SECONDS, len(mounted) * SECONDS_A_VOLUME)
                 for key in due:
                     self._paused_until[key] = math.inf
                     tasks.create_task(self._measure(key))
+
+    def _repeat(self, keys: set[VolumeKey]) -> None:
+        """Send the last figures of volumes that sit this round out, because the servers forget figures after a time."""
+        for key in keys:
+            if self._latest[key].usage is not None:
+                self._unsent.setdefault(key, self._latest[key])
+                self._to_send.set()
 
     def shown(self, plugin_id: str, external_id: str) -> dict[str, Any]:
         """The volume's usage and condition, as `volstore mounts` shows them."""
@@ -109,19 +145,23 @@ class Usages:
         plugin = self._reconciler.plugins.get(key.plugin_id)
         if plugin is not None and plugin.fingerprint is not None and not plugin.why_not:
             if (rpcs := plugin.fingerprint.node_rpcs) & {"GET_VOLUME_STATS", "VOLUME_CONDITION"}:
-                async with slot(self._slots[key.plugin_id], _SLOW_SECONDS):
+                if plugin.id not in self._workers:
+                    self._workers[plugin.id] = _Worker(plugin)
+                line, limit = self._workers[plugin.id].line(self._took.get(key))
+                async with line:
                     began = time.monotonic()
-                    measure = await self._ask(plugin, rpcs, key, measure)
+                    measure = await self._ask(rpcs, key, measure, limit)
                     took = time.monotonic() - began
             else:
                 # Clear the condition, because an earlier version of the plugin may have reported one.
                 measure = replace(measure, condition="")
         if key in self._paused_until:
             self._paused_until[key] = time.monotonic() + min(took * PAUSE_FACTOR, LONGEST_PAUSE)
+            self._took |= {key: took} if took else {}
             self._unsent[key] = measure
             self._to_send.set()
 
-    async def _ask(self, plugin: Plugin, rpcs: frozenset[str], key: VolumeKey, measure: Measure) -> Measure:
+    async def _ask(self, rpcs: frozenset[str], key: VolumeKey, measure: Measure, limit: float) -> Measure:
         if not (allocation_id := self._target(key)):
             return measure
         desired, request = (
@@ -129,8 +169,9 @@ class Usages:
             requests.stats(key, self._reconciler.paths, allocation_id, rpcs),
         )
         known = secrets_in({"secrets": [desired.secrets, desired.mount_flags, desired.publish_context]})
+        driver = self._workers[key.plugin_id].driver
         try:
-            answer = await plugin.driver.call("NodeGetVolumeStats", request, timeout_seconds=CALL_SECONDS, known=known)
+            answer = await driver.call("NodeGetVolumeStats", request, timeout_seconds=limit, known=known)
         except CallFailed as error:
             if self._target(key) == allocation_id and key not in self._latest:
                 log.warning("usage_not_given", plugin=key.plugin_id, volume=key.external_id, reason=str(error))
@@ -163,10 +204,18 @@ class Usages:
                     await self._report(measures[start : start + _IN_A_REPORT])
 
     def _mounts(self, keys: list[VolumeKey]) -> dict[VolumeKey, Mount]:
-        """The mount of each of these volumes. Block devices, and volumes that aren't mounted here, are left out."""
+        """The mount of each of these volumes whose file system can be asked for the volume's figures."""
         table, paths, records = self._table(), self._reconciler.paths, self._reconciler.records
         points = {key: paths.target(key, allocation_id) for key in keys if (allocation_id := self._target(key))}
-        return {key: table.at(point)[-1] for key, point in points.items() if table.at(point) and not records[key].block}
+        found = {key: table.at(point)[-1] for key, point in points.items() if table.at(point)}
+        return {key: mount for key, mount in found.items() if not records[key].block and self._is_whole(key, mount)}
+
+    def _is_whole(self, key: VolumeKey, mount: Mount) -> bool:
+        """Whether the file system's figures may stand for the volume's. If a plugin that measures has given no figures,
+        its volume may be one directory of an export, and must not show the use of the whole export as its own."""
+        plugin = self._reconciler.plugins.get(key.plugin_id)
+        measures = plugin and plugin.fingerprint and "GET_VOLUME_STATS" in plugin.fingerprint.node_rpcs
+        return not measures or (mount.root == "/" and mount.source.startswith("/dev/"))
 
 
 def _stated(answer: Mapping[str, Any]) -> Usage | None:

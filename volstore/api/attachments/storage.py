@@ -1,0 +1,267 @@
+"""Takes the nodes' reports about their plugins' storage, and serves each storage once, as a read and as metrics."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Generator, Iterator
+from functools import partial
+from typing import Annotated
+
+from msgspec import Meta
+from prometheus_client.core import Metric
+
+from volstore.api.attachments.views import Body
+from volstore.api.common.resource import immediate
+from volstore.api.common.views import View, encode
+from volstore.api.operator.metrics import gauge, gauges
+from volstore.core.state import State
+from volstore.core.usage.problems import DISK_GONE, STORAGE_FAULT, of_storages
+from volstore.core.usage.storage_board import NEARLY_FULL, Contents, Limit, Report, StorageBoard
+from volstore.core.usage.storages import (
+    BIN,
+    KEPT,
+    SNAPSHOTS,
+    USES,
+    VOLUMES,
+    Storage,
+    Taker,
+    bytes_of,
+    is_to_list,
+    storages,
+    takers,
+)
+from volstore.core.wording import node_name
+from volstore.http.toolkit import (
+    BODY_WEIGHT,
+    NAMESPACE,
+    READ_VOLUME,
+    READS,
+    Admin,
+    Call,
+    Json,
+    Need,
+    NotFound,
+    Read,
+    Reply,
+    at_once,
+)
+
+MOST_PLUGINS = 64
+"""A node agent has no more plugins than this, so the servers keep no more reports of one node."""
+
+_Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+_Name = Annotated[str, Meta(max_length=512)]
+_Sentence = Annotated[str, Meta(max_length=2048)]
+_Items = dict[str, tuple[_Count | None, _Count]]
+
+
+class LimitBody(View, forbid_unknown_fields=True):
+    """`Kind`: space, inodes, pool-metadata or group-metadata. `Cure` says how to enlarge it."""
+
+    kind: _Name
+    used: _Count
+    available: _Count
+    cure: _Sentence = ""
+
+
+class ContentsBody(View, forbid_unknown_fields=True):
+    """The bytes (null until measured) and inodes of each disk and snapshot. `ListedAfter` is the `Index` of an answer
+    that came before the list was begun; 0 if the list is incomplete."""
+
+    disks: _Items
+    snapshots: _Items
+    listed_after: _Count = 0
+
+
+class ReportBody(View, forbid_unknown_fields=True):
+    """`SharedID` is the same on all nodes that share the storage. `Error` says why the plugin gave no report."""
+
+    plugin_id: _Name
+    name: _Name = ""
+    shared_id: _Name = ""
+    limits: Annotated[tuple[LimitBody, ...], Meta(max_length=8)] = ()
+    faults: Annotated[tuple[_Sentence, ...], Meta(max_length=20)] = ()
+    contents: ContentsBody | None = None
+    error: _Sentence = ""
+
+
+class ReportTakenView(View):
+    """`WantsContents`: this node shall list the storage's contents in its next report."""
+
+    index: int
+    wants_contents: bool
+
+
+_REPORT = Body(ReportBody)
+
+
+def _read_report(text: bytes) -> Generator[None, None, ReportBody]:
+    return _REPORT.in_steps(text, BODY_WEIGHT)
+
+
+async def _report(call: Call) -> Reply:
+    node_id, registry, now = call.path_id("missing node ID"), call.service.registry, time.monotonic()
+    body: ReportBody = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
+    board, key, listed = registry.storage, (body.plugin_id, node_id), body.contents
+    if registry.state.node(node_id) is None:
+        raise NotFound("node not found")
+    if board.get(key, now) is not None or sum(known[1] == node_id for known, _ in board.all(now)) < MOST_PLUGINS:
+        limits = tuple(Limit(limit.kind, limit.used, limit.available, limit.cure) for limit in body.limits)
+        contents = None if listed is None else Contents(listed.disks, listed.snapshots, listed.listed_after)
+        board.tell(key, Report(body.name, body.shared_id, limits, body.faults, contents, body.error), now)
+    wanted = is_to_list(board, registry.state, *key, now)
+    return Reply(json=Json(encode(ReportTakenView(index=registry.state.index, wants_contents=wanted))))
+
+
+REPORT = Admin(
+    route="PUT /v1/node/{id}/storage-report",
+    name="reportStorage",
+    need=Need(own_node=True),
+    denial="the secret of the node",
+    summary="Report a plugin's storage as a whole; it is kept in memory only",
+    answer=ReportTakenView,
+    body=_REPORT,
+    stepwise=_read_report,
+    statuses=(404,),
+    reply=_report,
+    quiet=True,
+)
+
+
+# This endpoint serves the storages.
+
+
+class LimitView(View):
+    """`Kind`: space, inodes, pool-metadata or group-metadata. Inodes are a count, and the others are in bytes."""
+
+    available: int
+    kind: str
+    percent: int
+    used: int
+
+
+class TakenView(View):
+    """`Bytes` lacks those disks or snapshots that are still `Unmeasured`. Shared blocks count for each user."""
+
+    bytes: int
+    count: int
+    unmeasured: int
+
+
+class StorageView(View):
+    """`Bin`, `Kept`, `Snapshots` and `Volumes` count the asked namespaces that the token may read. `NodeID` and
+    `NodeName` are "" for shared storage. `Stale` says why the figures of `MeasureTime` (nanoseconds since 1970) aren't
+    current; "" if they are. `NearlyFull`: 80% of a limit is used now."""
+
+    bin: TakenView
+    kept: TakenView
+    limits: list[LimitView]
+    measure_time: int
+    name: str
+    nearly_full: bool
+    node_id: str
+    node_name: str
+    plugin_id: str
+    snapshots: TakenView
+    stale: str
+    volumes: TakenView
+
+
+def _is_nearly_full(storage: Storage) -> bool:
+    return (limit := storage.fullest) is not None and limit.fullness >= NEARLY_FULL
+
+
+def _why_stale(state: State, storage: Storage) -> str:
+    said = storage.measured
+    if said.is_current:
+        return "" if said.report.limits else "its plugin can't measure it"
+    node = state.node(said.node_id)
+    if storage.node_id and node is not None and node.status == "down":
+        return "its node is down"
+    return "no node reports it"
+
+
+def _view(state: State, storage: Storage, found: list[Taker]) -> StorageView:
+    def taken(use: str) -> TakenView:
+        some = [taker for taker in found if taker.use == use]
+        return TakenView(bytes_of(some), len(some), sum(taker.bytes is None for taker in some))
+
+    def percent(limit: Limit) -> int:
+        return limit.used * 100 // (limit.used + limit.available or 1)
+
+    said = storage.measured
+    return StorageView(
+        bin=taken(BIN),
+        kept=taken(KEPT),
+        limits=[LimitView(limit.available, limit.kind, percent(limit), limit.used) for limit in said.report.limits],
+        measure_time=time.time_ns() - round((time.monotonic() - said.at) * 1e9),
+        name=storage.name,
+        nearly_full=_is_nearly_full(storage),
+        node_id=storage.node_id,
+        node_name=node_name(state, storage.node_id),
+        plugin_id=storage.plugin_id,
+        snapshots=taken(SNAPSHOTS),
+        stale=_why_stale(state, storage),
+        volumes=taken(VOLUMES),
+    )
+
+
+def _list(call: Call, state: State) -> list[StorageView]:
+    """A token that may not read nodes sees only the storages that hold something of its namespaces."""
+    acl, asked = call.caller.rights(state).acl, call.query.namespace
+    sees_all, views = acl.allows_area("node", "read"), []
+
+    def is_visible(namespace: str) -> bool:
+        return asked in ("*", namespace) and acl.allows_one(READ_VOLUME, namespace)
+
+    for storage in storages(call.service.registry.storage, state, time.monotonic()):
+        found = takers(state, storage, is_visible)
+        if storage.name and (found or sees_all):
+            views.append(_view(state, storage, found))
+    return sorted(views, key=lambda view: (view.plugin_id, view.node_name, view.name))
+
+
+LIST = Read(
+    route="GET /v1/volumes/storage",
+    name="listStorage",
+    need=Need(READ_VOLUME, area=("node", "read")),
+    summary="Each export, folder and volume group once: how full it is, and what volumes, snapshots and the bin take",
+    answer=list[StorageView],
+    parameters=(NAMESPACE, *READS),
+    ask=lambda call: immediate(partial(_list, call)),
+    blocking=False,
+)
+
+
+# The part below makes the metrics.
+
+
+def families(board: StorageBoard, state: State, *, named: bool) -> Iterator[Metric]:
+    """Yield the metrics of storage. Only if storages may be `named`, each that has current figures gets its series."""
+    found = storages(board, state, time.monotonic())
+    counts = Counter(problem.kind for problem in of_storages(state, found))
+    full = sum(map(_is_nearly_full, found))
+    yield gauge("storage_nearly_full", "Storages with 80% of their space, inodes or metadata used", full)
+    yield gauge(
+        "storage_faults",
+        "Faults of storages, and volumes whose disks are gone",
+        counts[STORAGE_FAULT] + counts[DISK_GONE],
+    )
+    shares, free, taken = dict[tuple[str, ...], float](), dict[tuple[str, ...], float](), Counter[tuple[str, ...]]()
+    for storage in found if named else ():
+        if storage.fullest is None:
+            continue
+        labels = storage.plugin_id, storage.name, node_name(state, storage.node_id)
+        shares |= {(*labels, limit.kind): limit.fullness for limit in storage.measured.report.limits}
+        if storage.space is not None:
+            free[labels] = storage.space.available
+        taken.update({(*labels, use): 0 for use in USES})
+        for taker in takers(state, storage, lambda namespace: True):
+            taken[*labels, taker.use] += taker.bytes or 0
+    names = "plugin", "storage", "node"
+    yield gauges("storage_used_ratio", "The used share of each limit of a storage", (*names, "limit"), shares.items())
+    yield gauges("storage_available_bytes", "Bytes that are free in a storage", names, free.items())
+    yield gauges(
+        "storage_taken_bytes", "Bytes of volumes, snapshots, bin and kept disks", (*names, "use"), taken.items()
+    )

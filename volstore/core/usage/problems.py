@@ -1,0 +1,194 @@
+"""Words what is wrong with the storages, with commands that really free room.
+
+`volume delete` alone frees nothing while the disk waits in the bin. So the advice goes by what takes the room, and
+begins with what is least likely to be missed.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+
+from volstore.common.text import bytes_text, command_line
+from volstore.core.attachments.problems import Problem
+from volstore.core.facts.values import advice
+from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.rows import VolumeSnapshot
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.state import State
+from volstore.core.usage.storage_board import FULL, GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
+from volstore.core.usage.storages import BIN, KEPT, SNAPSHOTS, VOLUMES, Homes, Storage, Taker, takers, without_disks
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Volume
+from volstore.core.wording import node_name
+
+STORAGE_NEARLY_FULL, STORAGE_FULL = "storage-nearly-full", "storage-full"
+STORAGE_FAULT, STORAGE_UNMEASURED, DISK_GONE = "storage-fault", "storage-unmeasured", "disk-gone"
+_NAMED = 3
+"""How many nodes, namespaces or volumes one sentence names."""
+_LIMITS = {INODES: "inodes", POOL_METADATA: "thin pool's metadata", GROUP_METADATA: "metadata area"}
+
+
+def of_storages(state: State, found: Sequence[Storage]) -> Iterator[Problem]:
+    """Yield the problems of all storages. Outdated reports are ignored, because a dead node is a problem of its own."""
+    for storage in found:
+        yield from _faults(state, storage)
+        yield from _fullness(state, storage, lambda namespace: True)
+    if any(storage.contents is not None for storage in found):
+        for volume, storage in without_disks(state, Homes(state, found), state.volumes(VolumeQuery())):
+            yield _disk_gone(state, volume, storage)
+
+
+def of_volumes_storage(state: State, found: Sequence[Storage], volume: Volume) -> Iterator[Problem]:
+    """Yield what the volume's reader must know of its storage. These problems name nothing of other namespaces."""
+    homes = Homes(state, (storage for storage in found if storage.plugin_id == volume.plugin_id))
+    for _, storage in without_disks(state, homes, [volume]):
+        yield _disk_gone(state, volume, storage)
+    if (home := homes.of(volume)) is not None:
+        yield from _fullness(state, home, lambda namespace: namespace == volume.namespace)
+
+
+def _title(state: State, storage: Storage) -> str:
+    place = f" on node {node_name(state, storage.node_id)}" if storage.node_id else ""
+    name = f"storage {storage.name}" if storage.name else "the storage"
+    return f"{name} of plugin {storage.plugin_id}{place}"
+
+
+def _label(row: Volume | VolumeSnapshot) -> str:
+    id = row.volume_id if isinstance(row, VolumeSnapshot) else row.id
+    return id if row.namespace == DEFAULT_NAMESPACE else f"{row.namespace}/{id}"
+
+
+def _in(namespace: str) -> dict[str, str]:
+    return {} if namespace == DEFAULT_NAMESPACE else {"namespace": namespace}
+
+
+def _faults(state: State, storage: Storage) -> Iterator[Problem]:
+    """Yield each sentence once, with the nodes that say it. If the plugin works nowhere, health says so already, and
+    the plugin's failure to answer would add nothing."""
+    plugin = state.plugin_row(storage.plugin_id)
+    nodes_by_text: dict[tuple[str, str], list[str]] = {}
+    for said in storage.said:
+        found = [(STORAGE_FAULT, f"has a fault: {fault}") for fault in said.report.faults]
+        if said.report.error and plugin is not None and plugin.schedulable:
+            found.append((STORAGE_UNMEASURED, f"can't be measured: {said.report.error}"))
+        for key in found if said.is_current else ():
+            nodes_by_text.setdefault(key, []).append(said.node_id)
+    for (kind, text), nodes in sorted(nodes_by_text.items()):
+        names = sorted(node_name(state, id) for id in nodes)
+        some = ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED} more" if names[_NAMED:] else "")
+        seen = "" if storage.node_id else f", as seen from node{'s' * (len(nodes) > 1)} {some},"
+        only = nodes[0] if len(nodes) == 1 else ""
+        yield Problem(kind, f"{_title(state, storage)}{seen} {text}", only, storage.plugin_id)
+
+
+def _disk_gone(state: State, volume: Volume, storage: Storage) -> Problem:
+    ready = [snapshot for snapshot in lives.snapshots_of(state, volume) if snapshot.ready]
+    revert = ready and command_line("volume revert", volume.id, ready[-1].name, **_in(volume.namespace))
+    text = (
+        f"volume {_label(volume)} has lost its data: {_title(state, storage)} has no {volume.external_id}. Put that "
+        f"back from a backup of the storage{f', or go back to the last snapshot with `{revert}`' if revert else ''}, "
+        f"or give the volume up with `{advice('volume delete', volume)}`"
+    )
+    return Problem(DISK_GONE, text, storage.node_id, storage.plugin_id, volume.namespace, volume.id)
+
+
+def _fullness(state: State, storage: Storage, is_visible: Callable[[str], bool]) -> Iterator[Problem]:
+    said = storage.measured
+    for limit in said.report.limits if said.is_current else ():
+        if limit.fullness < NEARLY_FULL:
+            continue
+        free = f"{limit.available:,}" if limit.kind == INODES else bytes_text(limit.available)
+        percent = f"{limit.used * 100 // (limit.used + limit.available)}%"
+        how = f"is {percent} full" if limit.kind == SPACE else f"has used {percent} of its "
+        what = "" if limit.kind == SPACE else _LIMITS.get(limit.kind, limit.kind)
+        ways = _Ways(state, limit, takers(state, storage, is_visible)).all() if storage.contents is not None else []
+        enlarge = f"To enlarge it, {limit.cure}" if limit.cure else ""
+        text = ". ".join(filter(None, (f"{_title(state, storage)} {how}{what}, with {free} free", *ways, enlarge)))
+        kind = STORAGE_FULL if limit.fullness >= FULL else STORAGE_NEARLY_FULL
+        yield Problem(kind, text, storage.node_id, storage.plugin_id)
+
+
+class _Ways:
+    """The ways to free some of one limit, as sentences."""
+
+    def __init__(self, state: State, limit: Limit, found: list[Taker]) -> None:
+        self._state, self._limit = state, limit
+        self._found = sorted(found, key=self._weight, reverse=True)
+
+    def all(self) -> list[str]:
+        def of(use: str) -> list[Taker]:
+            return [taker for taker in self._found if taker.use == use]
+
+        ways = [self._bin(of(BIN))]
+        for use, words in ((SNAPSHOTS, self._snapshots), (KEPT, self._kept), (VOLUMES, self._volumes)):
+            if some := of(use):
+                ways.append(words(some))
+        return [*ways, self._rest()]
+
+    def _weight(self, taker: Taker) -> int:
+        """Each logical volume takes about as much of a group's metadata area as any other."""
+        return {INODES: taker.inodes, GROUP_METADATA: 1}.get(self._limit.kind, taker.bytes or 0)
+
+    def _text(self, number: int) -> str:
+        if self._limit.kind == GROUP_METADATA:
+            return f"{number:,} logical volume{'s' * (number != 1)}"
+        return f"{number:,} inodes" if self._limit.kind == INODES else bytes_text(number)
+
+    def _amount(self, some: Sequence[Taker]) -> str:
+        total = sum(map(self._weight, some))
+        if self._limit.kind != GROUP_METADATA and any(taker.bytes is None for taker in some):
+            return f"at least {self._text(total)}" if total else "an amount that isn't measured yet"
+        return self._text(total)
+
+    def _bin(self, some: list[Taker]) -> str:
+        """A few volumes are named in the command, so that their namespace keeps its bin on other storages."""
+        if not some:
+            return "The bin holds nothing there"
+        commands = []
+        for namespace in list(dict.fromkeys(taker.row.namespace for taker in some))[:_NAMED]:
+            ids = sorted({taker.row.id for taker in some if taker.row.namespace == namespace})
+            commands.append(f"`{command_line('volume bin empty', *(() if ids[_NAMED:] else ids), **_in(namespace))}`")
+        return f"The bin holds {self._amount(some)}: destroy that for good with {' and '.join(commands)}"
+
+    def _snapshots(self, some: list[Taker]) -> str:
+        by_volume = Counter[str]()
+        for taker in some:
+            by_volume[_label(taker.row)] += self._weight(taker)
+        most = by_volume.most_common(1)[0][0]
+        rows = [taker.row for taker in some if isinstance(taker.row, VolumeSnapshot) and _label(taker.row) == most]
+        oldest = min(rows, key=lambda row: row.create_index)
+        delete = command_line("volume snapshot delete", oldest.plugin_id, oldest.id, **_in(oldest.namespace))
+        text = (
+            f"Snapshots hold {self._amount(some)}, and those of volume {most} hold most: delete the oldest of them, "
+            f"{oldest.name}, with `{delete}`"
+        )
+        if any(row.scheduled for row in rows) and self._state.volume(oldest.namespace, oldest.volume_id) is not None:
+            fewer = command_line("volume snapshot schedule --keep=DURATION", oldest.volume_id, **_in(oldest.namespace))
+            text += f", and keep fewer with `{fewer}`"
+        return text
+
+    def _kept(self, some: list[Taker]) -> str:
+        row = some[0].row
+        delete = command_line("volume kept delete", row.id, **_in(row.namespace), disk=row.external_id)
+        return f"Deregistered volumes hold {self._amount(some)}: delete the largest with `{delete}`, then empty the bin"
+
+    def _volumes(self, some: list[Taker]) -> str:
+        """Only a directory gives room back when its files are deleted, and only a directory has inodes of the
+        storage."""
+        largest = some[0]
+        files = "delete files in volumes, or " if largest.inodes > 1 else ""
+        most = f", and {_label(largest.row)} holds most, {self._amount([largest])}"
+        named = most if self._limit.kind != GROUP_METADATA and self._weight(largest) else ""
+        return f"Volumes hold {self._amount(some)}{named}: {files}delete a volume and then empty the bin"
+
+    def _rest(self) -> str:
+        """Say so if the figures don't add up to what is used, by more than a tenth."""
+        used, total = self._limit.used, sum(map(self._weight, self._found))
+        if self._limit.kind not in (SPACE, INODES) or abs(used - total) * 10 <= used:
+            return ""
+        if total > used:
+            return "These figures count shared blocks more than once, so a delete may free less"
+        if any(taker.bytes is None for taker in self._found):
+            return ""
+        return f"Other data takes {self._text(used - total)}"
