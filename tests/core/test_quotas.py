@@ -41,6 +41,7 @@ STORE_TEXT = {
     "ReportOutcome": ONE_RESULT,
     "ReportRefusedUses": "It replaces the node's last report, with at most MOST_USES uses.",
     "ReportService": "A service has one text of each kind, cut to LONGEST_TEXT.",
+    "ReportStanding": "It replaces the standing of one standby, whose texts and addresses are limited.",
     "RestorePiece": FOR_RESTORES,
     "RestoreVolume": "A kept volume counts in its namespace's quota already.",
     "UpdateDrain": FOR_SCHEDULERS,

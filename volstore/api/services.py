@@ -21,7 +21,7 @@ from volstore.core.classes.rows import AUTOMATIC, MANUAL
 from volstore.core.failover.rules import is_automatic
 from volstore.core.standbys.problems import SERVICE_DOWN, SERVICE_FAILING, of_service
 from volstore.core.standbys.queue import volumes_of
-from volstore.core.standbys.rows import HOLDING, Standby
+from volstore.core.standbys.rows import HOLDING, Standby, standing_of
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key
 from volstore.core.wording import users_behind
@@ -67,7 +67,7 @@ def _state_of(state: State, queue: list[Standby], problems: list[Problem]) -> st
         return "down"
     if SERVICE_FAILING in kinds:
         return "failing"
-    if holders:
+    if any(standby.state == HOLDING and not standing_of(standby).unready for standby in queue):
         return "running"
     return "starting" if queue else "stopped"
 

@@ -10,8 +10,9 @@ from collections.abc import Iterable
 from operator import attrgetter
 
 from msgspec import Struct
+from msgspec.structs import asdict
 
-from volstore.api.attachments.views import ServiceWorkView, SicknessWorkView
+from volstore.api.attachments.views import ServiceWorkView, SicknessWorkView, StandingWorkView
 from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import Order
 from volstore.api.common.resource import Events, Resource, Right
@@ -21,9 +22,10 @@ from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.core.acl.callers import Rights, may_mount
 from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
 from volstore.core.standbys.queue import volumes_of
-from volstore.core.standbys.rows import CALLED, HOLDING, STANDBY, Service, Standby
+from volstore.core.standbys.rows import CALLED, HOLDING, STANDBY, Service, Standby, Standing, standing_of
 from volstore.core.standbys.services import ReportService, pause_left, recent_failures
 from volstore.core.standbys.sickness import relief
+from volstore.core.standbys.standing import ReportStanding
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
@@ -57,7 +59,8 @@ _MISSING_NODE = "missing node ID"
 class StandbyView(View):
     """A `volstore run` on one node. `State`: waiting, called (it is its turn) or holding, since `Since` (nanoseconds
     since 1970). `Obstacle`: why it couldn't take the volume now, or empty. `HolderID`: another node that has the
-    volume, or empty. The lowest `Place` is first."""
+    volume, or empty. `Unready`: why the holder's service doesn't work, as while it starts, or empty. The lowest `Place`
+    is first."""
 
     create_index: int
     holder_id: str
@@ -70,6 +73,7 @@ class StandbyView(View):
     place: int
     since: int
     state: str
+    unready: str
     volume_id: str
 
 
@@ -86,6 +90,7 @@ def standby_view(state: State, row: Standby) -> StandbyView:
         place=row.place,
         since=row.since,
         state=row.state,
+        unready=standing_of(row).unready if row.state == HOLDING else "",
         volume_id=row.volume_id,
     )
 
@@ -171,6 +176,7 @@ def service_work(state: State, row: Standby) -> ServiceWorkView | None:
         pause_ns=pause_left(state, service, now),
         relief="" if other is None else node_name(state, other.node_id),
         sickness=shown,
+        standing=StandingWorkView(**asdict(standing_of(row))) if state.has(levels.STANDINGS) else None,
         was_here=service.last_holder == row.node_id,
     )
 
@@ -190,6 +196,15 @@ class _Report(Struct, frozen=True):
     text: str = ""
     ways: tuple[str, ...] = ()
     sickness: int = 0
+
+
+class _Standing(Struct, frozen=True):
+    namespace: str = "default"
+    volume_id: str = ""
+    run_id: str = ""
+    unready: str = ""
+    obstacle: str = ""
+    addresses: tuple[str, ...] = ()
 
 
 class _Move(Struct, frozen=True):
@@ -217,6 +232,17 @@ _REPORT = Object(
         "Sickness": ("sickness", Integer()),
     },
 )
+_STANDING = Object(
+    _Standing,
+    {
+        "Namespace": ("namespace", NAME),
+        "VolumeID": ("volume_id", IDENTIFIER),
+        "RunID": ("run_id", IDENTIFIER),
+        "Unready": ("unready", NAME),
+        "Obstacle": ("obstacle", NAME),
+        "Addresses": ("addresses", ListOf(IDENTIFIER)),
+    },
+)
 _MOVE = Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
 
 
@@ -232,6 +258,12 @@ async def _report(call: Call) -> Reply:
     body, node_id = read_json(call.body, _REPORT), call.path_id(_MISSING_NODE)
     command = ReportService(body.namespace, body.volume_id, node_id, body.event, body.text, body.ways, body.sickness)
     return (await commit(call, command)).reply()
+
+
+async def _report_standing(call: Call) -> Reply:
+    body, node_id = read_json(call.body, _STANDING), call.path_id(_MISSING_NODE)
+    standing = Standing(unready=body.unready, obstacle=body.obstacle, addresses=body.addresses)
+    return (await commit(call, ReportStanding(body.namespace, body.volume_id, node_id, body.run_id, standing))).reply()
 
 
 async def _leave(call: Call) -> Reply:
@@ -286,6 +318,15 @@ REPORT = Write(
     summary="Report how a service of volstore run fares on a node",
     body=_REPORT,
     reply=_report,
+)
+REPORT_STANDING = Write(
+    route="PUT /v1/node/{id}/standing",
+    name="reportStanding",
+    before_body=_some_node,
+    denial="the secret of the node",
+    summary="Report whether a standby's service works, and whether its host could serve",
+    body=_STANDING,
+    reply=_report_standing,
 )
 LEAVE = Write(
     route="DELETE /v1/node/{id}/standby",

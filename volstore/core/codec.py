@@ -41,6 +41,7 @@ import volstore.core.refused.commands
 import volstore.core.schedules.commands
 import volstore.core.standbys.commands
 import volstore.core.standbys.services
+import volstore.core.standbys.standing
 import volstore.core.turns.commands
 import volstore.core.usage.commands
 import volstore.core.volumes.commands  # noqa: F401

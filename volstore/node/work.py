@@ -180,13 +180,21 @@ class Sickness(_Shape, frozen=True, kw_only=True):
     reaches: bool | None = None
 
 
+class Standing(_Shape, frozen=True, kw_only=True):
+    """What a `volstore run` says about itself (volstore/core/standbys/rows.py)."""
+
+    unready: str = ""
+    obstacle: str = ""
+    addresses: tuple[str, ...] = ()
+
+
 class Service(_Shape, frozen=True, kw_only=True):
     """What the servers know about the service of a queue.
 
     - `relief` is the name of another node that could take the service over.
     - `pause_ns` is how long the service must still wait after its `failures`.
     - `was_here` says that this node was the last holder.
-    - `is_sick` and `is_blocked` say what this node has reported.
+    - `is_sick`, `is_blocked` and `standing` say what this node has reported. Older servers take no `standing`.
     """
 
     relief: str = ""
@@ -196,6 +204,7 @@ class Service(_Shape, frozen=True, kw_only=True):
     is_sick: bool = False
     is_blocked: bool = False
     sickness: Sickness | None = None
+    standing: Standing | None = None
 
 
 class Standby(_Shape, frozen=True, kw_only=True):

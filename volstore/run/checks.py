@@ -30,6 +30,7 @@ _SECOND_LOOK = 0.5
 """After an error of the storage, a second check follows so many seconds later. The error counts only if it recurs."""
 _FIRST_HEALTH_INTERVAL = 1.0
 """While the service is starting, the pause between two health checks is at most so many seconds."""
+NOT_PASSED = "its health check hasn't passed yet"
 
 
 class StorageCheck:
@@ -173,19 +174,20 @@ class HealthCheck:
         self._health = health
         self._start = partial(children.start, ["/bin/sh", "-c", health.command], variables, cgroup=cgroup, user=user)
         self._child: Child | None = None
-        self.has_passed = False
-        """Whether a check has passed since the service started."""
+        self.well_seconds = 0.0
+        """The time between the first and the last of the checks that have just passed in a row."""
 
-    async def until_failed(self, say: Callable[[str], None], *, is_excused: Callable[[], bool]) -> str:
+    async def until_failed(self, note: Callable[[str], None], *, is_excused: Callable[[], bool]) -> str:
         """Check the service until too many checks in a row have failed, and return a description of the last failure.
 
         During the start period, failures don't count until one check has passed. While `is_excused` returns true, no
-        check begins, and a check that ends doesn't count. `say` gets progress for the user.
+        check begins, and a check that ends doesn't count. `note` gets the trouble that a check has found, or "" when
+        the checks begin to pass.
         """
         health, clock, failures = self._health, asyncio.get_running_loop().time, 0
-        counts_from = clock() + health.start_period
+        counts_from, has_passed, passes_since = clock() + health.start_period, False, 0.0
         while True:
-            is_starting = not self.has_passed and clock() < counts_from
+            is_starting = not has_passed and clock() < counts_from
             await asyncio.sleep(min(health.interval, _FIRST_HEALTH_INTERVAL) if is_starting else health.interval)
             if is_excused():
                 continue
@@ -193,16 +195,17 @@ class HealthCheck:
             if is_excused():
                 continue
             if not failure:
-                if failures or not self.has_passed:
-                    say("its health check passes")
-                failures, self.has_passed = 0, True
+                if failures or not has_passed:
+                    passes_since = clock()
+                    note("")
+                failures, has_passed, self.well_seconds = 0, True, clock() - passes_since
             elif is_starting:
-                say("its health check hasn't passed yet")
+                note(f"{NOT_PASSED}: it {failure}")
             else:
-                failures += 1
+                failures, self.well_seconds = failures + 1, 0
                 if failures >= health.retries:
                     return f"its health check {failure}"
-                say(f"its health check {failure} ({failures} of {health.retries})")
+                note(f"its health check {failure} ({failures} of {health.retries})")
 
     async def _check(self) -> str:
         """Run the check once. Returns a description of its failure, or "" if it has passed."""

@@ -19,7 +19,8 @@ from volstore.linux import addresses, cgroups, systemd
 from volstore.linux.addresses import Address
 from volstore.linux.workload import Children
 from volstore.run.agent import Agent, Line
-from volstore.run.service import News, Service
+from volstore.run.service import NOT_STARTED, News, Service
+from volstore.run.standing import Standing
 from volstore.run.turn import STUCK_SECONDS, UNKILLABLE_SECONDS, End, Turn
 
 MOUNT_SECONDS = 300.0
@@ -44,6 +45,7 @@ class Runner:
         self._service = service
         self._agent = Agent(socket_path, {"Kind": "run", "Volume": service.volume, "Namespace": service.namespace})
         self._news = News()
+        self._standing = Standing(service, self._news, self._agent)
         self._children = Children()
         self._waits = f"standby: {service.volume}"
         """The node agent's latest description of this run's place in the queue."""
@@ -74,6 +76,7 @@ class Runner:
             await stack.enter_async_context(news.beside(news.standstills.watch()))
             await self._place_addresses()
             systemd.notify("READY=1", f"STATUS={self._waits}")
+            await stack.enter_async_context(news.beside(self._standing.keep_telling()))
             queued = await stack.enter_async_context(news.beside(self._stand_by()))
             while True:
                 await news.until(lambda: news.has_turn or news.ending or queued.done())
@@ -107,9 +110,13 @@ class Runner:
         service, news = self._service, self._news
         (_, path), *others = service.paths.items()
         asked = {**service.first_use, "Path": path, "Others": dict(others), "HasCgroup": self._cgroup is not None}
-        async for line in self._agent.ask("standby", lambda: {**asked, "Turn": news.turn, "InTurn": self._in_turn}):
+
+        def request() -> Line:
+            return {**asked, "Turn": news.turn, "InTurn": self._in_turn, **self._standing.fields()}
+
+        async for line in self._agent.ask("standby", request):
             if line["Kind"] in ("turn", "queued"):
-                news.agent_takes_reports = "Turn" in line
+                news.agent_takes_reports, news.agent_takes_standing = "Turn" in line, "TakesStanding" in line
                 if not news.agent_takes_reports and (others or service.addresses):
                     raise Failed("Error: --volume and --address need a node agent of 0.3.0 or later: restart it")
                 if line.get("Turn", news.turn) != news.turn:
@@ -199,7 +206,8 @@ class Runner:
         because they can't leave. A run that exits waits only for a limited time, unless its host is sick.
         """
         news, turn = self._news, self._turn
-        self._in_turn = False
+        self._in_turn, news.unready = False, NOT_STARTED
+        news.wake()
 
         def is_sick() -> bool:
             return turn is not None and turn.is_sick

@@ -50,6 +50,9 @@ class Service:
         return next(iter(self.paths))
 
 
+NOT_STARTED = "its command hasn't started yet"
+
+
 class News:
     """What a run has learned from its node agent and from signals. Whoever changes a field must call `wake`."""
 
@@ -69,6 +72,12 @@ class News:
         servers are too old to say."""
         self.agent_takes_reports = False
         """Whether the node agent is of version 0.3.0 or later, and so passes reports on to the registry."""
+        self.agent_takes_standing = False
+        """Whether the node agent is newer than 0.3.0, and so passes the next two fields on to the registry."""
+        self.unready = NOT_STARTED
+        """Why the service doesn't work on this host, or "" if it works. `volstore volume move` waits for that."""
+        self.obstacle = ""
+        """Why this host couldn't serve even if it had the volume, or "". The queue passes such a host over."""
         self.ending: signal.Signals | None = None
         """The signal that has asked the run to end. SIGTERM replaces any other signal that came before it."""
         self.standstills = Standstills(self.wake)

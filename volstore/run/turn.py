@@ -28,12 +28,14 @@ from volstore.linux.addresses import Address
 from volstore.linux.storage_ways import ways_to
 from volstore.linux.workload import Child, Children, ending_of
 from volstore.run.agent import Agent, Line
-from volstore.run.checks import HealthCheck, StorageCheck
+from volstore.run.checks import NOT_PASSED, HealthCheck, StorageCheck
 from volstore.run.service import News, Service
 
 CAN_NOT_RUN, NOT_FOUND = 126, 127
 WELL_SECONDS = 60.0
-"""Once the service has run for so many seconds, the registry is told to forget its earlier failures."""
+"""Once the service has worked for so many seconds, the registry is told to forget its earlier failures."""
+STARTED_SECONDS = 0.5
+"""A service without a health check counts as started once its command has lived for so many seconds."""
 SICK_STOP_SECONDS = 2.0
 """While its storage doesn't work, a command gets at most so many seconds to stop, because it can't save anything."""
 STUCK_SECONDS = 5.0
@@ -355,21 +357,31 @@ class Turn:
         self._news.wake()
 
     async def _watch_health(self) -> None:
-        """Run the health check, and tell the registry once the service has run well for WELL_SECONDS."""
-        service, check = self._service, None
+        """Run the health check, note whether the service works, and tell the registry once it has worked for
+        WELL_SECONDS. With a health check, only checks that pass are evidence of that."""
+        service, news = self._service, self._news
         async with asyncio.TaskGroup() as group:
-            if service.health is not None:
+            if service.health is None:
+                await asyncio.sleep(STARTED_SECONDS)
+                news.unready = ""
+                news.wake()
+                await asyncio.sleep(WELL_SECONDS)
+            else:
+                news.unready = NOT_PASSED
                 check = HealthCheck(self._children, service.health, self._variables, self._leaf("check"), service.user)
                 group.create_task(self._until_unhealthy(check))
-            await asyncio.sleep(WELL_SECONDS)
-            await self._news.until(lambda: check is None or check.has_passed)
+                await news.until(lambda: check.well_seconds >= WELL_SECONDS)
             await self._report(WELL)
 
     async def _until_unhealthy(self, check: HealthCheck) -> None:
         """End the turn when the health check has failed. A frozen command can't pass, so its failures don't count."""
-        self._failure = await check.until_failed(
-            lambda text: self._news.say(f"{self._running}; {text}"), is_excused=lambda: self.may_be_fenced
-        )
+
+        def note(trouble: str) -> None:
+            self._news.unready = trouble
+            self._news.say(f"{self._running}; {trouble or 'its health check passes'}")
+            self._news.wake()
+
+        self._failure = await check.until_failed(note, is_excused=lambda: self.may_be_fenced)
         self._news.wake()
 
     def _doubt(self) -> str:

@@ -142,7 +142,9 @@ from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
+from volstore.core.standbys.rows import Standing
 from volstore.core.standbys.services import ReportService
+from volstore.core.standbys.standing import ReportStanding
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.turns.commands import DrawTicket, ReturnTicket
 from volstore.core.usage.commands import ReportConditions
@@ -267,6 +269,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (CreateAtFirstUse("other", "new", "n1", "fast", clone="v"), set()),
     (JoinQueueWithOthers("other", "v", "n1", "boot", "run", ("w",)), set()),
     (ReportService("default", "v", "n1", "well"), {"n1"}),
+    (ReportStanding("default", "v", "n1", "run", Standing()), {"n1"}),
     (LeaveQueue("default", "v", "n1", "run"), {"n1"}),
     (DrawTicket("n1", "t", "g", "vg"), set()),
     (ReturnTicket("n1", "t"), {"n1"}),

@@ -55,6 +55,7 @@ BODIES: dict[str, Any] = {
     "claimVolume": {"AllocationID": "v", "Mode": "write"},
     "reportAttachments": {"BootID": "b", "WorkIndex": 1},
     "reportService": {"VolumeID": "v", "Event": "well"},
+    "reportStanding": {"VolumeID": "v", "RunID": "run"},
     "joinQueue": {"VolumeID": "v", "BootID": "b", "RunID": "r"},
     "reportRefusedUses": {"BootID": "b"},
     "createAtFirstUse": {"Class": "none"},

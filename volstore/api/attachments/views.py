@@ -122,9 +122,18 @@ class SicknessWorkView(_View, frozen=True, kw_only=True):
     ways: list[str]
 
 
+class StandingWorkView(_View, frozen=True, kw_only=True):
+    """What this node has last sent to `PUT /v1/node/{id}/standing`."""
+
+    addresses: tuple[str, ...]
+    obstacle: str
+    unready: str
+
+
 class ServiceWorkView(_View, frozen=True, kw_only=True):
     """`Relief`: the name of another node that could take over. `PauseNs`: how long the service must still wait after
-    its `Failures`. `IsSick`, `IsBlocked`: this node has reported so. `WasHere`: it is the last holder."""
+    its `Failures`. `IsSick`, `IsBlocked`: this node has reported so. `WasHere`: it is the last holder.
+    `Standing` is null while a server is of 0.3.0."""
 
     failures: int
     is_blocked: bool
@@ -132,6 +141,7 @@ class ServiceWorkView(_View, frozen=True, kw_only=True):
     pause_ns: int
     relief: str
     sickness: SicknessWorkView | None
+    standing: StandingWorkView | None
     was_here: bool
 
 

@@ -117,6 +117,7 @@ NO_NODES = frozenset(
         "remove",
         "service",
         "standby",
+        "standing",
         "status",
         "storage-report",
         "ticket",

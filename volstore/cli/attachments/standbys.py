@@ -44,7 +44,7 @@ def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
 )
 @click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 @click.argument("node", metavar="NODE")
-@click.option("--detach", is_flag=True, help="Don't wait until NODE has the volume.")
+@click.option("--detach", is_flag=True, help="Don't wait until the service runs on NODE.")
 @click.option(
     "--wait", type=Duration(), default="5m", show_default=True, metavar="DURATION", help="Stop waiting after so long."
 )
@@ -52,8 +52,8 @@ def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
 def move(client: SyncClient, volume_id: str, node: str, detach: bool, wait: float) -> None:
     """Move the service that `volstore run` runs on a volume to NODE (name or ID), which must be one of its standbys.
 
-    The holder stops its command, unmounts the volume, and becomes the last standby. This waits until NODE has claimed
-    the volume; its command starts once that is mounted.
+    The holder stops its command, unmounts the volume, and becomes the last standby. This waits until the service
+    has started on NODE, and has passed its health check if it has one.
     """
     if not volume_id or not node:
         raise click.UsageError("ID and NODE must not be empty")
@@ -80,10 +80,10 @@ def _standby(rows: list[dict[str, Any]], given: str) -> str:
 
 
 def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> None:
-    """Wait until the node holds the volume. Raises Failed if the move has failed or the time `until` has passed, and
-    ClientError if the servers can't be asked."""
+    """Wait until the service works on the node. Raises Failed if the move has failed or the time `until` has passed,
+    and ClientError if the servers can't be asked."""
     index, status = "0", command_line("volume status", volume_id)
-    tells_at, said = time.monotonic() + _TELL_SECONDS, ""
+    tells_at, said, has_held = time.monotonic() + _TELL_SECONDS, "", False
     while True:
         seconds = max(0.001, min(until - time.monotonic(), _TELL_SECONDS))
         rows, headers = client.ask(
@@ -93,11 +93,17 @@ def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> N
         mine = next((row for row in rows if row["NodeID"] == node_id), None)
         if mine is None:
             raise Failed(f"Error moving volume: volstore run has ended on that node; see its log, and {status}")
-        if mine["State"] == "holding":
+        if mine["State"] == "holding" and not mine.get("Unready"):  # Servers of 0.3.0 don't send that field.
             return
+        if has_held and mine["State"] != "holding":
+            raise Failed(
+                f"Error moving volume: the service didn't start on node {mine['NodeName']}, which has given the volume "
+                f"up again; see the log of volstore run there, and {status}"
+            )
+        has_held = mine["State"] == "holding"
         if mine["Obstacle"]:
             raise Failed(f"Error moving volume: the standby can't take it, as {mine['Obstacle']}; see {status}")
-        if other := next((row["NodeName"] for row in rows if row["State"] == "holding"), None):
+        if other := next((row["NodeName"] for row in rows if row["State"] == "holding" and row is not mine), None):
             raise Failed(f"Error moving volume: node {other} has got it meanwhile; see the log of volstore run there")
         if time.monotonic() >= until:
             raise Failed(f"Error moving volume: the time is over, and the move goes on; see {status}")
@@ -107,6 +113,8 @@ def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> N
 
 def _why_waiting(client: SyncClient, volume_id: str, rows: list[dict[str, Any]], target: dict[str, Any]) -> str:
     """Describe what the move to the standby `target` waits for. Raises ClientError if the servers can't be asked."""
+    if target["State"] == "holding":
+        return f"node {target['NodeName']} has the volume, but {target['Unready']}"
     if not target["HolderID"]:
         return f"node {target['NodeName']} hasn't claimed the volume yet"
     problems = client.get(f"/v1/volume/csi/{segment(volume_id)}/problems")

@@ -13,8 +13,8 @@ waits for the volume of a dead host. A standby is `waiting`, `called` when it ma
     any       (none)    its process has ended, its node has rebooted, or its node or volume is removed
 
 A service with several volumes has one queue, that of its first volume. queue.py makes these transitions. services.py
-takes the hosts' reports about the service, sickness.py decides when a sick holder must be switched off, and problems.py
-tells the operator.
+takes the hosts' reports about the service, and standing.py their reports about themselves. sickness.py decides when a
+sick holder must be switched off, and problems.py tells the operator.
 
 The queue only decides the order of claims. The rules of claims and attachments decide whether a node may write.
 """

@@ -9,18 +9,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from volstore.common.text import command_line
+from volstore.common.volume_users import listed
 from volstore.core.failover.rules import is_automatic
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.standbys import queue, sickness
-from volstore.core.standbys.rows import HOLDING, Service, Sickness, Standby
+from volstore.core.standbys.rows import HOLDING, ReportedStandby, Service, Sickness, Standby, standing_of
 from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key
 from volstore.core.wording import fence_advice, node_name
 
 SERVICE_DOWN, SERVICE_FAILING, NO_STANDBY = "service-down", "service-failing", "no-standby"
+ADDRESS_SHARED = "address-shared"
 HAND_OVER_SECONDS = 30
-"""How long a service may be without a holder before that is a problem."""
+"""How long a service may be without a holder, or take to start, before that is a problem."""
 
 Found = tuple[str, str, str, str, str, str]
 """The fields of a `Problem`, in order. That class can't be imported here, because attachments/problems.py imports this
@@ -31,6 +33,26 @@ def of_services(state: State, now: int) -> Iterator[Found]:
     """Yield the problems of all services. `now` is a date, in nanoseconds since 1970."""
     for service in state.standbys.services:
         yield from of_service(state, service.key, now)
+    yield from _shared_addresses(state)
+
+
+def _shared_addresses(state: State) -> Iterator[Found]:
+    """Yield a problem for each IP address that several services have, because two hosts can then answer for it."""
+    users: dict[str, set[Key]] = {}
+    for row in state.standbys.rows:
+        for address in standing_of(row).addresses:
+            users.setdefault(address, set()).add((row.namespace, row.volume_id))
+    for address, keys in sorted(users.items()):
+        if len(keys) > 1:
+            text = (
+                f"the services on the volumes {listed([label(key) for key in sorted(keys)])} have the same address "
+                f"{address}: give each its own --address, or make them one service with --volume"
+            )
+            yield ADDRESS_SHARED, text, "", "", "", ""
+
+
+def label(key: Key) -> str:
+    return key[1] if key[0] == DEFAULT_NAMESPACE else "/".join(key)
 
 
 def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
@@ -40,7 +62,7 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
         return
     rows = state.standbys.of_volume(*service.key)
     holder = next((row for row in rows if row.state == HOLDING), None)
-    name = f"the service on volume {key[1] if key[0] == DEFAULT_NAMESPACE else '/'.join(key)}"
+    name = f"the service on volume {label(key)}"
     automatic = any(is_automatic(state, volume) for volume in queue.volumes_of(state, service.key))
     fails = (failures := recent_failures(service, now)) >= KEEPS_FAILING
     if fails:
@@ -57,6 +79,9 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
     elif holder is not None and _is_down(state, holder.node_id):
         text = f"{name} was on node {node_name(state, holder.node_id)}, which is down: start that host again"
         yield SERVICE_DOWN, text + fence_advice(state, holder.node_id), holder.node_id, "", *key
+    elif holder is not None and (why := _why_long_unready(holder, now)):
+        text = f"{name} doesn't work on node {node_name(state, holder.node_id)}: {why}"
+        yield SERVICE_DOWN, f"{text}; see the log of volstore run there", holder.node_id, "", *key
     elif holder is None and rows and is_late and not fails and not all(row.obstacle for row in rows):
         yield SERVICE_DOWN, f"{name} runs nowhere: {_why_waiting(state, service)}", "", "", *key
     elif not rows and automatic and is_late and not queue.in_the_way_of(state, service.key):
@@ -66,6 +91,14 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
         yield SERVICE_DOWN, text, "", "", *key
     if automatic and holder is not None and queue.next_up(state, *service.key) is None:
         yield NO_STANDBY, f"{name} can't fail over: {_why_alone(state, rows)}", holder.node_id, "", *key
+
+
+def _why_long_unready(holder: Standby, now: int) -> str:
+    """Return why the holder's service doesn't work, once that has lasted longer than an ordinary start."""
+    if not isinstance(holder, ReportedStandby):
+        return ""
+    is_late = abs(now - max(holder.since, holder.unready_since)) >= HAND_OVER_SECONDS * 10**9
+    return holder.standing.unready if is_late else ""
 
 
 def _is_down(state: State, node_id: str) -> bool:

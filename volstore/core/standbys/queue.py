@@ -20,7 +20,7 @@ from volstore.core.failover.rules import is_automatic, mount_refusal
 from volstore.core.nodes.rows import Node
 from volstore.core.rules import Refusal
 from volstore.core.standbys import one_writer
-from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby
+from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby, standing_of
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
@@ -54,7 +54,7 @@ def obstacle(state: State, row: Standby) -> str:
         other = state.volume(row.namespace, volume_id)
         if why := f"its volume {volume_id} is gone" if other is None else _obstacle_of(state, node, other):
             return why
-    return ""
+    return standing_of(row).obstacle
 
 
 def _obstacle_of(state: State, node: Node, volume: Volume) -> str:

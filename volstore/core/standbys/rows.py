@@ -35,6 +35,30 @@ class Standby(Frozen, frozen=True, kw_only=True):
     modify_index: int = 0
 
 
+class Standing(Frozen, frozen=True, kw_only=True):
+    """What a `volstore run` says about itself."""
+
+    unready: str = ""
+    """Why the service doesn't work on this host, or "" if it works. This matters only while the host is the holder."""
+    obstacle: str = ""
+    """Why the host couldn't serve even if it had the volume, or ""."""
+    addresses: tuple[str, ...] = ()
+    """The IP addresses that move with the service, without the lengths of their prefixes."""
+
+
+class ReportedStandby(Standby, frozen=True, kw_only=True):
+    """The form of a standby that has reported its standing, from level 11 on."""
+
+    standing: Standing = Standing()
+    unready_since: int = 0
+    """The date since which `standing.unready` is set, or 0."""
+
+
+def standing_of(row: Standby) -> Standing:
+    """Return the standby's standing. A `volstore run` of 0.3.0 reports none, and counts as working."""
+    return row.standing if isinstance(row, ReportedStandby) else Standing()
+
+
 class Sickness(Frozen, frozen=True, kw_only=True):
     """Says that a service's volume doesn't work on the node that has it."""
 

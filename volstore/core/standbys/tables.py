@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from volstore.core.standbys.rows import STANDBY, Service, Standby
+from volstore.core.standbys.rows import STANDBY, ReportedStandby, Service, Standby
 from volstore.core.store.rows import Note, Rows
-from volstore.core.store.tables import Stored, Table
+from volstore.core.store.tables import Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
 from volstore.core.volumes.rows import Key
 
@@ -19,7 +19,8 @@ class Standbys:
     __slots__ = ("_by_node", "_by_volume", "_queue_of", "_stuck", "rows", "services")
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
-        self.rows = Rows(STANDBY, "standbys", Standby, lambda row: row.id, tombstones, note)
+        decode = grown(Standby, ReportedStandby)
+        self.rows = Rows(STANDBY, "standbys", Standby, lambda row: row.id, tombstones, note, decode)
         self._by_volume: dict[Key, dict[str, Standby]] = {}
         self._by_node: dict[str, dict[Key, Standby]] = {}
         self.services: Table[Key, Service] = Table("services", Service, lambda row: row.key)

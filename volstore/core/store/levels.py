@@ -79,6 +79,15 @@ SERVICES = 10
 USERS_IN_HISTORY = 10
 """A volume's history names the containers and services behind its claims."""
 
+FAILURES_NEED_EVIDENCE = 11
+"""A service's count of failures doesn't end by time while it has a queue, nor by an exit that a standby follows."""
+MOUNTED_NEEDS_NO_PLUGIN = 11
+"""A node that still has a volume mounted may use the volume again although its plugin is unhealthy."""
+ONE_WRITER_IF_AUTOMATIC = 11
+"""An automatic volume has one writing host, even if its access mode allows many."""
+STANDINGS = 11
+"""A standby can say whether its service works, and whether its host could serve."""
+
 
 @dataclass(frozen=True, slots=True)
 class KnownMember:

@@ -24,6 +24,7 @@ from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.recovery import SicknessRecovery
 from volstore.node.frontends.service_reports import ServiceReports, Witness
+from volstore.node.frontends.standings import keep_reporting, take_standing
 from volstore.node.frontends.turns import NOT_ANSWERED, Run, ServiceTurns, run_of
 from volstore.node.holds import hold_users
 from volstore.node.holds.hold_users import Process
@@ -97,7 +98,9 @@ class LocalStandbys:
             )
         self._connected[key] = run
         self._ended.discard(run.id)
+        take_standing(run, asked)
         joining = self._tasks.start(self._stay_in_queue(run))
+        reporting = self._tasks.start(keep_reporting(run, self._registry, lambda: self._listed().get(key)))
         try:
             said = None
             while True:
@@ -108,6 +111,7 @@ class LocalStandbys:
                 await wait_for(run.changed, run.look_again)
         finally:
             joining.cancel()
+            reporting.cancel()
             if self._connected.get(key) is run:
                 del self._connected[key]
             self._ended.add(run.id)
@@ -136,6 +140,7 @@ class LocalStandbys:
         joined, retry, may_create = 0, Retry(_RETRY), bool(run.wanted.volume_class)
         while (work := self._reconciler.work) is not None:
             run.changed.set()
+            run.standing_changed.set()
             row = self._listed().get(run.key)
             if row is not None and row.run_id == run.id:
                 may_create, run.problem = False, ""
@@ -159,7 +164,7 @@ class LocalStandbys:
     async def answer(self, wanted: WantedMount, owner: Process, asked: dict[str, Any]) -> AsyncGenerator[Update]:
         """Answer the other three requests of a `volstore run`. Raises RequestFailed.
 
-        - "report" passes an event of the service on to the servers.
+        - "report" passes an event of the service, or the run's standing, on to the servers.
         - "turn-over" says that the run is about to end its holds.
         - "confirm" asks the servers afresh whether this node was fenced.
         """
@@ -175,6 +180,9 @@ class LocalStandbys:
         is_heard = row is not None and row.service is not None
         if asked["Do"] == "turn-over" and run is not None and run.owner == owner:
             await self._turns.end(run, asked, event if is_heard else "", text)
+        elif "Standing" in asked:
+            if run is not None and run.owner == owner:
+                take_standing(run, asked)
         elif asked["Do"] == "report" and is_heard:
             if event in (AILING, STUCK):
                 self._recovery.watch(key, run.paths if run is not None else [wanted.volume])

@@ -32,7 +32,7 @@ from volstore.node.holds.hold_store import RUN, Hold
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
-from volstore.node.work import ATTACHED, Service, Standby, Work, is_hold
+from volstore.node.work import ATTACHED, Service, Standby, Standing, Work, is_hold
 
 KEPT_SECONDS = 2.0
 """How long something must keep the volume on this host before the service starts here again."""
@@ -69,6 +69,8 @@ class Run:
     has_cgroup: bool
     problem: str = ""
     refusal: str = ""
+    standing: Standing = field(default_factory=Standing)
+    standing_changed: asyncio.Event = field(default_factory=asyncio.Event)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     look_again: float | None = None
     """After how many seconds to decide about this run again without news from the servers. None means to wait for
@@ -177,7 +179,7 @@ class ServiceTurns:
         if service is not None:
             await self._say_blocked(run, service, why, now)
         details = {"Turn": turn, "Adopt": run.adopted, "Relief": None if service is None else service.relief}
-        details["InPlace"] = run.in_place
+        details |= {"InPlace": run.in_place, "TakesStanding": True}
         if why == NOT_ANSWERED:
             run.kept_since = min(run.kept_since, now)
             return Update("waits", why) if now - run.kept_since >= 1 else None

@@ -1,0 +1,75 @@
+"""Keeps the standing in a run's row of the queue the same as what that `volstore run` has said last.
+
+A standing says whether the service works, and whether this host could serve. The node's work shows what the servers
+have, so a standing is sent again after a restore, and after an upgrade of the servers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+import structlog
+
+from volstore.client import segment
+from volstore.common.tasks import wait_for
+from volstore.node.frontends.turns import Run
+from volstore.node.registry import Refused, Registry
+from volstore.node.work import RegistryUnavailable, Standby, Standing
+
+REWORDED_SECONDS = 5.0
+"""A standing in which only the words have changed is sent at most this often. A failing health check may print
+something new every second, and each report is an entry in the log."""
+_AGAIN_SECONDS = 1.0
+_LONGEST_BYTES = 250
+_MOST_ADDRESSES = 32
+
+log = structlog.get_logger()
+
+
+def take_standing(run: Run, asked: dict[str, Any]) -> None:
+    """Note the standing in a run's request. A run of 0.3.0 sends none."""
+    given = dict(asked.get("Standing") or {})
+    run.standing = Standing(
+        unready=_line(given.get("Unready", "")),
+        obstacle=_line(given.get("Obstacle", "")),
+        addresses=tuple(map(str, given.get("Addresses", ())))[:_MOST_ADDRESSES],
+    )
+    run.standing_changed.set()
+
+
+def _line(text: object) -> str:
+    line = "".join(letter if letter.isprintable() else " " for letter in str(text))
+    return line.encode()[:_LONGEST_BYTES].decode(errors="ignore")
+
+
+def _gist(standing: Standing) -> tuple[object, ...]:
+    return bool(standing.unready), bool(standing.obstacle), standing.addresses
+
+
+async def keep_reporting(run: Run, registry: Registry, listed: Callable[[], Standby | None]) -> None:
+    """Send the run's standing whenever its row has another, until the task is cancelled. `listed` returns that row.
+    `run.standing_changed` must also be set after each change of the work."""
+    path, clock = f"/v1/node/{segment(registry.identity.id)}/standing", asyncio.get_running_loop().time
+    names = {"Namespace": run.key[0], "VolumeID": run.key[1], "RunID": run.id}
+    sent, sent_at = None, -math.inf
+    while True:
+        run.standing_changed.clear()
+        row, wanted = listed(), run.standing
+        stored = row.service.standing if row is not None and row.run_id == run.id and row.service else None
+        if stored is None or stored == wanted:
+            await run.standing_changed.wait()
+        elif sent is not None and _gist(sent) == _gist(wanted) and clock() < sent_at + REWORDED_SECONDS:
+            await wait_for(run.standing_changed, sent_at + REWORDED_SECONDS - clock())
+        else:
+            try:
+                await registry.done("PUT", path, names | msgspec.to_builtins(wanted))
+            except RegistryUnavailable:
+                await asyncio.sleep(_AGAIN_SECONDS)
+                continue
+            except Refused as error:
+                log.warning("standing_refused", volume=run.key[1], reason=str(error))
+            sent, sent_at = wanted, clock()

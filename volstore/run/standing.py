@@ -1,0 +1,33 @@
+"""Tells the node agent this run's standing: whether its service works, and whether this host could serve.
+
+The node agent stores nothing about a run. So the standing is also part of the request with which the run joins the
+queue, which is repeated whenever the node agent restarts.
+"""
+
+from __future__ import annotations
+
+from volstore.run.agent import Agent, Line
+from volstore.run.service import News, Service
+
+
+class Standing:
+    def __init__(self, service: Service, news: News, agent: Agent) -> None:
+        self._addresses = [str(address).partition("/")[0] for address in service.addresses]
+        self._news = news
+        self._agent = agent
+        self._told: Line = {}
+
+    def _present(self) -> Line:
+        return {"Unready": self._news.unready, "Obstacle": self._news.obstacle, "Addresses": self._addresses}
+
+    def fields(self) -> Line:
+        """Return the standing as fields for a request that is being sent to the node agent."""
+        self._told = self._present()
+        return {"Standing": self._told}
+
+    async def keep_telling(self) -> None:
+        """Send the standing whenever it changes, until the task is cancelled."""
+        while True:
+            await self._news.until(lambda: self._news.agent_takes_standing and self._present() != self._told)
+            async for _ in self._agent.ask("report", self.fields):
+                pass
