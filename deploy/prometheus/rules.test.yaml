@@ -104,6 +104,19 @@ tests:
       - expr: ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"}
         eval_time: 22m
 
+  - name: A storage that all servers find nearly full or faulty alarms once
+    interval: 1m
+    input_series:
+      - {series: 'volstore_storage_nearly_full{instance="s1"}', values: 1x10}
+      - {series: 'volstore_storage_nearly_full{instance="s2"}', values: 1x10}
+      - {series: 'volstore_storage_faults{instance="s1"}', values: 2x10}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"VolstoreStorage.*"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="VolstoreStorageNearlyFull"}', value: 1}
+          - {labels: '{alertname="VolstoreStorageFault"}', value: 1}
+
   - name: A nearly full volume alarms once by its name, and so does an abnormal one
     interval: 1m
     input_series:

@@ -108,6 +108,20 @@ groups:
           summary: '{{ or $labels.volume "a volume" }} has used 90% of its bytes or inodes'
           action: >-
             free space in it, or grow it with `volstore volume expand`; `GET /v1/volumes/usage?namespace=*` lists the fullest
+      - alert: VolstoreStorageNearlyFull
+        expr: max(volstore_storage_nearly_full) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} exports, folders or volume groups have used 80% of their space, inodes or metadata"
+          action: "`volstore operator health` names them, and the commands that free room"
+      - alert: VolstoreStorageFault
+        expr: max(volstore_storage_faults) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "storages have {{ $value }} faults, such as a missing disk or a volume whose data is gone"
+          action: "`volstore operator health` names each, with its cure"
       - alert: VolstoreVolumeAbnormal
         expr: max(volstore_volumes_abnormal) > 0
         for: 5m

@@ -22,7 +22,7 @@ import yaml
 from tests.core.attachments.test_attachments import fleet
 from tests.http.cluster_admin import ONE_NODE
 from tests.http.routes import API
-from volstore.api.attachments import health, usage
+from volstore.api.attachments import health, storage, usage
 from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.operator.metrics import Figures, as_text, families
@@ -30,6 +30,7 @@ from volstore.api.unsupported import why_not
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.usage.board import Board
+from volstore.core.usage.storage_board import StorageBoard
 from volstore.http.server.request_metrics import RequestFigures
 from volstore.http.server.router import Router
 from volstore.node.settings import DEFAULT_SOCKET
@@ -148,6 +149,7 @@ def series() -> set[str]:
     text = as_text(families(replace(ONE_NODE.status(), last_backup=1.0), State(), 0, figures)).decode()
     text += as_text(health.families(fleet().state, health.Flapping())).decode()
     text += as_text(usage.families(Board(b""), State(), named=True)).decode()
+    text += as_text(storage.families(StorageBoard(b""), State(), named=True)).decode()
     return set(re.findall(r"^(?:# TYPE )?(volstore_[a-z_]+)", text, re.MULTILINE))
 
 

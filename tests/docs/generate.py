@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from prometheus_client.core import Metric
 
 from tests.core.attachments.test_attachments import fleet
-from volstore.api.attachments import health, usage
+from volstore.api.attachments import health, storage, usage
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.metrics import Figures, families
 from volstore.common.settings import Setting
 from volstore.core.usage.board import Board
+from volstore.core.usage.storage_board import SPACE, Limit, Report, StorageBoard
 from volstore.http.limits.capacity import Admission, Outgoing
 from volstore.http.limits.scheduler import Scheduler
 from volstore.http.server.registry import ServerView
@@ -102,7 +104,10 @@ def _metrics() -> list[Metric]:
         admission=admission,
         outgoing=Outgoing(Scheduler().send),
     )
+    stored = StorageBoard(b"")
+    stored.tell(("p", "n1"), Report("/srv", limits=(Limit(SPACE, 1, 1),)), time.monotonic())
     found = [
+        *storage.families(stored, state, named=True),
         *usage.families(Board(b""), state, named=True),
         *families(leader, state, 0, figures),
         *health.families(state, health.Flapping()),

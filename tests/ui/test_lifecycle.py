@@ -194,7 +194,7 @@ def test_a_volume_shows_its_usage_and_standbys_and_moves_to_one(page: Page, host
     expect(queue).to_contain_text(["Holderdb-1", "Standby 1db-2"])
     fits_everybody(page, "standbys")
     page.goto("#/")
-    expect(card(page, "Used space")).to_contain_text("978 MiBof 1 GiB on 1 mounted volume1 nearly full")
+    expect(card(page, "Used space")).to_contain_text("978 MiBin 1 mounted volume1 nearly full")
     expect(card(page, "Last backup")).to_be_in_viewport()
     page.go_back()
     press(page, "Move here")

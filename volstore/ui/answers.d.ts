@@ -43,6 +43,7 @@ export interface Overview {
   LocalTo: string
   Size: number
   Stuck: string
+  TakenBytes?: number | null
   Use: { NearlyFull: boolean; Percent: number; TotalBytes: number; UsedBytes: number } | null
 }
 
@@ -398,6 +399,23 @@ export interface Usage {
 export interface VolumeUsage {
   Usage: Usage | null
   Abnormal: { NodeID: string; Message: string }[]
+}
+
+export interface Storage extends Record<'Volumes' | 'Snapshots' | 'Bin' | 'Kept', Taken> {
+  HasFault: boolean
+  Limits: { Kind: string; Used: number; Available: number; Percent: number }[]
+  MeasureTime: number
+  Name: string
+  NearlyFull: boolean
+  NodeID: string
+  NodeName: string
+  PluginID: string
+  Stale: string
+}
+interface Taken {
+  Bytes: number
+  Count: number
+  Unmeasured: number
 }
 
 export interface TotalUsage {

@@ -152,9 +152,10 @@ class TakenView(View):
 class StorageView(View):
     """`Bin`, `Kept`, `Snapshots` and `Volumes` count the asked namespaces that the token may read. `NodeID` and
     `NodeName` are "" for shared storage. `Stale` says why the figures of `MeasureTime` (nanoseconds since 1970) aren't
-    current; "" if they are. `NearlyFull`: 80% of a limit is used now."""
+    current; "" if they are. `NearlyFull`: 80% of a limit is used now. `HasFault`: health names a fault."""
 
     bin: TakenView
+    has_fault: bool
     kept: TakenView
     limits: list[LimitView]
     measure_time: int
@@ -193,6 +194,7 @@ def _view(state: State, storage: Storage, found: list[Taker]) -> StorageView:
     said = storage.measured
     return StorageView(
         bin=taken(BIN),
+        has_fault=any(said.is_current and said.report.faults for said in storage.said),
         kept=taken(KEPT),
         limits=[LimitView(limit.available, limit.kind, percent(limit), limit.used) for limit in said.report.limits],
         measure_time=time.time_ns() - round((time.monotonic() - said.at) * 1e9),

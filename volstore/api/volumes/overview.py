@@ -26,6 +26,7 @@ from volstore.core.nodes.declared import declared_on
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.usage.board import Board, Usage
+from volstore.core.usage.storage_board import StorageBoard
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import holder_words, host_name, users_behind
@@ -77,7 +78,8 @@ class LastSnapshotView(View):
 class OverviewView(View):
     """`Holder` says in words who has the volume; "" if nobody has. `LocalTo` names the node whose own storage holds the
     disk; "" if the disk isn't tied to one. `Size` is in bytes; 0 if unknown. `Stuck` says why the volume can't leave a
-    node; "" if it can. `Use` is null unless the volume is mounted and measured."""
+    node; "" if it can. `TakenBytes` is what the disk takes of its storage, mounted or not; null if its plugin doesn't
+    say. `Use` is null unless the volume is mounted and measured."""
 
     class_: str
     holder: str
@@ -87,6 +89,7 @@ class OverviewView(View):
     namespace: str
     size: int
     stuck: str
+    taken_bytes: int | None
     use: UseView | None
 
 
@@ -211,7 +214,7 @@ def _use_view(usage: Usage) -> UseView:
     return UseView(usage.nearly_full, int(usage.fullness * 100), usage.total_bytes, usage.used_bytes)
 
 
-def overview_of(state: State, board: Board, volume: Volume) -> OverviewView:
+def overview_of(state: State, board: Board, stored: StorageBoard, volume: Volume) -> OverviewView:
     usage = usage_of(state, board, volume)
     return OverviewView(
         class_=class_of(state, volume),
@@ -222,12 +225,13 @@ def overview_of(state: State, board: Board, volume: Volume) -> OverviewView:
         namespace=volume.namespace,
         size=known_size(state, volume) or volume.requested_capacity_min,
         stuck=why_stuck(state, volume),
+        taken_bytes=stored.disk_bytes(volume.plugin_id, volume.external_id, time.monotonic()),
         use=None if usage is None else _use_view(usage),
     )
 
 
-def _of_volume(board: Board, key: Key, state: State) -> VolumeOverviewView:
-    volume = state.volume(*key)
+def _of_volume(call: Call, key: Key, state: State) -> VolumeOverviewView:
+    volume, registry = state.volume(*key), call.service.registry
     if volume is None:
         raise NotFound("volume not found")
     holders = [
@@ -242,20 +246,21 @@ def _of_volume(board: Board, key: Key, state: State) -> VolumeOverviewView:
         )
         for holder in islice(_holders(volume, _attachments(state, volume)), MOST_HOLDERS)
     ]
-    return VolumeOverviewView(holders=holders, overview=overview_of(state, board, volume))
+    return VolumeOverviewView(holders=holders, overview=overview_of(state, registry.usage, registry.storage, volume))
 
 
 class ListOverviews(AtOnce):
     """A page of overviews. `first` is the ID of the volume with which the page begins."""
 
-    def __init__(self, board: Board, namespace: str, first: str, most: int) -> None:
-        self._board, self._namespace, self._first, self._most = board, namespace, first, most
+    def __init__(self, board: Board, stored: StorageBoard, namespace: str, first: str, most: int) -> None:
+        self._board, self._stored = board, stored
+        self._namespace, self._first, self._most = namespace, first, most
 
     async def answer(self, state: State, contact: Contact) -> Reply:
         key = self._namespace, self._first
         volumes = chain(filter(None, [state.volume(*key)]), state.volumes(VolumeQuery(self._namespace), key))
         rows = list(islice(volumes, self._most + 1))
-        views = ([overview_of(state, self._board, row)] for row in rows[: self._most])
+        views = ([overview_of(state, self._board, self._stored, row)] for row in rows[: self._most])
         return Reply(json=Json(await rendered(views)), headers={NEXT: rows[-1].id} if rows[self._most :] else {})
 
 
@@ -264,7 +269,8 @@ def _list(call: Call) -> Query:
     if query.namespace == EVERY:
         raise ApiError(400, "validation: overviews are of one namespace: ask for each")
     most = min(query.per_page or PAGE, PAGE)
-    return ListOverviews(call.service.registry.usage, query.namespace, query.text("next_token"), most)
+    registry = call.service.registry
+    return ListOverviews(registry.usage, registry.storage, query.namespace, query.text("next_token"), most)
 
 
 READ = Read(
@@ -275,9 +281,7 @@ READ = Read(
     answer=VolumeOverviewView,
     parameters=(NAMESPACE, *READS),
     statuses=(404,),
-    ask=lambda call: immediate(
-        partial(_of_volume, call.service.registry.usage, (call.query.namespace, call.path_id("missing volume ID")))
-    ),
+    ask=lambda call: immediate(partial(_of_volume, call, (call.query.namespace, call.path_id("missing volume ID")))),
     blocking=False,
 )
 LIST = Read(

@@ -25,6 +25,7 @@ from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.usage.board import Board
+from volstore.core.usage.storage_board import StorageBoard
 from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
 from volstore.core.volumes.rows import Capability, Volume, dates, shown_modes
 from volstore.http.toolkit import (
@@ -272,8 +273,10 @@ class FoundVolumesView(View):
 class FindVolumes:
     """The query of a search. It implements `Query`."""
 
-    def __init__(self, wanted: Wanted, caller: HttpCaller, catalog: VolumeCatalog, board: Board) -> None:
-        self._board = board
+    def __init__(
+        self, wanted: Wanted, caller: HttpCaller, catalog: VolumeCatalog, board: Board, stored: StorageBoard
+    ) -> None:
+        self._board, self._stored = board, stored
         self._catalog = catalog
         self._wanted = wanted
         self._caller = caller
@@ -309,7 +312,7 @@ class FindVolumes:
             if readable is None or volume.namespace in readable:
                 nodes = sorted(claimed_nodes(volume))[:MOST_NODES]
                 holders = [HolderView(id, row.name if names and (row := state.node(id)) else "") for id in nodes]
-                overview = overview_of(state, self._board, volume)
+                overview = overview_of(state, self._board, self._stored, volume)
             volumes.append(_found(volume, plugins.get(volume.plugin_id), holders, overview))
             await turn.share()
 
@@ -425,6 +428,7 @@ def _find(call: Call) -> FindVolumes:
         call.caller,
         call.service.caches.of(VolumeCatalog),
         call.service.registry.usage,
+        call.service.registry.storage,
     )
 
 

@@ -33,8 +33,8 @@ from volstore.common.units import format_duration
 def health(client: SyncClient, form: Form) -> None:
     """Show the state of every server and all problems (exit code 1 if there are any).
 
-    The problems are those of servers, backups, nodes, plugins and mounts. The console shows the same list. A plugin's
-    opinion that a mounted volume is abnormal is only a warning.
+    The problems are those of servers, backups, nodes, plugins, storage and mounts. The console shows the same list. A
+    storage from 80% to 95% full, and a plugin's opinion that a mounted volume is abnormal, are only warnings.
 
     \b
     Applied  the last entry of the log that the server has applied
@@ -46,9 +46,9 @@ def health(client: SyncClient, form: Form) -> None:
     with failing("querying health"):
         found = client.get("/v1/operator/health")
     if not form.prints(found):
+        _show_health(found)
         for warning in found.get("Warnings", ()):
             complain(f"Warning: {warning}")
-        _show_health(found)
     if not found["Healthy"]:
         count = len(found["Problems"])
         raise Failed(f"{count} problems" if count != 1 else "1 problem")

@@ -14,6 +14,7 @@ from volstore.cli.history import show_latest
 from volstore.cli.nodes.commands import show_node
 from volstore.cli.nodes.plugins import find_plugin, show_plugin
 from volstore.cli.operator.server_removal import remove
+from volstore.cli.operator.storage import show_storage
 from volstore.cli.volumes.views import find_volume, show_host_volume, show_problems, show_volume
 from volstore.client import ClientError, SyncClient, segment
 from volstore.common.text import join_address, printable
@@ -112,7 +113,8 @@ def _raft_address(member: dict[str, Any]) -> str:
 def status(client: SyncClient, identifier: str | None, form: Form) -> None:
     """Show the status of the cluster, or of the only object with this ID or beginning of an ID.
 
-    ID may be of a volume, a plugin, a node or an allocation.
+    The cluster's status has each storage, with what volumes, snapshots and the bin take of it. That table goes to
+    stderr unless the output is a terminal. ID may be of a volume, a plugin, a node or an allocation.
 
     The exit code is 1 if there is no leader, or if ID matches nothing or more than one thing.
     """
@@ -133,6 +135,8 @@ def status(client: SyncClient, identifier: str | None, form: Form) -> None:
                 ("Servers", f"{alive} of {len(found['Members'])} alive"),
             ]
         )
+        if leader:
+            show_storage(client)
     if problem:
         raise Failed(f"Error determining leader: {problem}")
 

@@ -79,15 +79,24 @@ def cells(overview: Overview | None) -> list[str]:
     """Format a volume's values for the COLUMNS."""
     if overview is None:
         return [_NOTHING] * len(COLUMNS)
-    use, snapshot = overview["Use"], overview["LastSnapshot"]
+    snapshot = overview["LastSnapshot"]
     texts = (
         bytes_text(overview["Size"]) if overview["Size"] else "",
-        f"{use['Percent']}%{' (full)' if use['NearlyFull'] else ''}" if use else "",
+        _used(overview),
         overview["Class"],
         overview["Holder"] + (" (stuck)" if overview["Stuck"] else ""),
         (ago(snapshot["CreateTime"], time.time()) if snapshot["CreateTime"] else snapshot["Name"]) if snapshot else "",
     )
     return [text or _NOTHING for text in texts]
+
+
+def _used(overview: Overview) -> str:
+    """A share says little about a volume without a size, so such a volume shows its bytes, also while not mounted."""
+    use, taken = overview["Use"], overview.get("TakenBytes")
+    if use:
+        amount = f"{use['Percent']}%" if overview["Size"] else bytes_text(use["UsedBytes"])
+        return amount + (" (full)" if use["NearlyFull"] else "")
+    return "" if overview["Size"] or taken is None else bytes_text(taken)
 
 
 def owners_table(volumes: Sequence[dict[str, Any]], overviews: dict[tuple[str, str], Overview]) -> None:

@@ -1,4 +1,4 @@
-"""Asks volstore's own plugins about their storage as a whole, and passes each report on to the servers.
+"""Asks the plugins that offer it about their storage as a whole, and passes each report on to the servers.
 
 A plugin is asked also while it is unhealthy and while nothing is mounted, because that is when its storage is most
 likely to be full or broken. Each plugin has a task and a connection of its own, so a dead storage delays nothing else.
@@ -30,7 +30,6 @@ LOOK_SECONDS = 1.0
 CALL_SECONDS = 15.0
 MOST_ITEMS = 10_000
 """A report lists at most so many disks and as many snapshots, the largest first, so that it fits into a request."""
-_OWN_PLUGINS = ".csi.volstore"
 _LONGEST_NAME, _LONGEST_SENTENCE, _MOST_LIMITS, _MOST_FAULTS = 500, 2000, 8, 20
 
 log = structlog.get_logger()
@@ -72,10 +71,10 @@ class _Reporter:
                 await self._pause(ROUND_SECONDS)
             while True:
                 await self._registry.known.wait()
-                # A plugin that can't reach its storage may have no fingerprint, and may be ours all the same.
+                # A plugin that can't reach its storage may have no fingerprint, and may have faults to report.
                 fingerprint = self._plugin.fingerprint
-                may_be_ours = fingerprint is None or fingerprint.provider.endswith(_OWN_PLUGINS)
-                await self._pause(await self._round(driver) if may_be_ours else ROUND_SECONDS)
+                may_report = fingerprint is None or fingerprint.properties.reports_storage
+                await self._pause(await self._round(driver) if may_report else ROUND_SECONDS)
 
     async def _pause(self, seconds: float) -> None:
         """Wait, but not beyond a change of the plugin's health, which a change of its storage may have caused."""
@@ -103,8 +102,8 @@ class _Reporter:
 
     async def _failed(self, error: CallFailed) -> float:
         """Only the second failure in a row is reported, so that the restart of a plugin raises no alarm."""
-        is_ours = self._last is not None or self._plugin.fingerprint is not None
-        if error.code == "UNIMPLEMENTED" or not is_ours:
+        should_report = self._last is not None or self._plugin.fingerprint is not None
+        if error.code == "UNIMPLEMENTED" or not should_report:
             return ROUND_SECONDS  # The plugin is another driver, or is of an earlier release.
         self._failures += 1
         if self._failures == 1:

@@ -6,6 +6,7 @@ import { h } from '../dom.js'
 import { lastIndex } from '../parts/cluster.js'
 import { failure, head, nothing, section, stateOf } from '../parts/pieces.js'
 import { byCause, ofFullVolumes, problemList } from '../parts/problems.js'
+import { storageCard } from '../parts/storage.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
 import { fullness, meter } from '../parts/usage.js'
@@ -18,11 +19,12 @@ import { pluginState } from './plugins.js'
 /** @typedef {import('../answers.js').Found} Found */
 /** @typedef {import('../answers.js').NodeItem} NodeItem */
 /** @typedef {import('../answers.js').PluginItem} PluginItem */
+/** @typedef {import('../answers.js').Storage} Storage */
 /** @typedef {import('../answers.js').TotalUsage} TotalUsage */
 /** @typedef {import('../dom.js').Child} Child */
 /** @template T @typedef {{value?: T, error?: Error}} Part */
 /** @typedef {{health: Part<ClusterHealth>, found: Part<Found>, plugins: Part<PluginItem[]>, changes: Part<Change[]>,
- *   usage: Part<TotalUsage>, nodes: Part<NodeItem[]>, local: Part<unknown[]>,
+ *   usage: Part<TotalUsage>, nodes: Part<NodeItem[]>, local: Part<unknown[]>, storage: Part<Storage[]>,
  *   pause: Part<import('../answers.js').Pause>}} Data `local`: the host volumes. */
 
 const LATEST = 8
@@ -38,7 +40,7 @@ export const overview = { title: 'Overview', load, draw, fades: true }
 /** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load(_, signal) {
   const latest = { since: Math.max(lastIndex() - RECENT, 0), reverse: true, per_page: LATEST, restores: true }
-  const [health, found, plugins, changes, usage, nodes, local, pause] = await Promise.all([
+  const [health, found, plugins, changes, usage, nodes, local, pause, storage] = await Promise.all([
     attempt(get('operator/health', {}, signal)),
     attempt(get('volumes/find', { namespace: '*', per_page: 1 }, signal)),
     attempt(get('plugins', { type: 'csi' }, signal)),
@@ -47,14 +49,15 @@ async function load(_, signal) {
     attempt(get('nodes', { per_page: COUNTED }, signal)),
     attempt(get('volumes', { type: 'host', namespace: '*', per_page: COUNTED }, signal)),
     attempt(get('operator/failover', {}, signal)),
+    attempt(get('volumes/storage', { namespace: '*' }, signal)),
   ])
   // Ask for a sign-in if the token may see nothing at all.
   if (health.error && found.error && plugins.error) throw found.error
-  return { health, found, plugins, changes, usage, nodes, local, pause }
+  return { health, found, plugins, changes, usage, nodes, local, pause, storage }
 }
 
 /** @param {Data} data */
-function draw({ health, found, plugins, changes, usage, nodes, local, pause }) {
+function draw({ health, found, plugins, changes, usage, nodes, local, pause, storage }) {
   const problems = [...(health.value ? byCause(health.value) : []), ...ofFullVolumes(usage.value?.NearlyFull ?? 0)]
   const hostVolumes = local.value?.length ?? 0
   return [
@@ -63,12 +66,13 @@ function draw({ health, found, plugins, changes, usage, nodes, local, pause }) {
       'div',
       { class: 'figures' },
       found.value && volumesFigure(found.value, hostVolumes),
-      usage.value && spaceFigure(usage.value),
+      usage.value && spaceFigure(usage.value, storage.value ?? []),
       nodes.value && nodesFigure(nodes.value),
       health.value && backupFigure(health.value),
     ),
     problemList(problems),
     !problems.some((problem) => problem.Kind === 'failover-paused') && pauseWarning(pause.value),
+    storageCard(storage.value ?? []),
     found.error && failure(found.error),
     found.value?.Counts.All === 0 &&
       !hostVolumes &&
@@ -183,13 +187,19 @@ function volumesFigure({ Counts: counts }, hostVolumes) {
   )
 }
 
-/** @param {TotalUsage} usage */
-function spaceFigure({ Measured: measured, UsedBytes: used, TotalBytes: total, NearlyFull: full }) {
-  if (!measured) return figure('Used space', '–', 'measured while volumes are mounted')
+/**
+ * The volumes' sizes aren't added up, because volumes on one storage share its free space.
+ * @param {TotalUsage} usage @param {Storage[]} storages
+ */
+function spaceFigure({ Measured: measured, UsedBytes: used, NearlyFull: full }, storages) {
+  const stored = storages.reduce((sum, storage) => sum + storage.Volumes.Bytes, 0)
+  if (!measured) {
+    return figure('Used space', stored ? bytes(stored) : '–', stored ? 'in volumes' : 'no volume is measured')
+  }
   return figure(
     'Used space',
     bytes(used),
-    h('span', {}, `of ${bytes(total)} on ${counted(measured, 'mounted volume')}`),
+    h('span', {}, `in ${counted(measured, 'mounted volume')}`),
     full > 0 && h('span', { class: 'bad' }, `${grouped(full)} nearly full`),
   )
 }

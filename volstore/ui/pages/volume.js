@@ -161,7 +161,7 @@ function draw(data, at) {
       h(
         'div',
         {},
-        usageCard(data.usage),
+        usageCard(data.usage, data.overview?.Overview),
         users(volume, data, at),
         pending(data.calls),
         failoverCard(volume, data.failover, denied[MOUNT] ?? ''),

@@ -170,14 +170,17 @@ const classCell = ({ Overview: overview }) => [
   overview?.LocalTo && h('small', { title: `Its disk is on ${overview.LocalTo}` }, `on ${overview.LocalTo}`),
 ]
 
-/** @param {FoundVolume} volume */
+/** A volume without a size shows its bytes, also while it isn't mounted. @param {FoundVolume} volume */
 function use({ Overview: overview }) {
+  const taken = overview?.Use?.UsedBytes ?? overview?.TakenBytes
+  if (!overview?.Size && taken != null && !overview?.Use?.NearlyFull) return h('div', { class: 'use' }, bytes(taken))
   if (!overview?.Use) return false
   const { NearlyFull: isFull, Percent: percent, UsedBytes: used, TotalBytes: total } = overview.Use
   return h(
     'div',
     { class: isFull ? 'use full' : 'use', title: `${bytes(used)} of ${bytes(total)}` },
-    isFull ? `${percent}% full` : `${percent}%`,
+    overview.Size ? `${percent}%` : bytes(used),
+    isFull && ' full',
     meter(percent / 100),
   )
 }

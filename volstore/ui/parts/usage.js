@@ -20,9 +20,9 @@ export const fullness = (usage) => Math.max(ofBytes(usage), ofInodes(usage))
 const percent = (/** @type {number} */ part) => `${Math.floor(part * 100 + 1e-9)}%`
 
 /** @param {number} part From 0 to 1. */
-export const meter = (part) =>
+export const meter = (part, nearlyFull = NEARLY_FULL) =>
   h('i', {
-    class: part >= NEARLY_FULL ? 'meter full' : 'meter',
+    class: part >= nearlyFull ? 'meter full' : 'meter',
     role: 'img',
     'aria-label': `${percent(part)} full`,
     vars: { '--share': percent(part) },
@@ -32,12 +32,18 @@ export const meter = (part) =>
 const gauge = (label, words, part) =>
   h('div', {}, h('p', {}, h('b', {}, label), h('span', {}, `${words} (${percent(part)})`)), meter(part))
 
-/** A mounted volume's bytes, inodes and condition. @param {import('../answers.js').VolumeUsage} [measured] */
-export function usageCard({ Usage: usage, Abnormal: abnormal } = { Usage: null, Abnormal: [] }) {
-  if (!usage && !abnormal.length) return false
+/**
+ * A volume's bytes, and while it is mounted its inodes and condition.
+ * @param {import('../answers.js').VolumeUsage} [measured] @param {import('../answers.js').Overview} [overview]
+ */
+export function usageCard({ Usage: usage, Abnormal: abnormal } = { Usage: null, Abnormal: [] }, overview) {
+  const taken = overview?.TakenBytes
+  if (!usage && !abnormal.length) {
+    return taken != null && section('Usage', h('p', {}, `Its disk takes ${bytes(taken)} of the storage.`))
+  }
   return section(
     'Usage',
-    usage && gauges(usage),
+    usage && (overview?.Size === 0 && usage.UsedBytes ? unsized(usage) : gauges(usage)),
     abnormal.map((condition) =>
       h('p', {}, stateOf({ tone: 'bad', word: 'Condition: abnormal', why: condition.Message })),
     ),
@@ -52,6 +58,10 @@ export function usageCard({ Usage: usage, Abnormal: abnormal } = { Usage: null, 
       ),
   )
 }
+
+/** A volume without a size has no share of its own. @param {Usage} usage */
+const unsized = ({ UsedBytes: used, AvailableBytes: free, UsedInodes: inodes }) =>
+  h('p', {}, h('b', {}, bytes(used)), inodes > 0 && ` in ${grouped(inodes)} inodes`, `; ${bytes(free)} are free.`)
 
 /** Of a block device only the size is known. @param {Usage} usage */
 function gauges(usage) {
