@@ -27,6 +27,8 @@ class Volume:
     is_open: bool = False
     zeroes: bool = True
     percent: float = 0
+    metadata_percent: float = 0
+    health: str = ""
     is_skipped: bool = False
 
 
@@ -41,6 +43,9 @@ class Model:
         self.is_away, self.dies_after, self.writes = False, None, []
         self.activated = set()
         self.may_write = lambda: True
+        self.other_disks = {}
+        """Whether this host sees each further disk of the group."""
+        self.unseen, self.flagged, self.scans, self.metadata_free = set(), set(), 0, 500_000
 
     def free(self):
         used = {extent for volume in self.volumes.values() for extent in volume.extents}
@@ -56,6 +61,13 @@ class Model:
             return "LVM version: 2.03.16(2)\nDriver version: 4.47.0"
         if program == "vgs":
             return "  vg\n"
+        if arguments == ("-V",):
+            return "mkfs.xfs version 6.1.0"
+        if self.dies_after == 0:
+            raise Refusal("INTERNAL", "the host has died")
+        named = [word.partition("=")[2].split(",") for word in arguments if word.startswith("--devices=")]
+        self.unseen = {disk for disk, seen in self.other_disks.items() if not seen or (named and disk not in named[0])}
+        self.scans += not named and program in (*WRITERS, "fullreport", "lvchange")
         if self.is_away:
             raise Refusal("INTERNAL", f'{program} failed with exit code 5: Volume group "vg" not found')
         if program == "fullreport":
@@ -98,6 +110,9 @@ class Model:
         volume.size = size
 
     def _lvremove(self, options, words):
+        if self.unseen and options.get("--select") == "vg_missing_pv_count=0":
+            return
+        self.flagged |= self.unseen
         for name in words:
             del self.volumes[name]
 
@@ -135,7 +150,8 @@ class Model:
             "vg_name": "vg",
             "vg_uuid": self.uuid,
             "vg_tags": ",".join(self.tags),
-            "vg_missing_pv_count": "0",
+            "vg_mda_size": "1044480",
+            "vg_mda_free": str(self.metadata_free),
             "vg_extent_size": str(EXTENT),
             "vg_free": str(len(self.free()) * EXTENT),
             "vg_systemid": self.system_id,
@@ -149,9 +165,10 @@ class Model:
                 "lv_tags": ",".join(volume.tags),
                 "lv_time": "1700000000",
                 "lv_device_open": str(int(volume.is_open)),
-                "lv_health_status": "",
-                "data_percent": str(volume.percent),
-                "metadata_percent": "",
+                "lv_health_status": volume.health,
+                "data_percent": str(volume.percent) if name in self.activated else "",
+                "metadata_percent": str(volume.metadata_percent),
+                "lv_metadata_size": str(EXTENT),
             }
             for name, volume in self.volumes.items()
         ]
@@ -165,7 +182,15 @@ class Model:
             }
             for name, volume in self.volumes.items()
         ]
-        return {"vg": [group], "pv": [{"pv_name": self.disk}], "lv": volumes, "seg": segments, "pvseg": []}
+        disks = [
+            {
+                "pv_name": "[unknown]" if disk in self.unseen else disk,
+                "pv_uuid": f"uuid-of-{Path(disk).name}",
+                "pv_missing": str(int(disk in self.unseen | self.flagged)),
+            }
+            for disk in (self.disk, *self.other_disks)
+        ]
+        return {"vg": [group], "pv": disks, "lv": volumes, "seg": segments, "pvseg": []}
 
 
 def is_locked(path):

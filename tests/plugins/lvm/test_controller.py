@@ -10,9 +10,9 @@ import pytest
 
 from tests.plugins.lvm.model import EXTENT, Volume, is_locked
 from volstore.common.tickets import ticket_directory
+from volstore.csi import storage_report
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import group, storage
-from volstore.plugins.lvm.node import pool_warning
 from volstore.plugins.lvm.plugin import answers
 
 MIB = 2**20
@@ -50,6 +50,9 @@ class Host:
     async def expand(self, name, size):
         request = {"volume_id": name, "capacity_range": {"required_bytes": size}}
         return (await self.calls["ControllerExpandVolume"](request))["capacity_bytes"]
+
+    async def report(self):
+        return storage_report.from_wire(await self.calls["GetStorageReport"]({"with_contents": True}))
 
     async def listed(self):
         return [entry["volume"]["volume_id"] for entry in (await self.calls["ListVolumes"]({}))["entries"]]
@@ -216,19 +219,115 @@ async def test_a_bad_create_is_refused_and_changes_nothing(host, model, more, sa
 
 async def test_names_are_text(host):
     await host.start(shared=True)
-    names = ["--force", "a/b c", "A/B C", "ü" * 128, "x_tmeta", "snapshot"]
+    names = ["--force", "a/b c", "A/B C", "ü" * 128, "x_tmeta", "tdata", "my vorigin", "snapshot"]
     assert {group.kind_of(await host.create(name)) for name in names} == {group.VOLUME}
     assert len(await host.listed()) == len(names)
+    assert not [name for name in await host.listed() for word in ("_tmeta", "_tdata", "_vorigin") if word in name]
 
 
-async def test_a_pool_that_fills_up_warns_first_and_then_takes_no_more(host, model):
+async def test_a_pool_is_measured_without_a_mount_and_takes_no_more_when_it_is_nearly_full(host, model):
     await host.start(shared=False)
-    assert pool_warning(await group.read("vg")) == ""
-    model.volumes[group.POOL].percent = 83.2
-    assert "vg/volstore-pool is 80% full" in pool_warning(await group.read("vg"))
-    await host.create()
-    model.volumes[group.POOL].percent = 96
-    assert "nearly full" in await refusal(host.create("more"))
+    pool, name = model.volumes[group.POOL], await host.create()
+    pool.percent = 83
+    report = await host.report()
+    assert [(limit.kind, limit.used * 100 // (limit.used + limit.available)) for limit in report.limits] == [
+        ("space", 83),
+        ("pool-metadata", 0),
+        ("group-metadata", 4),
+    ]
+    assert (report.faults, report.contents.disks) == ((), (storage_report.Item(id=name),))
+    model.volumes[name].percent = 50
+    for model.activated in ({name}, set()):  # The figure outlasts the mount.
+        assert (await host.report()).contents.disks[0].used_bytes == 8 * MIB
+
+    pool.percent = 96  # The pool isn't active now, as after `vgchange -an`.
+    snapshot = {"name": "s", "source_volume_id": name}
+    for call in (host.create("more"), host.calls["CreateSnapshot"](snapshot)):
+        assert "nearly full: free space with `volstore volume bin empty`" in await refusal(call)
+    pool.percent, pool.metadata_percent = 10, 96
+    assert "--poolmetadatasize" in await refusal(host.create("more"))
+    pool.health = "metadata_read_only"
+    assert "lvconvert --repair" in (await host.report()).faults[0]
+
+
+async def test_a_full_metadata_area_refuses_new_volumes_for_good_and_allows_deletes(host, model):
+    await host.start(shared=False)
+    name, model.metadata_free = await host.create(), 4096
+    said = await refusal(host.calls["CreateSnapshot"]({"name": "s", "source_volume_id": name}))
+    assert ("RESOURCE_EXHAUSTED" in said, "metadata area" in said) == (True, True)
+    await host.calls["DeleteVolume"]({"volume_id": name})
+    assert await host.listed() == []
+
+
+async def test_a_copy_that_fails_leaves_nothing(host, model, monkeypatch):
+    await host.start(shared=False)
+    name = await host.create()
+
+    def fail(options, words):
+        raise Refusal("INTERNAL", "lvextend failed")
+
+    monkeypatch.setattr(model, "_lvextend", fail)
+    source = {"volume": {"volume_id": name}}
+    assert "lvextend failed" in await refusal(host.create("copy", 64 * MIB, volume_content_source=source))
+    assert model.volumes.keys() == {group.POOL, name}
+
+
+@pytest.mark.parametrize("shared", [True, False])
+async def test_a_host_that_lacks_a_disk_is_unhealthy_takes_no_turn_and_writes_nothing(host, model, shared):
+    await host.start(shared=shared)
+    delete = {"volume_id": await host.create()}
+    model.other_disks["/dev/sdb"], model.writes, host.granted = False, [], []
+    for call in (host.calls["DeleteVolume"](delete), host.create("more"), host.calls["Probe"]({})):
+        assert "UNAVAILABLE: this host doesn't see all disks of volume group vg" in await refusal(call)
+    assert "uuid-of-sdb" in (await host.report()).faults[0]
+    assert (model.writes, host.granted) == ([], [])
+    model.other_disks["/dev/sdb"] = True
+    await host.calls["Probe"]({})
+    await host.calls["DeleteVolume"](delete)
+    assert (await host.listed(), model.flagged) == ([], set())
+
+
+async def test_a_probe_notices_a_disk_that_another_host_has_added(host, model, monkeypatch):
+    await host.start(shared=True)
+    monkeypatch.setattr(storage, "READ_AGAIN_SECONDS", 0)
+    monkeypatch.setattr(storage, "PROBE_SECONDS", 600)
+    model.other_disks["/dev/sdb"] = False
+    assert "doesn't see all disks" in await refusal(host.calls["Probe"]({}))
+
+
+async def test_a_disk_that_goes_just_before_a_delete_is_not_flagged(host, model, monkeypatch):
+    model.other_disks["/dev/sdb"] = True
+    await host.start(shared=True)
+    name = await host.create()
+
+    async def losing(program, *arguments, **options):
+        model.other_disks["/dev/sdb"] = arguments[0] != "lvremove"
+        return await model.run(program, *arguments, **options)
+
+    monkeypatch.setattr("volstore.plugins.lvm.programs.run", losing)
+    assert "UNAVAILABLE" in await refusal(host.calls["DeleteVolume"]({"volume_id": name}))
+    assert (await host.listed(), model.flagged) == ([name], set())
+
+
+async def test_a_flagged_disk_is_named_with_its_cure_and_leaves_the_host_healthy(host, model):
+    model.other_disks["/dev/sdb"] = True
+    await host.start(shared=True)
+    name, cure = await host.create(), "`vgextend --restoremissing vg /dev/sdb`"
+    model.flagged, model.volumes[name].health = {"/dev/sdb"}, "partial"
+    assert cure in (await host.report()).faults[0]
+    await host.calls["Probe"]({})
+    stage = {"volume_id": name, "staging_target_path": "/staging", "volume_capability": mounted()}
+    for call in (host.create("more"), host.calls["NodeStageVolume"](stage)):
+        assert cure in await refusal(call)
+
+
+async def test_only_the_first_reading_touches_the_disks_of_other_storage(host, model):
+    await host.start(shared=True)
+    name = await host.create()
+    await host.expand(name, 64 * MIB)
+    await host.calls["DeleteVolume"]({"volume_id": name})
+    await host.report()
+    assert model.scans == 1
 
 
 @pytest.mark.parametrize("by_hand", [False, True])

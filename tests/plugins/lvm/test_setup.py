@@ -23,7 +23,9 @@ def test_bad_options_are_refused(names):
 
 
 def test_a_missing_group_is_refused_with_those_that_exist(model, tmp_path):
-    with pytest.raises(Failed, match=r"no volume group san \(it has vg\).*vgcreate san DISK` on one host"):
+    with pytest.raises(
+        Failed, match=r"no volume group san \(it has vg\).*vgcreate --metadatasize 16m san DISK` on one host"
+    ):
         checked(tmp_path, "san", shared=True)
 
 

@@ -9,4 +9,6 @@ from volstore.common.plugin_properties import Properties
 
 NAME = "lvm.csi.volstore"
 # A shared volume group reserves and erases a volume's whole size, so volumes begin small and can be grown.
-PROPERTIES = Properties(keeps_snapshots=True, probes_storage=True, default_size=2**30, host_key=f"{NAME}/pool")
+PROPERTIES = Properties(
+    keeps_snapshots=True, probes_storage=True, reports_storage=True, default_size=2**30, host_key=f"{NAME}/pool"
+)

@@ -6,9 +6,10 @@ volume is built under a name that no call answers with, and gets its real name b
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
+
 from volstore.csi.serving import Refusal
-from volstore.plugins.lvm import devices, file_systems, programs
-from volstore.plugins.lvm import group as groups
+from volstore.plugins.lvm import devices, file_systems, programs, space
 from volstore.plugins.lvm.declaration import own_tag
 from volstore.plugins.lvm.group import (
     OWN_TAG,
@@ -26,24 +27,33 @@ from volstore.plugins.lvm.group import (
 
 POOL_SHARE = "90%FREE"
 """The rest of the group stays free, so that the pool's metadata can be grown or repaired."""
-FULL_PERCENT = 95
-"""A thin pool that has reached this percentage takes no more volumes or snapshots."""
-
-
-def size_in_words(size: int) -> str:
-    return f"{size / 2**30:.1f} GiB" if size >= 2**30 else f"{size / 2**20:.0f} MiB"
 
 
 class Changes:
-    """`group` was read after `lock` was taken. All methods raise Refusal and OSError."""
+    """`group` was read after `lock` was taken, and `read` reads it again. All methods raise Refusal and OSError."""
 
-    def __init__(self, group: Group, lock: int, *, shared: bool) -> None:
+    def __init__(self, group: Group, read: Callable[[], Awaitable[Group]], lock: int, *, shared: bool) -> None:
+        group.check_whole()
         self.group = group
+        self.has_written = False
+        self._read = read
         self._lock = lock
         self._shared = shared
 
     async def _lvm(self, command: str, *arguments: str) -> None:
-        await programs.lvm(command, *arguments, lock=self._lock)
+        self.has_written = True
+        await programs.lvm(command, *arguments, lock=self._lock, disks=self.group.only_disks)
+
+    async def read_again(self) -> None:
+        self.group = await self._read()
+        self.group.check_whole()
+
+    async def _remove(self, *names: str) -> None:
+        """A disk may have gone since the group was read. With the selection, LVM then removes and writes nothing."""
+        await self._lvm("lvremove", "--yes", "--select=vg_missing_pv_count=0", *map(self.group.path, names))
+        await self.read_again()
+        if left := self.group.volumes.keys() & names:
+            raise Refusal("UNAVAILABLE", f"{min(left)} wasn't removed, because a disk of the group was away")
 
     async def _deactivate(self, name: str) -> None:
         await devices.deactivate(devices.device_of(self.group.name, name), self._lock)
@@ -55,8 +65,7 @@ class Changes:
             if kind_of(name) == UNFINISHED:
                 await self._deactivate(name)
         if leftovers := self.group.own(UNFINISHED):
-            await self._lvm("lvremove", "--yes", *map(self.group.path, leftovers))
-            self.group = await groups.read(self.group.name)
+            await self._remove(*leftovers)
 
     async def declare(self) -> None:
         """Give a group of one host its thin pool, and then any group its tag.
@@ -72,13 +81,9 @@ class Changes:
                 await self._lvm("lvchange", "--setactivationskip=y", self.group.path(POOL))
             await self._lvm("vgchange", f"--addtag={declared}", self.group.name)
 
-    async def activate_pool(self) -> None:
-        """No boot activates the thin pool, and LVM can only say how full a pool is while it is active."""
-        await devices.activate(self.group.name, POOL, self._lock)
-
     async def create(self, requested: str, size: int, content: str) -> str:
         """Make an empty volume, and return its name."""
-        self._check_room(size, size)
+        await self._check_room(size, size)
         unfinished = await self._allocate(size, _tags(requested, content))
         await file_systems.make(devices.device_of(self.group.name, unfinished), content, self._lock)
         await self._deactivate(unfinished)
@@ -86,7 +91,7 @@ class Changes:
 
     async def copy(self, requested: str, size: int, source: LogicalVolume) -> str:
         """Make a thin volume with the data of a volume or snapshot, and return its name."""
-        self._check_room(0, size)
+        await self._check_room(0, size)
         unfinished = new_name(UNFINISHED)
         await self._thin_snapshot(unfinished, requested, source, permission="rw")
         if size > source.size:
@@ -95,7 +100,7 @@ class Changes:
 
     async def snapshot(self, requested: str, source: LogicalVolume) -> str:
         """Take a snapshot, and return its name. It is whole at once, because it takes a single command."""
-        self._check_room(0, 0)
+        await self._check_room(0, 0)
         name = new_name(SNAPSHOT, requested)
         await self._thin_snapshot(name, requested, source, permission="r")
         return name
@@ -103,19 +108,19 @@ class Changes:
     async def grow(self, volume: LogicalVolume, size: int) -> None:
         """The volume may be in use on another host, so it isn't activated here. Its new extents are erased as a logical
         volume of their own, and then given to it. They are never part of it while they hold old data."""
-        self._check_room(size - volume.size, size)
+        await self._check_room(size - volume.size, size)
         extents: tuple[str, ...] = ()
         if self._shared:
             unfinished = await self._allocate(size - volume.size, [])
             await self._deactivate(unfinished)
-            extents = (await groups.read(self.group.name)).find(UNFINISHED, unfinished).extents
-            await self._lvm("lvremove", "--yes", self.group.path(unfinished))
+            extents = (await self._read()).find(UNFINISHED, unfinished).extents
+            await self._remove(unfinished)
         await self._lvm("lvextend", f"--size={size}b", self.group.path(volume.name), *extents)
 
     async def remove(self, volume: LogicalVolume) -> None:
         if volume.is_open or devices.mounts_of(devices.device_of(self.group.name, volume.name)):
             raise Refusal("FAILED_PRECONDITION", f"{volume.name} is in use on this host")
-        await self._lvm("lvremove", "--yes", self.group.path(volume.name))
+        await self._remove(volume.name)
 
     async def _allocate(self, size: int, tags: list[str]) -> str:
         """Make an unfinished logical volume that reads as zeros, and return its name. It is active on this host."""
@@ -142,25 +147,11 @@ class Changes:
         await self._lvm("lvrename", self.group.name, unfinished, name)
         return name
 
-    def _check_room(self, more: int, size: int) -> None:
-        """Refuse `more` bytes for a volume that would then have `size`. A thin pool may promise more than it has, but
-        not to a single volume."""
-        group = self.group
-        if self._shared:
-            if more > group.free:
-                free, needed = size_in_words(group.free), size_in_words(more)
-                raise Refusal(
-                    "RESOURCE_EXHAUSTED", f"volume group {group.name} has {free} free, and {needed} are needed"
-                )
-            return
-        pool = group.volumes[POOL]
-        remedy = f"grow the pool with `lvextend --size +SIZE {group.path(POOL)}`"
-        if size > pool.size:
-            raise Refusal("RESOURCE_EXHAUSTED", f"the thin pool has only {size_in_words(pool.size)}: {remedy}")
-        if max(pool.data_percent, pool.metadata_percent) >= FULL_PERCENT:
-            raise Refusal(
-                "RESOURCE_EXHAUSTED", f"the thin pool is nearly full: delete volumes or snapshots, or {remedy}"
-            )
+    async def _check_room(self, more: int, size: int) -> None:
+        if not self._shared and self.group.volumes[POOL].data_percent is None:
+            await devices.activate(self.group, POOL, self._lock)  # LVM can only measure a pool that is active.
+            await self.read_again()
+        space.check_room(self.group, more, size, shared=self._shared)
 
 
 def _tags(requested: str, content: str) -> list[str]:

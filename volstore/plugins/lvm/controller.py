@@ -7,9 +7,10 @@ from typing import Any
 from volstore.csi.requests import Range, Unsupported, confirmation, page, required, rpcs, segments_of, size_range
 from volstore.csi.serving import Answer, Refusal
 from volstore.plugins.lvm import NAME, file_systems, programs
-from volstore.plugins.lvm.changes import Changes, size_in_words
+from volstore.plugins.lvm.changes import Changes
 from volstore.plugins.lvm.file_systems import EXT4, Capability, capability_of
 from volstore.plugins.lvm.group import BLOCK, POOL, SNAPSHOT, VOLUME, Group, LogicalVolume
+from volstore.plugins.lvm.space import size_in_words
 from volstore.plugins.lvm.storage import Storage
 
 SHARED_KEY, LOCAL_KEY = f"{NAME}/shared-group", f"{NAME}/pool"

@@ -20,6 +20,7 @@ LEAST_FREE = 64 * 2**20
 """The free bytes that a group needs for a thin pool."""
 OLDEST_LVM = (2, 3, 7)
 """Older versions repair metadata while they read it, so even a mount might write to a shared group."""
+_FIRST_WITH_DEVICES = (2, 3, 12)
 PLAIN = frozenset(("linear", "striped"))
 """The types of logical volumes whose activation writes no metadata."""
 _OF_ONE_HOST = re.compile(r"/dev/(loop|ram|zram)\d")
@@ -36,8 +37,9 @@ def own_tag(*, shared: bool) -> str:
     return tag("host", sha256(b"volstore lvm " + machine_id).hexdigest()[:16])
 
 
-async def check_host(*, shared: bool) -> None:
-    """Refuse a host that lacks something which the plugin needs. Raises Refusal."""
+async def check_host(*, shared: bool) -> bool:
+    """Refuse a host that lacks something which the plugin needs. Return whether its LVM has the option --devices.
+    Raises Refusal."""
     for name in (
         "lvm",
         "dmsetup",
@@ -56,6 +58,7 @@ async def check_host(*, shared: bool) -> None:
         )
     if "Driver version" not in said:
         raise Refusal("FAILED_PRECONDITION", "this kernel has no device mapper, or this process may not use it")
+    return tuple(map(int, version.groups())) >= _FIRST_WITH_DEVICES
 
 
 def check(group: Group, *, shared: bool) -> None:

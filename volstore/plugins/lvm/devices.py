@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import logging
 import os
+from hashlib import sha256
 from pathlib import Path
 
+from volstore.csi.serving import Refusal
 from volstore.linux import mountinfo
 from volstore.plugins.lvm import programs
+from volstore.plugins.lvm.group import BLOCK, Group
 
 MAPPER = Path("/dev/mapper")
+_HIGH_MINORS = range(2**19, 2**20)
+
+log = logging.getLogger(__name__)
 
 
 def device_of(group_name: str, name: str) -> Path:
@@ -50,16 +57,38 @@ def mounts_of(device: Path) -> list[mountinfo.Mount]:
     ]
 
 
-async def activate(group_name: str, name: str, lock: int) -> Path:
-    """Returns the device. Our logical volumes are flagged to be skipped, so that no boot and no `vgchange -ay`
-    activates them; only this call overrides the flag."""
-    await programs.lvm("lvchange", "--activate=y", "--ignoreactivationskip", f"{group_name}/{name}", lock=lock)
-    return device_of(group_name, name)
+async def activate(group: Group, name: str, lock: int) -> None:
+    """Our logical volumes are flagged to be skipped, so that no boot and no `vgchange -ay` activates them; only this
+    call overrides the flag."""
+    if group.volumes[name].content == BLOCK:
+        await _reserve_number(group, name, lock)
+    options = ("--activate=y", "--ignoreactivationskip")
+    await programs.lvm("lvchange", *options, group.path(name), lock=lock, disks=group.only_disks)
 
 
-async def refresh(group_name: str, name: str, lock: int) -> None:
+async def _reserve_number(group: Group, name: str, lock: int) -> None:
+    """Make an empty device for a block volume, with a number that the kernel gives to no other device. LVM finds that
+    device by its UUID, and fills it.
+
+    Nothing keeps a published block volume active, so `vgchange -an` can remove its device. The kernel gives each new
+    device the lowest free number, and the volume's paths would then lead to that device. The node agent blocks such
+    paths, but it may be down, and it can't reach a device node that a container has made for itself.
+    """
+    uuid = f"LVM-{(group.uuid + group.volumes[name].uuid).replace('-', '')}"
+    minor = _HIGH_MINORS[int(sha256(uuid.encode()).hexdigest(), 16) % len(_HIGH_MINORS)]
+    drivers = Path("/proc/devices").read_text().split()  # noqa: ASYNC240  # This file doesn't hang.
+    number = (f"--major={drivers[drivers.index('device-mapper') - 1]}", f"--minor={minor}")
+    try:
+        await programs.run(
+            "dmsetup", "create", device_of(group.name, name).name, "--notable", f"--uuid={uuid}", *number, lock=lock
+        )
+    except Refusal as refusal:  # An interrupted call has made the device already, or another volume has the number.
+        log.warning("Warning: no device number was reserved for %s: %s", name, refusal.text)
+
+
+async def refresh(group: Group, name: str, lock: int) -> None:
     """Give an active device the size that another host has written into the metadata."""
-    await programs.lvm("lvchange", "--refresh", "--poll=n", f"{group_name}/{name}", lock=lock)
+    await programs.lvm("lvchange", "--refresh", "--poll=n", group.path(name), lock=lock, disks=group.only_disks)
 
 
 async def deactivate(device: Path, lock: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -17,6 +18,24 @@ _OTHER_DEVICES = frozenset(("journal_dev", "journal_path", "logdev", "rtdev"))
 """The flags of these two sets would mount something other than the volume, or write to another device."""
 _MENDED = (0, 1, 2, 3)
 """The exit codes of e2fsck after which a file system that isn't mounted can be mounted."""
+
+# Any host may format a volume, and every other host must be able to check and mount it. So the features are named here,
+# and don't depend on the defaults of the host that happens to have the turn. All of them work with Linux 5.3,
+# except that xfs needs 5.10 for `bigtime`, without which its timestamps would end in 2038.
+_EXT4_FEATURES = (
+    "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,"
+    "dir_nlink,extra_isize,metadata_csum"
+)
+_XFS_FEATURES = (
+    ((4, 9), "-m", "crc=1,finobt=1,reflink=1,rmapbt=0"),
+    ((4, 9), "-i", "sparse=1"),
+    ((5, 10), "-m", "bigtime=1,inobtcount=0"),
+    ((5, 19), "-i", "nrext64=0"),
+    ((6, 10), "-i", "exchange=0"),
+    ((6, 10), "-n", "parent=0"),
+    ((6, 13), "-m", "metadir=0"),
+)
+"""Each option has the first version of mkfs.xfs that knows it. Older versions refuse it, and lack the feature."""
 
 
 class Capability(NamedTuple):
@@ -55,10 +74,13 @@ async def make(device: Path, content: str, lock: int) -> None:
     """Format a new volume. Nothing is discarded, because some storage shows old data in blocks that were discarded."""
     if content == EXT4:
         # Without -T, a volume that begins small would keep blocks of 1 KiB however far it grows.
-        options = ("-q", "-F", "-T", "default", "-m", "0", "-e", "remount-ro", "-E", "nodiscard")
-        await programs.run("mkfs.ext4", *options, str(device), lock=lock)
+        layout = ("-T", "default", "-b", "4096", "-I", "256", "-O", _EXT4_FEATURES)
+        options = ("-q", "-F", "-m", "0", "-e", "remount-ro", "-E", "nodiscard")
+        await programs.run("mkfs.ext4", *layout, *options, str(device), lock=lock)
     elif content == XFS:
-        await programs.run("mkfs.xfs", "-q", "-f", "-K", str(device), lock=lock)
+        version = tuple(map(int, re.findall(r"\d+", await programs.run("mkfs.xfs", "-V"))))
+        features = [word for first, flag, text in _XFS_FEATURES if version >= first for word in (flag, text)]
+        await programs.run("mkfs.xfs", "-q", "-f", "-K", *features, str(device), lock=lock)
 
 
 async def mount(device: Path, content: str, point: Path, capability: Capability, lock: int) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import secrets
 from collections import defaultdict
+from collections.abc import Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
@@ -23,11 +24,18 @@ BLOCK = "block"
 GROUP_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,47}")
 """LVM allows more, but a unit's name, a socket's path and a class's name contain the group's name."""
 _OWN_NAME = re.compile(rf"volstore_({VOLUME}|{SNAPSHOT}|{UNFINISHED})_[a-z0-9_]+")
+_RESERVED = re.compile(
+    "_(?=cdata|cmeta|corig|cpool|cvol|imeta|iorig|mimage|mlog|pmspare|rimage|rmeta|tdata|tmeta|vdata|vorigin|wcorig)"
+)
+"""LVM refuses a name that has one of these words after an underscore."""
+METADATA_SIZE = "16m"
+"""This size of a metadata area holds about 14,000 volumes and snapshots. LVM's default holds about 870."""
 
 _COLUMNS = {
-    "vg": "vg_name,vg_uuid,vg_tags,vg_extent_size,vg_free,vg_systemid,vg_lock_type,vg_missing_pv_count",
-    "pv": "pv_name",
-    "lv": "lv_name,lv_uuid,lv_size,lv_tags,lv_time,lv_device_open,data_percent,metadata_percent,lv_health_status",
+    "vg": "vg_name,vg_uuid,vg_tags,vg_extent_size,vg_free,vg_systemid,vg_lock_type,vg_mda_size,vg_mda_free",
+    "pv": "pv_name,pv_uuid,pv_missing",
+    "lv": "lv_name,lv_uuid,lv_size,lv_tags,lv_time,lv_device_open,data_percent,metadata_percent,lv_metadata_size,"
+    "lv_health_status",
     "seg": "lv_uuid,segtype,zero,seg_start,seg_pe_ranges",
     "pvseg": "pvseg_start",
 }
@@ -42,7 +50,7 @@ def new_name(kind: str, requested: str = "") -> str:
     """The name of a new logical volume, which is also its ID in CSI. The random end keeps a delete that comes late from
     hitting a later volume that was requested under the same name."""
     stem = re.sub("[^a-z0-9]+", "_", requested.lower())[:40].strip("_")
-    return "_".join(filter(None, ("volstore", kind, stem, secrets.token_hex(6))))
+    return _RESERVED.sub("_0", "_".join(filter(None, ("volstore", kind, stem, secrets.token_hex(6)))))
 
 
 def kind_of(name: str) -> str:
@@ -69,7 +77,8 @@ def value_in(tags: frozenset[str], key: str) -> str:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogicalVolume:
     """`created` is in seconds since 1970. `types` are those of its segments, and `extents` their places on the disks,
-    in order. The last four fields say something only of a thin pool."""
+    in order. The last five fields are for thin pools and thin volumes. `data_percent` is None while they aren't
+    active."""
 
     name: str
     uuid: str
@@ -80,8 +89,9 @@ class LogicalVolume:
     types: frozenset[str]
     extents: tuple[str, ...]
     zeroes: bool
-    data_percent: float
+    data_percent: float | None
     metadata_percent: float
+    metadata_size: int
     health: str
 
     @property
@@ -102,7 +112,12 @@ class LogicalVolume:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Group:
-    """A volume group at one moment. Sizes are in bytes."""
+    """A volume group at one moment, as this host sees it. Sizes are in bytes.
+
+    - `disks` are the paths of the disks that this host sees, and `unseen_disks` are the UUIDs of the others.
+    - `flagged_disks` are seen here, but LVM has marked them as missing in the metadata, which holds for all hosts.
+    - `only_disks` is what LVM's commands for this group should read; it is empty if they must read all disks.
+    """
 
     name: str
     uuid: str
@@ -111,9 +126,43 @@ class Group:
     free: int
     system_id: str
     lock_type: str
-    missing_disks: int
+    metadata_size: int
+    metadata_free: int
     disks: tuple[str, ...]
+    unseen_disks: tuple[str, ...]
+    flagged_disks: tuple[str, ...]
     volumes: dict[str, LogicalVolume]
+    only_disks: tuple[str, ...] = ()
+
+    @property
+    def why_unseen(self) -> str:
+        """Why this host can't use the group, with the cure; "" if it sees all disks."""
+        if not self.unseen_disks:
+            return ""
+        return (
+            f"this host doesn't see all disks of volume group {self.name}, and lacks {', '.join(self.unseen_disks)} "
+            f"(see `pvs`): attach it here; run `vgimportdevices {self.name}` if LVM has a devices file, and multipathd "
+            "if the disk has several paths"
+        )
+
+    @property
+    def why_flagged(self) -> str:
+        """Why no host can use the whole group, with the cure; "" if no disk has the flag."""
+        if not self.flagged_disks:
+            return ""
+        return (
+            f"volume group {self.name} was changed while a disk was away, so LVM has flagged that disk as MISSING, "
+            f"changes nothing, and activates no volume on it: run `vgextend --restoremissing {self.name} "
+            f"{' '.join(self.flagged_disks)}` on this host"
+        )
+
+    def check_whole(self) -> None:
+        """Refuse a group that must not be changed. Raises Refusal.
+
+        LVM removes a volume even while it misses a disk, and then flags that disk as missing for all hosts.
+        """
+        if why := self.why_unseen or self.why_flagged:
+            raise Refusal("UNAVAILABLE", why)
 
     def own(self, kind: str) -> dict[str, LogicalVolume]:
         """Our logical volumes of one kind, in the order of their names."""
@@ -136,15 +185,15 @@ class Group:
         return f"{self.name}/{name}"
 
 
-async def read(name: str) -> Group:
-    """Read the group from its disks, without writing to them. Raises Refusal.
+async def read(name: str, disks: Sequence[str] = ()) -> Group:
+    """Read the group from these disks, or from all, without writing to them. Raises Refusal.
 
     A group that can't be read is never taken for an empty one, or a delete would succeed while the storage is away.
     """
     columns = [word for part, fields in _COLUMNS.items() for word in ("--configreport", part, "--options", fields)]
     try:
         output = await programs.lvm(
-            "fullreport", name, "--reportformat=json", "--units=b", "--nosuffix", "--binary", *columns
+            "fullreport", name, "--reportformat=json", "--units=b", "--nosuffix", "--binary", *columns, disks=disks
         )
     except Refusal as refusal:
         if refusal.code != "INTERNAL":
@@ -164,6 +213,7 @@ def parse(output: str) -> Group:
     segments: defaultdict[str, _Rows] = defaultdict(list)
     for segment in sorted(report["seg"], key=lambda segment: int(segment["seg_start"])):
         segments[segment["lv_uuid"]].append(segment)
+    seen = [disk for disk in report["pv"] if disk["pv_name"].startswith("/")]  # LVM calls the others [unknown].
     return Group(
         name=row["vg_name"],
         uuid=row["vg_uuid"],
@@ -172,8 +222,11 @@ def parse(output: str) -> Group:
         free=int(row["vg_free"]),
         system_id=row["vg_systemid"],
         lock_type=row["vg_lock_type"],
-        missing_disks=int(row["vg_missing_pv_count"]),
-        disks=tuple(disk["pv_name"] for disk in report["pv"]),
+        metadata_size=int(row["vg_mda_size"]) // 2,  # A change needs room for the old and the new metadata.
+        metadata_free=int(row["vg_mda_free"]),
+        disks=tuple(disk["pv_name"] for disk in seen),
+        unseen_disks=tuple(disk["pv_uuid"] for disk in report["pv"] if disk not in seen),
+        flagged_disks=tuple(disk["pv_name"] for disk in seen if disk["pv_missing"] == "1"),
         volumes={volume["lv_name"]: _volume(volume, segments[volume["lv_uuid"]]) for volume in report["lv"]},
     )
 
@@ -189,8 +242,9 @@ def _volume(row: dict[str, str], segments: _Rows) -> LogicalVolume:
         types=frozenset(segment["segtype"] for segment in segments),
         extents=tuple(place for segment in segments for place in segment["seg_pe_ranges"].split()),
         zeroes=any(segment["zero"] == "1" for segment in segments),
-        data_percent=float(row["data_percent"] or 0),
+        data_percent=float(row["data_percent"]) if row["data_percent"] else None,
         metadata_percent=float(row["metadata_percent"] or 0),
+        metadata_size=int(row["lv_metadata_size"] or 0),
         health=row["lv_health_status"],
     )
 

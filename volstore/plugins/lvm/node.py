@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import time
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -21,20 +20,14 @@ from volstore.plugins.lvm import devices, file_systems
 from volstore.plugins.lvm.controller import topology_of
 from volstore.plugins.lvm.declaration import PLAIN
 from volstore.plugins.lvm.file_systems import Capability, capability_of
-from volstore.plugins.lvm.group import BLOCK, POOL, VOLUME, Group, kind_of
+from volstore.plugins.lvm.group import BLOCK, VOLUME, kind_of
 from volstore.plugins.lvm.storage import Storage
-
-WARNING_PERCENT = 80
-POOL_SECONDS = 10.0
-"""All volumes that are measured within this time share one look at the thin pool."""
 
 
 class Node:
     def __init__(self, storage: Storage, node_id: str) -> None:
         self._storage = storage
         self._node_id = node_id
-        self._looking = asyncio.Lock()
-        self._pool_warning, self._looked_at = "", -POOL_SECONDS
 
     def answers(self) -> dict[str, Answer]:
         return {
@@ -68,7 +61,8 @@ class Node:
         return {}
 
     async def _stage(self, name: str, device: Path, staging: Path, capability: Capability, lock: int) -> None:
-        volume = (await self._storage.read()).find(VOLUME, name)
+        group = await self._storage.read()
+        volume = group.find(VOLUME, name)
         capability.check(volume)
         if self._storage.shared and not volume.types <= PLAIN:
             text = f"{name} was converted to another type, whose activation could write to the shared group"
@@ -79,9 +73,11 @@ class Node:
         if str(staging) not in points:
             if points or mountinfo.read().at(str(staging)):
                 raise Refusal("FAILED_PRECONDITION", f"{name} is mounted elsewhere, or something else is at {staging}")
+            if volume.health == "partial" and (why := group.why_unseen or group.why_flagged):
+                raise Refusal("FAILED_PRECONDITION", why)
             # A device that was left here may have an older size than the volume.
             await devices.deactivate(device, lock)
-            await devices.activate(self._storage.name, name, lock)
+            await devices.activate(group, name, lock)
             if volume.content == BLOCK:
                 return
             try:
@@ -155,11 +151,12 @@ class Node:
         (name, device, mount), wanted = self._published(request), size_range(request)
 
         async def expand(lock: int) -> int:
-            volume = (await self._storage.read()).find(VOLUME, name)
+            group = await self._storage.read()
+            volume = group.find(VOLUME, name)
             if volume.size < wanted.least:
                 raise Refusal("OUT_OF_RANGE", f"{name} has {volume.size} bytes: the controller must expand it first")
             if devices.size_of(device) < volume.size:
-                await devices.refresh(self._storage.name, name, lock)
+                await devices.refresh(group, name, lock)
             await file_systems.grow(device, volume.content, mount.point, lock)
             return devices.size_of(device)
 
@@ -171,30 +168,7 @@ class Node:
             usage = [{"unit": "BYTES", "total": devices.size_of(device)}]
         else:
             usage = _usage(await asyncio.to_thread(os.statvfs, mount.point))
-        warning = "" if self._storage.shared else await self._recent_pool_warning()
-        return {"usage": usage, "volume_condition": {"abnormal": True, "message": warning} if warning else {}}
-
-    async def _recent_pool_warning(self) -> str:
-        async with self._looking:
-            if time.monotonic() - self._looked_at >= POOL_SECONDS:
-                self._pool_warning, self._looked_at = pool_warning(await self._storage.read()), time.monotonic()
-            return self._pool_warning
-
-
-def pool_warning(group: Group) -> str:
-    """What health says about the group's thin pool; "" if all is well. The percentage goes in steps, because each new
-    text is an entry in the servers' log."""
-    pool, path = group.volumes[POOL], group.path(POOL)
-    for part, percent, option in (
-        ("metadata of the thin pool", pool.metadata_percent, "--poolmetadatasize"),
-        ("thin pool", pool.data_percent, "--size"),
-    ):
-        if percent >= WARNING_PERCENT:
-            return (
-                f"the {part} {path} is {percent // 5 * 5:.0f}% full, and at 100% writes to all its volumes fail: run "
-                f"`lvextend {option} +SIZE {path}` on that host, or delete volumes or snapshots"
-            )
-    return f"the thin pool {path} is {pool.health}: see `lvs {path}` on that host" if pool.health else ""
+        return {"usage": usage, "volume_condition": {}}
 
 
 def _usage(found: os.statvfs_result) -> list[dict[str, Any]]:

@@ -7,10 +7,12 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+from volstore.csi import storage_report
 from volstore.csi.serving import Answer, plugin_info, serve
 from volstore.plugins.lvm import NAME, PROPERTIES
 from volstore.plugins.lvm.controller import Controller
 from volstore.plugins.lvm.node import Node
+from volstore.plugins.lvm.report import Reporter
 from volstore.plugins.lvm.storage import Storage
 
 
@@ -35,6 +37,7 @@ def answers(storage: Storage, node_id: str) -> dict[str, Answer]:
         "Probe": probe,
         **Controller(storage).answers(),
         **Node(storage, node_id).answers(),
+        **storage_report.answering(Reporter(storage).report),
     }
 
 

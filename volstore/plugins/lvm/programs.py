@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import shutil
 import subprocess
-from collections.abc import Container
+from collections.abc import Container, Sequence
 
 from volstore.csi.serving import Refusal
 from volstore.linux.children import pidfd_open
+from volstore.linux.syscalls import memory_file
 
 PACKAGES = {
     "lvm": "lvm2",
@@ -26,6 +28,16 @@ PACKAGES = {
 }
 """Debian's package of each program."""
 _LONGEST_ERROR = 1000
+_ASIDE = re.compile(r"\s*WARNING: (Sum of all thin|You have not turned on|Set activation/thin_pool)")
+_SETTINGS = (
+    'devices/hints="none"',  # This host's hints miss a disk that another host has added.
+    "devices/issue_discards=0",  # Freed extents may have just been erased for a volume that grows.
+    'report/time_format="%s"',
+    "log/report_command_log=0",  # Since 2.03.26, errors would otherwise go into the JSON report.
+    # Each change leaves a copy of the metadata in /etc/lvm/archive, and by default all copies of 30 days are kept.
+    "backup/retain_days=0",
+    "backup/retain_min=30",
+)
 
 
 def find(name: str) -> str:
@@ -41,15 +53,18 @@ async def run(name: str, *arguments: str, lock: int | None = None, good: Contain
     Raises Refusal and OSError."""
     # With pipes, the end of the plugin would kill the program by SIGPIPE when it prints its next line.
     with (
-        os.fdopen(os.memfd_create("output"), "w+", errors="replace") as output,
-        os.fdopen(os.memfd_create("errors"), "w+", errors="replace") as errors,
+        os.fdopen(memory_file(), "w+", errors="replace") as output,
+        os.fdopen(memory_file(), "w+", errors="replace") as errors,
     ):
         code = await _exit_code([find(name), *arguments], lock, output.fileno(), errors.fileno())
         output.seek(0)
         errors.seek(0)
         if code in good:
             return output.read()
-        said = " ".join((errors.read() + output.read()).split())[-_LONGEST_ERROR:]
+        lines = (errors.read() + output.read()).splitlines()
+    # LVM surrounds the reason with warnings about other things, such as the size of a thin pool.
+    reasons = [line for line in lines if line.strip() and not _ASIDE.match(line)] or lines
+    said = " ".join(" ".join(reasons).split())[-_LONGEST_ERROR:]
     raise Refusal("INTERNAL", f"{arguments[0] if name == 'lvm' else name} failed with exit code {code}: {said}")
 
 
@@ -77,8 +92,7 @@ async def _exit_code(command: list[str], lock: int | None, output: int, errors: 
     return child.wait()
 
 
-async def lvm(command: str, *arguments: str, lock: int | None = None) -> str:
-    """Run an LVM command. It scans all disks, because this host's hints miss a disk that another host has added. It
-    discards no extents, because they may have just been erased for a volume that grows."""
-    settings = 'devices/hints="none" devices/issue_discards=0 report/time_format="%s"'
-    return await run("lvm", command, "--config", settings, *arguments, lock=lock)
+async def lvm(command: str, *arguments: str, lock: int | None = None, disks: Sequence[str] = ()) -> str:
+    """Run an LVM command. It reads only `disks`, or all disks of this host if none are given."""
+    only = [f"--devices={','.join(disks)}"] if disks else []
+    return await run("lvm", command, "--config", " ".join(_SETTINGS), *only, *arguments, lock=lock)

@@ -17,7 +17,7 @@ from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import NAME, declaration, programs
 from volstore.plugins.lvm import group as groups
 from volstore.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY
-from volstore.plugins.lvm.group import Group
+from volstore.plugins.lvm.group import METADATA_SIZE, Group
 from volstore.plugins.lvm.verb import checked_name, plugin_id_of, socket_of
 from volstore.setup.machine import Machine, write
 from volstore.setup.services import MARK, Service
@@ -62,12 +62,11 @@ class LvmStorage:
     def check(self) -> None:
         try:
             group = asyncio.run(self._read())
+            group.check_whole()
             declaration.check(group, shared=self._shared)
             is_new = declaration.own_tag(shared=self._shared) not in group.tags
         except Refusal as refusal:
             raise Failed(f"Error: {refusal.text}") from None
-        if group.missing_disks:
-            raise Failed(f"Error: this host doesn't see all disks of volume group {self._name}: see `pvs`")
         self._uuid = group.uuid
         if is_new and not self._shared and (disk := next(filter(_is_on_a_network, group.disks), None)):
             complain(
@@ -83,7 +82,7 @@ class LvmStorage:
             known = f"it has {', '.join(names)}" if names else "it has none"
             raise Failed(
                 f"Error: this host has no volume group {self._name} ({known}): attach its disks, or make it with "
-                f"`vgcreate {self._name} DISK`{' on one host' if self._shared else ''}"
+                f"`vgcreate --metadatasize {METADATA_SIZE} {self._name} DISK`{' on one host' if self._shared else ''}"
             )
         return await groups.read(self._name)
 

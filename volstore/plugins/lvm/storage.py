@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import mmap
 import os
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
@@ -17,16 +18,18 @@ from typing import TypeVar
 from volstore.common.tasks import Supervisor, log_only, wait_for
 from volstore.csi.serving import Refusal
 from volstore.linux.lock_files import locked
-from volstore.plugins.lvm import declaration
-from volstore.plugins.lvm import group as groups
+from volstore.plugins.lvm import declaration, devices
 from volstore.plugins.lvm.changes import Changes
-from volstore.plugins.lvm.group import Group
+from volstore.plugins.lvm.group import POOL, Group
+from volstore.plugins.lvm.reading import Reader
 from volstore.plugins.lvm.turn import turn
 
 WAIT_SECONDS = 45.0
 """A call that can't begin within this time is answered with ABORTED and the reason. Its caller repeats it."""
 PROBE_SECONDS = 4.0
 """The node agent waits five seconds for a probe."""
+READ_AGAIN_SECONDS = 20.0
+"""A probe reads the group if the last reading is older than this, and so notices a disk that another host has added."""
 OPEN_AGAIN_SECONDS = 3.0
 
 T = TypeVar("T")
@@ -41,30 +44,42 @@ class Storage:
         self.shared = shared
         self._locks = locks
         self._node_socket = node_socket
+        self._reader = Reader(name)
         self._latest: Group | None = None
+        self._read_at = 0.0
+        self._why_unread = ""
         self._opened = asyncio.Event()
         self._why_closed = f"volume group {name} hasn't been read yet"
         self._change_lock = asyncio.Lock()
         self._why_waiting = ""
         self._tasks = Supervisor(log_only)
         self._touching: asyncio.Task[str] | None = None
+        self._looking: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
         """Wait until the group is there and is set up as declared. After a boot its disks may come late."""
         while not self._opened.is_set():
             try:
-                await declaration.check_host(shared=self.shared)
+                self._reader.can_name_disks = await declaration.check_host(shared=self.shared)
                 if declaration.own_tag(shared=self.shared) not in (await self._read()).tags:
                     self._why_closed = f"volume group {self.name} is being set up"
                     await self._change(Changes.declare)
                     await self._read()
                 if not self.shared:
-                    await self._change(Changes.activate_pool)
+                    await self._activate_pool()
             except (Refusal, OSError) as error:
                 self._why_closed, self._latest = _in_words(error), None
                 await asyncio.sleep(OPEN_AGAIN_SECONDS)
             else:
                 self._opened.set()
+
+    async def _activate_pool(self) -> None:
+        """No boot activates the thin pool, and LVM can only say how full a pool is while it is active."""
+        async with locked(self._locks / "group") as lock:
+            group = await self._read()
+            if group.volumes[POOL].health == "partial":
+                group.check_whole()
+            await devices.activate(group, POOL, lock)
 
     async def latest(self) -> Group:
         """The group as it was last read. It serves for what never changes, such as the group's identity."""
@@ -78,11 +93,11 @@ class Storage:
         return await self._read()
 
     async def _read(self) -> Group:
-        group = await groups.read(self.name)
+        group = await self._reader.read()
         if self._latest is not None and group.uuid != self._latest.uuid:
             raise Refusal("UNAVAILABLE", f"another volume group has the name {self.name} now: restart this plugin")
         declaration.check(group, shared=self.shared)
-        self._latest = group
+        self._latest, self._read_at, self._why_unread = group, time.monotonic(), ""
         return group
 
     async def change(self, work: Callable[[Changes], Awaitable[T]]) -> T:
@@ -100,14 +115,21 @@ class Storage:
             self._waits(f"the disks of volume group {self.name} don't answer")
             if why := await self._touch():
                 raise Refusal("UNAVAILABLE", why)
-            assert self._latest is not None
-            return await held.enter_async_context(turn(self._node_socket, self._latest, self._waits))
+            (group := await self._read()).check_whole()
+            return await held.enter_async_context(turn(self._node_socket, group, self._waits))
 
         async def change(lock: int) -> T:
             self._waits("")
-            changes = Changes(await self._read(), lock, shared=self.shared)
+            changes = Changes(await self._read(), self._read, lock, shared=self.shared)
             await changes.remove_unfinished()
-            return await work(changes)
+            try:
+                return await work(changes)
+            except Refusal:
+                if changes.has_written:
+                    with suppress(Refusal):  # The caller needs the first reason, and the next change tries again.
+                        await changes.read_again()
+                        await changes.remove_unfinished()
+                raise
 
         return await self._to_its_end(
             acquire, change, lambda: self._why_waiting or f"another change of volume group {self.name} is running"
@@ -154,14 +176,35 @@ class Storage:
         return outcome[0]
 
     async def probe(self) -> None:
-        """Raises Refusal unless the group's disks answer now."""
+        """Raises Refusal unless this host sees all disks of the group, and they answer now."""
         await self.latest()
-        why = f"the disks of volume group {self.name} don't answer"
+        if why := await self.why_unusable():
+            raise Refusal("UNAVAILABLE", why)
+
+    async def why_unusable(self, *, fresh: bool = False) -> str:
+        """Why this host can't use the group; "" if it can. With `fresh`, this waits for a new reading of the group.
+        Otherwise a reading that is slow counts at the next call, because a busy host isn't a broken one."""
+        assert self._latest is not None
+        began, why = asyncio.get_running_loop().time(), f"the disks of volume group {self.name} don't answer"
         with suppress(TimeoutError):
             async with asyncio.timeout(PROBE_SECONDS):
                 why = await self._touch()
         if why:
-            raise Refusal("UNAVAILABLE", why)
+            return why
+        is_old = time.monotonic() - self._read_at > READ_AGAIN_SECONDS
+        if fresh or is_old or self._why_unread or self._latest.unseen_disks:
+            if self._looking is None or self._looking.done():
+                self._looking = self._tasks.start(self._look())
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(None if fresh else began + PROBE_SECONDS / 2):
+                    await asyncio.shield(self._looking)
+        return self._why_unread or self._latest.why_unseen
+
+    async def _look(self) -> None:
+        try:
+            await self._read()
+        except (Refusal, OSError) as error:
+            self._why_unread = _in_words(error)
 
     async def _touch(self) -> str:
         """Why the disks can't be read; "" if they can. Callers share a read, so a dead disk blocks only one thread."""
@@ -184,7 +227,7 @@ class Storage:
 def read_from_each(disks: tuple[str, ...]) -> None:
     """Read a block of each disk, past the page cache. Raises OSError."""
     with mmap.mmap(-1, 4096) as aligned:
-        for disk in filter(os.path.isabs, disks):  # LVM lists a disk that is missing as [unknown]
+        for disk in disks:
             descriptor = os.open(disk, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
             try:
                 os.readv(descriptor, [aligned])

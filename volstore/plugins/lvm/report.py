@@ -1,0 +1,45 @@
+"""Tells the node agent how full the volume group is, what lies in it, and what is wrong with it."""
+
+from __future__ import annotations
+
+from volstore.csi.storage_report import Contents, Item, StorageReport
+from volstore.plugins.lvm import space
+from volstore.plugins.lvm.group import SNAPSHOT, VOLUME, Group
+from volstore.plugins.lvm.storage import Storage
+
+
+class Reporter:
+    def __init__(self, storage: Storage) -> None:
+        self._storage = storage
+        self._used: dict[str, int] = {}
+        """The bytes of each logical volume. LVM can only measure a thin volume while it is active, so the last figure
+        is kept. It includes the blocks that the volume shares with its snapshots."""
+
+    async def report(self, with_contents: bool) -> StorageReport:
+        """Raises Refusal if the group has never been read."""
+        shared, group = self._storage.shared, await self._storage.latest()
+        name, shared_id = f"volume group {group.name}", group.uuid if shared else ""
+        if why := await self._storage.why_unusable(fresh=True):
+            return StorageReport(name=name, shared_id=shared_id, faults=(why,))
+        group = await self._storage.latest()
+        self._measure(group)
+        return StorageReport(
+            name=name,
+            shared_id=shared_id,
+            limits=space.limits(group, shared=shared),
+            faults=tuple(filter(None, (group.why_flagged, "" if shared else space.pool_fault(group)))),
+            contents=Contents(disks=self._items(group, VOLUME), snapshots=self._items(group, SNAPSHOT))
+            if with_contents
+            else None,
+        )
+
+    def _measure(self, group: Group) -> None:
+        self._used = {name: used for name, used in self._used.items() if name in group.volumes}
+        for name, volume in group.volumes.items():
+            if self._storage.shared:
+                self._used[name] = volume.size
+            elif volume.data_percent is not None:
+                self._used[name] = round(volume.size * volume.data_percent / 100)
+
+    def _items(self, group: Group, kind: str) -> tuple[Item, ...]:
+        return tuple(Item(id=name, used_bytes=self._used.get(name)) for name in group.own(kind))
