@@ -1,4 +1,4 @@
-"""A driver that runs, and fails its probe, still unmounts."""
+"""A driver that runs, and fails its probe or NodeGetInfo, still unmounts."""
 
 import asyncio
 
@@ -16,7 +16,7 @@ class FailsItsProbe(Family):
         self.failure = failure
 
     async def call(self, name, request, *, timeout_seconds):
-        if name == "Probe":
+        if name == self.failure.call:
             raise self.failure
         return await super().call(name, request, timeout_seconds=timeout_seconds)
 
@@ -32,10 +32,11 @@ class FailsItsProbe(Family):
         ("NOT_SENT", True, False),
     ],
 )
-async def test_a_failed_probe_stops_unmounts_only_if_the_driver_does_not_answer(code, answered, unmounts):
+@pytest.mark.parametrize("call", ["Probe", "NodeGetInfo"])
+async def test_a_failed_probe_stops_unmounts_only_if_the_driver_does_not_answer(call, code, answered, unmounts):
     changed = asyncio.Event()
     plugin = Plugin("p", PluginSettings("/nowhere.sock"), lambda plugin_id: changed.set())
-    plugin.driver = FailsItsProbe(CallFailed("Probe", code, "no route to the storage", answered=answered))
+    plugin.driver = FailsItsProbe(CallFailed(call, code, "no route to the storage", answered=answered))
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
         watching = tasks.create_task(plugin.watch())
         await changed.wait()

@@ -73,6 +73,15 @@ class BadDriver(Exception):
     """A plugin's answers break the CSI specification in a way that volstore can't work with."""
 
 
+class NoNodeInfo(CallFailed):
+    """Only NodeGetInfo has failed, which many plugins can't answer without their storage. `stages` is all that an
+    unmount needs to know about the plugin."""
+
+    def __init__(self, error: CallFailed, *, stages: bool) -> None:
+        super().__init__(error.call, error.code, error.text, answered=error.answered)
+        self.stages = stages
+
+
 class Calls(Protocol):
     """The part of `calls.Driver` that is needed here."""
 
@@ -104,7 +113,7 @@ async def take_fingerprint(driver: Calls, *, as_controller: bool = True, as_node
             node = await driver.call("NodeGetInfo", {}, timeout_seconds=NODE_INFO_SECONDS)
         except CallFailed as error:
             if error.code != "UNIMPLEMENTED" or "PUBLISH_UNPUBLISH_VOLUME" in (controller_rpcs or ()):
-                raise
+                raise NoNodeInfo(error, stages="STAGE_UNSTAGE_VOLUME" in node_rpcs) from None
     node_id = node.get("node_id", "")
     if len(node_id.encode()) > _LONGEST_ID or not node_id.isprintable():
         raise BadDriver(f"NodeGetInfo: node_id has at most {_LONGEST_ID} bytes and no control characters")
@@ -189,7 +198,7 @@ class Plugin:
         self.settings = settings
         self.fingerprint: Fingerprint | None = None
         self.why_not = f"plugin {plugin_id} hasn't answered yet"
-        self._lacks_storage = False
+        self._lacks_storage = self._stages = False
         self.driver = Driver(settings.socket)
         self.node_calls = asyncio.Semaphore(MOST_NODE_CALLS)
         self.controller_calls = asyncio.Semaphore(settings.controller_calls)
@@ -203,10 +212,10 @@ class Plugin:
     def view(self) -> PluginFacts:
         return PluginFacts(
             why_not=self.why_not,
-            stages=self.fingerprint is not None and self.fingerprint.stages,
+            stages=self._stages,
             trusts_read_only=self.settings.trust_read_only,
             verifies=self.settings.verify_mounts,
-            lacks_storage=self._lacks_storage and self.fingerprint is not None,
+            lacks_storage=self._lacks_storage,
         )
 
     async def watch(self) -> None:
@@ -258,13 +267,20 @@ class Plugin:
     def _is(self, why_not: str, fingerprint: Fingerprint | None = None, *, error: Exception | None = None) -> None:
         """Store the plugin's state, and announce it if it has changed.
 
-        A plugin that itself answers a probe with an error is running, but lacks something such as its storage or its
-        cloud's API. Plugins use any code for that. An unmount needs neither, so such a plugin is still asked to
-        unmount.
+        A plugin that itself answers a probe or NodeGetInfo with an error is running, but lacks something such as its
+        storage or its cloud's API. Plugins use any code for that. An unmount needs neither, so such a plugin is still
+        asked to unmount, even if it has never had its storage since this host booted.
         """
         lacks_storage = (
-            isinstance(error, CallFailed) and error.call == "Probe" and error.answered and error.code != "NOT_SENT"
+            isinstance(error, CallFailed)
+            and (error.call == "Probe" or isinstance(error, NoNodeInfo))
+            and error.answered
+            and error.code != NOT_SENT
         )
+        if isinstance(error, NoNodeInfo):
+            self._stages = error.stages
+        elif fingerprint is not None:
+            self._stages = fingerprint.stages
         if fingerprint is None:
             fingerprint = self.fingerprint
         if (why_not, fingerprint, lacks_storage) != (self.why_not, self.fingerprint, self._lacks_storage):
