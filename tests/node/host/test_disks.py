@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from tests.csi.driver import Fault
 from tests.csi.world import PLUGIN, World, attachment, claim, loops_below, needs_root, until
 from tests.node.reconcile.test_leaving import running
-from volstore.linux import syscalls
+from volstore.linux import block_devices, syscalls
 from volstore.linux.mountinfo import MountTable
 from volstore.node.host import disks
 from volstore.node.reconcile.paths import VolumeKey
@@ -206,9 +206,9 @@ def test_a_device_that_was_given_to_another_disk_has_another_life(world: World) 
     device = subprocess.check_output(["losetup", "--find", "--show", world.block()], text=True).strip()
     number = Path(device).stat().st_rdev
     name = f"{os.major(number)}:{os.minor(number)}"
-    first = disks.life(name)
+    first = block_devices.life(name)
     assert first
-    assert disks.life(name) == first
+    assert block_devices.life(name) == first
     subprocess.run(["losetup", "--detach", device], check=True)
-    until(lambda: disks.life(name) != first, "it is detached")
-    assert disks.life("4095:1048575") == ""
+    until(lambda: block_devices.life(name) != first, "it is detached")
+    assert block_devices.life("4095:1048575") == ""

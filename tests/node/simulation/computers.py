@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
@@ -305,6 +306,16 @@ class HostSide:
     def disks(self, record: Record) -> list[Disk]:
         """A disk is in use for as long as it is mounted, and no longer."""
         return [Disk(device="8:1", life="1")] if self.table().below(PATHS.volume(record.key)) else []
+
+    def watching_devices(self, changed):
+        """No device goes away."""
+        return nullcontext()
+
+    async def block_lost_devices(self, record: Record) -> bool:
+        return False
+
+    def is_blocked(self, record: Record, item: str) -> bool:
+        return False
 
     async def why_held(self, record: Record, disk: Disk) -> str:
         return "it is in use" if self.table().below(PATHS.volume(record.key)) else ""

@@ -60,8 +60,29 @@ class DeadMounts:
         while True:
             await wait_for(self._due, LOOK_SECONDS)
             self._due.clear()
+            await self._block_lost_devices()
             self._faults = {key: faults for key, faults in self._faults.items() if self.about(key)}
             await self._look([(key, item) for key, record in self._records().items() for item in record.targets])
+
+    async def watch_devices(self) -> None:
+        """Block a block volume's paths as soon as its device goes, until the task is cancelled."""
+        changed = asyncio.Event()
+        try:
+            with self._host.watching_devices(changed.set):
+                while True:
+                    if await self._block_lost_devices():
+                        self._due.set()
+                    await changed.wait()
+                    changed.clear()
+        except OSError as error:  # The regular check remains.
+            log.warning("devices_not_watched", reason=str(error))
+
+    async def _block_lost_devices(self) -> bool:
+        found = False
+        for key in [key for key, record in self._records().items() if record.block]:
+            if (record := self._records().get(key)) is not None:
+                found |= await self._host.block_lost_devices(record)
+        return found
 
     async def look_at(self, item: str) -> str:
         """Check an allocation's target now. Return its fault, or "" if it works."""

@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from volstore.linux import syscalls
+from volstore.linux.block_devices import life, number_at
 from volstore.linux.children import in_child
 from volstore.linux.mountinfo import Mount, MountTable
-from volstore.node.host import users
+from volstore.node.host import lost_devices, users
 from volstore.node.reconcile.paths import Paths
 from volstore.node.reconcile.record import Disk, Record
 
@@ -30,7 +30,8 @@ def behind(table: MountTable, paths: Paths, record: Record) -> Iterator[Disk]:
     """Yield the block devices that a volume's mounts show now."""
     targets = [paths.target(record.key, item) for item in record.targets]
     if record.block:
-        for device in filter(None, map(_device_at, targets)):
+        working = (target for target in targets if not lost_devices.is_blocked(table, target))
+        for device in filter(None, map(number_at, working)):
             yield Disk(device=device, life=life(device))
         return
     for mount in (*table.within(paths.staging(record.key)), *(mount for path in targets for mount in table.at(path))):
@@ -43,14 +44,7 @@ def behind(table: MountTable, paths: Paths, record: Record) -> Iterator[Disk]:
 def _device_of(mount: Mount) -> str:
     """Return the "major:minor" of a mount's disk. For btrfs the table has a made-up number, so the mount's source is
     used."""
-    return _device_at(mount.source) if mount.device.startswith("0:") else mount.device
-
-
-def _device_at(path: str) -> str:
-    found = syscalls.file_facts(path)
-    if found is None or not stat.S_ISBLK(found.mode):
-        return ""
-    return f"{os.major(found.stands_for)}:{os.minor(found.stands_for)}"
+    return number_at(mount.source) if mount.device.startswith("0:") else mount.device
 
 
 def _sources(table: MountTable, paths: Paths, shown: Mount) -> tuple[str, ...]:
@@ -58,21 +52,6 @@ def _sources(table: MountTable, paths: Paths, shown: Mount) -> tuple[str, ...]:
     points = [mount.point for mount in table if mount.device == shown.device]
     first = next(at for at, point in enumerate(points) if point.startswith(paths.base + "/"))
     return tuple(points[:first])
-
-
-def life(device: str) -> str:
-    """Return a value that tells this device from others that have the same number before or after it. Return "" if no
-    device has the number now."""
-    directory = f"/sys/dev/block/{device}"
-    for name in ("diskseq", "../diskseq"):  # A whole disk has the first of these files, and a partition the second.
-        try:
-            return Path(directory, name).read_text().strip()
-        except OSError:
-            continue
-    # Linux before 5.15 has no diskseq. There, these entries get a new inode with each new backing file of a loop
-    # device, each NBD connection, and each other device.
-    found = (syscalls.file_facts(f"{directory}/{name}") for name in ("loop", "pid", "."))
-    return next((f"inode {facts.inode}" for facts in found if facts is not None), "")
 
 
 async def why_held(table: MountTable, paths: Paths, record: Record, disk: Disk) -> str:
@@ -112,7 +91,7 @@ def _open_alone(device: str, name: str, base: str) -> None:
     """Open the device exclusively, and close it again. This runs in a child process. A plugin in a container may have
     devices that this host's /dev lacks, so a temporary device node is made for those."""
     flags = os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK
-    if _device_at(name) == device:
+    if number_at(name) == device:
         os.close(os.open(name, flags))
         return
     node = Path(base, f"device-{device}")

@@ -9,15 +9,18 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Collection
+from collections.abc import Callable, Collection
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 
-from volstore.linux import mountinfo, syscalls
+import structlog
+
+from volstore.linux import block_devices, mountinfo, syscalls
 from volstore.linux.children import in_child, in_reused_child
 from volstore.linux.mountinfo import MountTable
 from volstore.linux.processes import SharedSearch
-from volstore.node.host import disks, probes, users
+from volstore.node.host import disks, lost_devices, probes, users
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Disk, Record
 
@@ -25,6 +28,8 @@ UNMOUNT_SECONDS = 30.0
 """The time limit for an unmount, which first writes all buffers to the disk."""
 MOST_STACKED = 16
 """The most mounts that are removed from one path. If more are stacked there, the node agent didn't cause them."""
+
+log = structlog.get_logger()
 
 
 class HostRefused(Exception):
@@ -143,6 +148,24 @@ class Host:
     def disks(self, record: Record) -> list[Disk]:
         """Return the block devices that a volume's mounts show now."""
         return list(disks.behind(self.table(), self.paths, record))
+
+    def watching_devices(self, changed: Callable[[], None]) -> AbstractContextManager[None]:
+        return block_devices.watching(changed)
+
+    async def block_lost_devices(self, record: Record) -> bool:
+        """Block the paths of a block volume whose device has gone. Return whether any such path wasn't blocked yet."""
+        lost = [item for item in lost_devices.find(self.paths, record) if not self.is_blocked(record, item)]
+        for item in lost:
+            try:
+                await lost_devices.block(self.paths, record, item)
+            except OSError as error:
+                log.error("path_not_blocked", volume=record.external_id, allocation=item, reason=str(error))
+            await self.changed()
+        return bool(lost)
+
+    def is_blocked(self, record: Record, item: str) -> bool:
+        """Return whether a target was blocked because its device has gone."""
+        return record.block and lost_devices.is_blocked(self.table(), self.paths.target(record.key, item))
 
     async def why_held(self, record: Record, disk: Disk) -> str:
         return await disks.why_held(self.table(), self.paths, record, disk)

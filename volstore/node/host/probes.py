@@ -85,7 +85,7 @@ def _error(mount: Mount) -> int:
         found = Path(mount.point).stat()
         if stat.S_ISBLK(found.st_mode):
             there = Path(f"/sys/dev/block/{os.major(found.st_rdev)}:{os.minor(found.st_rdev)}").exists()
-            return 0 if there else errno.ENODEV
+            return 0 if there and "nodev" not in mount.options else errno.ENODEV  # see lost_devices.py
         os.statvfs(mount.point)
         if mount.fs_type in ("ext2", "ext3", "ext4"):
             _ask_ext4(mount)

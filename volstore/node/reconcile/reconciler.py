@@ -302,6 +302,7 @@ class Reconciler:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._report())
                 group.create_task(self._dead_mounts.watch())
+                group.create_task(self._dead_mounts.watch_devices())
                 with MountWatch(lambda: self.reconcile()):
                     self._prepared.set()
                     await asyncio.Event().wait()

@@ -94,6 +94,7 @@ class StepWorker:
         been made. Both records are on disk before they are handed out, in case the task is cancelled or the process
         dies. `_write_for` explains the only exception.
         """
+        await self.host.block_lost_devices(record)
         begun = self._with_disks(transitions.begin(record, step, desired, seen), step)
         if step.kind == BIND:
             return await self._bind(step, begun)
@@ -156,7 +157,8 @@ class StepWorker:
         """Raise HostRefused if the step would take a target away from its users."""
         if step.kind not in (UNBIND, HIDE, UNPUBLISH, CLEAN_UP) or step.item == STAGING:
             return
-        await self._must_be_last_mount(step.item, record, desired)
+        if not self.host.is_blocked(record, step.item):  # Otherwise the search would find the users of another device.
+            await self._must_be_last_mount(step.item, record, desired)
         target = self.host.paths.target(record.key, step.item)
         if step.kind == UNPUBLISH and self._is_there(target, record):
             await self.host.must_be_idle(target)
@@ -240,6 +242,8 @@ class StepWorker:
 
     async def _unpublish(self, item: str, record: Record, plugin: Plugin) -> StepOutcome:
         target = self.host.paths.target(record.key, item)
+        if self.host.is_blocked(record, item):
+            await self.host.unmount_all(target)  # The plugin might act on the device that has the target's number now.
         outcome = await self._call(plugin, "NodeUnpublishVolume", requests.unpublish(record, self.host.paths, item))
         if outcome.kind != DONE:
             if self.host.table().at(target) and (who := self.host.why_busy(target)):
@@ -249,7 +253,7 @@ class StepWorker:
 
     async def _unstage(self, record: Record, plugin: Plugin | None) -> StepOutcome:
         outcome = StepOutcome()
-        if plugin is not None and plugin.fingerprint is not None and plugin.fingerprint.stages:
+        if plugin is not None and plugin.view().stages:
             outcome = await self._call(plugin, "NodeUnstageVolume", requests.unstage(record, self.host.paths))
         return await self._clear_staging(record) if outcome.kind == DONE else outcome
 

@@ -262,7 +262,8 @@ class DirPlugin:
         if is_block(path):
             async with self._attaching:
                 devices = loop_devices.devices_of(path)
-                table = mountinfo.read()
+                # A bind with nodev is left from an earlier device of this name, and the node agent has blocked it.
+                table = [mount for mount in mountinfo.read() if "nodev" not in mount.options]
                 names = {f"/{device.removeprefix('/dev/')}" for device in devices}
                 if any(mount.fs_type == "devtmpfs" and mount.root in names for mount in table):
                     raise Refusal("FAILED_PRECONDITION", f"{path.name} is still published")
