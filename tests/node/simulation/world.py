@@ -233,7 +233,12 @@ class World:
     async def run_parts(self, computer: Computer, agent: reconciler.Reconciler, *others: Part) -> None:
         parts = [agent, *others]
         feed = WorkFeed(self.links[computer.name], parts, agent.poll_pause, asyncio.get_running_loop().time)
-        await asyncio.gather(*(part.run() for part in (*parts, feed)))
+
+        async def run(part: Part) -> None:
+            # A kill closes only this outer coroutine. That drops the part's own at once, even if its clean-up awaits.
+            await part.run()
+
+        await asyncio.gather(*map(run, (*parts, feed)))
 
     def reconciler(self, computer: Computer, host: HostSide, **about_holds) -> reconciler.Reconciler:
         agent = reconciler.Reconciler(
