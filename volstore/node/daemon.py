@@ -49,6 +49,7 @@ from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
 from volstore.node.host.host import Host, HostRefused, read_boot_id
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir, load_identity, machine
+from volstore.node.lifecycle import jobs
 from volstore.node.lifecycle.expansion import Expansions
 from volstore.node.lifecycle.operations import TakenAttempts, VolumeOperations
 from volstore.node.lifecycle.storage import StorageReports
@@ -151,7 +152,8 @@ async def _parts(node: _Node) -> list[Part]:
         held_by=hold_table.held_by,
         is_expected=unmounts.is_expected,
     )
-    operations = VolumeOperations(registry, reconciler.plugins.get, TakenAttempts(settings.state_dir / "attempts.json"))
+    attempts = TakenAttempts(settings.state_dir / "attempts.json")
+    operations = VolumeOperations(registry, reconciler.plugins.get, partial(jobs.run, reconciler=reconciler), attempts)
     expansions = Expansions(reconciler, registry.expansion)
     usages = Usages(reconciler, host.table, registry.usage)
     turns = GroupTurns(registry, node_id, ticket_directory(settings.socket))

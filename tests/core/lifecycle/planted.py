@@ -14,7 +14,8 @@ import pytest
 from tests.core.lifecycle.simulation import World
 from volstore.core.kept import after_restore, bin, taken_names
 from volstore.core.lifecycle import creating, deleting, lives, names, operations, outcomes, parameters, placement, sizes
-from volstore.core.lifecycle.rows import CREATE
+from volstore.core.lifecycle.kinds import KINDS
+from volstore.core.lifecycle.rows import SNAPSHOT
 from volstore.core.volumes import commands as volumes
 
 _SEEDS = 150
@@ -55,10 +56,6 @@ def _correct_only_unused(before, after, volume, **options):
         _correct(before, after, volume, **options)
 
 
-def _but_snapshots(state, operation):
-    return operation.kind == CREATE and operation.copies
-
-
 _BY_ID_ALONE = [(lives, "has_source", _gives(True))]
 _BACKUP_AT_ITS_WORD = [(after_restore, "follow_storage", _gives(None))]
 _BACKUP_KEEPS_USED_IDS = [(after_restore, "_correct", _correct_only_unused)]
@@ -80,7 +77,7 @@ FAULTS = {
         "left that nothing shows", "create_from_class take_snapshot cancel delete", [(outcomes, "LATE", 0)]
     ),
     "a torn snapshot is repeated": Fault(
-        "half a snapshot is ready", "create schedule", [(outcomes, "_copies", _but_snapshots)]
+        "half a snapshot is ready", "create schedule", [(KINDS[SNAPSHOT], "copies", _gives(False))]
     ),
     "a backup brings deleted volumes back": Fault("what was deleted is listed again", _RESTORES, _BACKUP_AT_ITS_WORD),
     "a backup's row gets another disk": Fault(

@@ -21,9 +21,9 @@ from volstore.api.common.views import View
 from volstore.common.refusals import OPERATION_RUNS
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.lifecycle import rows
+from volstore.core.lifecycle.kinds import kind_of, node_choice
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
-    CLEAN_UP,
     DONE,
     NEVER,
     OPERATION,
@@ -55,13 +55,6 @@ _REFUSALS = 3
 on."""
 DETACH = Parameter("detach", "Answer as soon as the operations are in the log.", BOOLEAN)
 VOLUME_ID = Parameter("volume_id", "Only those of this volume.")
-_DOING = {
-    rows.CREATE_VOLUME: "creating the disk",
-    rows.DELETE_VOLUME: "deleting the disk",
-    rows.EXPAND_VOLUME: "expanding the disk",
-    rows.CUT_SNAPSHOT: "taking the snapshot",
-    rows.REMOVE_SNAPSHOT: "deleting the snapshot",
-}
 
 
 class OperationView(View):
@@ -135,8 +128,9 @@ def named_view(state: State, operation: VolumeOperation) -> OperationView:
         other
         for other in state.lifecycle.on_disk(operation.plugin_id, operation.external_id)
         if other.id != operation.id
+        and (kind_of(operation).goes_last or (other.state == ASSIGNED and other.is_job == operation.is_job))
     )
-    if first := next((other for other in others if operation.kind == rows.DELETE or other.state == ASSIGNED), None):
+    if first := next(others, None):
         return replace(view, step=f"waiting for operation {first.id} ({first.kind}) on the same disk")
     return view
 
@@ -144,19 +138,17 @@ def named_view(state: State, operation: VolumeOperation) -> OperationView:
 def _step(operation: VolumeOperation, executor: str) -> str:
     if operation.ended:
         return operation.state
-    doing = _DOING[operation.call]
-    if operation.kind == CLEAN_UP and operation.call in (rows.CREATE_VOLUME, rows.CUT_SNAPSHOT):
-        doing = "looking for what a call without a result has left"
-    elif operation.kind == rows.SNAPSHOT and operation.snapshot_id:
+    if operation.kind == rows.SNAPSHOT and operation.snapshot_id:
         return "waiting until the snapshot is ready"
-    elif operation.kind == rows.CREATE and operation.copies:
-        doing = "copying to the new disk"
+    doing = kind_of(operation).doing(operation)
     if operation.state == ASSIGNED:
         return f"{'cancelling: ' if operation.cancelled else ''}{doing}, by node {executor}"
     if operation.not_before == NEVER:
         return f"waiting until operation {operation.partner} has removed an unfinished copy"
     if operation.not_before:
         return f"{doing}: pausing before the next attempt"
+    if operation.is_job:
+        return f"{doing}: waiting for {node_choice(operation).words}"
     segments = sorted({f"{key}={value}" for place in operation.place for key, value in (place.segments or {}).items()})
     where = f" at {', '.join(segments[:4])}" if segments else ""
     return f"{doing}: waiting for its turn at a healthy controller of plugin {operation.plugin_id}{where}"

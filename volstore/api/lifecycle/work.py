@@ -53,7 +53,8 @@ def assigned(state: State, node_id: str) -> list[AssignedView]:
             kind=operation.call,
             plugin_id=operation.plugin_id,
             lease_ns=_lease(state, operation),
-            long=operation.call == rows.CUT_SNAPSHOT
+            long=operation.is_job
+            or operation.call == rows.CUT_SNAPSHOT
             or (operation.call == rows.CREATE_VOLUME and operation.copies and operation.with_source),
             args=args_of(operation),
             secrets=operation.secrets,
@@ -91,7 +92,9 @@ def root_view(disk: Disk | None) -> RootView | None:
 
 
 def args_of(operation: VolumeOperation) -> dict[str, Any]:
-    """Build the CSI request for the operation's call. The secrets are sent separately."""
+    """Build the CSI request for the operation's call, or the arguments of a job. The secrets are sent separately."""
+    if operation.is_job:
+        return {"volume_id": operation.external_id, "parameters": operation.parameters}
     if operation.call == rows.DELETE_VOLUME:
         return {"volume_id": operation.external_id}
     if operation.call == rows.REMOVE_SNAPSHOT:
@@ -190,6 +193,8 @@ class _CsiAnswer(Struct):
     snapshot: CsiSnapshot | None = None
     capacity_bytes: Count = 0
     node_expansion_required: bool = False
+    job: dict[str, str] | None = None
+    """The result of a job, which the node agent sends in place of a driver's answer."""
 
 
 def result_of(answer: dict[str, Any]) -> CallResult:
@@ -198,6 +203,10 @@ def result_of(answer: dict[str, Any]) -> CallResult:
         read = msgspec.convert(answer, _CsiAnswer)
     except msgspec.ValidationError as error:
         raise ApiError(400, f"validation: Result: {error}") from None
+    if read.job is not None:
+        if len(encode(read.job)) > _CONTEXT_BYTES:
+            raise ApiError(400, f"validation: Result.job has more than {_CONTEXT_BYTES} bytes")
+        return CallResult(context=read.job)
     if (made := read.volume) is not None:
         if len(encode(made)) > _CONTEXT_BYTES:
             raise ApiError(400, f"validation: Result.volume has more than {_CONTEXT_BYTES} bytes")

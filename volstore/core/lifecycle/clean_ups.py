@@ -14,18 +14,22 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.lifecycle import names, operations
+from volstore.core.lifecycle.kinds import Kind
 from volstore.core.lifecycle.rows import (
     CANCELLED,
     CLEAN_UP,
     CREATE_VOLUME,
     CUT_SNAPSHOT,
+    DELETE,
     DELETE_VOLUME,
     DONE,
+    FAILED,
     LEAKED,
     NEVER,
     QUEUED,
     REMOVE_SNAPSHOT,
     SECOND,
+    CallResult,
     FullOperation,
     VolumeOperation,
     full_operation,
@@ -38,6 +42,8 @@ MOST_LEAKED_SNAPSHOTS = 10
 """At most this many leaked snapshots are listed for one volume. Without a limit, a schedule that keeps failing would
 add a row every five minutes."""
 _FIRST_PAUSE = 5 * SECOND
+_PATIENCE = 3
+"""After this many errors in a row, a snapshot's clean-up stops delaying the operations that wait for it."""
 _ABSENT = ("INVALID_ARGUMENT", "OUT_OF_RANGE", "NOT_FOUND", "RESOURCE_EXHAUSTED")
 """These answers to a repeated create show that there is nothing to remove. If the driver had the disk or snapshot, it
 would have answered with its ID."""
@@ -110,11 +116,11 @@ def _removing(clean_up: VolumeOperation, id: str) -> VolumeOperation:
     return replace(clean_up, call=DELETE_VOLUME, external_id=id)
 
 
-def succeeded(state: State, clean_up: VolumeOperation, id: str) -> None:
-    if clean_up.call in (DELETE_VOLUME, REMOVE_SNAPSHOT) or is_listed(state, clean_up, id):
+def succeeded(state: State, clean_up: VolumeOperation, result: CallResult) -> None:
+    if clean_up.call in (DELETE_VOLUME, REMOVE_SNAPSHOT) or is_listed(state, clean_up, result.id):
         _end_round(state, clean_up)
     else:
-        operations.requeue(state, _removing(clean_up, id))
+        operations.requeue(state, _removing(clean_up, result.id))
 
 
 def refused(state: State, clean_up: VolumeOperation) -> None:
@@ -206,3 +212,42 @@ def abandon(state: State, operation: VolumeOperation, how: str, refusal: Refusal
     if found or operation.doubt:
         operation = replace(operation, partner=begin(state, operation, found))
     operations.end(state, operation, how, refusal)
+
+
+def _give_up(state: State, clean_up: VolumeOperation, how: str, refusal: Refusal) -> None:
+    if how == CANCELLED:
+        leak(state, clean_up, "its clean-up was cancelled")
+    else:
+        refused(state, clean_up)
+
+
+def _stop_holding_up(state: State, clean_up: VolumeOperation) -> None:
+    """If this is a snapshot's clean-up that keeps failing, release the operations that wait for it.
+
+    A waiting snapshot fails with its own last error. If the volume's delete is waiting, the clean-up ends as leaked,
+    because it could find nothing once the disk is gone.
+    """
+    if not (clean_up.of_snapshot and clean_up.refusals >= _PATIENCE and state.has(levels.CLEAN_UPS_OF_COPIES)):
+        return
+    waiting = state.lifecycle.operations.get(clean_up.partner)
+    if waiting is not None and (waiting.state, waiting.not_before) == (QUEUED, NEVER):
+        operations.end(state, waiting, FAILED, Refusal(waiting.status, waiting.error))
+    if any(other.kind == DELETE for other in state.lifecycle.on_disk(clean_up.plugin_id, clean_up.external_id)):
+        leak(state, clean_up, clean_up.error)
+
+
+def _doing(clean_up: VolumeOperation) -> str:
+    if clean_up.call in (CREATE_VOLUME, CUT_SNAPSHOT):
+        return "looking for what a call without a result has left"
+    return "deleting the snapshot" if clean_up.of_snapshot else "deleting the disk"
+
+
+Kind(
+    CLEAN_UP,
+    succeeded=succeeded,
+    give_up=_give_up,
+    doing=_doing,
+    passing_codes=("FAILED_PRECONDITION",),  # The leftover is still busy.
+    retrying=_stop_holding_up,
+    leaks_if_stopped=lambda clean_up: True,
+)

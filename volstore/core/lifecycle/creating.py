@@ -26,6 +26,7 @@ from volstore.core.lifecycle import (
     sizes,
     texts,
 )
+from volstore.core.lifecycle.kinds import Kind
 from volstore.core.lifecycle.rows import (
     CANCELLED,
     CREATE,
@@ -53,6 +54,8 @@ from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.commands import RegisterVolumes, merge_form_refusal, put_volume
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, REDACTED, Topology, TopologyRequest, Volume
 
+_MOST_PLACES = 32
+"""A create tries at most this many topologies in its search for free space."""
 MOST_COPIES = 3
 """A copy or snapshot that keeps breaking off is begun this many times in all. Then its operation fails."""
 
@@ -450,3 +453,30 @@ def begin_again(state: State, operation: VolumeOperation) -> None:
         late_until=0,
     )
     operations.store(state, replace(again, state=QUEUED, not_before=NEVER, partner=partner))
+
+
+def _with_room_elsewhere(state: State, create: VolumeOperation) -> VolumeOperation | None:
+    """If the controller had no room and another topology may have some, return the create prepared for an attempt
+    there. Otherwise return None."""
+    if not state.has(levels.DISK_PLACES) or create.code != "RESOURCE_EXHAUSTED":
+        return None
+    if create.copies or create.doubt or create.home or create.executor_at is None:
+        return None
+    exhausted = (*full_operation(create).exhausted, create.executor_at)
+    fitting = placement.fitting(executors(state, create.plugin_id, *placement.abilities(create)), create.place)
+    if len(exhausted) >= _MOST_PLACES or not placement.untried(fitting, exhausted):
+        return None
+    return replace(full_operation(create), exhausted=exhausted, failures=0, refusals=0)
+
+
+Kind(
+    CREATE,
+    succeeded=succeeded,
+    give_up=clean_ups.abandon,
+    doing=lambda create: "copying to the new disk" if create.copies else "creating the disk",
+    copies=lambda state, create: create.copies,
+    may_be_older=lambda state, create: state.lifecycle.disk_named(create.plugin_id, create.name) is None,
+    stays_after_doubt=True,  # The disk may lie on the host that made the attempt.
+    elsewhere=_with_room_elsewhere,
+    leaks_if_stopped=lambda create: create.doubt,
+)

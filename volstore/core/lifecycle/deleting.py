@@ -17,6 +17,7 @@ from volstore.core.history.changes import DELETED
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import Deletion, remember
 from volstore.core.lifecycle import clean_ups, names, operations, parameters, placement, snapshots
+from volstore.core.lifecycle.kinds import Kind
 from volstore.core.lifecycle.rows import (
     CLEAN_UP,
     CREATE,
@@ -24,6 +25,7 @@ from volstore.core.lifecycle.rows import (
     DELETE,
     DELETE_VOLUME,
     DONE,
+    CallResult,
     Disk,
     VolumeOperation,
 )
@@ -163,7 +165,7 @@ def victim(state: State, delete: VolumeOperation) -> Volume | None:
     )
 
 
-def succeeded(state: State, delete: VolumeOperation) -> None:
+def succeeded(state: State, delete: VolumeOperation, result: CallResult) -> None:
     volume = victim(state, delete)
     assert volume is not None, "a volume can't be deregistered, restored or forgotten while its disk is being deleted"
     if (disk := state.lifecycle.disk_of(volume)) is not None:
@@ -194,3 +196,7 @@ def _watch(state: State, delete: VolumeOperation, volume: Volume, disk: Disk) ->
     topologies = volume.requested_topologies or TopologyRequest(volume.topologies)
     create = replace(delete, call=CREATE_VOLUME, external_id="", volume=asked, topologies=topologies)
     clean_ups.begin(state, replace(create, late_until=disk.late_until))
+
+
+# A delete goes last, because a snapshot's clean-up can find its snapshot only while the source disk exists.
+Kind(DELETE, succeeded=succeeded, doing=lambda delete: "deleting the disk", goes_last=True)

@@ -12,6 +12,7 @@ from volstore.core.attachments.rows import Attachment
 from volstore.core.claims.rows import WRITE
 from volstore.core.classes.use import class_of, size_refusal
 from volstore.core.lifecycle import guards, lives, operations, placement, sizes, texts
+from volstore.core.lifecycle.kinds import Kind
 from volstore.core.lifecycle.rows import DONE, EXPAND, EXPAND_VOLUME, CallResult, Disk, FullDisk, VolumeOperation
 from volstore.core.nodes import executors as able
 from volstore.core.rules import Refusal, quoted
@@ -203,3 +204,11 @@ def _put(state: State, disk: Disk) -> None:
         state.lifecycle.remove_disk(disk)
     for row in state.attachments.of_volume(disk.plugin_id, disk.external_id):
         state.attachments.touch(row.node_id, state.index)
+
+
+def _ending(state: State, expansion: VolumeOperation, how: str) -> None:
+    if state.has(levels.KNOWN_SIZES):
+        sizes.note_end(state, expansion, how)
+
+
+Kind(EXPAND, succeeded=succeeded, ending=_ending, doing=lambda expansion: "expanding the disk")

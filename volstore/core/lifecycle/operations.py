@@ -2,21 +2,23 @@
 outcomes.py decides which of these follows from a result.
 
 A disk gets one call at a time, because drivers don't expect two calls for the same disk at once. A plugin gets as many
-calls as its node agents allow. Attaches have a queue of their own, so that a slow copy doesn't delay a mount.
+calls as its node agents allow. Attaches have a queue of their own, so that a slow copy doesn't delay a mount. Jobs
+may take hours too, so they use up none of a plugin's calls, and wait only for other jobs on the same disk.
 """
 
 from __future__ import annotations
 
+from itertools import islice
+
 from msgspec.structs import replace
 
-from volstore.core.lifecycle import placement, sizes
+from volstore.core.lifecycle import placement
+from volstore.core.lifecycle.kinds import kind_of, node_choice
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     CLEAN_UP,
     CREATE_VOLUME,
     CUT_SNAPSHOT,
-    DELETE,
-    EXPAND,
     LEAKED,
     OPERATION_PREFIX,
     QUEUED,
@@ -85,8 +87,7 @@ def requeue(state: State, operation: VolumeOperation, seconds: int = 0) -> None:
 def end(state: State, operation: VolumeOperation, how: str, refusal: Refusal | None = None) -> None:
     """End the operation in the state `how`, and drop its secrets. A leaked operation stays until somebody dismisses it,
     and any other is forgotten after a while."""
-    if operation.kind == EXPAND and state.has(levels.KNOWN_SIZES):
-        sizes.note_end(state, operation, how)
+    kind_of(operation).ending(state, operation, how)
     forget_at = 0 if how == LEAKED else max(state.log_time + FORGOTTEN_AFTER, operation.late_until)
     status, error = (refusal.status, refusal.text) if refusal else (0, "")
     operation = replace(
@@ -100,7 +101,8 @@ def end(state: State, operation: VolumeOperation, how: str, refusal: Refusal | N
 
 def assign(state: State, plugin_id: str) -> None:
     """Give the plugin's oldest waiting operations to nodes, as far as calls are free. Schedules get only half of the
-    plugin's calls, so that a volume's first mount doesn't wait behind a series of slow snapshots."""
+    plugin's calls, so that a volume's first mount doesn't wait behind a series of slow snapshots. The waiting jobs
+    are assigned too."""
     lifecycle = state.lifecycle
     free = at_once(state, plugin_id) - lifecycle.running(plugin_id)
     free_for_schedules = max(1, at_once(state, plugin_id) // 2) - lifecycle.running_for_schedules(plugin_id)
@@ -114,8 +116,7 @@ def assign(state: State, plugin_id: str) -> None:
             operation.external_id in disks or lifecycle.running(plugin_id, operation.external_id)
         ):
             continue
-        if operation.kind == DELETE and len(lifecycle.on_disk(plugin_id, operation.external_id)) > 1:
-            # A delete goes last, because a snapshot's clean-up can find its snapshot only while the source disk exists.
+        if kind_of(operation).goes_last and len(lifecycle.on_disk(plugin_id, operation.external_id)) > 1:
             continue
         if (needs := placement.abilities(operation)) not in able:
             able[needs] = executors(state, plugin_id, *needs)
@@ -125,18 +126,23 @@ def assign(state: State, plugin_id: str) -> None:
             free_for_schedules -= has_low_priority(operation)
     for operation, executor in chosen:
         looks = operation.kind == CLEAN_UP and operation.call in (CREATE_VOLUME, CUT_SNAPSHOT)
-        store(
-            state,
-            replace(
-                operation,
-                state=ASSIGNED,
-                attempt=operation.attempt + 1,
-                executor=executor.node_id,
-                executor_at=Topology(executor.topology) if executor.topology else None,
-                lease_until=state.counted_from + LEASE,
-                looked_at=state.log_time if looks else operation.looked_at,
-            ),
-        )
+        where = Topology(executor.topology) if executor.topology else None
+        looked_at = state.log_time if looks else operation.looked_at
+        _begin_attempt(state, replace(operation, executor_at=where, looked_at=looked_at), executor.node_id)
+    assign_jobs(state)
+
+
+def assign_jobs(state: State) -> None:
+    """Give each waiting job to the node that its kind chooses, unless another job is running on its disk."""
+    for job in list(islice(state.lifecycle.ready(None), _LOOKED_AT)):
+        is_free = not state.lifecycle.runs_job(job.plugin_id, job.external_id)
+        if is_free and (node_id := node_choice(job).choose(state, job)):
+            _begin_attempt(state, job, node_id)
+
+
+def _begin_attempt(state: State, operation: VolumeOperation, node_id: str) -> None:
+    attempt, lease_until = operation.attempt + 1, state.counted_from + LEASE
+    store(state, replace(operation, state=ASSIGNED, attempt=attempt, executor=node_id, lease_until=lease_until))
 
 
 def attempt_of(state: State, id: str, attempt: int) -> VolumeOperation | Refusal:

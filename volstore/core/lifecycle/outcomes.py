@@ -1,7 +1,8 @@
 """Decides what follows when an attempt ends, because its node has reported, its lease has run out, or its node is lost.
 
 The main question is whether a failed call may have had its effect all the same. If that were ignored, half a copy would
-pass for a whole one, or a disk would stay at the driver without anybody knowing.
+pass for a whole one, or a disk would stay at the driver without anybody knowing. What differs between the kinds of
+operation is declared in their `Kind` (kinds.py).
 """
 
 from __future__ import annotations
@@ -10,39 +11,23 @@ from msgspec.structs import replace
 
 from volstore.core.attachments.unanswered_attach import LATE
 from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import (
-    clean_ups,
-    creating,
-    deleting,
-    expanding,
-    names,
-    operations,
-    placement,
-    questions,
-    snapshots,
-    texts,
-)
+from volstore.core.lifecycle import clean_ups, creating, deleting, names, operations, questions, texts
+from volstore.core.lifecycle.kinds import kind_of
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     CANCELLED,
-    CLEAN_UP,
-    CREATE,
     CREATE_VOLUME,
     CUT_SNAPSHOT,
     DELETE,
     DELETE_VOLUME,
-    EXPAND,
+    DONE,
     FAILED,
     LEAKED,
-    NEVER,
     QUEUED,
     REMOVE_SNAPSHOT,
-    SNAPSHOT,
     CallResult,
     VolumeOperation,
-    full_operation,
 )
-from volstore.core.nodes.executors import executors
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -60,10 +45,6 @@ long copy it may say so for hours."""
 _MAY_LEAVE_A_PART = ("NOT_FOUND", "RESOURCE_EXHAUSTED")
 """These codes usually mean that nothing was done. But drivers also return them in the middle of a copy, when the source
 has gone or the storage is full."""
-_PATIENCE = 3
-"""After this many errors in a row, a snapshot's clean-up stops delaying the operations that wait for it."""
-_MOST_PLACES = 32
-"""A create tries at most this many topologies in its search for free space."""
 
 
 def take(
@@ -81,18 +62,10 @@ def take(
 
 
 def _succeed(state: State, operation: VolumeOperation, result: CallResult) -> None:
-    if operation.kind == CREATE:
-        creating.succeeded(state, operation, result)
-    elif operation.kind == EXPAND:
-        expanding.succeeded(state, operation, result)
-    elif operation.kind == DELETE:
-        deleting.succeeded(state, operation)
-    elif operation.kind == SNAPSHOT:
-        snapshots.succeeded(state, operation, result)
-    elif operation.kind == CLEAN_UP:
-        clean_ups.succeeded(state, operation, result.id)
+    if (succeeded := kind_of(operation).succeeded) is None:
+        operations.end(state, operation, DONE)
     else:
-        snapshots.delete_succeeded(state, operation)
+        succeeded(state, operation, result)
 
 
 def _fail(state: State, operation: VolumeOperation, code: str, message: str, open_at: int) -> None:
@@ -116,43 +89,32 @@ def _fail(state: State, operation: VolumeOperation, code: str, message: str, ope
     )
     if not is_certain:
         operation = _in_doubt(operation)
-    is_busy = operation.kind == CLEAN_UP and code == "FAILED_PRECONDITION"
+    kind = kind_of(operation)
+    is_final = is_certain and code in texts.FINAL and code not in kind.passing_codes
     if operation.cancelled:
         _give_up(state, _with_part_removed(state, operation), CANCELLED, creating.cancellation(operation))
     elif operation.refusals >= MOST_REFUSALS and _may_be_older(state, operation):
         clean_ups.leak(state, operation, f"it may be older than this request, so it isn't deleted: {refusal.text}")
     elif is_refusal and clean_ups.tries_source_first(operation):
         clean_ups.try_without_source(state, operation)
-    elif is_certain and (elsewhere := _with_room_elsewhere(state, operation)) is not None:
+    elif is_certain and (elsewhere := kind.elsewhere(state, operation)) is not None:
         operations.requeue(state, elsewhere)
-    elif (is_certain and code in texts.FINAL and not is_busy) or operation.refusals >= MOST_REFUSALS:
+    elif is_final or operation.refusals >= MOST_REFUSALS:
         _give_up(state, _with_part_removed(state, operation), FAILED, refusal)
-    elif _copies(state, operation) and not is_certain and (open_at or code != _PENDING):
+    elif kind.copies(state, operation) and not is_certain and (open_at or code != _PENDING):
         creating.begin_again(state, operation)
     else:
         operations.requeue(state, operation, min(2 ** min(operation.failures - 1, 6), 60 if is_refusal else 15))
-        if (
-            operation.kind == CLEAN_UP
-            and operation.of_snapshot
-            and operation.refusals >= _PATIENCE
-            and state.has(levels.CLEAN_UPS_OF_COPIES)
-        ):
-            _stop_holding_up(state, operation)
-
-
-def _copies(state: State, operation: VolumeOperation) -> bool:
-    """Whether the operation's call copies data, and so may stop halfway. Once a snapshot has its ID, further calls only
-    ask whether it is ready."""
-    if operation.kind == SNAPSHOT:
-        return not operation.snapshot_id and state.has(levels.CLEAN_UPS_OF_COPIES)
-    return operation.kind == CREATE and operation.copies
+        kind.retrying(state, operation)
 
 
 def _with_part_removed(state: State, operation: VolumeOperation) -> VolumeOperation:
     """Prepare a refused copy for its end, so that any part which the driver has already written is cleaned up. Other
     operations are returned unchanged."""
     if not (
-        state.has(levels.CLEAN_UPS_OF_COPIES) and _copies(state, operation) and operation.code in _MAY_LEAVE_A_PART
+        state.has(levels.CLEAN_UPS_OF_COPIES)
+        and kind_of(operation).copies(state, operation)
+        and operation.code in _MAY_LEAVE_A_PART
     ):
         return operation
     if operation.doubt or names.why_maybe_older(operation):
@@ -161,62 +123,24 @@ def _with_part_removed(state: State, operation: VolumeOperation) -> VolumeOperat
     return replace(operation, partner=clean_ups.begin(state, replace(_in_doubt(operation), doubt=False)))
 
 
-def _with_room_elsewhere(state: State, create: VolumeOperation) -> VolumeOperation | None:
-    """If the controller had no room and another topology may have some, return the create prepared for an attempt
-    there. Otherwise return None."""
-    if not (state.has(levels.DISK_PLACES) and create.kind == CREATE and create.code == "RESOURCE_EXHAUSTED"):
-        return None
-    if create.copies or create.doubt or create.home or create.executor_at is None:
-        return None
-    exhausted = (*full_operation(create).exhausted, create.executor_at)
-    fitting = placement.fitting(executors(state, create.plugin_id, *placement.abilities(create)), create.place)
-    if len(exhausted) >= _MOST_PLACES or not placement.untried(fitting, exhausted):
-        return None
-    return replace(full_operation(create), exhausted=exhausted, failures=0, refusals=0)
-
-
-def _stop_holding_up(state: State, clean_up: VolumeOperation) -> None:
-    """Release the operations that wait for a snapshot's clean-up which keeps failing.
-
-    A waiting snapshot fails with its own last error. If the volume's delete is waiting, the clean-up ends as leaked,
-    because it could find nothing once the disk is gone.
-    """
-    waiting = state.lifecycle.operations.get(clean_up.partner)
-    if waiting is not None and (waiting.state, waiting.not_before) == (QUEUED, NEVER):
-        operations.end(state, waiting, FAILED, Refusal(waiting.status, waiting.error))
-    if any(other.kind == DELETE for other in state.lifecycle.on_disk(clean_up.plugin_id, clean_up.external_id)):
-        clean_ups.leak(state, clean_up, clean_up.error)
-
-
 def _may_be_older(state: State, operation: VolumeOperation) -> bool:
     """Whether the operation used the user's own name, under which a clean-up might find data that this cluster never
     made."""
-    if operation.csi_name != operation.name or not operation.doubt:
-        return False
-    if operation.kind == SNAPSHOT:
-        return not (operation.scheduled or operation.snapshot_id)
-    return operation.kind == CREATE and state.lifecycle.disk_named(operation.plugin_id, operation.name) is None
+    return (
+        operation.csi_name == operation.name and operation.doubt and kind_of(operation).may_be_older(state, operation)
+    )
 
 
 def _in_doubt(operation: VolumeOperation) -> VolumeOperation:
-    """Mark the operation as one whose attempt may have had its effect. A create is also tied to the node that made the
-    attempt, because the disk may now lie on that host."""
-    if operation.kind == CREATE and operation.executor_at is not None:
+    """Mark the operation as one whose attempt may have had its effect. If its kind asks for that, tie it to
+    the node that made the attempt."""
+    if kind_of(operation).stays_after_doubt and operation.executor_at is not None:
         return replace(operation, doubt=True, place=(operation.executor_at,), home=operation.executor)
     return replace(operation, doubt=True)
 
 
 def _give_up(state: State, operation: VolumeOperation, how: str, refusal: Refusal) -> None:
-    if operation.kind == CREATE:
-        clean_ups.abandon(state, operation, how, refusal)
-    elif operation.kind == SNAPSHOT:
-        snapshots.abandon(state, operation, how, refusal)
-    elif operation.kind != CLEAN_UP:
-        operations.end(state, operation, how, refusal)
-    elif how == CANCELLED:
-        clean_ups.leak(state, operation, "its clean-up was cancelled")
-    else:
-        clean_ups.refused(state, operation)
+    (kind_of(operation).give_up or operations.end)(state, operation, how, refusal)
 
 
 def cancel(state: State, id: str) -> Refusal | None:
@@ -275,10 +199,13 @@ def follow_node(state: State, node_id: str) -> None:
             _fail(state, operation, "UNKNOWN", f"node {node_id} was lost during the call", operation.lease_until)
     for plugin_id in sorted(plugins):
         operations.assign(state, plugin_id)
+    operations.assign_jobs(state)
 
 
 def follow_mounts(state: State, node_id: str) -> None:
-    """Cancel the delete of any disk that turns out to be in use, now that a node has reported unexpected mounts."""
+    """React to a node's report of its mounts. A job may have waited for one of them. The delete of a disk that turns
+    out to be in use is cancelled."""
+    operations.assign_jobs(state)
     host = state.attachments.host(node_id)
     for operation in state.lifecycle.unfinished() if host is not None and host.unexpected else ():
         volume = deleting.victim(state, operation) if operation.kind == DELETE else None

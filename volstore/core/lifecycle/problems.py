@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from volstore.common.text import command_line
 from volstore.core.lifecycle import clean_ups, placement
+from volstore.core.lifecycle.kinds import node_choice
 from volstore.core.lifecycle.rows import ASSIGNED, LEAKED, NEVER, SECOND, Disk, VolumeOperation, full_operation
 from volstore.core.nodes.executors import executors
 from volstore.core.state import State
@@ -71,9 +72,12 @@ def _without_progress(state: State, operation: VolumeOperation) -> str:
     has_lost_home = bool(operation.home) and state.node(operation.home) is None
     if operation.state == ASSIGNED or operation.not_before == NEVER or not (has_lost_home or waited >= WAITED):
         return ""
+    cancel = command_line("volume operation cancel", operation.id)
+    if operation.is_job:
+        node = node_choice(operation)
+        return "" if node.choose(state, operation) else f"waits for {node.words}; to give it up, run {cancel}"
     if placement.choose(state, operation, executors(state, operation.plugin_id, *placement.abilities(operation))):
         return ""
-    cancel = command_line("volume operation cancel", operation.id)
     return (
         f"finds no controller of plugin {operation.plugin_id} that can know its disk: bring one back, or run {cancel}"
     )

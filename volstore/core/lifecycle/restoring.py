@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from volstore.core.attachments.unanswered_attach import LATE
 from volstore.core.kept import after_restore, older_disks
 from volstore.core.lifecycle import clean_ups, operations
-from volstore.core.lifecycle.rows import ASSIGNED, CLEAN_UP, CREATE, FAILED, SNAPSHOT, FullDisk, VolumeOperation
+from volstore.core.lifecycle.kinds import kind_of
+from volstore.core.lifecycle.rows import ASSIGNED, FAILED, FullDisk, VolumeOperation
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -68,8 +69,7 @@ def stop_all(state: State) -> None:
 def _stop(state: State, operation: VolumeOperation, why: str, *, may_have_run: bool) -> None:
     if may_have_run:
         operation = replace(operation, doubt=True, late_until=state.counted_from + operations.LEASE + LATE)
-    makes = operation.kind == CREATE or (operation.kind == SNAPSHOT and not operation.snapshot_id)
-    if operation.kind == CLEAN_UP or (makes and operation.doubt):
+    if kind_of(operation).leaks_if_stopped(operation):
         clean_ups.leak(state, replace(operation, partner=""), f"{why} during operation {operation.id}")
     else:
         operations.end(

@@ -26,6 +26,7 @@ CREATE_VOLUME, DELETE_VOLUME, EXPAND_VOLUME = "CreateVolume", "DeleteVolume", "C
 CUT_SNAPSHOT, REMOVE_SNAPSHOT = "CreateSnapshot", "DeleteSnapshot"
 VALIDATE, LIST_VOLUMES, LIST_SNAPSHOTS = "ValidateVolumeCapabilities", "ListVolumes", "ListSnapshots"
 """The constants from `CREATE_VOLUME` to here are the names of methods in CSI."""
+_CONTROLLER_CALLS = (CREATE_VOLUME, DELETE_VOLUME, EXPAND_VOLUME, CUT_SNAPSHOT, REMOVE_SNAPSHOT)
 
 SECOND = 10**9
 NEVER = 2**62
@@ -168,7 +169,7 @@ class VolumeOperation(Frozen, frozen=True, kw_only=True):
     id: str = ""
     kind: str
     call: str
-    """The CSI method that the running attempt calls, or that the next attempt will call."""
+    """The CSI method that the running attempt calls, or that the next attempt will call. A job has its kind here."""
     plugin_id: str
     namespace: str
     volume_id: str
@@ -188,7 +189,7 @@ class VolumeOperation(Frozen, frozen=True, kw_only=True):
     """The fields that the user's request gave as empty instead of leaving them out. Reads must show that difference."""
     topologies: TopologyRequest | None = None
     parameters: dict[str, str] = field(default_factory=dict)
-    """The driver's parameters for a snapshot. The parameters of a create are in `volume`."""
+    """The driver's parameters for a snapshot, or those of a job. The parameters of a create are in `volume`."""
     secrets: dict[str, str] = field(default_factory=dict)
     class_name: str = ""
     root: Root | None = None
@@ -249,6 +250,11 @@ class VolumeOperation(Frozen, frozen=True, kw_only=True):
     @property
     def ended(self) -> bool:
         return self.state not in (QUEUED, ASSIGNED)
+
+    @property
+    def is_job(self) -> bool:
+        """Whether a node agent runs the operation itself, instead of calling a plugin's controller."""
+        return self.call not in _CONTROLLER_CALLS
 
     @property
     def of_snapshot(self) -> bool:

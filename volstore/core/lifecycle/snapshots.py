@@ -14,6 +14,7 @@ from volstore.core.history.changes import SNAPSHOT_NAME
 from volstore.core.kept.rows import Deletion, remember
 from volstore.core.lifecycle import clean_ups, guards, lives, names, operations, placement, sizes, texts
 from volstore.core.lifecycle.creating import cancellation
+from volstore.core.lifecycle.kinds import Kind
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     CANCELLED,
@@ -344,7 +345,7 @@ def forget(state: State, row: VolumeSnapshot) -> Refusal | None:
     return None
 
 
-def delete_succeeded(state: State, operation: VolumeOperation) -> None:
+def delete_succeeded(state: State, operation: VolumeOperation, result: CallResult) -> None:
     """Handle a successful DeleteSnapshot. If a late call could still take the snapshot again, a clean-up follows."""
     if (row := state.lifecycle.snapshot(operation.plugin_id, operation.snapshot_id)) is not None:
         state.lifecycle.remove_snapshot(row, state.index)
@@ -355,3 +356,16 @@ def delete_succeeded(state: State, operation: VolumeOperation) -> None:
             again = replace(operation, call=CUT_SNAPSHOT, parameters=row.parameters, late_until=row.late_until)
             clean_ups.begin(state, again)
     operations.end(state, operation, DONE)
+
+
+# Once a snapshot has its ID, it has a row, and further calls only ask whether it is ready.
+Kind(
+    SNAPSHOT,
+    succeeded=succeeded,
+    give_up=abandon,
+    doing=lambda operation: "taking the snapshot",
+    copies=lambda state, operation: not operation.snapshot_id and state.has(levels.CLEAN_UPS_OF_COPIES),
+    may_be_older=lambda state, operation: not (operation.scheduled or operation.snapshot_id),
+    leaks_if_stopped=lambda operation: operation.doubt and not operation.snapshot_id,
+)
+Kind(DELETE_SNAPSHOT, succeeded=delete_succeeded, doing=lambda operation: "deleting the snapshot")

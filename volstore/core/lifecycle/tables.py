@@ -128,6 +128,9 @@ def _operation_keys(operation: VolumeOperation) -> Iterator[Hashable]:
         yield "snapshot", plugin, operation.namespace, operation.name
     if operation.state == ASSIGNED:
         yield "node", operation.executor
+    if operation.state == ASSIGNED and operation.is_job:
+        yield "job", plugin, operation.external_id
+    elif operation.state == ASSIGNED:
         yield "running", plugin
         if has_low_priority(operation):
             yield "yielding", plugin
@@ -208,7 +211,8 @@ class Lifecycle:
         self._disks: _RowIndex[Disk] = _RowIndex(_disk_keys, attrgetter("plugin_id", "external_id"))
         self._snapshots: _RowIndex[VolumeSnapshot] = _RowIndex(_snapshot_keys, attrgetter("create_index", "key"))
         self._pages: dict[str, SortedList[str]] = {}
-        self._ready: dict[str, SortedList[tuple[bool, int, str]]] = {}
+        self._ready: dict[str | None, SortedList[tuple[bool, int, str]]] = {}
+        """The operations that may begin, by the plugin whose controller they need. Jobs are under None."""
         self._timers: SortedList[tuple[int, str]] = SortedList()
         self._ended: SortedList[tuple[int, int, str]] = SortedList()
 
@@ -289,9 +293,12 @@ class Lifecycle:
     def running_for_schedules(self, plugin_id: str) -> int:
         return self._operations.count("yielding", plugin_id)
 
-    def ready(self, plugin_id: str) -> Iterator[VolumeOperation]:
-        """The queued operations whose pause is over, with those of schedules last. The result is lazy, so don't store
-        any operation while you iterate over it."""
+    def runs_job(self, plugin_id: str, external_id: str) -> bool:
+        return bool(self._operations.count("job", plugin_id, external_id))
+
+    def ready(self, plugin_id: str | None) -> Iterator[VolumeOperation]:
+        """The plugin's queued operations whose pause is over, with those of schedules last. None asks for the jobs of
+        all plugins instead. The result is lazy, so don't store any operation while you iterate over it."""
         return (self.operations.rows[id] for _, _, id in self._ready.get(plugin_id, ()))
 
     def next_due(self) -> int | None:
@@ -327,12 +334,13 @@ class Lifecycle:
             if operation.forget_at:
                 change(self._ended, (operation.forget_at, operation.modify_index, operation.id))
             if operation.state == QUEUED and not operation.not_before:
+                queue = None if operation.is_job else operation.plugin_id
                 change(
-                    self._ready.setdefault(operation.plugin_id, SortedList()),
+                    self._ready.setdefault(queue, SortedList()),
                     (has_low_priority(operation), operation.create_index, operation.id),
                 )
-                if not self._ready[operation.plugin_id]:
-                    del self._ready[operation.plugin_id]
+                if not self._ready[queue]:
+                    del self._ready[queue]
 
     # Disks.
 

@@ -89,6 +89,8 @@ def of_driver(
 
 
 def of_operation(operation: VolumeOperation, code: str, message: str) -> Refusal:
+    if operation.is_job:
+        return Refusal(FINAL.get(code, 502), f"{operation.kind} of volume {operation.volume_id}: {message[:_SHOWN]}")
     volume = operation.volume
     source = f"&{{{quoted(volume.snapshot_id)} {quoted(volume.clone_id)}}}" if volume is not None else ""
     return of_driver(

@@ -1,15 +1,15 @@
-"""Makes the controller calls of volume operations, such as CreateVolume. The servers decide what follows from each.
+"""Runs volume operations: controller calls, such as CreateVolume, and jobs. The servers decide what follows from each.
 
-An attempt is one call, and lasts as long as the servers renew its lease. The report must say exactly what is certain,
-because the servers decide from it whether a disk may exist. So the code is NOT_SENT only if no call was made, and
-`unanswered` is set whenever the driver may still be working on the call.
+An attempt is one call or one run of a job, and lasts as long as the servers renew its lease. The report must say
+exactly what is certain, because the servers decide from it whether a disk may exist. So the code is NOT_SENT only if no
+call was made, and `unanswered` is set whenever the driver may still be working on the call.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Container
+from collections.abc import Awaitable, Callable, Container
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
@@ -22,6 +22,7 @@ from volstore.common.retry import Retry
 from volstore.common.tasks import wait_for
 from volstore.csi.calls import CallFailed, secrets_in, shown
 from volstore.csi.codes import NOT_SENT
+from volstore.node.lifecycle.jobs import JOBS
 from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.reconcile.operations import CALLS, RETRY, disowned, tell
 from volstore.node.reconcile.requests import known_mode
@@ -100,28 +101,31 @@ class Leases(Reports, Protocol):
 class _AttemptLease:
     """This node's right to make one attempt's call.
 
-    `until` is the end of the lease on `lease_clock`. `unlisted` is set when the servers stop listing the attempt.
-    `called` says that the call may have reached the driver.
+    `until` is the end of the lease on `lease_clock`. `renew_now` is set when the work suggests that the attempt is
+    over. `called` says that the call may have reached the driver, or that the job has begun.
     """
 
     until: float
-    unlisted: asyncio.Event = field(default_factory=asyncio.Event)
+    renew_now: asyncio.Event = field(default_factory=asyncio.Event)
     called: bool = False
 
 
 class VolumeOperations:
-    """Runs the operations in the node's work, except attaches and detaches. `plugin` finds a plugin by its ID."""
+    """Runs the operations in the node's work, except attaches and detaches. `plugin` finds a plugin by its ID, and
+    `run_job` runs one attempt of a job."""
 
     def __init__(
         self,
         registry: Leases,
         plugin: Callable[[str], Plugin | None],
+        run_job: Callable[[Operation], Awaitable[Outcome]],
         taken: TakenAttempts,
         *,
         call_seconds: float = CALL_SECONDS,
     ) -> None:
         self._registry = registry
         self._plugin = plugin
+        self._run_job = run_job
         self._taken = taken
         self._call_seconds = call_seconds
         self._running: dict[Attempt, tuple[asyncio.Task[None], _AttemptLease]] = {}
@@ -160,9 +164,12 @@ class VolumeOperations:
             if key not in self._running:
                 lease = _AttemptLease(leased_at + operation.lease_ns / 1e9)
                 self._running[key] = tasks.create_task(self._attempt(operation, lease, ended.get(key))), lease
+            elif operation.kind in JOBS and not operation.lease_ns:
+                # A cancelled attempt has no lease left. Ask the servers at once, so that the job stops soon.
+                self._running[key][1].renew_now.set()
         for key in self._running.keys() - listed.keys():
             task, lease = self._running[key]
-            lease.unlisted.set()
+            lease.renew_now.set()
             if task.done():
                 del self._running[key]
 
@@ -176,6 +183,9 @@ class VolumeOperations:
             finally:
                 calling.cancel()
                 renewing.cancel()
+            if operation.kind in JOBS:
+                # The report lets the next attempt begin, so this one must have stopped by then.
+                await asyncio.wait((calling,))
         await tell(self._registry, operation, outcome)
 
     async def _keep_lease(self, operation: Operation, lease: _AttemptLease) -> str:
@@ -186,8 +196,8 @@ class VolumeOperations:
             return "the plugin hasn't answered in time"
         retry, pause = Retry(RETRY), None
         while (left := lease.until - lease_clock()) > 0:
-            await wait_for(lease.unlisted, left / 2 if pause is None else min(left, pause))
-            lease.unlisted.clear()
+            await wait_for(lease.renew_now, left / 2 if pause is None else min(left, pause))
+            lease.renew_now.clear()
             asked_at = lease_clock()
             try:
                 async with asyncio.timeout(lease.until - asked_at):
@@ -202,6 +212,11 @@ class VolumeOperations:
         return "no server has renewed its lease"
 
     async def _call(self, operation: Operation, lease: _AttemptLease) -> Outcome:
+        if operation.kind in JOBS:
+            if lease_clock() >= lease.until:
+                return _not_sent(operation, "its lease ended before the job")
+            lease.called = True
+            return await self._run_job(operation)
         plugin = self._plugin(operation.plugin_id)
         if plugin is None:
             return _not_sent(operation, f"this node has no plugin {operation.plugin_id}")
