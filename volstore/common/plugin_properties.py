@@ -11,6 +11,9 @@ from dataclasses import asdict, dataclass
 
 MANIFEST = "volstore."
 """The keys of the properties in a plugin's manifest begin with this."""
+ONLY_FIND = "volstore/only-find"
+"""With this parameter, CreateVolume and CreateSnapshot make nothing. They remove what an unfinished copy of that name
+has left, and answer with the finished disk or snapshot, or else with NOT_FOUND."""
 _LONGEST_KEY = 256
 
 
@@ -24,6 +27,9 @@ class Properties:
     """An expansion to less than a disk has doesn't harm the disk, so a disk of unknown size may be expanded."""
     reports_storage: bool = False
     """The plugin answers the call GetStorageReport (volstore/csi/storage_report.py), which isn't part of CSI."""
+    finds_copies: bool = False
+    """The plugin stops a copy whose call is cancelled, and knows the parameter `ONLY_FIND`. So a cancelled operation
+    ends its call at once, and its clean-up copies nothing."""
     default_size: int | None = None
     """The default size in the class that `volstore setup node` makes; 0 if volumes need no size. With None, setup can't
     make a class for the plugin."""
@@ -62,6 +68,7 @@ def read(texts: Mapping[str, str], prefix: str, provider: str) -> Properties:
         probes_storage=texts.get(f"{prefix}probes_storage") == "true",
         never_shrinks=texts.get(f"{prefix}never_shrinks") == "true",
         reports_storage=texts.get(f"{prefix}reports_storage") == "true",
+        finds_copies=texts.get(f"{prefix}finds_copies") == "true",
         default_size=int(size) if size.isascii() and size.isdecimal() and len(size) <= 18 else None,
         host_key=key if len(key) <= _LONGEST_KEY and key.isprintable() else "",
     )

@@ -18,6 +18,7 @@ from typing import Any
 
 import structlog
 
+from volstore.common.plugin_properties import attribute_prefix
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import wait_for
 from volstore.common.text import shortened
@@ -172,6 +173,7 @@ class Registration:
             if seen.controller:
                 controllers[plugin.id] = common | {"ControllerInfo": _controller(seen)}
                 attributes[f"csi.{plugin.id}.controller_calls"] = str(plugin.settings.controller_calls)
+                attributes |= seen.properties.texts(attribute_prefix(plugin.id))
                 if seen.expansion:
                     attributes[f"csi.{plugin.id}.expansion"] = "online" if "ONLINE" in seen.expansion else "offline"
             if seen.node:

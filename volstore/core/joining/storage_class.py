@@ -16,14 +16,14 @@ from volstore.core.classes.rules import class_refusal
 from volstore.core.commands import Command, Declaration
 from volstore.core.history.changes import REQUEST
 from volstore.core.joining.commands import CONTROLLER, NODE_TYPES
+from volstore.core.nodes.declared import declared_by
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Capability
 
 _DEFAULT_SIZES = {"dir.csi.volstore": 0, "lvm.csi.volstore": 2**30}
-"""The default size of a new volume, for each of volstore's own drivers. A directory needs no size, because none is
-enforced. A shared volume group reserves and erases a volume's whole size, so its volumes begin small and can be
-grown."""
+"""Below the level DECLARED_PROPERTIES, only these drivers get a class, with this default size. Never change it."""
 _KEEP_DELETED = 24 * 3600 * 10**9
 
 
@@ -40,6 +40,14 @@ def may_add(rights: Rights) -> bool:
     return rights.acl.management or (withheld is not None and CONTROLLER not in withheld)
 
 
+def _default_size(state: State, plugin_id: str, provider: str) -> int | None:
+    """The default size for the plugin's class. None means that the plugin hasn't asked for a class."""
+    if not state.has(levels.DECLARED_PROPERTIES):
+        return _DEFAULT_SIZES.get(provider)
+    sizes = {said.default_size for said in declared_by(state, plugin_id, provider)}
+    return sizes.pop() if len(sizes) == 1 else None
+
+
 def _add(state: State, command: AddStorageClass) -> Refusal | None:
     plugin_id = command.plugin_id
     if any(row.plugin_id == plugin_id for row in state.classes):
@@ -48,7 +56,8 @@ def _add(state: State, command: AddStorageClass) -> Refusal | None:
     if plugin is None or not plugin.present or not plugin.provider:
         return Refusal(400, f"validation: no node has reported the plugin {quoted(plugin_id)}", refusals.NO_PLUGIN)
     providers = {instance.provider for _, instance in state.controller_instances(plugin_id)} - {""}
-    if providers != {plugin.provider} or plugin.provider not in _DEFAULT_SIZES:
+    default_size = _default_size(state, plugin_id, plugin.provider)
+    if providers != {plugin.provider} or default_size is None:
         return Refusal(409, f"plugin {plugin_id} is not one of volstore's own: write its class with `class apply`")
     if state.classes.get(plugin_id) is not None:
         return Refusal(409, f"the class {plugin_id} belongs to another plugin: write one with `class apply`")
@@ -62,7 +71,7 @@ def _add(state: State, command: AddStorageClass) -> Refusal | None:
         namespaces=("*",),
         plugin_id=plugin_id,
         capabilities=(Capability("single-node-writer", "file-system"),),
-        default_size=_DEFAULT_SIZES[plugin.provider],
+        default_size=default_size,
         keep_deleted=_KEEP_DELETED,
         create_index=state.index,
         modify_index=state.index,

@@ -11,13 +11,15 @@ from msgspec.structs import replace
 from volstore.common.text import command_line
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import DONE, FullSnapshot, VolumeOperation, VolumeSnapshot, full_disk, full_operation
+from volstore.core.nodes.declared import declared_by
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 
 _NEVER_SHRINK = ("dir.csi.volstore", "nfs.csi.k8s.io", "smb.csi.k8s.io")
 """These drivers may state no capacity, but they never truncate a disk, so it is safe to expand without knowing the
-size."""
+size. Never change the list: any other plugin declares `never_shrinks`."""
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
 
 
@@ -52,6 +54,14 @@ def of_source(state: State, snapshot: VolumeSnapshot) -> int:
     return for_a_copy_of(state, source) if source is not None and lives.has_source(state, snapshot) else 0
 
 
+def _never_shrinks(state: State, volume: Volume) -> bool:
+    if volume.provider in _NEVER_SHRINK:
+        return True
+    return state.has(levels.DECLARED_PROPERTIES) and all(
+        said.never_shrinks for said in declared_by(state, volume.plugin_id, volume.provider)
+    )
+
+
 def shrink_refusal(state: State, volume: Volume, low: int, stated: int = 0) -> Refusal | None:
     """Refuse an expansion to `low` bytes if the disk might already be larger than that. `stated` is the disk's present
     capacity, if the request gives it."""
@@ -59,7 +69,7 @@ def shrink_refusal(state: State, volume: Volume, low: int, stated: int = 0) -> R
     disk = full_disk(stored) if stored is not None else None
     again = command_line(f"volume expand --size {exactly(low).replace(' ', '')} --current-size SIZE", volume.id)
     advice = f"look its size up at the storage, and run {again}"
-    is_harmless = volume.provider in _NEVER_SHRINK and low >= volume.requested_capacity_min
+    is_harmless = _never_shrinks(state, volume) and low >= volume.requested_capacity_min
     if not (stated or is_harmless or lives.known_size(state, volume)):
         text = f"nobody knows the capacity of volume {volume.id}, and its plugin may shrink a disk that is larger"
         return Refusal(409, f"validation: {text}: {advice}")

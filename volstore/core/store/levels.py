@@ -88,6 +88,11 @@ ONE_WRITER_IF_AUTOMATIC = 11
 STANDINGS = 11
 """A standby can say whether its service works, and whether its host could serve."""
 
+DECLARED_PROPERTIES = 11
+"""What a plugin declares about itself counts beside the lists of known drivers (nodes/declared.py)."""
+INCONSISTENT_SNAPSHOTS = 11
+"""A snapshot is marked if its plugin says that files changed during the copy. Pruning spares the newest others."""
+
 
 @dataclass(frozen=True, slots=True)
 class KnownMember:

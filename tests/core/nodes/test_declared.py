@@ -1,0 +1,51 @@
+"""The servers believe of a plugin what its controllers have declared, and nothing that its name suggests."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.machine import Machine, controller, fingerprint, node, put_node
+from volstore.api.volumes.snapshot_survival import snapshots_survive
+from volstore.common.plugin_properties import Properties, attribute_prefix, read
+from volstore.core.joining.storage_class import AddStorageClass
+from volstore.core.lifecycle.sizes import shrink_refusal
+from volstore.core.nodes.rows import reported
+from volstore.core.volumes.rows import Volume
+
+ZFS = "zfs.csi.volstore"
+ALL = Properties(keeps_snapshots=True, never_shrinks=True, default_size=4096)
+VOLUME = Volume(id="db", namespace="default", plugin_id="p", external_id="d", provider=ZFS)
+
+
+def cluster(*declarations, provider=ZFS):
+    machine = Machine()
+    for number, declared in enumerate(declarations):
+        instances = {
+            "controller_plugins": {"p": controller(provider=provider)},
+            "node_plugins": {"p": fingerprint(provider=provider)},
+        }
+        row = replace(reported(node(f"n{number}", **instances)), attributes=declared.texts(attribute_prefix("p")))
+        machine.done(put_node(row))
+    return machine
+
+
+@pytest.mark.parametrize(
+    ("declarations", "counts"), [([ALL, ALL], True), ([Properties()], False), ([ALL, Properties()], False)]
+)
+def test_a_promise_counts_if_every_controller_has_made_it(declarations, counts):
+    machine = cluster(*declarations)
+    assert snapshots_survive(machine.state, VOLUME) == counts
+    assert (shrink_refusal(machine.state, VOLUME, 2**30) is None) == counts
+    machine.do(AddStorageClass("p"))
+    assert [row.default_size for row in machine.state.classes] == [4096] * counts
+
+
+def test_the_plugins_of_the_release_keep_their_promises_although_they_declare_nothing():
+    machine = cluster(Properties(), provider="lvm.csi.volstore")
+    assert snapshots_survive(machine.state, VOLUME)
+    machine.done(AddStorageClass("p"))
+    assert machine.state.classes.get("p").default_size == 2**30
+
+
+@pytest.mark.parametrize("size", ["", "-1", "1e9", "\N{ARABIC-INDIC DIGIT THREE}", "9" * 19])
+def test_a_value_that_cant_be_read_is_no_declaration(size):
+    assert read({"default_size": size, "keeps_snapshots": "yes", "host_key": "a\nb"}, "", ZFS) == Properties()
