@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from volstore.node.frontends.mounting import once
 from volstore.node.parts import WorkFeed, run_until
 from volstore.node.work import RegistryUnavailable, Work
 
@@ -56,3 +57,18 @@ async def test_the_failure_of_one_part_stops_the_others_and_is_raised():
         async with asyncio.timeout(60):
             await run_until(asyncio.Event(), [other, Broken()])
     assert other.ended
+
+
+async def test_a_background_release_stops_the_node_agent_only_for_a_mistake_in_the_program():
+    async def fail(error):
+        raise error
+
+    class Releases(Idle):
+        async def run(self):
+            await asyncio.wait([once({}, "a1", lambda: fail(RegistryUnavailable("no answer")))])
+            once({}, "a2", lambda: fail(KeyError("x")))
+            await super().run()
+
+    with pytest.raises(KeyError):
+        async with asyncio.timeout(60):
+            await run_until(asyncio.Event(), [Releases()])

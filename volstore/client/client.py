@@ -13,6 +13,7 @@ from volstore.client.errors import BadAnswer, ClientError, HttpError, OperationF
 from volstore.client.exchange import CREATE_ONLY, WARNING, Answer, Headers, Transport, accepted, request_of
 from volstore.client.members import Members, new_key
 from volstore.client.over_http_client import OverHttpClient, result_of
+from volstore.common.refusals import NO_CLAIM, REASON_HEADER, reason_in
 
 if TYPE_CHECKING:
     from volstore.client.rows import KeptVolume, Operation, Row, Snapshot, Usage, Volume
@@ -352,8 +353,9 @@ class Client:
         """Release a claim. Raises HttpError 404 if there is none."""
         body = {"AllocationID": allocation_id, "Mode": "release"}
         answer = await self.ask("PUT", f"/v1/volume/csi/{segment(volume_id)}/claim", _within(namespace), body)
-        if (warning := answer.headers.get(WARNING, "")).startswith("nothing to release"):
-            raise HttpError(404, warning)
+        warning = answer.headers.get(WARNING, "")
+        if reason_in(404, answer.headers.get(REASON_HEADER, ""), warning) == NO_CLAIM:
+            raise HttpError(404, warning, NO_CLAIM)
 
     async def request(self, method: str, path: str, parameters: Mapping[str, str] = _NONE, body: Any = None) -> Any:
         """Send any request. Returns the decoded JSON of the answer, or None if the answer has no body.

@@ -35,6 +35,9 @@ NEVER = "never"
 
 NO_VOLUME = "no-volume"
 """404: the volume isn't registered."""
+NO_CLAIM = "no-claim"
+"""404: there is no claim to release or to detach. The answer to a repeated release has this code too, with status
+200."""
 NO_PLUGIN = "no-plugin"
 """400: no node has reported the volume's plugin."""
 NODE_UNREPORTED = "node-unreported"
@@ -65,6 +68,7 @@ _TEXTS_OF_OLDER_SERVERS = (
     (409, _TAKEN, TAKEN),
     (409, r"node .* hasn't reported its volumes since this boot", NODE_UNREPORTED),
     (404, r"volume not found", NO_VOLUME),
+    (404, r"nothing to (release|detach)", NO_CLAIM),
     (400, r".*no CSI plugin named", NO_PLUGIN),
     (400, r".*Idempotency-Key is kept for", KEY_NEEDS_TOKEN),
     (400, r".*unknown field", UNKNOWN_FIELD),
@@ -73,8 +77,8 @@ _TEXTS_OF_OLDER_SERVERS = (
     (503, r"No cluster leader", NO_LEADER),
     (500, r".*No cluster leader", NO_LEADER),  # Nomad answers with 500 when it has no leader.
 )
-"""Nomad, and volstore up to 0.2.0, send no code, so it is derived from their texts. Those texts can't change any more.
-Never add a row for a new text: give the refusal a code instead."""
+"""Nomad, and volstore up to 0.2.0, send no code, so it is derived from their texts. Version 0.3.0 lacks only NO_CLAIM.
+Those texts can't change any more. Never add a row for a new text: give the refusal a code instead."""
 
 
 def reason_in(status: int, header: str, text: str) -> str:

@@ -281,7 +281,7 @@ class NodeSettings:
     refresh: bool = False
     assumed_https: tuple[str, ...] = ()
     """The `servers` that were given without a scheme and are taken for HTTPS because `ca_file` is set. See
-    schemes.py."""
+    `settled`."""
     warnings: tuple[str, ...] = ()
     """Warnings about settings that are valid, but are probably a mistake."""
 

@@ -82,6 +82,7 @@ async def test_a_release_without_a_state_frees_and_a_repeated_one_finds_nothing(
     index = released["ModifyIndex"]
     status, headers, again = await claimable.do("PUT", f"{VOLUME}/claim", json={"AllocationID": "a1", "Mode": mode})
     assert (status, again, headers["X-Volstore-Warning"]) == (200, released, NOTHING)
+    assert headers["X-Volstore-Reason"] == "no-claim"
     assert await claimable.claim("v", "a1", mode, Force=False) == (404, NOTHING)  # as node agents send it
     assert (await claimable.get(VOLUME))[2]["ModifyIndex"] == index
 

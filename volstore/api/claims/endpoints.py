@@ -19,7 +19,7 @@ from volstore.api.common.views import encode
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.views import ClaimedVolumeView, Sees, claimed_volume_view, nobody
 from volstore.api.volumes.watch import work_of
-from volstore.common.refusals import NOT_YET
+from volstore.common.refusals import NO_CLAIM, NOT_YET, REASON_HEADER, reason_in
 from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.attachments.rows import ATTACHED, Attachment
 from volstore.core.backups.restored import waits
@@ -182,14 +182,17 @@ async def _claim(call: Call) -> Reply:
             raise
         if blocks and isinstance(command, ClaimVolume):
             await _until_attached(call, command)
-    return done.reply(_claimed(call, command))
+    reply = done.reply(_claimed(call, command))
+    if call.remarks:
+        reply.headers = {**reply.headers, REASON_HEADER: NO_CLAIM}
+    return reply
 
 
 async def _commit_repeatable(
-    call: Call, command: C, check: Callable[[State, C], Refusal | None], is_done: Callable[[State, C, str], bool]
+    call: Call, command: C, check: Callable[[State, C], Refusal | None], is_done: Callable[[State, C], bool]
 ) -> Committed[C]:
-    """Commit a command, unless `check` refuses it on the current state. If `is_done` finds that a refusal only says
-    that there was nothing to do, the request succeeds with a warning."""
+    """Commit a command, unless `check` refuses it on the current state. If the refusal says that there is no claim,
+    and `is_done` takes the request for a repeat, the request succeeds with the refusal's text in `call.remarks`."""
     registry = call.service.registry
 
     async def prepare(call: Call, command: C) -> C | Unchanged:
@@ -199,7 +202,7 @@ async def _commit_repeatable(
         refusal = check(registry.state, command)
         if refusal is None or repeats(call):
             return command
-        if not is_done(registry.state, command, refusal.text):
+        if refusal.reason != NO_CLAIM or not is_done(registry.state, command):
             raise Refused(registry.state, command, *refusal)
         call.remarks.append(refusal.text)
         return Unchanged(contact)
@@ -207,7 +210,9 @@ async def _commit_repeatable(
     try:
         return await commit(call, command, prepare)
     except Refused as refused:
-        if not is_done(registry.state, command, refused.text):
+        # An outcome that was remembered for an Idempotency-Key may have lost its code.
+        reason = reason_in(refused.status, refused.reason, refused.text)
+        if reason != NO_CLAIM or not is_done(registry.state, command):
             raise
         call.remarks.append(refused.text)
         return Committed(command, Outcome(refused.index))
@@ -266,13 +271,13 @@ def _unmountable(state: State, command: ClaimVolume) -> Refusal | None:
     )
 
 
-def _released_already(asked: ClaimRequest, state: State, command: Command, refusal: str) -> bool:
+def _released_already(asked: ClaimRequest, state: State, command: Command) -> bool:
     """Tell whether a refused release is only a repeat, and should succeed.
 
     Two callers need the 404 instead. The command line reacts to it by looking for a claimant whose ID begins with the
     given ID. And a node agent, which always sends `Force`, would otherwise wait for work that never comes.
     """
-    if not isinstance(command, ReleaseClaim) or not refusal.startswith("nothing to release"):
+    if not isinstance(command, ReleaseClaim):
         return False
     id = command.allocation_id
     volume = state.volume(command.namespace, command.id)
@@ -321,11 +326,9 @@ async def _detach(call: Call) -> Reply:
     return done.reply()
 
 
-def _detached_already(state: State, command: DetachVolume, refusal: str) -> bool:
+def _detached_already(state: State, command: DetachVolume) -> bool:
     """Tell whether a refused detach is only a repeat, and should succeed. If the caller gave a claiming node's name or
     the beginning of its ID, it needs the 404, so that it looks the whole ID up."""
-    if not refusal.startswith("nothing to detach"):
-        return False
     id = command.node_id
     volume = state.volume(command.namespace, command.id)
     if volume is None or state.node(id) is not None:

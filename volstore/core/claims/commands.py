@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from volstore.common.refusals import NO_CLAIM
 from volstore.core import quota
 from volstore.core.acl.callers import Rights, is_node_of_all, may_mount
 from volstore.core.claims.access_modes import check_modes
@@ -169,7 +170,9 @@ def check_release(state: State, command: ReleaseClaim) -> Refusal | None:
 
 def _nothing_to_release(command: ReleaseClaim) -> Refusal:
     return Refusal(
-        404, f"nothing to release: allocation {short(command.allocation_id)} has no claim on volume {short(command.id)}"
+        404,
+        f"nothing to release: allocation {short(command.allocation_id)} has no claim on volume {short(command.id)}",
+        NO_CLAIM,
     )
 
 
@@ -222,7 +225,9 @@ def nothing_to_detach(state: State, command: Command) -> Refusal | None:
     if volume is None or command.node_id in state.claimed_nodes(volume):
         return None
     return Refusal(
-        404, f"nothing to detach: nothing on node {short(command.node_id)} has a claim on volume {short(command.id)}"
+        404,
+        f"nothing to detach: nothing on node {short(command.node_id)} has a claim on volume {short(command.id)}",
+        NO_CLAIM,
     )
 
 

@@ -19,6 +19,7 @@ from typing import Any, TypeVar
 
 import structlog
 
+from volstore.common.tasks import fail_process
 from volstore.common.text import command_line
 from volstore.node.frontends.claimed import Claimed, Claims
 from volstore.node.frontends.claiming import (
@@ -37,7 +38,8 @@ from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE, Target, inside
 from volstore.node.reconcile.steps import STAGING
-from volstore.node.work import ATTACHED, READ, Attachment, Claim, is_hold
+from volstore.node.registry import Refused
+from volstore.node.work import ATTACHED, READ, Attachment, Claim, RegistryUnavailable, is_hold
 
 T = TypeVar("T")
 
@@ -703,12 +705,20 @@ def _must_agree(wanted: WantedMount, state: str, *, read_only: bool) -> None:
 
 
 def once(tasks: dict[str, asyncio.Task[T]], id: str, do: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
-    """Return the task that `tasks` has under `id`, and start it if there is none. A task is removed when it ends."""
+    """Return the task that `tasks` has under `id`, and start it if there is none. A task is removed when it ends.
+
+    A failure of the servers or the host is only logged, because the task's owner tries again. Any other exception is a
+    mistake in the program, and stops the node agent as that of any supervised task does.
+    """
 
     def ended(task: asyncio.Task[T]) -> None:
         del tasks[id]
-        if not task.cancelled() and (problem := task.exception()) is not None:
+        if task.cancelled() or (problem := task.exception()) is None:
+            return
+        if isinstance(problem, RequestFailed | Refused | RegistryUnavailable | host.HostRefused | OSError):
             log.warning("allocation_not_ended", allocation=id, reason=str(problem))
+        else:
+            fail_process(problem)
 
     if id not in tasks:
         tasks[id] = asyncio.create_task(do())
