@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -31,6 +30,7 @@ from volstore.cli.common.arguments import (
 )
 from volstore.cli.common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
 from volstore.cli.common.paging import Paging, choice_options
+from volstore.cli.common.questions import is_typed_by_hand
 from volstore.cli.common.terminal import progress
 from volstore.client import ClientError, Headers, HttpError, SyncClient, members_of
 from volstore.common.units import format_duration
@@ -253,7 +253,7 @@ def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     content = _read(file)
     meta = _checked(content, file)
     query = "&".join(f"{name}=true" for name, given in said.items() if given)
-    asks = not yes and sys.stdin.isatty() and sys.stderr.isatty()
+    asks = not yes and is_typed_by_hand()
     with failing("restoring the snapshot"), progress("Comparing the backup with the present state"):
         preview = _preview(client, query, content)
     _list_removed(preview)

@@ -6,13 +6,13 @@ lets two hosts write to one disk, which is why the command asks on a terminal.
 
 from __future__ import annotations
 
-import sys
 import time
 
 import click
 
 from volstore.cli.common.arguments import SingleDash, connected
 from volstore.cli.common.output import Failed, complain, echo, failing
+from volstore.cli.common.questions import is_typed_by_hand
 from volstore.cli.nodes.drain import whole_node_id
 from volstore.client import SyncClient, segment
 from volstore.common.text import command_line
@@ -72,9 +72,8 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off:
 
 
 def _confirm(question: str, yes: bool) -> None:
-    """Ask the user, and raise Failed if they decline. Without a terminal nobody is asked, so that scripts don't
-    hang."""
-    if not yes and sys.stdin.isatty() and sys.stderr.isatty() and not click.confirm(question, err=True):
+    """Ask the user, and raise Failed if they decline. A script is never asked, so that it doesn't hang."""
+    if not yes and is_typed_by_hand() and not click.confirm(question, err=True):
         raise Failed("Nothing was changed")
 
 
