@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from volstore.core.facts.rows import facts_id
+from volstore.core.legacy import bin_obstacles
 from volstore.core.nodes.plugins import release_plugin
 from volstore.core.schedules.rows import VolumeSchedule
 from volstore.core.state import State
@@ -175,9 +176,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
         "kept_volumes",
         WORLD,
         Compared("kept volume", lambda state: (replace(row, destroy_at=0) for row in state.kept), _by_id),
-        lambda state, name: _so_many(
-            sum(row.in_bin and row.namespace == name for row in state.kept), "volumes in the bin", "empty it first"
-        ),
+        lambda state, name: "" if state.has(levels.BIN_HOLDS_NOTHING_UP) else bin_obstacles.of_namespace(state, name),
     ),
     # A task group's claims are removed with their host volume.
     OfCluster(

@@ -30,6 +30,7 @@ import volstore.core.host_volumes.commands
 import volstore.core.joining.commands
 import volstore.core.joining.storage_class
 import volstore.core.kept.commands
+import volstore.core.kept.making_room
 import volstore.core.legacy.commands
 import volstore.core.legacy.fall_backs
 import volstore.core.lifecycle.commands

@@ -113,6 +113,7 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
         lambda found: command_line(found[1].replace("-off", "--off"), node_argument(state, found[2])), text
     )
     text = _CANCEL.sub(lambda found: command_line("node cancel", found[1]), text)
+    text = text.replace("see volstore volume kept --help", "see volstore volume bin --help")
     text = _MOVING.sub(moving, text)
     text = _FULL.sub(r"has reached the limit of plugin \2, which allows \1 volumes there: unmount one first", text)
     text = _TOPOLOGY.sub(lambda found: _unreachable(state, namespace, found[1], found[2]), text)

@@ -21,6 +21,7 @@ from volstore.core.failover.device_commands import DistrustDevice, SetFenceDevic
 from volstore.core.failover.host_commands import AwaitBoot, NoteQuorumBrake, RequestPowerOff
 from volstore.core.history.commands import BoundHistory
 from volstore.core.joining.commands import PutJoinToken, PutLimitedJoinToken
+from volstore.core.kept.making_room import MakeRoom
 from volstore.core.legacy.commands import (
     AdoptRestore,
     DrainNode,
@@ -82,6 +83,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         EndDrain,
         AskPlugins,
         RunSchedules,
+        MakeRoom,
         PutClass,
         PutGuardedClass,
         DeleteClass,

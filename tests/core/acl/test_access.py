@@ -70,6 +70,7 @@ from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken, PutLimitedJoinToken
 from volstore.core.joining.storage_class import AddStorageClass
 from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
+from volstore.core.kept.making_room import MakeRoom
 from volstore.core.legacy.commands import (
     AdoptRestore,
     ClaimVolumeV1,
@@ -386,6 +387,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (DeleteClass("fast"), set()),
     (SetSchedule("default", "v", None), {"write"}),
     (RunSchedules(), set()),
+    (MakeRoom("default", 0), set()),
     (DeleteNamespace("default"), set()),
     (PutJobPolicy("p", "", "", parse_policy(""), JobAcl("default")), set()),
     (PutAclRole("id", "role", "", ("read",), True), set()),

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.core.kept.conftest import DAILY, HOUR, WITH_BIN
+from tests.core.kept.conftest import DAILY, HOUR, WITH_BIN, Site
 from tests.core.lifecycle.fleet import wanted
 from volstore.common import refusals
 from volstore.core.attachments.problems import of_registry
@@ -106,7 +106,8 @@ def test_the_bin_destroys_no_disk_that_something_holds(site, holder):
     assert site.data_at_the_driver() == ["rows"]
 
 
-def test_the_bin_keeps_its_class_and_its_namespace(site):
+def test_at_level_10_the_bin_keeps_its_class_and_its_namespace():
+    site = Site(level=10)
     site.done(PutNamespace("lab"))
     site.made("rows", namespace="lab")
     site.done(DeleteVolume("lab", "db"))

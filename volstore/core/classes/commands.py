@@ -7,10 +7,11 @@ from msgspec.structs import replace
 
 from volstore.common.refusals import PROTECTED
 from volstore.core.classes.rows import GuardedClass, VolumeClass, guarded
-from volstore.core.classes.rules import class_refusal, may_be_secret
+from volstore.core.classes.rules import class_refusal, hides_a_secret, may_be_secret
 from volstore.core.classes.use import follow_root, not_found, volumes_of
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
+from volstore.core.legacy import bin_obstacles
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
@@ -46,7 +47,7 @@ def _has_secrets(state: State, row: VolumeClass) -> bool:
     flags = (
         row.mount_options.mount_flags if row.mount_options is not None and state.has(levels.SECRET_MOUNT_FLAGS) else ()
     )
-    return bool(row.secrets) or any(map(may_be_secret, flags))
+    return bool(row.secrets) or any(map(hides_a_secret if state.has(levels.HARMLESS_FLAGS) else may_be_secret, flags))
 
 
 def _completed(state: State, command: PutClass | PutGuardedClass, old: VolumeClass | None) -> VolumeClass:
@@ -70,16 +71,6 @@ def _in_use(state: State, name: str) -> str:
         return f"volume {create.volume_id} of namespace {create.namespace} is being created from it"
     for volume in volumes_of(state, name):
         return f"it has volumes, {volume.id} of namespace {volume.namespace} among them"
-    return ""
-
-
-def _in_bin(state: State, name: str) -> str:
-    """Describe a volume of the class that is in the bin, if there is one. The class must stay as long as that volume
-    can be restored."""
-    for disk in state.lifecycle.disks_of_class(name) if state.kept.rows else ():
-        for row in state.kept.on_disk(disk.plugin_id, disk.external_id):
-            if row.in_bin:
-                return f"volume {row.volume.id} of namespace {row.namespace} is in the bin: empty that first"
     return ""
 
 
@@ -151,7 +142,8 @@ def _delete_class(state: State, command: DeleteClass) -> Refusal | None:
         return not_found(command.name)
     if guarded(row).protected:
         return Refusal(409, f"class {row.name} is protected: apply it with protected = false first", PROTECTED)
-    if why := _in_use(state, command.name) or _in_bin(state, command.name):
+    binned = "" if state.has(levels.BIN_HOLDS_NOTHING_UP) else bin_obstacles.of_class(state, command.name)
+    if why := _in_use(state, command.name) or binned:
         return Refusal(409, f"class {command.name} is in use: {why}")
     state.classes.delete(command.name, state.index)
     return None

@@ -133,11 +133,39 @@ changing it needs a new feature level.
 """
 
 
-def may_be_secret(flag: str) -> bool:
+_NAMES_OF_LEVEL_11 = (
+    # systemd, mount and other programs that read fstab.
+    "x-systemd.device-timeout x-systemd.mount-timeout x-systemd.idle-timeout x-systemd.device-bound x-systemd.requires "
+    "x-systemd.wants x-systemd.before x-systemd.after x-systemd.wanted-by x-systemd.required-by "
+    "x-systemd.requires-mounts-for x-systemd.wants-mounts-for x-mount.mkdir x-mount.subdir x-mount.owner x-mount.group "
+    "x-mount.mode x-mount.idmap x-mount.auto-fstypes x-gvfs-name x-gvfs-icon "
+    # NFS, SMB, Ceph and GlusterFS.
+    "fsc mountaddr nfsprog mountprog sloppy esize snapshot nls upcall_target reparse symlink fs mds_namespace mon_addr "
+    "snapdirname caps_max caps_wanted_delay_min caps_wanted_delay_max osdkeepalive osd_idle_ttl osd_request_timeout "
+    "read_from_replica crush_location backup-volfile-servers backupvolfile-server log-level log-file transport "
+    # Local file systems.
+    "sb journal_dev journal_path usrjquota grpjquota prjjquota auto_da_alloc max_dir_size_kb mb_optimize_scan logdev "
+    "rtdev device fatal_errors metadata_ratio rescue check_int_print_mask compress_algorithm background_gc fsync_mode "
+    "lockproto locktable statfs_quantum quota quota_quantum atime_quantum coherency shortname utf8 tz time_offset "
+    "nr_blocks huge mpol "
+    # File systems in user space.
+    "fsname subtype blksize max_write max_readahead max_background congestion_threshold attr_timeout entry_timeout "
+    "negative_timeout attribute-timeout entry-timeout negative-timeout max-uploads prefetch free-space-ratio "
+    "dir-cache-time vfs-cache-max-age vfs-cache-max-size"
+)
+_HARMLESS_AT_LEVEL_11 = _HARMLESS | frozenset(_NAMES_OF_LEVEL_11.split())
+
+
+def hides_a_secret(flag: str) -> bool:
+    """As `may_be_secret`, with all the options that are known as harmless from feature level 11 on."""
+    return may_be_secret(flag, _HARMLESS_AT_LEVEL_11)
+
+
+def may_be_secret(flag: str, harmless: frozenset[str] = _HARMLESS) -> bool:
     """Whether a mount flag may contain a secret. A flag may have several options with commas between them, and an
     option's value follows a `=` or a space."""
     for option in flag.split(","):
         words = option.strip().removeprefix("-o ").replace("=", " ", 1).split()
-        if len(words) > 2 or (len(words) == 2 and words[0].lstrip("-").lower() not in _HARMLESS):
+        if len(words) > 2 or (len(words) == 2 and words[0].lstrip("-").lower() not in harmless):
             return True
     return False

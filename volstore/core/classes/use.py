@@ -69,7 +69,7 @@ def parameters_of_words(words: str) -> dict[str, str]:
 # Rights.
 
 
-def _acl_of_node(state: State, rights: Rights) -> Acl:
+def acl_of_node(state: State, rights: Rights) -> Acl:
     """If the caller showed a node's secret, return the rights of that node's policy. Any other caller gets no
     rights."""
     node_id = state.access.node_of(rights.node_secret_hash)
@@ -78,7 +78,7 @@ def _acl_of_node(state: State, rights: Rights) -> Acl:
 
 def usable_namespaces(state: State, rights: Rights) -> list[str]:
     """The namespaces in which the caller has any right to volumes. The caller may see the classes that serve them."""
-    own = _acl_of_node(state, rights)
+    own = acl_of_node(state, rights)
     names = (row.name for row in state.namespace_rows)
     return [name for name in names if rights.acl.allows_one(_OF_VOLUMES, name) or own.allows(MOUNT, name)]
 
@@ -88,7 +88,7 @@ def node_may_delete(state: State, rights: Rights, namespace: str, id: str) -> bo
     it."""
     volume, making = state.volume(namespace, id), state.lifecycle.creating(namespace, id)
     volume_class = state.classes.get(making.class_name) if making else class_of(state, volume) if volume else None
-    acl = _acl_of_node(state, rights)
+    acl = acl_of_node(state, rights)
     may_mount = acl.allows(MOUNT, namespace) and owner_allows(state, acl, namespace, id, MOUNT)
     return volume_class is not None and volume_class.delete_on_remove and may_mount
 

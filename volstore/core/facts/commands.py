@@ -12,7 +12,7 @@ from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace, level_of, named_in
 from volstore.core.facts.values import disk_refusal, facts_of, form_refusal, set_facts, without_disk_facts
 from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import guards
+from volstore.core.lifecycle import disk_rights, guards
 from volstore.core.lifecycle.commands import CreateVolumes, RegisterAndExpand
 from volstore.core.lifecycle.lives import may_write
 from volstore.core.lifecycle.rows import DELETE, full_operation
@@ -50,9 +50,13 @@ def _set_facts(state: State, command: SetFacts) -> Refusal | None:
 
 
 def _too_late_refusal(state: State, volume: Volume, values: dict[str, str]) -> Refusal | None:
-    """Refuse to protect a volume whose delete has begun. The protection wouldn't stop that delete, and the user must
-    not believe that it would."""
-    bar = guards.barred(state, volume.plugin_id, volume.external_id) if values.get(PROTECTED.name) == TRUE else None
+    """Refuse to protect a volume whose delete or revert has begun. The protection wouldn't stop that operation, and the
+    user must not believe that it would."""
+    if values.get(PROTECTED.name) != TRUE:
+        return None
+    if state.has(levels.NO_PROTECTION_IN_REVERTS) and (why := guards.revert_words(state, volume)):
+        return Refusal(409, f"volume {volume.id} can't be protected now: {why}; wait for that, or cancel it")
+    bar = guards.barred(state, volume.plugin_id, volume.external_id)
     if bar is None or bar.kind != DELETE or bar.ended:
         return None
     cancel = command_line("volume operation cancel", bar.id)
@@ -63,8 +67,18 @@ def _may_set(state: State, rights: Rights, command: SetFacts) -> bool:
     """Setting a schedule or describing the disk leads to calls of the plugin, so it needs the same rights as a
     register. Other facts need only the right to write volumes."""
     if SCHEDULE.name in command.values or without_disk_facts(command.values) != command.values:
-        return may_write(rights, command.namespace)
+        volume = state.volume(command.namespace, command.id)
+        return may_write(rights, command.namespace) and (
+            volume is None or _owner_allows(state, rights, volume, command.values)
+        )
     return rights.acl.allows(WRITE_VOLUME, command.namespace)
+
+
+def _owner_allows(state: State, rights: Rights, volume: Volume, values: dict[str, str]) -> bool:
+    """Facts that stay as they are need no right of the disk's owner, so that a volume's file can be applied again."""
+    present = facts_of(state, volume)
+    changed = {name: value for name, value in values.items() if value != present.get(name, "")}
+    return disk_rights.may_set_facts(state, rights.acl, volume, changed)
 
 
 def _quota(state: State, command: SetFacts, most_bytes: int) -> Refusal | None:
@@ -143,7 +157,11 @@ def _may_register(state: State, rights: Rights, command: RegisterWithFacts) -> b
     """The caller needs the rights of the register, and the right to write wherever it states facts. So a node, which
     may create at first use, can't state facts."""
     may_register = DECLARATIONS[type(command.register)].may(state, rights, command.register)
-    return may_register and all(may_write(rights, namespace) for namespace, _ in command.facts)
+    return (
+        may_register
+        and all(may_write(rights, namespace) for namespace, _ in command.facts)
+        and all(_owner_allows(state, rights, volume, values) for volume, values in _with_facts(state, command))
+    )
 
 
 def _register_cost(state: State, command: RegisterWithFacts, most: int) -> int:

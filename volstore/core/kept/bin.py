@@ -19,9 +19,9 @@ from volstore.core.events import Event
 from volstore.core.facts.values import advice, protection_refusal, protects
 from volstore.core.history.changes import BINNED
 from volstore.core.kept import keeping
-from volstore.core.kept.rows import DELETED, KeptVolume
+from volstore.core.kept.rows import DELETED, DamagedVolume, KeptVolume, damaged
 from volstore.core.lifecycle import deleting, guards, lives, operations, snapshots
-from volstore.core.lifecycle.rows import CANCELLED, DELETE, DONE, SECOND, VolumeOperation
+from volstore.core.lifecycle.rows import ASSIGNED, CANCELLED, DELETE, DONE, SECOND, VolumeOperation
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -168,6 +168,8 @@ def follow_deletes(state: State, events: Iterable[Event]) -> None:
     """Record in a kept volume's row that the delete of its disk has failed or was cancelled. The bin repeats a failed
     delete later. After a cancel, the disk stays until somebody empties the bin."""
     for event in events:
+        if isinstance(event, RowChanged) and isinstance(event.new, VolumeOperation):
+            _note_damage(state, event.new)
         match event:
             case RowChanged(old=VolumeOperation(ended=False), new=VolumeOperation(ended=True) as ended):
                 if ended.kind != DELETE or ended.state == DONE:
@@ -177,3 +179,12 @@ def follow_deletes(state: State, events: Iterable[Event]) -> None:
                         again = state.log_time + AFTER_A_FAILURE if row.in_bin and ended.state != CANCELLED else 0
                         error = short(ended.error.removeprefix("validation: "))
                         keeping.store(state, replace(row, destroy_at=again, error=error, is_failing=bool(again)))
+
+
+def _note_damage(state: State, operation: VolumeOperation) -> None:
+    """Mark the kept volumes of a disk as soon as a node is told to delete it. The end of the operation would be too
+    late, because the restore of a backup ends operations without a report."""
+    if operation.kind == DELETE and operation.state == ASSIGNED and state.has(levels.DAMAGE_BY_DELETES):
+        for row in state.kept.on_disk(operation.plugin_id, operation.external_id):
+            if not isinstance(row, DamagedVolume):
+                keeping.store(state, damaged(row, operation.id))

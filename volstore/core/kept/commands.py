@@ -9,6 +9,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from volstore.core.acl.callers import MOUNT, Rights
+from volstore.core.classes.rules import hides_a_secret
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.facts.values import advice, protection_refusal
 from volstore.core.history.changes import BROUGHT_BACK, REQUEST
@@ -17,10 +18,11 @@ from volstore.core.kept.rows import KeptVolume
 from volstore.core.lifecycle import creating, deleting, guards, lives, operations, parameters, placement, snapshots
 from volstore.core.lifecycle.commands import begins_time_in_bin
 from volstore.core.lifecycle.lives import may_change_disk, may_write
-from volstore.core.lifecycle.rows import Root, full_operation
+from volstore.core.lifecycle.rows import Root, VolumeSnapshot, full_operation
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, Result, operations_begun, quoted, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.commands import merge_form_refusal, modes_and_capabilities
 from volstore.core.volumes.rows import Volume
 
@@ -74,14 +76,22 @@ class ForgetKept(AboutKept, frozen=True, tag="forget-kept"):
     """Remove the row of a volume that is kept or in the bin, and leave its disk at the plugin."""
 
 
+def fitting(state: State, command: AboutKept) -> list[KeptVolume]:
+    """The kept volumes that the command may refer to, oldest first. Those of a former namespace of the same name count
+    only if there is no other."""
+    rows = [
+        row
+        for row in state.kept.named(command.namespace, command.id)
+        if command.external_id in ("", row.volume.external_id) and command.in_bin in (None, row.in_bin)
+    ]
+    return [row for row in rows if not keeping.is_former_tenants(state, row)] or rows
+
+
 def meant_by(state: State, command: AboutKept) -> KeptVolume | Refusal:
-    """Find the kept volume that the command refers to. Only a restore may leave the choice between several disks open,
-    because it destroys nothing."""
-    rows = state.kept.named(command.namespace, command.id)
-    rows = [row for row in rows if command.external_id in ("", row.volume.external_id)]
-    where = "kept or in the bin"
-    if (in_bin := command.in_bin) is not None:
-        rows, where = [row for row in rows if row.in_bin == in_bin], "in the bin" if in_bin else "kept"
+    """Find the kept volume that the command refers to. Only a restore may leave the choice between several disks open.
+    It takes the latest, as programs expect, and its endpoint warns of the others."""
+    rows = fitting(state, command)
+    where = {None: "kept or in the bin", True: "in the bin", False: "kept"}[command.in_bin]
     if not rows:
         disk = f" with the disk {quoted(command.external_id)}" if command.external_id else ""
         return Refusal(404, f"volume not found: no volume {short(command.id)}{disk} is {where}")
@@ -101,14 +111,18 @@ def _may_change(state: State, rights: Rights, command: AboutKept) -> bool:
 
 
 def _may_restore(state: State, rights: Rights, command: RestoreVolume) -> bool:
-    """If the volume has secrets or mount flags, the caller also needs the right to mount. A restore puts them back into
-    use, and the caller may never have known them."""
+    """If the volume has secrets, the caller also needs the right to mount. A restore puts them back into use, and the
+    caller may never have known them."""
     row = meant_by(state, command)
-    volume = None if isinstance(row, Refusal) else row.volume
-    has_secrets = volume is not None and bool(
-        volume.secrets or (volume.mount_options and volume.mount_options.mount_flags)
-    )
-    return _may_change(state, rights, command) and (not has_secrets or rights.acl.allows(MOUNT, command.namespace))
+    is_plain = isinstance(row, Refusal) or not has_secrets(state, row.volume)
+    return _may_change(state, rights, command) and (is_plain or rights.acl.allows(MOUNT, command.namespace))
+
+
+def has_secrets(state: State, volume: Volume) -> bool:
+    """Whether the volume has secrets, or a mount flag that may contain one."""
+    flags = volume.mount_options.mount_flags if volume.mount_options is not None else ()
+    hiding = filter(hides_a_secret, flags) if state.has(levels.HARMLESS_FLAGS) else flags
+    return bool(volume.secrets or list(hiding))
 
 
 def _restore(state: State, command: RestoreVolume) -> Refusal | None:
@@ -134,12 +148,22 @@ def _place_refusal(state: State, row: KeptVolume, volume: Volume) -> Refusal | N
         beside = advice("volume restore --as NEW-ID", row.volume)
         text = f"volume exists: {volume.id} is registered, and a restore never changes a registered volume"
         return Refusal(409, f"{text}; to get the former one beside it, run {beside}")
-    if (other := state.first_on_disk(*row.disk)) is not None:
+    if (other := _taker(state, row)) is not None:
         which = f"volume {other.id}" if other.namespace == volume.namespace else "a volume of another namespace"
         return Refusal(409, f"the disk of volume {row.volume.id} is that of {which} now")
     if (bar := guards.barred(state, *row.disk)) is not None:
         return Refusal(409, f"volume {row.volume.id} can't be restored now: {guards.bar_words(bar)}")
     return None
+
+
+def _taker(state: State, row: KeptVolume) -> Volume | None:
+    """The registered volume that has taken the kept volume's disk. Another namespace can't take a disk from its owner
+    merely by registering it."""
+    first = state.first_on_disk(*row.disk)
+    if first is None or not state.has(levels.OWNERS_ON_EVERY_WAY) or lives.owner(state, *row.disk) != row.namespace:
+        return first
+    sharing = (first, *state.sharing_disk(first, state.volume_count()))
+    return next((other for other in sharing if other.namespace == row.namespace), None)
 
 
 def _delete_kept(state: State, command: DeletingKept) -> Refusal | Result | None:
@@ -223,26 +247,26 @@ class RevertVolume(Command, frozen=True, tag="revert-volume"):
     copy_parameters: dict[str, str] = field(default_factory=dict)
 
 
-def _snapshot_id(state: State, volume: Volume, wanted: str) -> str | Refusal:
-    """Find the driver's ID of the snapshot that a revert names. Snapshots of the volume's former disks count too, so
-    that a user can go forward again after a revert."""
+def named_snapshot(state: State, volume: Volume, wanted: str) -> VolumeSnapshot | None:
+    """Find the snapshot that a revert names. Snapshots of the volume's former disks count too, so that a user can go
+    forward again after a revert."""
     by_id = state.lifecycle.snapshots_of(volume.namespace, volume.id)
     for snapshot in reversed((*by_id, *lives.snapshots_of(state, volume))):
-        if (snapshot.namespace, snapshot.plugin_id) == (volume.namespace, volume.plugin_id) and wanted in (
-            snapshot.name,
-            snapshot.id,
-        ):
-            return snapshot.id
-    return Refusal(404, f"volume {volume.id} has no snapshot {quoted(wanted)}: see volstore volume snapshot list")
+        is_near = (snapshot.namespace, snapshot.plugin_id) == (volume.namespace, volume.plugin_id)
+        if is_near and wanted in (snapshot.name, snapshot.id):
+            return snapshot
+    return None
 
 
 def _revert(state: State, command: RevertVolume) -> Refusal | Result | None:
     volume = state.volume(command.namespace, command.id)
     if volume is None:
         return Refusal(404, f"volume not found: {short(command.id)}")
-    snapshot_id = _snapshot_id(state, volume, command.snapshot)
-    if isinstance(snapshot_id, Refusal):
-        return snapshot_id
+    snapshot = named_snapshot(state, volume, command.snapshot)
+    if snapshot is None:
+        text = f"volume {volume.id} has no snapshot {quoted(command.snapshot)}: see volstore volume snapshot list"
+        return Refusal(404, text)
+    snapshot_id = snapshot.id
     running = state.lifecycle.creating(volume.namespace, volume.id)
     if running is not None and running.volume and running.volume.snapshot_id == snapshot_id and not running.cancelled:
         return operations_begun([running.id])

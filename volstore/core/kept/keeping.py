@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from volstore.common.volume_facts import PROTECTED
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.values import own_facts, set_facts
-from volstore.core.kept.rows import DEREGISTERED, KeptVolume
+from volstore.core.kept.rows import DEREGISTERED, DROPPED, KeptVolume
 from volstore.core.lifecycle import lives
 from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin
@@ -128,3 +128,9 @@ def in_remade_namespace(state: State, row: KeptVolume) -> bool:
     may belong to other people."""
     namespace = state.namespace(row.namespace)
     return namespace is None or 0 < row.volume.create_index < namespace.create_index
+
+
+def is_former_tenants(state: State, row: KeptVolume) -> bool:
+    """Whether the volume was given up before its namespace was deleted, so that its name is free in a new namespace. A
+    volume that the restore of a backup has dropped was never given up."""
+    return state.has(levels.NAMES_OF_NEW_NAMESPACES) and row.why != DROPPED and in_remade_namespace(state, row)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import takewhile
 from operator import attrgetter
 
 from msgspec import field
+from msgspec.structs import asdict
 
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.rows import Note, Rows
-from volstore.core.store.tables import Ordered, Sizes, Stored, Table
+from volstore.core.store.tables import Ordered, Sizes, Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
 from volstore.core.volumes.rows import StatedVolume
 
@@ -74,17 +76,35 @@ class KeptVolume(Frozen, frozen=True, kw_only=True):
         return self.why in (DELETED, REVERTED)
 
 
-class KeptVolumes(Rows[KeptVolume]):
-    """The table of kept volumes, indexed by name, by disk, and by the time of destruction. Lists are sorted oldest
-    first."""
+class DamagedVolume(KeptVolume, frozen=True, kw_only=True):
+    """A kept volume whose driver has been asked to delete its disk. A delete that fails or is cancelled may have erased
+    any part of the disk. Rows have this form from feature level 11 on."""
 
-    __slots__ = ("_by_disk", "_by_name", "_due")
+    operation_id: str = ""
+    """The first operation that has made such a call."""
+
+
+def damaged(row: KeptVolume, operation_id: str) -> DamagedVolume:
+    return DamagedVolume(**asdict(row), operation_id=operation_id)
+
+
+class KeptVolumes(Rows[KeptVolume]):
+    """The table of kept volumes, indexed by namespace, by name, by disk, and by the time of destruction. Lists are
+    sorted oldest first."""
+
+    __slots__ = ("_by_age", "_by_disk", "_by_name", "_due")
 
     def __init__(self, tombstones: Tombstones, note: Note, sizes: Sizes) -> None:
-        super().__init__(KEPT_VOLUME, "kept_volumes", KeptVolume, attrgetter("id"), tombstones, note, sizes=sizes)
+        decode = grown(KeptVolume, DamagedVolume)
+        super().__init__(KEPT_VOLUME, "kept_volumes", KeptVolume, attrgetter("id"), tombstones, note, decode, sizes)
+        self._by_age: Ordered[tuple[str, int, str]] = Ordered()
         self._by_name: dict[tuple[str, str], set[str]] = {}
         self._by_disk: dict[tuple[str, str], set[str]] = {}
         self._due: Ordered[tuple[int, str]] = Ordered()
+
+    def in_namespace(self, namespace: str) -> Iterator[KeptVolume]:
+        keys = takewhile(lambda key: key[0] == namespace, self._by_age.starting((namespace, 0, "")))
+        return (self.rows[id] for _, _, id in keys)
 
     def named(self, namespace: str, volume_id: str) -> list[KeptVolume]:
         return self._in_order(self._by_name.get((namespace, volume_id), set()))
@@ -116,6 +136,7 @@ class KeptVolumes(Rows[KeptVolume]):
             self._unindex(old)
         self._by_name.setdefault((row.namespace, row.volume.id), set()).add(key)
         self._by_disk.setdefault(row.disk, set()).add(key)
+        self._by_age.add((row.namespace, row.create_index, key))
         if row.destroy_at:
             self._due.add((row.destroy_at, key))
         return old
@@ -125,6 +146,7 @@ class KeptVolumes(Rows[KeptVolume]):
             index[key].remove(row.id)
             if not index[key]:
                 del index[key]
+        self._by_age.remove((row.namespace, row.create_index, row.id))
         if row.destroy_at:
             self._due.remove((row.destroy_at, row.id))
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from volstore.common import refusals
 from volstore.core.backups.restored import cause, silence, silent_host, unchecked
 from volstore.core.facts.values import advice
+from volstore.core.kept.keeping import is_former_tenants
 from volstore.core.kept.rows import DROPPED, KeptVolume
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import VolumeOperation
@@ -19,8 +20,9 @@ from volstore.core.store import levels
 
 
 def kept_under(state: State, namespace: str, volume_id: str) -> KeptVolume | None:
-    """The newest kept volume that reserves this name. Volumes in the bin don't reserve their names."""
-    return next((row for row in reversed(state.kept.named(namespace, volume_id)) if not row.in_bin), None)
+    """The newest kept volume that reserves this name. Volumes in the bin or of a deleted namespace reserve none."""
+    rows = reversed(state.kept.named(namespace, volume_id))
+    return next((row for row in rows if not row.in_bin and not is_former_tenants(state, row)), None)
 
 
 def create_refusal(state: State, create: VolumeOperation, *, at_first_use: bool, keeps_name: bool) -> Refusal | None:

@@ -26,6 +26,7 @@ from volstore.core.kept import bin, taken_names
 from volstore.core.kept.rows import DELETED
 from volstore.core.lifecycle import (
     creating,
+    disk_rights,
     expanding,
     lives,
     operations,
@@ -236,7 +237,7 @@ def _may_create(state: State, rights: Rights, command: CreateVolumes) -> bool:
         )
         return (
             _REGISTER.may(state, rights, command)
-            and all(_may_copy(state, rights, given) for given in command.volumes)
+            and all(disk_rights.may_copy(state, rights.acl, given) for given in command.volumes)
             and _may_grow(state, rights, growing)
         )
     node_id = state.access.node_of(rights.node_secret_hash)
@@ -248,23 +249,6 @@ def _may_create(state: State, rights: Rights, command: CreateVolumes) -> bool:
         and state.access.acl_of_node(node_id).allows(MOUNT, given.namespace)
         for given in command.volumes
     )
-
-
-def _may_copy(state: State, rights: Rights, given: Volume) -> bool:
-    """To copy from another namespace, the caller needs the right to mount there. A request with a class names no
-    plugin, so its source is looked for under every plugin."""
-    if not (given.snapshot_id or given.clone_id):
-        return True
-    owners: set[str] = set()
-    for plugin_id in state.plugin_rows():
-        disk = plugin_id, given.clone_id
-        sources = (state.first_on_disk(*disk), state.lifecycle.disks.get(disk)) if given.clone_id else ()
-        snapshot = state.lifecycle.snapshot(plugin_id, given.snapshot_id)
-        if given.plugin_id in ("", plugin_id):
-            owners |= {row.namespace for row in (*sources, snapshot) if row is not None}
-            if given.clone_id and state.has(levels.DISK_OWNERS):
-                owners |= {lives.owner(state, *disk)} - {""}
-    return all(rights.acl.allows(MOUNT, namespace) for namespace in owners - {given.namespace})
 
 
 Declaration(

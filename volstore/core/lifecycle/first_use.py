@@ -11,14 +11,16 @@ from msgspec.structs import replace
 
 from volstore.core.acl.callers import Rights
 from volstore.core.classes.rules import root_errors
-from volstore.core.classes.use import class_of
+from volstore.core.classes.use import acl_of_node, class_of
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import lives
+from volstore.core.kept import snapshot_sources
+from volstore.core.lifecycle import disk_rights, lives
 from volstore.core.lifecycle.commands import CreateVolumes
-from volstore.core.lifecycle.rows import Root
+from volstore.core.lifecycle.rows import Root, VolumeSnapshot
 from volstore.core.rules import Refusal, Result, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 
 _CREATE = DECLARATIONS[CreateVolumes]
@@ -96,8 +98,7 @@ def _with_source(state: State, command: CreateAtFirstUse) -> CreateVolumes | Ref
         found = [
             snapshot
             for snapshot in state.lifecycle.snapshots
-            if snapshot.namespace == namespace
-            and command.snapshot in (snapshot.id, snapshot.name, f"{snapshot.volume_id}/{snapshot.name}")
+            if snapshot.namespace == namespace and _is_named(state, snapshot, command.snapshot)
         ]
         if len(found) != 1:
             problem = "matches several snapshots: write VOLUME/NAME" if found else "is no snapshot's name or ID"
@@ -113,9 +114,28 @@ def _with_source(state: State, command: CreateAtFirstUse) -> CreateVolumes | Ref
     return _as_create(replace(command, class_name=class_name), snapshot_id, clone_id)
 
 
+def _is_named(state: State, snapshot: VolumeSnapshot, given: str) -> bool:
+    if given in (snapshot.id, snapshot.name, f"{snapshot.volume_id}/{snapshot.name}"):
+        return True
+    volume_id, _, name = given.partition("/")
+    is_near = name == snapshot.name and state.has(levels.SNAPSHOTS_BY_DISK)
+    return is_near and volume_id == snapshot_sources.volume_id(state, snapshot)
+
+
 def _may_create(state: State, rights: Rights, command: CreateAtFirstUse) -> bool:
-    """A copy needs no further right, because whoever may mount in a namespace can already read all its volumes."""
-    return _CREATE.may(state, rights, _as_create(command))
+    """The caller needs the rights of a create, and the right to copy the source, whose disk may belong to another
+    namespace. A node has the rights of its own policy."""
+    if not _CREATE.may(state, rights, _as_create(command)):
+        return False
+    if not (command.clone or command.snapshot) or not state.has(levels.OWNERS_ON_EVERY_WAY):
+        return True
+    create = _with_source(state, command)
+    if isinstance(create, Refusal):
+        return True
+    acl = acl_of_node(state, rights) if rights.node_secret_hash else rights.acl
+    its_class = state.classes.get(create.classes[command.namespace, command.id])
+    plugin_id = its_class.plugin_id if its_class is not None else ""
+    return disk_rights.may_copy(state, acl, replace(create.volumes[0], plugin_id=plugin_id))
 
 
 def _quota(state: State, command: CreateAtFirstUse, most_bytes: int) -> Refusal | None:

@@ -13,8 +13,10 @@ from volstore.common.volume_facts import SCHEDULE_WORDS
 from volstore.core.classes.rows import Schedule
 from volstore.core.classes.rules import schedule_fault
 from volstore.core.classes.use import class_of
+from volstore.core.lifecycle.disk_rights import other_owner
 from volstore.core.schedules.rows import OFF, VolumeSchedule
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 
 
@@ -23,8 +25,11 @@ def store(state: State, row: VolumeSchedule) -> None:
 
 
 def as_class(state: State, volume: Volume, *, at_once: bool = True) -> None:
-    """Give the volume the schedule of its class. If the class has no schedule, the volume has none either."""
+    """Give the volume the schedule of its class. If the class has no schedule, the volume has none either. Nor has a
+    volume on another namespace's disk, or a mere register would get its namespace snapshots of that disk."""
     volume_class = class_of(state, volume)
+    if volume_class is not None and state.has(levels.OWNERS_ON_EVERY_WAY) and other_owner(state, volume):
+        volume_class = None
     if volume_class is None or volume_class.schedule is None:
         drop(state, volume)
     else:

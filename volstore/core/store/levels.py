@@ -93,6 +93,23 @@ DECLARED_PROPERTIES = 11
 INCONSISTENT_SNAPSHOTS = 11
 """A snapshot is marked if its plugin says that files changed during the copy. Pruning spares the newest others."""
 
+BIN_HOLDS_NOTHING_UP = 11
+"""A class or a namespace can be deleted while it has volumes in the bin. They stay there until their time is over."""
+DAMAGE_BY_DELETES = 11
+"""A kept volume records that a driver was asked to delete its disk, which may lack files from then on."""
+HARMLESS_FLAGS = 11
+"""More mount flags are known as harmless, and a restore of a volume needs no right to mount for such flags."""
+NAMES_OF_NEW_NAMESPACES = 11
+"""The kept volumes of a deleted namespace hold no names in a new namespace of the same name."""
+NO_PROTECTION_IN_REVERTS = 11
+"""A volume can't be protected while it is being reverted."""
+OWNERS_ON_EVERY_WAY = 11
+"""A disk's owner has a say in clones at first use and in all schedules, and no other namespace blocks that owner."""
+ROOM_FOR_VOLUMES = 11
+"""A namespace that is full of kept volumes drops the oldest of those whose disks were made elsewhere."""
+SNAPSHOTS_BY_DISK = 11
+"""In VOLUME/NAME, a first use accepts the ID of the volume that has the snapshot's disk now."""
+
 
 @dataclass(frozen=True, slots=True)
 class KnownMember:

@@ -1,0 +1,104 @@
+"""What a removed volume leaves behind stands in nobody's way, and says if it is damaged."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.kept.conftest import HOUR, WITH_BIN, Site
+from tests.core.lifecycle.fleet import wanted
+from volstore.core.classes.commands import DeleteClass, PutGuardedClass
+from volstore.core.facts.commands import SetFacts
+from volstore.core.kept.commands import DeleteKept, EmptyBin, RestoreVolume, RevertVolume
+from volstore.core.kept.making_room import MakeRoom, can_make_room
+from volstore.core.kept.rows import DamagedVolume
+from volstore.core.lifecycle.commands import CancelVolumeOperation, DeleteVolume
+from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
+from volstore.core.volumes.rows import MountOptions
+
+DB = "default", "db"
+BY_LEVEL = pytest.mark.parametrize(("level", "status"), [(10, 409), (11, 200)])
+
+
+@BY_LEVEL
+def test_the_bin_outlasts_its_class_and_its_namespace(level, status):
+    site = Site(level=level)
+    site.done(PutNamespace("lab"))
+    site.made("rows", namespace="lab")
+    site.done(DeleteVolume("lab", "db"))
+    assert site.do(DeleteClass("fast")).status == site.do(DeleteNamespace("lab")).status == status
+    site.wait(HOUR - 120)
+    assert site.data_at_the_driver() == ["rows"]
+    site.wait(240)
+    assert (site.data_at_the_driver(), site.kept()) == ([], [])
+
+
+@BY_LEVEL
+def test_a_new_namespace_has_its_names(level, status):
+    site = Site(level=level)
+    site.done(PutNamespace("lab"))
+    site.made("the former tenant's", class_name="plain", namespace="lab")
+    for command in (DeregisterVolume("lab", "db"), DeleteNamespace("lab"), PutNamespace("lab")):
+        site.done(command)
+    assert site.first_use(class_name="plain", namespace="lab").status == status
+    if status == 200:
+        site.write("the new tenant's", namespace="lab")
+        site.done(DeregisterVolume("lab", "db"))
+        assert site.first_use(namespace="lab").status == 409
+        site.ask(DeleteKept("lab", "db"))
+        assert site.data_at_the_driver() == ["the former tenant's"]
+
+
+@pytest.mark.parametrize(
+    ("level", "flag", "serves"),
+    [
+        (10, "x-systemd.device-timeout=30", "default"),
+        (11, "x-systemd.device-timeout=30,X-mount.mkdir=0750", "*"),
+        (11, "x-systemd.device-timeout=30,password=hush", "default"),
+        (11, "x-unknown=hush", "default"),
+    ],
+)
+def test_a_harmless_flag_is_no_secret(level, flag, serves):
+    site = Site(level=level)
+    site.done(PutGuardedClass(replace(WITH_BIN, mount_options=MountOptions(mount_flags=(flag,)))))
+    assert site.state.classes.get("fast").namespaces == (serves,)
+
+
+@pytest.mark.parametrize(("level", "status"), [(10, 200), (11, 409)])
+def test_protection_comes_too_late_for_a_revert(level, status):
+    site = Site(level=level)
+    site.made("rows")
+    site.snapshot("monday")
+    site.done(RevertVolume(*DB, "monday"))
+    assert site.do(SetFacts(*DB, {"protected": "true"})).status == status
+
+
+@pytest.mark.parametrize("level", [10, 11])
+def test_a_delete_call_marks_the_disk_as_damaged(level):
+    site = Site(level=level)
+    site.made("rows")
+    site.done(DeleteVolume(*DB))
+    assert not any(isinstance(row, DamagedVolume) for row in site.state.kept)
+    operation = site.begun(EmptyBin(*DB))
+    site.fail(operation, "INTERNAL")
+    site.done(CancelVolumeOperation(operation))
+    (row,) = site.restored().state.kept
+    assert isinstance(row, DamagedVolume) == (level == 11)
+    site.done(RestoreVolume(*DB))
+
+
+def test_room_is_made_only_of_the_oldest_disks_that_were_made_elsewhere(site):
+    site.made("rows")
+    site.done(DeregisterVolume(*DB))
+    site.made("rows", "binned")
+    site.done(DeleteVolume("default", "binned"))
+    needed = site.state.volume_sizes.of("default")
+    for id in ("z-oldest", "m", "a-newest"):
+        site.done(RegisterVolumes((wanted(id, external_id=f"ci-{id}"),)))
+        site.done(DeregisterVolume("default", id))
+    full = site.state.volume_sizes.of("default")
+    assert [can_make_room(site.state, "default", limit) for limit in (needed, full, full + 1)] == [False, True, False]
+    site.done(MakeRoom("default", full - 1))
+    assert [id for id, _ in site.kept()] == ["a-newest", "binned", "db", "m"]
+    site.done(MakeRoom("default", 0))
+    assert ([id for id, _ in site.kept()], len(site.state.lifecycle.disks)) == (["binned", "db"], 2)
+    assert site.restored().fsm.digest() == site.fsm.digest()

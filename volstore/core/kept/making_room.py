@@ -1,0 +1,72 @@
+"""Drops old kept volumes when their namespace is full.
+
+A program that registers and deregisters one disk after another, and removes each disk itself, leaves a kept volume
+behind each time. These would fill its namespace, although it has no volumes. Only volumes whose disks were made
+elsewhere are dropped, because whoever registered such a disk knows of it without this registry.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import accumulate, islice
+
+from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.facts.values import protects
+from volstore.core.history.changes import REQUEST
+from volstore.core.kept import bin
+from volstore.core.kept.rows import DEREGISTERED, KeptVolume
+from volstore.core.lifecycle import lives
+from volstore.core.state import State
+
+AT_ONCE = 256
+"""One command drops at most this many volumes, so that applying it stays quick."""
+
+
+class MakeRoom(Command, frozen=True, tag="make-room"):
+    """Drop the namespace's oldest dispensable kept volumes, until its volumes have at most `most_bytes`. Their disks
+    stay at their plugins."""
+
+    namespace: str
+    most_bytes: int
+
+
+def can_make_room(state: State, namespace: str, limit: int) -> bool:
+    """Whether the namespace has reached the limit, and would be below it without its dispensable kept volumes."""
+    excess = state.volume_sizes.of(namespace) - limit
+    freed = accumulate(state.kept.bytes_of(row.id) for row in _dispensable(state, namespace))
+    return excess >= 0 and any(size > excess for size in freed)
+
+
+def _dispensable(state: State, namespace: str) -> Iterator[KeptVolume]:
+    """The kept volumes of the namespace that may be dropped, oldest first."""
+    return (row for row in state.kept.in_namespace(namespace) if _is_dispensable(state, row))
+
+
+def _is_dispensable(state: State, row: KeptVolume) -> bool:
+    return row.why == DEREGISTERED and not (
+        lives.was_made_here(state, row.volume)
+        or protects(state, row.volume, row.facts)
+        or state.lifecycle.snapshots_on(*row.disk)
+        or bin.destruction_of(state, *row.disk)
+        or state.attachments.unlisted_on(*row.disk)
+    )
+
+
+def _make_room(state: State, command: MakeRoom) -> None:
+    for row in list(islice(_dispensable(state, command.namespace), AT_ONCE)):
+        if state.volume_sizes.of(command.namespace) <= command.most_bytes:
+            break
+        state.kept.delete(row.id, state.index)
+        disk = state.lifecycle.disks.get(row.disk)
+        if disk is not None and lives.volume_on(state, *row.disk) is None:
+            state.lifecycle.remove_disk(disk)
+
+
+Declaration(
+    MakeRoom,
+    apply=_make_room,
+    level=11,
+    may=management_only,
+    cause=REQUEST,
+    names=lambda command: [command.namespace],
+)
