@@ -26,10 +26,12 @@ class LiveNode:
     def __init__(self, folder, addresses):
         self.folder, self.addresses, self.processes = folder, addresses, []
         self.path, self.socket = folder / "mounted", f"--socket={folder}/node.sock"
+        self.token = ""
 
     def run(self, tree, line):
         """Run the command line of a release."""
         variables = {"VOLSTORE_ADDR": ",".join(self.addresses), "XDG_CONFIG_HOME": str(self.folder)}
+        variables |= {"VOLSTORE_TOKEN": self.token} if self.token else {}
         command = [sys.executable, "-m", "volstore", *line.split()]
         return subprocess.run(
             command,
@@ -51,6 +53,9 @@ class LiveNode:
         agent = f"node run --name h1 --plugin dir={self.folder}/csi.sock {self.socket}"
         agent += "".join(f" --{name}-dir {self.folder}/{name}" for name in ("state", "base", "device"))
         agent += "".join(f" --server {address}" for address in self.addresses)
+        if self.token:
+            (self.folder / "token").write_text(self.token)
+            agent += f" --token-file {self.folder}/token"
         with (self.folder / "log").open("a") as log:
             for line in (f"plugin dir {self.folder}/volumes --socket {self.folder}/csi.sock", agent):
                 command, variables = [sys.executable, "-m", "volstore", *line.split()], trees.environment(tree)

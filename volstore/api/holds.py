@@ -21,6 +21,7 @@ from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.core.acl.callers import MOUNT, Rights
 from volstore.core.history.changes import BINNED, DELETED
 from volstore.core.history.reading import end_of
+from volstore.core.kept.keeping import is_former_tenants
 from volstore.core.lifecycle.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.lives import may_write
 from volstore.core.refused.commands import MOST_USES, ReportRefusedUses, changes_nothing
@@ -142,11 +143,20 @@ class SummaryView(View):
     holders: list[str]
 
 
+def _deleted_index(state: State, namespace: str, id: str) -> int:
+    """A volume that was deregistered before its namespace was deleted counts as deleted, because its name is free in
+    the new namespace."""
+    end, made = end_of(state, namespace, id), state.namespace(namespace)
+    if end is not None and end.cause in (DELETED, BINNED):
+        return end.index
+    rows = state.kept.named(namespace, id)
+    return made.create_index if made is not None and rows and is_former_tenants(state, rows[-1]) else 0
+
+
 def _summary(namespace: str, id: str, state: State) -> SummaryView:
     volume = state.volume(namespace, id)
     if volume is None:
-        end = end_of(state, namespace, id)
-        return SummaryView(0, "", end.index if end is not None and end.cause in (DELETED, BINNED) else 0, False, [])
+        return SummaryView(0, "", _deleted_index(state, namespace, id), False, [])
     disk = state.lifecycle.disk_of(volume)
     return SummaryView(
         capacity_bytes=volume.capacity or volume.requested_capacity_min,

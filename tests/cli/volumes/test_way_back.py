@@ -100,7 +100,7 @@ async def test_snapshots_of_an_unknown_plugin_need_a_word(run, cluster):
 @pytest.mark.parametrize(("more", "answer", "code"), [("", "n\n", 1), ("", "", 1), ("", "y\n", 0), ("--yes", "", 0)])
 async def test_a_delete_asks_on_a_terminal(run, cluster, monkeypatch, more, answer, code):
     await run("create db --class plain")
-    monkeypatch.setattr("volstore.cli.volumes.kept._has_terminal", lambda: True)
+    monkeypatch.setattr("volstore.cli.volumes.kept.is_typed_by_hand", lambda: True)
     said = await run(f"delete db {more}", stdin=answer, code=code)
     assert (len(cluster.driver.disks), "destroyed for good" in said) == (code, code == 1)
 

@@ -20,6 +20,7 @@ from volstore.api.lifecycle.asking import header_secrets, page
 from volstore.api.lifecycle.operations import DETACH, VOLUME_ID, OperationView, Waiting
 from volstore.api.lifecycle.volumes import WRITES, BegunView, answer, may_change
 from volstore.api.lifecycle.work import CsiSnapshot
+from volstore.core.kept import snapshot_sources
 from volstore.core.lifecycle import lives, placement, rows, sizes
 from volstore.core.lifecycle.commands import MOST, DeleteSnapshot, ForgetSnapshot, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import VOLUME_SNAPSHOT, VolumeSnapshot
@@ -60,7 +61,9 @@ class SnapshotView(View):
     1970. A snapshot that wasn't taken here has only the fields that the driver lists.
 
     `Class` and `SourceCapacity` describe the source when the snapshot was taken. `SourceDeleted` says that the source's
-    disk is gone, even if another disk has its name now. `Parameters` and `Secrets` are always null, as in Nomad.
+    disk is gone, even if another disk has its name now. `SourceVolumeID` is the volume that has that disk now,
+    or else had it last; `OfFormerDisk` says that the disk exists, but has left that volume.
+    `Parameters` and `Secrets` are always null, as in Nomad.
     """
 
     class_: str
@@ -72,6 +75,7 @@ class SnapshotView(View):
     modify_index: int
     name: str
     namespace: str
+    of_former_disk: bool
     parameters: dict[str, str] | None
     plugin_id: str
     scheduled: bool
@@ -107,6 +111,7 @@ def snapshot_view(state: State, row: VolumeSnapshot) -> SnapshotView:
         modify_index=row.modify_index,
         name=row.name,
         namespace=row.namespace,
+        of_former_disk=snapshot_sources.is_of_former_disk(state, row),
         parameters=None,
         plugin_id=row.plugin_id,
         scheduled=row.scheduled,
@@ -114,7 +119,7 @@ def snapshot_view(state: State, row: VolumeSnapshot) -> SnapshotView:
         size_bytes=row.size,
         source_capacity=sizes.of_source(state, row),
         source_deleted=not lives.has_source(state, row),
-        source_volume_id=row.volume_id,
+        source_volume_id=snapshot_sources.volume_id(state, row),
     )
 
 
@@ -150,7 +155,9 @@ def _ours(call: Call) -> Query:
     def among(state: State) -> Iterable[VolumeSnapshot]:
         """The rows that may be on the page. An index narrows them down where the query allows it."""
         if namespace != "*" and volume_id:
-            return state.lifecycle.snapshots_of(namespace, volume_id)
+            return snapshot_sources.listed_under(state, namespace, volume_id)
+        if volume_id:
+            return [row for row in state.lifecycle.snapshots if snapshot_sources.volume_id(state, row) == volume_id]
         if namespace == "*" or plugin_id or prefix or query.text("filter") or not query.per_page:
             return state.lifecycle.snapshots
         ordered = state.lifecycle.snapshots_from(namespace, query.text("next_token"), reverse=query.reverse)
@@ -158,7 +165,7 @@ def _ours(call: Call) -> Query:
 
     return SNAPSHOTS.list_where(
         call,
-        lambda row: volume_id in ("", row.volume_id) and plugin_id in ("", row.plugin_id) and row.id.startswith(prefix),
+        lambda row: plugin_id in ("", row.plugin_id) and row.id.startswith(prefix),
         among,
     )
 
@@ -198,6 +205,7 @@ async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply
                     modify_index=row.modify_index if row else 0,
                     name=row.name if row else "",
                     namespace=owner.namespace if owner else "",
+                    of_former_disk=row is not None and snapshot_sources.is_of_former_disk(state, row),
                     parameters=None,
                     plugin_id=plugin_id,
                     scheduled=row is not None and row.scheduled,
@@ -205,7 +213,7 @@ async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply
                     size_bytes=snapshot.size_bytes,
                     source_capacity=sizes.of_source(state, row) if row else 0,
                     source_deleted=row is not None and not lives.has_source(state, row),
-                    source_volume_id=row.volume_id if row else "",
+                    source_volume_id=snapshot_sources.volume_id(state, row) if row else "",
                 )
             )
     return Reply(json=Json(encode(SnapshotsView(listed.next_token, views))))

@@ -22,6 +22,7 @@ from volstore.api.lifecycle.work import root_view
 from volstore.api.volumes.body import REGISTER, listed
 from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
 from volstore.api.volumes.facts import FactsByVolume, with_facts
+from volstore.api.volumes.other_disks import telling_of_other_disks
 from volstore.api.volumes.snapshot_survival import snapshots_survive
 from volstore.api.volumes.views import Sees, VolumeView, nobody, volume_view, weight_of_claims, without_claims
 from volstore.core.acl.callers import Rights, sees_allocation
@@ -160,7 +161,8 @@ def _create_command(call: Call) -> tuple[CreateVolumes, FactsByVolume]:
 
 async def _create(call: Call) -> Reply:
     waiting, (command, facts) = Waiting(call), _create_command(call)
-    done = await commit(call, command, with_facts(_before_create, facts))
+    with telling_of_other_disks(call, command.volumes):
+        done = await commit(call, command, with_facts(_before_create, facts))
     keys = [(volume.namespace, volume.id) for volume in command.volumes]
     return await finished(call, waiting, operations_in(done.outcome), keys)
 

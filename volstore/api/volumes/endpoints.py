@@ -21,6 +21,7 @@ from volstore.api.volumes import body as volume_body
 from volstore.api.volumes.body import REGISTER, WithMore, read_volumes
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.lists import VOLUME, ChangesView, Page, VolumeLists
+from volstore.api.volumes.other_disks import telling_of_other_disks
 from volstore.api.volumes.views import (
     AttachedVolumeView,
     RegisteredView,
@@ -203,6 +204,11 @@ def _read(call: Call) -> Query:
 
 async def _register(call: Call) -> Reply:
     command, facts = _put_volumes(call)
+    with telling_of_other_disks(call, command.volumes):
+        return await _register_volumes(call, command, facts)
+
+
+async def _register_volumes(call: Call, command: RegisterVolumes, facts: FactsByVolume) -> Reply:
     asks = registering.asks_plugins(call.service.registry.state, command)
     if asks and len(command.volumes) <= MOST and not call.cuts:
         index, warnings = await registering.register(call, command, facts)

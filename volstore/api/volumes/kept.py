@@ -7,6 +7,7 @@ and block its name, and nobody could see or remove it. A revert is here because 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace as replaced
 from operator import attrgetter
 
 from msgspec import Struct
@@ -29,18 +30,29 @@ from volstore.api.lifecycle.volumes import (
     may_change,
 )
 from volstore.api.volumes.endpoints import MISSING_ID
+from volstore.api.volumes.other_disks import used_bytes
 from volstore.api.volumes.restoring import EXTERNAL_ID
 from volstore.api.volumes.snapshot_survival import independent_copy_parameters, snapshots_survive
 from volstore.core.acl.callers import WRITE_VOLUME
 from volstore.core.facts.values import protects
-from volstore.core.kept import bin
-from volstore.core.kept.commands import DeleteKept, DeletingKept, EmptyBin, ForgetKept, RevertVolume, meant_by
+from volstore.core.kept import bin, snapshot_sources
+from volstore.core.kept.commands import (
+    DeleteKept,
+    DeletingKept,
+    EmptyBin,
+    ForgetKept,
+    RevertVolume,
+    meant_by,
+    named_snapshot,
+)
 from volstore.core.kept.keeping import in_remade_namespace
-from volstore.core.kept.rows import KEPT_VOLUME, KeptVolume
-from volstore.core.lifecycle import deleting
-from volstore.core.rules import operations_in
+from volstore.core.kept.rows import KEPT_VOLUME, DamagedVolume, KeptVolume
+from volstore.core.lifecycle import deleting, lives
+from volstore.core.lifecycle.rows import VolumeSnapshot
+from volstore.core.rules import operations_in, quoted
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.core.volumes.rows import Volume
 from volstore.http.toolkit import (
     BLOCKING,
     LISTING,
@@ -67,10 +79,12 @@ class KeptVolumeView(View):
     """A volume that isn't registered, and whose disk still exists. `Why`: deregistered, dropped (by the restore of a
     backup), deleted or reverted; the last two are `InBin`. `Time`: when it left, and `DestroyTime`: when its time in
     the bin ends, both in nanoseconds since 1970, and 0 if there is none. `Error`: why its disk wasn't destroyed at the
-    last try. `OperationID`: the operation that destroys its disk now."""
+    last try. `OperationID`: the operation that destroys its disk now. `Damaged`: a delete of its disk was begun, so
+    files may be missing. `UsedBytes`: the space that its disk takes, or null if its plugin doesn't say."""
 
     capacity: int
     class_: str
+    damaged: bool
     destroy_time: int
     error: str
     external_id: str
@@ -82,14 +96,16 @@ class KeptVolumeView(View):
     plugin_id: str
     protected: bool
     time: int
+    used_bytes: int | None
     why: str
 
 
-def _view(state: State, row: KeptVolume) -> KeptVolumeView:
+def _view(state: State, row: KeptVolume, used: int | None = None) -> KeptVolumeView:
     disk, destruction = state.lifecycle.disks.get(row.disk), bin.destruction_of(state, *row.disk)
     return KeptVolumeView(
         capacity=row.volume.capacity,
         class_=disk.class_name if disk is not None else "",
+        damaged=isinstance(row, DamagedVolume),
         destroy_time=row.destroy_date if row.destroy_at or destruction else 0,
         error=row.error,
         external_id=row.volume.external_id,
@@ -101,6 +117,7 @@ def _view(state: State, row: KeptVolume) -> KeptVolumeView:
         plugin_id=row.volume.plugin_id,
         protected=protects(state, row.volume, row.facts),
         time=row.date,
+        used_bytes=used,
         why=row.why,
     )
 
@@ -134,7 +151,8 @@ def _list(call: Call) -> Query:
         sees_all = call.caller.rights(state).acl.management
         return iter([row for row in state.kept if sees_all or not in_remade_namespace(state, row)])
 
-    return KEPT.list_where(call, (lambda row: row.volume.id == volume_id) if volume_id else None, visible)
+    measured = replaced(KEPT, view=lambda state, row: _view(state, row, used_bytes(call, row.volume)))
+    return measured.list_where(call, (lambda row: row.volume.id == volume_id) if volume_id else None, visible)
 
 
 async def _completed(call: Call, command: DeletingKept) -> DeletingKept:
@@ -180,12 +198,31 @@ class _Revert(Struct, frozen=True):
 _REVERT: Object[_Revert] = Object(_Revert, {"Snapshot": ("snapshot", NAME)}, passed=REQUESTS)
 
 
+def _check_source(call: Call, volume: Volume, snapshot: VolumeSnapshot, *, by_id: bool) -> None:
+    """Warn if the snapshot is of another disk than the volume has now. If that disk has become another volume, the
+    snapshot's name isn't enough, and ApiError is raised."""
+    state = call.service.registry.state
+    now = snapshot_sources.volume_id(state, snapshot)
+    if now != volume.id and not by_id:
+        raise ApiError(
+            409,
+            f"validation: snapshot {quoted(snapshot.name)} is of the disk {quoted(snapshot.external_id)}, which is "
+            f"volume {now} now. To give volume {volume.id} that content all the same, name the snapshot by its ID, "
+            f"{quoted(snapshot.id)}",
+        )
+    if snapshot.external_id != volume.external_id or not lives.has_source(state, snapshot):
+        disk = quoted(snapshot.external_id)
+        call.remarks.append(f"snapshot {quoted(snapshot.name)} is of an earlier disk of volume {volume.id}, {disk}")
+
+
 async def _knowing_the_plugin(call: Call, command: RevertVolume) -> RevertVolume:
     await call.barrier()
     state = call.service.registry.state
     volume = state.volume(command.namespace, command.id)
     if volume is None:
         return command
+    if snapshot := named_snapshot(state, volume, command.snapshot):
+        _check_source(call, volume, snapshot, by_id=snapshot.id == command.snapshot)
     return replace(
         command, snapshots_survive=snapshots_survive(state, volume), copy_parameters=independent_copy_parameters(volume)
     )

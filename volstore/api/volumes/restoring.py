@@ -15,6 +15,7 @@ from volstore.api.common.views import View, encode
 from volstore.api.lifecycle import registering
 from volstore.api.operator.cluster_admin import ClusterAdmin
 from volstore.api.volumes.endpoints import MISSING_ID
+from volstore.api.volumes.other_disks import described, how_to_change_disks
 from volstore.common.volume_facts import FAILOVER, SCHEDULE
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.facts.commands import RegisterWithFacts
@@ -22,8 +23,8 @@ from volstore.core.facts.values import own_facts
 from volstore.core.history.changes import BINNED, DELETED
 from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
-from volstore.core.kept.commands import RestoreVolume, meant_by
-from volstore.core.kept.rows import KeptVolume
+from volstore.core.kept.commands import RestoreVolume, fitting, has_secrets, meant_by
+from volstore.core.kept.rows import DamagedVolume, KeptVolume
 from volstore.core.rules import Refusal
 from volstore.core.schedules.commands import SetSchedule
 from volstore.core.schedules.giving import schedule_of_words
@@ -96,7 +97,7 @@ def restore_volume(admin: ClusterAdmin) -> Admin:
         need=_may_register,
         denial=(
             'csi-write-volume in {namespace} with plugin { policy = "read" }, and csi-mount-volume if '
-            "it had secrets or mount flags"
+            "it had secrets, also in its mount flags"
         ),
         summary="Register a removed volume again, also from the bin, with its secrets and its facts",
         answer=RestoredVolumeView,
@@ -112,8 +113,16 @@ async def _from_the_state(call: Call, command: RestoreVolume, kept: KeptVolume) 
     id = command.new_id or command.id
     if call.service.registry.state.volume(command.namespace, id) is None:
         await _ask_for_the_disk(call, _registering(replace(kept.volume, id=id)))
+    others = [row for row in fitting(call.service.registry.state, command) if row.id != kept.id]
     done = await commit(further(call), replace(command, external_id=kept.volume.external_id))
     state = call.service.registry.state
+    if others:
+        call.remarks.append(
+            f"several disks have had the ID {command.id}, and the latest was taken, {described(call, [kept])}. Left in "
+            f"the bin: {described(call, others)}. {how_to_change_disks(kept.volume)}"
+        )
+    if isinstance(kept, DamagedVolume):
+        call.remarks.append(f"files may be missing, because operation {kept.operation_id} had begun to delete its disk")
     disk = state.lifecycle.disks.get(kept.disk)
     if disk is not None and disk.class_name and state.classes.get(disk.class_name) is None:
         call.remarks.append(f"its class {disk.class_name} doesn't exist: apply it again, for its schedule and its bin")
@@ -232,7 +241,7 @@ def _check_caller(call: Call, row: Volume) -> None:
     """
     state = call.service.registry.state
     acl, namespace = call.caller.rights(state).acl, state.namespace(row.namespace)
-    if (row.secrets or (row.mount_options and row.mount_options.mount_flags)) and not acl.allows(MOUNT, row.namespace):
+    if has_secrets(state, row) and not acl.allows(MOUNT, row.namespace):
         raise permission_denied()
     if namespace is not None and namespace.create_index > row.create_index and not acl.management:
         raise ApiError(403, "Permission denied: the namespace was made again since, so this needs a management token")

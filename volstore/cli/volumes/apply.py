@@ -18,6 +18,7 @@ import click
 from volstore.cli.common.arguments import LARGEST_FILE_BYTES, SingleDash, complete_volume, connected, read_file
 from volstore.cli.common.output import FORMS, Failed, complain, echo, failing, write_private
 from volstore.cli.common.terminal import progress
+from volstore.cli.volumes.bin_table import kept_volumes, show_choice
 from volstore.cli.volumes.definitions import (
     CHANGED,
     CREATED,
@@ -84,6 +85,7 @@ def apply(
     if surplus and unreadable:
         raise Failed(f"Nothing was changed: --prune could deregister the volumes of {printable(unreadable[0])}")
     _show(changes, surplus)
+    _tell_of_other_disks(client, given, there)
     if dry_run:
         _end_dry_run(changes, surplus)
     if surplus and not yes:
@@ -181,6 +183,26 @@ def _show(changes: Sequence[Change], surplus: Sequence[Key]) -> None:
             echo(printable(f"{planned.kind} {planned.name}{details}"))
     for key in surplus:
         echo(printable(f"- {'/'.join(key)}"))
+
+
+def _tell_of_other_disks(
+    client: SyncClient, given: dict[Key, dict[str, Any]], there: dict[Key, dict[str, Any]]
+) -> None:
+    """Warn of each file that names another disk than its volume has, as a file from before a revert does."""
+    for key, volume in given.items():
+        named, present = volume.get("ExternalID"), there.get(key, {}).get("ExternalID")
+        if not named or not present or named == present:
+            continue
+        with failing("querying the bin"):
+            rows = kept_volumes(client, key[1], namespace=key[0])
+        text = (
+            f'Warning: the file of volume {"/".join(key)} names the disk "{named}", but its present data is on '
+            f'"{present}". To keep that data, put its external_id into the file.'
+        )
+        if rows:
+            show_choice(f"{text} The volume's former disks:", rows)
+        else:
+            complain(text)
 
 
 def _end_dry_run(changes: Sequence[Change], surplus: Sequence[Key]) -> NoReturn:

@@ -284,7 +284,7 @@ def _register(
 @click.option("--yes", is_flag=True, help="Accepted for scripts written for Nomad; volstore never asks.")
 @connected
 def deregister(client: SyncClient, volume_id: str, force: bool, yes: bool) -> None:
-    """Deregister the volume with exactly this ID. Its disk stays: `volume kept list` shows it, and `volume restore`
+    """Deregister the volume with exactly this ID. Its disk stays: `volume bin list` shows it, and `volume restore`
     brings the volume back.
 
     --force does not ask, because the server never takes a volume from a running workload.

@@ -174,6 +174,7 @@ _LONGEST_VALUE = 60
 _GIVEN_AGAIN = ("PluginID", "RequestedCapabilities", "RequestedTopologies", "MountOptions")
 """A register must repeat these fields. If it leaves one out, the server removes that field or refuses the register."""
 _REFUSED_NOTE = " (refused: deregister it first)"
+_OTHER_DISK_NOTE = " (refused: a volume keeps its disk)"
 _NEVER = frozenset(("Name", "ExternalID", "CloneID", "SnapshotID", "PluginID", "Parameters"))
 """These fields can't be changed once they are set."""
 
@@ -216,7 +217,7 @@ def change(given: dict[str, Any], there: dict[str, Any] | None, *, hidden: bool)
     if (
         top_level
         and "RequestedCapabilities" in given
-        and not any(_REFUSED_NOTE in difference for difference in differences)
+        and not any(difference.endswith((_REFUSED_NOTE, _OTHER_DISK_NOTE)) for difference in differences)
     ):
         body = _with_top_level_modes(body)
     if differences:
@@ -269,7 +270,8 @@ def _differences(body: dict[str, Any], there: dict[str, Any], flags: bool, secre
             if flags and _flags(body) not in (_flags(there), [REDACTED]):
                 yield "mount_flags changed"
         elif _wrapped(value) != _wrapped(old):
-            refused = _REFUSED_NOTE if old and field in _NEVER else ""
+            note = _OTHER_DISK_NOTE if field == "ExternalID" else _REFUSED_NOTE
+            refused = note if old and field in _NEVER else ""
             yield f"{name} {_shown(old)} → {_shown(value)}{refused}"
 
 

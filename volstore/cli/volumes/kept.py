@@ -7,26 +7,36 @@ get such a disk back nor get rid of it.
 
 from __future__ import annotations
 
-import sys
-import time
-from collections.abc import Sequence
-from datetime import UTC, datetime
-from typing import Any
+from collections import Counter
+from collections.abc import Callable, Sequence
 
 import click
 
 from volstore.cli.common.arguments import Group, SingleDash, complete_volume, connected, output_options, reading
-from volstore.cli.common.output import Failed, Form, ago, bytes_text, complain, echo, failing, table
+from volstore.cli.common.output import Failed, Form, complain, echo, failing
 from volstore.cli.common.paging import Paging, choice_options
-from volstore.cli.volumes.definitions import listed
+from volstore.cli.common.questions import is_typed_by_hand
+from volstore.cli.volumes.bin_table import (
+    Row,
+    advice,
+    all_kept,
+    date,
+    kept_volumes,
+    short_table,
+    show_choice,
+    wide_table,
+)
 from volstore.cli.volumes.operations import begin, detach_option, follow, secret_option
-from volstore.client import ClientError, HttpError, SyncClient, segment
+from volstore.cli.volumes.overview import on_terminal
+from volstore.client import ClientError, SyncClient, segment
 from volstore.client.exchange import WARNING
-from volstore.common.text import command_line, printable
+from volstore.common.text import printable
 
 _ID = click.argument("volume_id", metavar="ID")
+_EMPTY = "The bin is empty"
+_IDS = click.argument("volume_ids", metavar="ID…", nargs=-1, required=True)
 _DISK = click.option("--disk", metavar="EXTERNAL-ID", default="", help="Which disk, if several have had this ID.")
-yes_option = click.option("-y", "--yes", is_flag=True, help="Don't ask. Without a terminal, nothing is asked anyway.")
+yes_option = click.option("-y", "--yes", is_flag=True, help="Don't ask. A script is never asked.")
 despite_snapshots_option = click.option(
     "--despite-snapshots", is_flag=True, help="Also if the plugin may destroy the disk's snapshots with it."
 )
@@ -39,12 +49,9 @@ def _path(volume_id: str, rest: str) -> str:
 
 
 def asks(yes: bool) -> bool:
-    """Tell whether to ask for confirmation. Only a person at a terminal is asked, so that scripts don't hang."""
-    return not yes and _has_terminal()
-
-
-def _has_terminal() -> bool:
-    return sys.stdin.isatty() and sys.stderr.isatty()
+    """Tell whether to ask for confirmation. Only a person who has typed the command is asked, so that scripts don't
+    hang."""
+    return not yes and is_typed_by_hand()
 
 
 def confirm(question: str) -> None:
@@ -57,31 +64,18 @@ def confirm(question: str) -> None:
         raise Failed("Nothing was changed")
 
 
-def kept_volumes(client: SyncClient, volume_id: str = "") -> list[dict[str, Any]]:
-    """List the kept volumes, including those in the bin, oldest first. The list is empty if the caller may not see
-    them, or if the server is too old to keep any."""
-    try:
-        return _all_kept(client, volume_id)
-    except HttpError as error:
-        if error.status not in (403, 404, 405):
-            raise
-        return []
-
-
-def _all_kept(client: SyncClient, volume_id: str = "") -> list[dict[str, Any]]:
-    return sorted(listed(client, "/v1/volumes/kept", volume_id=volume_id), key=lambda row: row["Time"])
-
-
-def _date(nanoseconds: int) -> str:
-    return f"{datetime.fromtimestamp(nanoseconds // 10**9, UTC):%Y-%m-%d %H:%M} UTC"
-
-
 def tell_of_bin(client: SyncClient, volume_id: str) -> None:
     """If a delete has put the volume into the bin, say until when it stays there and how to get it back."""
-    for row in [row for row in kept_volumes(client, volume_id) if row["InBin"] and row["DestroyTime"]][-1:]:
-        elsewhere = {} if row["Namespace"] == "default" else {"namespace": row["Namespace"]}
-        way_back = command_line("volume restore", volume_id, **elsewhere)
-        complain(f"It stays in the bin until {_date(row['DestroyTime'])}. To get it back: {way_back}")
+    rows = kept_volumes(client, volume_id)
+    for row in [row for row in rows if row["InBin"] and row["DestroyTime"]][-1:]:
+        way_back = advice("volume restore", row, **({"disk": row["ExternalID"]} if len(rows) > 1 else {}))
+        complain(f"It stays in the bin until {date(row['DestroyTime'])}. To get it back: {way_back}")
+        if len(rows) > 1:
+            complain(f"Earlier disks of this ID can come back too: {advice('volume bin list', row)}")
+
+
+def _several(rows: Sequence[Row]) -> str:
+    return f'{len(rows)} disks have had the ID "{rows[0]["ID"]}":'
 
 
 @click.command(
@@ -93,20 +87,26 @@ def tell_of_bin(client: SyncClient, volume_id: str) -> None:
 @click.option(
     "--as", "new_id", metavar="NEW-ID", default="", help="Under this ID, for example if the old one is taken."
 )
-@click.option("--disk", metavar="EXTERNAL-ID", default="", help="Which disk, if several have had this ID. [the last]")
+@_DISK
 @connected
 def restore(client: SyncClient, volume_id: str, new_id: str, disk: str) -> None:
     """Register the volume with exactly this ID again, as it was before it left: with its disk, secrets, class,
     schedule, failover setting and protection, and without claims. It is refused if the ID is registered again.
 
-    `volume bin list` and `volume kept list` show what can come back. For other volumes that were deregistered, a
-    server's log must reach back to that; `volstore operator snapshot list` shows how far each one does.
+    `volume bin list` shows what can come back. If several disks have had the ID, choose one with --disk; a script that
+    doesn't gets the latest, and a warning. For a deregistered volume that isn't listed, a server's log must reach back
+    to that; `volstore operator snapshot list` shows how far each one does.
     """
     # This is imported here, because the other commands read no backups and start faster without it.
     from volstore.cli.backups import ask_far_back
 
     path = _path(volume_id, "restore")
     with failing("restoring volume"):
+        if not disk and len(rows := kept_volumes(client, volume_id)) > 1:
+            show_choice(_several(rows), rows)
+            if is_typed_by_hand():
+                choose = advice("volume restore --disk=DISK", rows[0], **({"as": new_id} if new_id else {}))
+                raise Failed(f"Nothing was changed. Choose a disk: {choose}")
         answer, headers = ask_far_back(
             client, lambda patient: patient.ask("PUT", path, {"new_id": new_id, "external_id": disk})
         )
@@ -136,60 +136,47 @@ def revert(client: SyncClient, volume_id: str, snapshot: str, detach: bool) -> N
             echo(f'Reverted volume "{volume_id}" to snapshot "{snapshot}". Its former disk is in the bin.')
 
 
-def _show(client: SyncClient, paging: Paging, form: Form, *, in_bin: bool) -> None:
+def _show(client: SyncClient, paging: Paging, form: Form, volume_id: str = "", *, only_kept: bool = False) -> None:
     with failing("querying kept volumes"):
-        rows = paging.choose([row for row in _all_kept(client) if row["InBin"] == in_bin])
+        rows = paging.choose([row for row in all_kept(client, volume_id) if not (only_kept and row["InBin"])])
     if form.prints(rows):
         return
     if not rows:
-        complain("The bin is empty" if in_bin else "No kept volumes")
-        return
-    now = time.time()
-    table(
-        ["ID", "Namespace", "Plugin ID", "External ID", "Class", "Size", "Left", "Disk"],
-        [
-            [
-                *(row["ID"], row["Namespace"], row["PluginID"], row["ExternalID"], row["Class"]),
-                bytes_text(row["Capacity"]) if row["Capacity"] else "",
-                f"{row['Why']} {ago(row['Time'], now)}" if row["Time"] else row["Why"],
-                _fate(row),
-            ]
-            for row in rows
-        ],
-    )
-
-
-def _fate(row: dict[str, Any]) -> str:
-    if row["OperationID"]:
-        return f"is being destroyed by operation {row['OperationID']}"
-    if row["Error"]:
-        return f"stays: {row['Error']}"
-    if row["Protected"]:
-        return "stays, and is protected"
-    return f"stays until {_date(row['DestroyTime'])}" if row["DestroyTime"] else "stays"
+        complain("No kept volumes" if only_kept else f"The bin has no volume {volume_id}" if volume_id else _EMPTY)
+    elif on_terminal():
+        short_table(rows)
+    else:
+        wide_table(rows)
 
 
 @click.group("bin", cls=Group)
 def bin_group() -> None:
-    """List and empty the bin of deleted volumes.
+    """List and remove the volumes that can come back.
 
     A volume whose class has keep_deleted goes to the bin when it is deleted, and so does the former disk of a reverted
-    volume. `volstore volume restore` brings it back until its time is over.
+    volume. Such a disk is destroyed when its time is over.
+
+    A volume that is deregistered, or dropped by the restore of an older backup, is kept: its disk is never destroyed
+    unasked, and it holds its name, so that no service starts on an empty disk in its place.
+
+    `volstore volume restore` brings back both kinds.
     """
 
 
-@bin_group.command("list", examples=["volstore volume bin list"])
+@bin_group.command("list", examples=["volstore volume bin list", "volstore volume bin list db1"])
+@click.argument("volume_id", metavar="[ID]", default="")
 @choice_options
 @output_options
 @reading
-def list_bin(client: SyncClient, paging: Paging, form: Form) -> None:
-    """List the volumes in the bin, and when their disks are destroyed."""
-    _show(client, paging, form, in_bin=True)
+def list_bin(client: SyncClient, paging: Paging, volume_id: str, form: Form) -> None:
+    """List the deleted and the kept volumes, with the space that each disk uses and the time when it is destroyed."""
+    _show(client, paging, form, volume_id)
 
 
-@bin_group.command(examples=["volstore volume bin empty", "volstore volume bin empty db1"])
+@bin_group.command(examples=["volstore volume bin empty", "volstore volume bin empty --kept db1 db2"])
 @click.argument("volume_ids", metavar="[ID…]", nargs=-1)
 @_DISK
+@click.option("--kept", is_flag=True, help="Also destroy the disks of kept volumes.")
 @despite_snapshots_option
 @secret_option
 @yes_option
@@ -198,34 +185,44 @@ def empty(
     client: SyncClient,
     volume_ids: tuple[str, ...],
     disk: str,
+    kept: bool,
     despite_snapshots: bool,
     secrets: dict[str, str],
     yes: bool,
 ) -> None:
-    """Destroy the disks in the bin now, for good: those of these IDs, or all of the namespace.
+    """Destroy the disks of deleted volumes now, for good: all disks of these IDs, or all of the namespace. Kept volumes
+    stay, unless you give --kept.
 
     A disk that can't be destroyed stops no other; the exit code is 1 then.
     """
     with failing("querying the bin"):
-        rows = [row for row in _all_kept(client) if row["InBin"] and disk in ("", row["ExternalID"])]
+        rows = [row for row in all_kept(client) if disk in ("", row["ExternalID"])]
     if missing := sorted(set(volume_ids) - {row["ID"] for row in rows}):
         raise Failed(f"Error emptying the bin: it has no volume {', '.join(missing)}")
     rows = [row for row in rows if not volume_ids or row["ID"] in volume_ids]
     if not rows:
         if disk:
             raise Failed(f"Error emptying the bin: it has no disk {disk}")
-        complain("The bin is empty")
+        complain(_EMPTY)
         return
-    if asks(yes):
-        names = ", ".join(row["ID"] for row in rows[:10]) + (" and more" if len(rows) > 10 else "")
-        confirm(f"Destroy {len(rows)} disk(s) for good, those of {names}?")
+    # Sparing a kept volume is no error, because scripts pass on every ID that `bin list` prints.
+    if spared := [row for row in rows if not (kept or row["InBin"])]:
+        complain(f"{len(spared)} kept disk(s) stay, those of {_names(spared)}: only --kept destroys them")
+    rows = [row for row in rows if kept or row["InBin"]]
+    counts = Counter((row["Namespace"], row["ID"]) for row in rows)
+    if shared := [row for row in rows if volume_ids and counts[row["Namespace"], row["ID"]] > 1]:
+        show_choice("Several disks have had the same ID, and all are meant unless --disk chooses one:", shared)
+    if rows and asks(yes):
+        confirm(f"Destroy {len(rows)} disk(s) for good, those of {_names(rows)}?")
     if failures := _destroy_all(client, rows, secrets, despite_snapshots=despite_snapshots):
         raise Failed(f"{failures} disk(s) are still in the bin")
 
 
-def _destroy_all(
-    client: SyncClient, rows: Sequence[dict[str, Any]], secrets: dict[str, str], *, despite_snapshots: bool
-) -> int:
+def _names(rows: Sequence[Row]) -> str:
+    return ", ".join(row["ID"] for row in rows[:10]) + (" and more" if len(rows) > 10 else "")
+
+
+def _destroy_all(client: SyncClient, rows: Sequence[Row], secrets: dict[str, str], *, despite_snapshots: bool) -> int:
     """Destroy the disks of these volumes, and return the number of failures. All operations are begun before the first
     is waited for, so that they run in parallel."""
     begun, destroyed = [], 0
@@ -233,7 +230,12 @@ def _destroy_all(
         which = {"namespace": row["Namespace"], "external_id": row["ExternalID"]}
         parameters = which | {"despite_snapshots": "true" * despite_snapshots}
         try:
-            begun.append((row, begin(client, "DELETE", _path(row["ID"], "bin"), parameters, secrets=secrets)))
+            # The delete of a kept volume begins no operation if its class has a bin.
+            for place in ("bin",) if row["InBin"] else ("kept", "bin"):
+                answer = begin(client, "DELETE", _path(row["ID"], place), parameters, secrets=secrets)
+                if answer["Operations"]:
+                    break
+            begun.append((row, answer))
         except ClientError as error:
             complain(f'Error destroying the disk of volume "{row["ID"]}": {error}')
     for row, answer in begun:
@@ -247,14 +249,52 @@ def _destroy_all(
     return len(rows) - destroyed
 
 
+def for_each(names: Sequence[str], act: Callable[[str], None]) -> None:
+    """Call `act` with each name. A failure stops no other name, and Failed is raised at the end."""
+    failures: list[Failed] = []
+    for name in dict.fromkeys(names):
+        try:
+            act(name)
+        except Failed as failure:
+            failures.append(failure)
+    for earlier in failures[:-1]:
+        complain(earlier.format_message())
+    if failures:
+        raise failures[-1]
+
+
+def _refuse_if_several(rows: Sequence[Row], verb: str) -> None:
+    if len(rows) > 1:
+        show_choice(_several(rows), rows)
+        raise Failed(f"Error: several disks fit. Choose one: {advice(f'{verb} --disk=DISK', rows[0])}")
+
+
+def _forget_all(client: SyncClient, volume_ids: Sequence[str], disk: str) -> None:
+    def forget_one(volume_id: str) -> None:
+        path = _path(volume_id, "forget")
+        with failing("forgetting the kept volume"):
+            _refuse_if_several([] if disk else kept_volumes(client, volume_id), "volume bin forget")
+            client.put(path, None, external_id=disk)
+        echo(f'Forgot volume "{volume_id}". Its disk stays at its plugin.')
+
+    for_each(volume_ids, forget_one)
+
+
+@bin_group.command("forget", examples=["volstore volume bin forget db1 db2"])
+@_IDS
+@_DISK
+@connected
+def forget_in_bin(client: SyncClient, volume_ids: tuple[str, ...], disk: str) -> None:
+    """Drop deleted or kept volumes with their secrets. Their disks stay at the plugin, and their names are free.
+
+    This is for a disk that has moved to another cluster, or whose plugin is gone.
+    """
+    _forget_all(client, volume_ids, disk)
+
+
 @click.group("kept", cls=Group)
 def kept_group() -> None:
-    """List, delete and forget the disks of volumes that aren't registered.
-
-    A volume is kept when it is deregistered, or dropped by the restore of an older backup. It holds its name, so that
-    no service starts on an empty disk in its place. `volstore volume restore` brings it back. To begin afresh under its
-    name, delete it or forget it here.
-    """
+    """Older verbs for the kept volumes alone; see `volume bin`."""
 
 
 @kept_group.command("list", examples=["volstore volume kept list"])
@@ -263,44 +303,51 @@ def kept_group() -> None:
 @reading
 def list_kept(client: SyncClient, paging: Paging, form: Form) -> None:
     """List the kept volumes."""
-    _show(client, paging, form, in_bin=False)
+    _show(client, paging, form, only_kept=True)
 
 
 @kept_group.command("delete", examples=["volstore volume kept delete db1"])
-@_ID
+@_IDS
 @_DISK
 @despite_snapshots_option
 @secret_option
 @yes_option
 @connected
 def delete_kept(
-    client: SyncClient, volume_id: str, disk: str, despite_snapshots: bool, secrets: dict[str, str], yes: bool
+    client: SyncClient,
+    volume_ids: tuple[str, ...],
+    disk: str,
+    despite_snapshots: bool,
+    secrets: dict[str, str],
+    yes: bool,
 ) -> None:
-    """Delete the disk of a kept volume. It goes to the bin if its class has one, and is destroyed at once otherwise."""
-    path = _path(volume_id, "kept")
+    """Delete the disks of kept volumes. A disk is destroyed at once, unless its class has keep_deleted."""
+
+    def delete_one(volume_id: str) -> None:
+        path = _path(volume_id, "kept")
+        with failing("deleting the kept volume"):
+            rows = [] if disk else kept_volumes(client, volume_id)
+            _refuse_if_several([row for row in rows if not row["InBin"]], "volume kept delete")
+            parameters = {"external_id": disk, "despite_snapshots": "true" * despite_snapshots}
+            answer = begin(client, "DELETE", path, parameters, secrets=secrets)
+            follow(client, answer, detach=False)
+            echo(f'Successfully deleted volume "{volume_id}"!')
+            if not answer["Operations"]:
+                tell_of_bin(client, volume_id)
+
     if asks(yes):
-        confirm(f'Delete the kept disk of volume "{volume_id}" with its data?')
-    with failing("deleting the kept volume"):
-        parameters = {"external_id": disk, "despite_snapshots": "true" * despite_snapshots}
-        answer = begin(client, "DELETE", path, parameters, secrets=secrets)
-        follow(client, answer, detach=False)
-        echo(f'Successfully deleted volume "{volume_id}"!')
-        if not answer["Operations"]:
-            tell_of_bin(client, volume_id)
+        quoted = ", ".join(f'"{volume_id}"' for volume_id in volume_ids)
+        confirm(f"Delete the kept disk of volume {quoted} with its data?")
+    for_each(volume_ids, delete_one)
 
 
 @kept_group.command(examples=["volstore volume kept forget db1"])
-@_ID
+@_IDS
 @_DISK
 @connected
-def forget(client: SyncClient, volume_id: str, disk: str) -> None:
-    """Drop a kept volume, or one in the bin, with its secrets. Its disk stays at the plugin, and its name is free.
-
-    This is for a disk that has moved to another cluster, or whose plugin is gone.
-    """
-    with failing("forgetting the kept volume"):
-        client.put(_path(volume_id, "forget"), None, external_id=disk)
-    echo(f'Forgot volume "{volume_id}". Its disk stays at its plugin.')
+def forget(client: SyncClient, volume_ids: tuple[str, ...], disk: str) -> None:
+    """The same as `volume bin forget`."""
+    _forget_all(client, volume_ids, disk)
 
 
 VERBS = (restore, revert, bin_group, kept_group)

@@ -12,8 +12,9 @@ from volstore.cli.common.arguments import SingleDash, Size, complete_volume, con
 from volstore.cli.common.output import Failed, bytes_text, complain, echo, failing, fields
 from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.host_volumes import create_host_volume, delete_host_volume, host_volume_id, policy_override
+from volstore.cli.volumes.bin_table import kept_volumes
 from volstore.cli.volumes.facts import facts_if_known
-from volstore.cli.volumes.kept import asks, confirm, despite_snapshots_option, kept_volumes, tell_of_bin, yes_option
+from volstore.cli.volumes.kept import asks, confirm, despite_snapshots_option, tell_of_bin, yes_option
 from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option, wait_for
 from volstore.cli.volumes.overview import read_overview
 from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table
@@ -227,7 +228,7 @@ def delete(
     detach: bool,
 ) -> None:
     """Delete a volume and its disk. If its class has keep_deleted, `volume restore` brings it back for so long;
-    otherwise it is gone for good. On a terminal, this asks first. To keep the disk, use `deregister`.
+    otherwise it is gone for good. Typed by hand, this asks first. To keep the disk, use `deregister`.
 
     It is refused while the volume is in use or protected. Its snapshots stay, but some plugins destroy them with the
     disk: unless the plugin is known to keep them, a volume with snapshots needs --despite-snapshots.

@@ -12,6 +12,7 @@ import click
 from volstore.cli.common.arguments import Duration, Group, complete_volume, connected, output_options, reading
 from volstore.cli.common.output import Failed, Form, ago, bytes_text, complain, echo, failing, fields, table
 from volstore.cli.common.paging import Paging, list_options
+from volstore.cli.volumes.kept import for_each
 from volstore.cli.volumes.operations import begin, detach_option, follow, pairs, secret_option, secrets_header
 from volstore.cli.volumes.views import find_volume, schedule_text
 from volstore.client import HttpError, SyncClient, segment
@@ -48,27 +49,34 @@ def _table_as_nomads(snapshots: Sequence[dict[str, Any]], *, verbose: bool) -> N
 
 
 def snapshot_table(snapshots: Sequence[dict[str, Any]]) -> None:
-    """Print a table of snapshots. The column Source is there only if the volume of some snapshot was deleted."""
+    """Print a table of snapshots. The column Source is there only if some snapshot isn't of its volume's present
+    disk."""
     heads = ["Name", "Volume ID", "Size", "Create Time", "Ready?", "Scheduled", "Snapshot ID"]
     rows = [
         [snapshot["Name"], snapshot["SourceVolumeID"], *_facts(snapshot), snapshot["Scheduled"], snapshot["ID"]]
         for snapshot in snapshots
     ]
-    sources = ["deleted" if listed.get("SourceDeleted") else "exists" for listed in snapshots]
-    if "deleted" in sources:
+    sources = [_source(listed) for listed in snapshots]
+    if set(sources) - {"exists"}:
         heads, rows = [*heads, "Source"], [[*row, source] for row, source in zip(rows, sources, strict=True)]
     table(heads, rows)
+
+
+def _source(snapshot: dict[str, Any]) -> str:
+    if snapshot.get("OfFormerDisk"):
+        return f"former disk {snapshot['ExternalSourceVolumeID']}"
+    return "deleted" if snapshot.get("SourceDeleted") else "exists"
+
+
+def _names(snapshot: dict[str, Any]) -> tuple[str, ...]:
+    return snapshot["ID"], snapshot["Name"], f"{snapshot['SourceVolumeID']}/{snapshot['Name']}"
 
 
 def find_snapshot(client: SyncClient, given: str) -> dict[str, Any]:
     """Find the snapshot with exactly this ID or name; `VOLUME/NAME` works too. Raises Failed."""
     with failing("querying snapshots"):
         listed: list[dict[str, Any]] = client.get(OURS)
-    found = [
-        snapshot
-        for snapshot in listed
-        if given in (snapshot["ID"], snapshot["Name"], f"{snapshot['SourceVolumeID']}/{snapshot['Name']}")
-    ]
+    found = [snapshot for snapshot in listed if given in _names(snapshot)]
     if not found:
         raise Failed(f'No snapshot with name or ID "{given}" found; volstore volume snapshot list shows them')
     if len(found) > 1:
@@ -163,42 +171,64 @@ def _list_of_plugin(
 
 
 @snapshot.command(
-    examples=["volstore volume snapshot delete before-upgrade", "volstore volume snapshot delete dir 6b07e8bc"]
+    examples=["volstore volume snapshot delete monday tuesday", "volstore volume snapshot delete dir 6b07e8bc"]
 )
-@click.argument("named", metavar="[PLUGIN] SNAPSHOT", nargs=-1, required=True)
+@click.argument("named", metavar="[PLUGIN] SNAPSHOT…", nargs=-1, required=True)
 @secret_option
 @detach_option
 @connected
 def delete(client: SyncClient, named: tuple[str, ...], secrets: dict[str, str], detach: bool) -> None:
-    """Delete a snapshot. SNAPSHOT is its name, VOLUME/NAME or its whole ID.
+    """Delete snapshots. SNAPSHOT is a name, VOLUME/NAME or a whole ID. A failure stops no other snapshot.
 
     After a PLUGIN it is the ID, as in Nomad; then nothing is printed, and an unknown ID is no error.
     """
-    if len(named) > 2 or not all(named):
-        raise click.UsageError("give a snapshot, or a plugin and a snapshot's ID")
-    asked = {"plugin_id": named[0], "snapshot_id": named[-1]}
-    if len(named) == 1:
-        found = find_snapshot(client, named[0])
-        asked = {"plugin_id": found["PluginID"], "snapshot_id": found["ID"], "namespace": found["Namespace"]}
-    with failing("deleting snapshot"):
-        done = follow(client, begin(client, "DELETE", _OF_PLUGINS, asked, secrets=secrets), detach=detach)
-    if done and len(named) == 1:
-        echo(f'Successfully deleted snapshot "{named[0]}"!')
+    if not all(named):
+        raise click.UsageError("give snapshots, or a plugin and the IDs of snapshots")
+    plugin = named[0] if len(named) > 1 and _stands_for_a_plugin(client, named[0]) else ""
+
+    def delete_one(given: str) -> None:
+        asked = {"plugin_id": plugin, "snapshot_id": given} if plugin else _which(find_snapshot(client, given))
+        with failing("deleting snapshot"):
+            done = follow(client, begin(client, "DELETE", _OF_PLUGINS, asked, secrets=secrets), detach=detach)
+        if done and not plugin:
+            echo(f'Successfully deleted snapshot "{given}"!')
+
+    for_each(named[1:] if plugin else named, delete_one)
+
+
+def _stands_for_a_plugin(client: SyncClient, word: str) -> bool:
+    """Tell whether the first of several arguments is a plugin. It is, unless it names a snapshot and no plugin."""
+    with failing("querying snapshots"):
+        try:
+            if not any(word in _names(snapshot) for snapshot in client.get(OURS)):
+                return True
+        except HttpError as error:
+            if error.status not in (403, 404, 405):
+                raise
+            return True
+        return any(plugin["ID"] == word for plugin in client.get("/v1/plugins", type="csi", prefix=word))
+
+
+def _which(snapshot: dict[str, Any]) -> dict[str, str]:
+    return {"plugin_id": snapshot["PluginID"], "snapshot_id": snapshot["ID"], "namespace": snapshot["Namespace"]}
 
 
 @snapshot.command(examples=["volstore volume snapshot forget before-upgrade"])
-@click.argument("named", metavar="SNAPSHOT")
+@click.argument("named", metavar="SNAPSHOT…", nargs=-1, required=True)
 @connected
-def forget(client: SyncClient, named: str) -> None:
-    """Remove a snapshot from the registry without asking its plugin, which keeps it. SNAPSHOT is as for `delete`.
+def forget(client: SyncClient, named: tuple[str, ...]) -> None:
+    """Remove snapshots from the registry without asking their plugin, which keeps them. SNAPSHOT is as for `delete`.
 
     Use it when the plugin or its storage is gone for good.
     """
-    found = find_snapshot(client, named)
-    with failing("forgetting snapshot"):
-        asked = {"plugin_id": found["PluginID"], "snapshot_id": found["ID"], "namespace": found["Namespace"]}
-        client.request("DELETE", OURS, asked)
-    echo(f'Forgot snapshot "{named}". If plugin {found["PluginID"]} still has it, its ID there is {found["ID"]}')
+
+    def forget_one(given: str) -> None:
+        found = find_snapshot(client, given)
+        with failing("forgetting snapshot"):
+            client.request("DELETE", OURS, _which(found))
+        echo(f'Forgot snapshot "{given}". If plugin {found["PluginID"]} still has it, its ID there is {found["ID"]}')
+
+    for_each(named, forget_one)
 
 
 @snapshot.command(

@@ -8,10 +8,12 @@ import { listing } from '../parts/listing.js'
 import { namespaceTag, section, stateOf } from '../parts/pieces.js'
 import { ago, local } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
-import { counted } from '../words.js'
+import { bytes, counted } from '../words.js'
 import { DESPITE_SNAPSHOTS } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').KeptVolume & {denied: string}} Row */
+
+const DAMAGED = 'Files may be missing, as a delete of this disk was begun.'
 
 /** @param {Row} row @param {string} act @param {string} method @param {Record<string, string | boolean>} query */
 const send = (row, act, method, query) =>
@@ -24,14 +26,17 @@ const send = (row, act, method, query) =>
 const restore = (row) =>
   confirm({
     title: `Restore ${row.ID}`,
-    consequence: ['The volume is registered again, with its disk and its settings.'],
+    consequence: [
+      `The volume is registered again, with its settings and the disk ${row.ExternalID}.`,
+      row.Damaged && h('b', {}, ` ${DAMAGED}`),
+    ],
     fields: [
       {
         name: 'id',
         label: 'Volume ID',
         needed: true,
         value: row.ID,
-        hint: 'Change the ID if another volume has taken it.',
+        hint: 'If the service has already made a new volume of this ID, stop it and delete that volume first. Or give another ID, to have both.',
       },
     ],
     does: 'Restore',
@@ -73,16 +78,20 @@ const actions = (row) =>
 /** @param {Row} row */
 function fate(row) {
   if (row.OperationID) return stateOf({ tone: 'wait', word: 'Being destroyed' })
-  const until = row.DestroyTime ? `until ${local(new Date(row.DestroyTime / 1e6)).slice(0, 16)}` : ''
+  const when = row.DestroyTime ? local(new Date(row.DestroyTime / 1e6)).slice(0, 16) : 'never'
   return stateOf({
-    tone: row.Error ? 'warn' : 'idle',
+    tone: row.Error || row.Damaged ? 'warn' : 'idle',
     word: row.InBin ? 'In the bin' : 'Kept',
-    why: row.Error || until,
+    why: [`destroyed: ${when}`, row.Error, row.Damaged && DAMAGED].filter(Boolean).join('. '),
   })
 }
 
 /** @param {Row} row */
-const left = (row) => [`${row.Why} `, row.Time > 0 && ago(row.Time)]
+const left = (row) => [
+  `${row.Why} `,
+  row.Time > 0 && ago(row.Time),
+  typeof row.UsedBytes === 'number' && `, uses ${bytes(row.UsedBytes)}`,
+]
 
 /** @param {Row} row */
 const keyOf = (row) => `${row.Namespace} ${row.ID} ${row.PluginID} ${row.ExternalID}`
@@ -97,7 +106,7 @@ export const bin = listing({
   completed: withDenials,
   key: keyOf,
   answer: (rows) =>
-    `${counted(rows.length, 'volume')} can be restored. Those marked “Kept” stay until you delete them.`,
+    `${counted(rows.length, 'volume')} can be restored. If an ID is here twice, tell its disks apart by their times and their space.`,
   columns: [
     {
       name: 'Volume',

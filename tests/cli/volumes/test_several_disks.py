@@ -1,0 +1,132 @@
+"""A name that has had several disks is never resolved in silence."""
+
+import json
+
+import pytest
+
+from tests.http.conftest import quiet_log
+
+__all__ = ["quiet_log"]
+
+
+@pytest.fixture
+def by_hand(monkeypatch):
+    return lambda: monkeypatch.setattr("volstore.cli.volumes.kept.is_typed_by_hand", lambda: True)
+
+
+async def deleted_twice(run):
+    for _ in range(2):
+        await run("create db --class fast")
+        await run("delete db")
+
+
+def disk_of(cluster, id):
+    return cluster.api.registry.state.volume("default", id).external_id
+
+
+async def test_a_person_must_choose(run, cli, cluster, by_hand):
+    await deleted_twice(run)
+    by_hand()
+    refused = await run("restore db", code=1)
+    assert all(word in refused for word in ("pid-1", "pid-2", "Used", "deleted", "restore --disk=DISK -- db"))
+    assert "pid-1" in await run("bin empty db", stdin="n\n", code=1)
+    assert (await cli("volume", "restore", "db", "--disk", "pid-1")).stderr == ""
+    assert disk_of(cluster, "db") == "pid-1"
+
+
+async def test_a_script_gets_the_latest_and_hears_of_the_others(run, cli, cluster):
+    await deleted_twice(run)
+    restored = await cli("volume", "restore", "db")
+    assert (restored.code, len(restored.stdout.splitlines()), disk_of(cluster, "db")) == (0, 1, "pid-2")
+    assert 'Left in the bin: "pid-1" (deleted ' in restored.stderr
+    assert "volume restore --disk=pid-2 -- db" in (await cli("volume", "delete", "db")).stderr
+    assert "pid-1" in await run("bin forget db", code=1)
+
+
+async def test_the_bin_lists_kept_volumes_and_spares_them(run, cli, cluster):
+    for id, kind, verb in (("a", "fast", "delete"), ("b", "fast", "deregister"), ("c", "plain", "deregister")):
+        await run(f"create {id} --class {kind}")
+        await run(f"{verb} {id}")
+    assert [line.split()[-1] for line in (await run("bin list")).splitlines()] == ["Destroyed", "UTC", "never", "never"]
+    assert [row["ID"] for row in json.loads(await run("bin list b --json"))] == ["b"]
+    for words in ("a b c", "b", "", "--disk pid-2"):
+        emptied = await cli("volume", "bin", "empty", *words.split())
+        assert (emptied.code, "--kept" in emptied.stderr, sorted(cluster.driver.disks)) == (0, True, ["pid-2", "pid-3"])
+    await run("bin empty --kept b c")
+    assert (cluster.driver.disks, await run("bin list")) == ({}, "")
+
+
+@pytest.mark.parametrize("verb", ["bin forget", "kept forget", "kept delete"])
+async def test_several_entries_go_at_once(run, verb):
+    for id in "ab":
+        await run(f"create {id} --class plain")
+        await run(f"deregister {id}")
+    assert "no volume nothing" in await run(f"{verb} a nothing b", code=1)
+    assert await run("bin list") == ""
+
+
+async def test_several_snapshots_go_at_once(run):
+    await run("create db --class plain")
+    for name in ("p", "a", "b", "c", "d", "e", "f"):
+        await run(f"snapshot create db {name}")
+    ids = {row["Name"]: row["ID"] for row in json.loads(await run("snapshot list --json"))}
+    assert await run(f"snapshot delete p {ids['a']}") == ""  # Nomad's form, although a snapshot is called p
+    await run("snapshot delete b db/c")
+    assert '"nothing"' in await run("snapshot delete d nothing p", code=1)
+    await run("snapshot forget e f")
+    assert await run("snapshot list") == ""
+
+
+async def test_snapshots_follow_their_disk(run, cli, cluster):
+    await run("create db --class fast")
+    await run("snapshot create db monday")
+    await run("delete db")
+    await run("create db --class fast")
+    assert "former disk pid-1" in await run("snapshot list db")
+    await run("restore db --as old")
+    assert await run("snapshot list db") == ""
+    assert ["\nSnapshots\n" in await run(f"status {id}") for id in ("db", "old")] == [False, True]
+    assert (await run("snapshot list old")).splitlines()[1].split()[:2] == ["monday", "old"]
+    assert "monday" in await run("snapshot list old --namespace *")
+    assert "which is volume old now" in await run("revert db monday", code=1)
+    first_use = {"Snapshot": "old/monday"}
+    assert (await cluster.admin("PUT", "/v1/volume/csi/copy/first-use", first_use))[0] == 200
+    assert "earlier disk" in (await cli("volume", "revert", "db", "pid-2")).stderr
+    await run("revert old monday")
+
+
+@pytest.mark.parametrize("is_destroyed", [False, True])
+async def test_a_file_from_before_a_revert_is_outdated(run, cli, is_destroyed):
+    await run("create db --class plain")
+    await run("snapshot create db monday")
+    file = await run("export db")
+    await run("revert db monday")
+    assert 'present data is on "pid-3"' in await run("register -", stdin=file, code=1)
+    if is_destroyed:
+        await run("bin empty")
+    refused = await cli("volume", "apply", "-", stdin=file.encode())
+    assert (refused.code, "deregister" in refused.stdout + refused.stderr) == (1, False)
+    assert 'present data is on "pid-3"' in refused.stderr
+    await run("deregister db")
+    applied = await cli("volume", "apply", "-", stdin=file.encode())
+    assert 'outdated disk "pid-1", and the data that it last had is on "pid-3"' in applied.stderr
+
+
+async def test_a_file_with_a_source_names_the_kept_disk(run, cli):
+    await run("create source --class plain")
+    await run("snapshot create source monday")
+    file = b"""type = "csi"\nid = "db"\nname = "db"\nplugin_id = "p"\nsnapshot_id = "pid-2"
+        capability {\naccess_mode = "single-node-writer"\nattachment_mode = "file-system"\n}"""
+    assert "Warning" not in (await cli("volume", "create", "-", stdin=file)).stderr
+    await run("deregister db")
+    again = await cli("volume", "create", "-", stdin=file)
+    assert (again.code, again.stderr.count('the data that it last had is on the disk "pid-3"')) == (0, 1)
+
+
+async def test_a_failed_delete_may_have_taken_files(run, cli, cluster):
+    await run("create db --class fast")
+    await run("delete db")
+    cluster.faults["DeleteVolume"] = ("FAILED_PRECONDITION", "a file is append-only", False)
+    await run("bin empty", code=1)
+    assert "files may be missing" in await run("bin list")
+    assert "files may be missing" in (await cli("volume", "restore", "db")).stderr

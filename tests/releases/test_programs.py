@@ -1,0 +1,188 @@
+"""Shell scripts that users wrote for a release. Each runs on that release and on this tree, with a real server, node
+agent and directory plugin, and on a terminal, as if its author had started it by hand."""
+
+import json
+import os
+import pty
+import select
+import subprocess
+import sys
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import cache
+
+import pytest
+
+from tests.csi.world import needs_root, until
+from tests.process.builds import release
+from tests.releases import trees
+from tests.releases.live_node import live_node
+
+pytestmark = [pytest.mark.slow, needs_root, pytest.mark.xdist_group("programs")]
+
+V_0_2_0, V_0_3_0 = "cc3796d3", "91cd7c68"
+QUOTA = 32 * 1024
+WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}
+
+
+class Site:
+    def __init__(self, tree, server, node):
+        self.tree, self.server, self.node = tree, server, node
+        self.token = server.ask("POST", "/v1/acl/bootstrap")[1]["SecretID"]
+
+    def ask(self, method, path, body=None):
+        status, answer = self.server.ask(method, path, body, self.token)
+        assert status == 200, answer
+        return answer
+
+    def token_of(self, namespace):
+        self.ask("PUT", f"/v1/namespace/{namespace}", {"Name": namespace})
+        rules = f'namespace "{namespace}" {{ policy = "write" }}\nplugin {{ policy = "read" }}'
+        self.ask("PUT", f"/v1/acl/policy/{namespace}", {"Name": namespace, "Rules": rules})
+        return self.ask("PUT", "/v1/acl/token", {"Type": "client", "Policies": [namespace]})["SecretID"]
+
+    def script(self, text, **more):
+        """Run a script on a terminal on which nobody answers, and return all that it has shown."""
+        folder = self.node.folder
+        (folder / "script").write_text(f'set -eu\nvolstore() {{ "{sys.executable}" -m volstore "$@"; }}\n{text}\nexit')
+        own = {"VOLSTORE_ADDR": self.node.addresses[0], "VOLSTORE_TOKEN": self.token, "XDG_CONFIG_HOME": str(folder)}
+        ours, theirs = pty.openpty()
+        shell = subprocess.Popen(
+            ["setsid", "--ctty", "sh", "script"],
+            cwd=folder,
+            env=trees.environment(self.tree) | own | more | {"NO_COLOR": "1", "TERM": "dumb"},
+            **dict.fromkeys(("stdin", "stdout", "stderr"), theirs),
+        )
+        os.close(theirs)
+        shown = b""
+        with closing(os.fdopen(ours, "rb", buffering=0)) as terminal:
+            with suppress(OSError):  # The last process has closed the terminal.
+                while b"[y/N]" not in shown and select.select([terminal], [], [], 180)[0]:
+                    shown += terminal.read(4096)
+            assert b"[y/N]" not in shown, shown.decode()
+            assert shell.wait(60) == 0, shown.decode()
+        return shown.decode()
+
+
+@contextmanager
+def running(tree, folder):
+    flags = "--acl-enabled", "--limits-namespace-bytes", str(QUOTA)
+    with trees.server(tree, folder, *flags) as server, live_node([f"http://127.0.0.1:{server.port}"]) as node:
+        site = Site(tree, server, node)
+        node.token = site.token
+        node.start(tree)
+        (id,) = (row["ID"] for row in until(lambda: site.ask("GET", "/v1/nodes"), "the node is known", 180))
+        rules = 'namespace "*" { capabilities = ["csi-mount-volume"] }\nplugin { policy = "write" }'
+        site.ask("PUT", f"/v1/acl/policy/node-{id}", {"Name": f"node-{id}", "Rules": rules})
+        node.start(tree)
+        yield site
+
+
+@pytest.fixture(scope="module")
+def sites(tmp_path_factory):
+    """Starts one site for each tree that a test asks for."""
+    with ExitStack() as stack:
+        yield cache(
+            lambda commit: stack.enter_context(
+                running(trees.HERE if commit == "here" else release(commit), tmp_path_factory.mktemp("server"))
+            )
+        )
+
+
+def written_for(commit):
+    return pytest.mark.parametrize("commit", [commit, "here"])
+
+
+@written_for(V_0_2_0)
+def test_a_loop_of_registers_and_deregisters(sites, commit):
+    site = sites(commit)
+    token = site.token_of("ci")
+    for job in range(2 * QUOTA // 4000):
+        path, disk = f"/v1/volume/csi/job-{job}?namespace=ci", site.node.folder / f"volumes/job-{job}"
+        disk.mkdir()
+        volume = {"ID": disk.name, "PluginID": "dir", "ExternalID": disk.name, "Secrets": {"key": "x" * 4000}}
+        status, answer = site.server.ask("PUT", path, volume | WRITABLE, token)
+        assert status == 200, (job, answer)
+        assert site.server.ask("DELETE", path, token=token)[0] == 200
+        disk.rmdir()
+
+
+@written_for(V_0_2_0)
+def test_a_namespace_is_made_again(sites, commit):
+    site = sites(commit)
+    site.script(
+        """
+        echo 'class "plain" { plugin_id = "dir" }' | volstore class apply -
+        for round in 1 2; do
+          volstore namespace apply branch
+          VOLSTORE_TOKEN=$BRANCH volstore volume create --namespace branch v --class plain
+          volstore mount $SOCKET --namespace branch --class plain w $PWD/w
+          test ! -e w/written
+          touch w/written
+          volstore unmount $SOCKET $PWD/w
+          for id in v w; do VOLSTORE_TOKEN=$BRANCH volstore volume deregister --namespace branch $id; done
+          volstore operator api -X PUT /v1/system/gc
+          volstore namespace delete branch
+        done
+        """,
+        BRANCH=site.token_of("branch"),
+        SOCKET=site.node.socket,
+    )
+
+
+@written_for(V_0_2_0)
+def test_the_class_of_the_readme_is_torn_down(sites, commit):
+    sites(commit).script(
+        """
+        volstore namespace apply demo
+        volstore class init - | volstore class apply -
+        volstore volume create --namespace demo web --class fast --size 1GiB
+        volstore volume delete --namespace demo web
+        volstore class delete fast
+        volstore namespace delete demo
+        """
+    )
+
+
+@written_for(V_0_2_0)
+def test_a_class_with_a_time_out_serves_every_namespace(sites, commit):
+    sites(commit).script(
+        """
+        echo 'class "patient" {
+          plugin_id = "dir"
+          mount_options { mount_flags = ["x-systemd.device-timeout=30"] }
+        }' | volstore class apply -
+        """
+    )
+    assert sites(commit).ask("GET", "/v1/class/patient")["Namespaces"] == ["*"]
+
+
+@written_for(V_0_2_0)
+def test_a_node_is_fenced(sites, commit):
+    site, id = sites(commit), "00000002-1111-2222-3333-000000000002"
+    site.ask("PUT", f"/v1/node/{id}", {"Name": "gone", "Status": "down", "ManagesVolumes": True, "SecretID": id[::-1]})
+    site.script(f"volstore node fence {id}")
+
+
+@written_for(V_0_3_0)
+def test_emptying_the_bin_destroys_no_kept_disk(sites, commit):
+    site = sites(commit)
+    site.script(
+        """
+        volstore namespace apply night
+        export VOLSTORE_NAMESPACE=night
+        echo 'class "binned" { plugin_id = "dir"  keep_deleted = "1h" }' | volstore class apply -
+        for id in kept a b; do volstore volume create $id --class binned; done
+        volstore volume deregister kept
+        volstore volume delete --yes a
+        for id in $(volstore volume bin list | awk 'NR > 1 { print $1 }'); do volstore volume bin empty --yes $id; done
+        volstore volume delete --yes b
+        volstore volume bin empty --yes
+        volstore volume kept list --json > left
+        """
+    )
+    (left,) = json.loads((site.node.folder / "left").read_text())
+    assert (left["ID"], left["InBin"], (site.node.folder / "volumes" / left["ExternalID"]).is_dir()) == (
+        "kept",
+        False,
+        True,
+    )

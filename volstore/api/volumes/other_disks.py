@@ -1,0 +1,121 @@
+"""Tells a caller when the ID in its request could mean another disk than the one that it gets.
+
+An ID outlives its disks: a revert gives the volume a new disk, and a deleted volume's name may be taken again. Programs
+rely on such requests to succeed, so they get a warning that names the other disks.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from itertools import islice
+
+from volstore.common.text import bytes_text
+from volstore.core.classes.use import class_of
+from volstore.core.facts.values import advice
+from volstore.core.kept.keeping import in_remade_namespace
+from volstore.core.kept.rows import KeptVolume
+from volstore.core.kept.taken_names import kept_under
+from volstore.core.lifecycle import disk_rights, lives
+from volstore.core.rules import quoted
+from volstore.core.store.errors import ApiError
+from volstore.core.volumes.rows import Volume
+from volstore.http.toolkit import Call, Refused
+
+_NAMED = 5
+"""A text names at most this many disks, and an answer warns of at most this many volumes."""
+_LOOKED_AT = 1000
+"""Only so many volumes of a batch are looked at, so that a large batch doesn't hold the server up."""
+
+
+def used_bytes(call: Call, volume: Volume) -> int | None:
+    """The space that the volume's disk takes, or None if its plugin hasn't said so."""
+    return call.service.registry.storage.disk_bytes(volume.plugin_id, volume.external_id, time.monotonic())
+
+
+def described(call: Call, rows: Sequence[KeptVolume]) -> str:
+    """Name the disks of the latest of these kept volumes, each with the time at which it left and its space."""
+
+    def words(row: KeptVolume) -> str:
+        when = f" {datetime.fromtimestamp(row.date // 10**9, UTC):%Y-%m-%d %H:%M:%S} UTC" if row.date else ""
+        space = "" if (used := used_bytes(call, row.volume)) is None else f", uses {bytes_text(used)}"
+        return f"{quoted(row.volume.external_id)} ({row.why}{when}{space})"
+
+    more = f" and {len(rows) - _NAMED} more" if len(rows) > _NAMED else ""
+    return ", ".join(map(words, rows[-_NAMED:])) + more
+
+
+def how_to_change_disks(volume: Volume) -> str:
+    return (
+        f"{advice('volume bin list', volume)} lists its disks. To use another disk, delete or deregister the volume, "
+        f"and run {advice('volume restore --disk=DISK', volume)}"
+    )
+
+
+@contextmanager
+def telling_of_other_disks(call: Call, volumes: Sequence[Volume]) -> Iterator[None]:
+    """Wrap a register or a create of these volumes. If it names or copies an outdated disk, its refusal or a warning
+    says which disk has the present data."""
+    before = call.service.registry.state.index
+    try:
+        yield
+    except ApiError as error:
+        if isinstance(error, Refused) and "external ID cannot be updated" in error.text:
+            error.text += next(filter(None, (_former_disk(call, given) for given in volumes[:_LOOKED_AT])), "")
+        raise
+    state = call.service.registry.state
+    if state.kept.rows or state.classes.rows:
+        warnings = (text for given in volumes[:_LOOKED_AT] for text in _warnings(call, given, before))
+        call.remarks.extend(islice(warnings, _NAMED))
+
+
+def _visible(call: Call, given: Volume) -> list[KeptVolume]:
+    state = call.service.registry.state
+    return [row for row in state.kept.named(given.namespace, given.id) if not in_remade_namespace(state, row)]
+
+
+def _former_disk(call: Call, given: Volume) -> str:
+    volume = call.service.registry.state.volume(given.namespace, given.id)
+    former = [row for row in _visible(call, given) if row.volume.external_id == given.external_id]
+    if volume is None or not former:
+        return ""
+    return (
+        f". The request names the former disk {described(call, former)} of volume {volume.id}, whose present data is "
+        f"on {quoted(volume.external_id)}: put that external ID into the volume's file"
+    )
+
+
+def _warnings(call: Call, given: Volume, before: int) -> Iterator[str]:
+    """Yield the warnings for a volume that the request has registered, or has begun to create."""
+    state = call.service.registry.state
+    volume = state.volume(given.namespace, given.id)
+    if volume is not None and volume.create_index <= before:
+        return
+    is_copy = (given.snapshot_id or given.clone_id) and not given.external_id
+    if is_copy and (row := kept_under(state, given.namespace, given.id)) is not None:
+        yield (
+            f"volume {given.id} gets the content of its source, but the data that it last had is on the disk "
+            f"{described(call, [row])}: {how_to_change_disks(given)}"
+        )
+    elif volume is not None and (later := _later_disks(call, volume)):
+        yield (
+            f"volume {volume.id} gets the outdated disk {quoted(volume.external_id)}, and the data that it last had is "
+            f"on {described(call, later)}: {how_to_change_disks(volume)}"
+        )
+    its_class = class_of(state, volume) if volume is not None else None
+    if volume is not None and its_class is not None and its_class.schedule and disk_rights.other_owner(state, volume):
+        yield f"volume {volume.id} doesn't follow its class's schedule, as its disk belongs to another namespace"
+
+
+def _later_disks(call: Call, volume: Volume) -> list[KeptVolume]:
+    """The kept volumes of this ID whose disks are younger than the volume's disk. A disk that this cluster has
+    destroyed counts as older than all of them."""
+    state, disk = call.service.registry.state, (volume.plugin_id, volume.external_id)
+    birth = lives.born(state, *disk)
+    if birth == volume.create_index and disk in state.deletions.disks.rows and not lives.was_made_here(state, volume):
+        birth = 0
+    elif birth >= volume.create_index:
+        return []
+    return [row for row in _visible(call, volume) if row.disk != disk and lives.born(state, *row.disk) > birth]
