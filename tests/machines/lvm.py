@@ -73,6 +73,11 @@ def problems(cluster, kind):
     ]
 
 
+def is_healthy(cluster, guest, group):
+    node_id = next(node["ID"] for node in cluster.api("GET", "/v1/nodes") if node["Name"] == guest.name)
+    return cluster.api("GET", f"/v1/plugin/csi/lvm-{group}")["Nodes"].get(node_id, {}).get("Healthy")
+
+
 def mebibytes(guest, path):
     """The size of the file system at a path."""
     return int(guest.sh(f"df -BM --output=size {path}").split()[1].removesuffix("M"))

@@ -122,10 +122,6 @@ def test_the_next_boot_hands_the_turn_on_and_activates_no_volume(cluster, hosts)
     assert "san-" not in a.sh("vgchange -ay san >/dev/null; ls /dev/mapper")
 
 
-def node_id(cluster, guest):
-    return next(node["ID"] for node in cluster.api("GET", "/v1/nodes") if node["Name"] == guest.name)
-
-
 def test_a_volume_leaves_a_host_that_has_lost_its_storage_and_can_return(cluster, hosts):
     a, b = hosts
     cluster.lab.lun("lvm")
@@ -135,9 +131,7 @@ def test_a_volume_leaves_a_host_that_has_lost_its_storage_and_can_return(cluster
     cluster.sh("volstore volume create l-away --class lvm-i-scsi --size 32MiB")
     a.sh("volstore mount l-away /srv/away; echo first >/srv/away/f; sync")
 
-    def is_healthy():
-        return cluster.api("GET", "/v1/plugin/csi/lvm-i-scsi")["Nodes"][node_id(cluster, a)]["Healthy"]
-
+    is_healthy = partial(lvm.is_healthy, cluster, a, "i-scsi")
     a.reach(SAN, False)
     try:
         assert a.run("dd if=/dev/zero of=/srv/away/lost count=1 conv=fsync").returncode != 0
