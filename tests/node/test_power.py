@@ -77,6 +77,7 @@ async def test_nothing_is_switched_after_the_lease():
     [
         (outlet("a", "fence_virsh"), False, True),
         (outlet("a", "fence_apc_snmp"), False, True),
+        (outlet("a", "fence_amt"), False, True),
         (outlet("a", "fence_virsh", never_suspended=True), False, False),
         (outlet("a", "fence_virsh"), True, False),
         (outlet("a", "fence_ipmilan"), False, False),

@@ -48,6 +48,11 @@ _NO_PROOF = {
 }
 """The programs that volstore refuses, grouped by the reason that the user is told."""
 
+# The servers' state machine reads the lists above, so they never change. Only warnings and node agents read these two.
+_ALSO_CUT_POWER = _programs("lindypdu shelly_gen2")
+_CALL_SLEEP_OFF = _programs("amt")
+"""These programs say "off" for a machine that sleeps, and that writes again when it wakes."""
+
 
 def no_proof(program: str) -> str:
     """Return why the program's "off" proves nothing, or "" if the program may be used."""
@@ -57,6 +62,15 @@ def no_proof(program: str) -> str:
 def is_own(program: str) -> bool:
     """Return whether the program is the operator's own, which means that it is in none of the lists."""
     return not (program in _CUT_POWER or doubts_off(program) or no_proof(program))
+
+
+def is_unknown(program: str) -> bool:
+    """Return whether the operator must be warned that volstore can't judge the program."""
+    return is_own(program) and program not in _ALSO_CUT_POWER
+
+
+def calls_sleep_off(program: str) -> bool:
+    return program in _CALL_SLEEP_OFF
 
 
 def stops_guests(program: str) -> bool:

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from volstore.common.fence_agents import doubts_off
+from volstore.common.fence_agents import calls_sleep_off, doubts_off
 from volstore.node.plugins.fence_programs import FAILED, OFF, ON, STATUS, FenceResult
 from volstore.node.work import FenceDevice, Switch
 
@@ -119,7 +119,8 @@ class PowerCut:
         return f"{programs} {'switched it off' if ON in before or self._was_cut else 'found it off already'}"
 
     def _doubts(self, switch: Switch) -> bool:
-        return doubts_off(switch.program) and not switch.never_suspended and not self._was_cut
+        may_be_asleep = doubts_off(switch.program) or calls_sleep_off(switch.program)
+        return may_be_asleep and not switch.never_suspended and not self._was_cut
 
     async def _wake(self, switch: Switch) -> None:
         doubt = 'it says "off", which may mean suspended, and the machine can\'t be switched on to end its boot'

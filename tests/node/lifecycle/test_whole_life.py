@@ -128,3 +128,43 @@ def test_a_device_grows_while_it_is_mounted_and_at_its_next_mount(life):
     asked = [call["request"]["capacity_range"]["required_bytes"] for call in fleet.calls("NodeExpandVolume")]
     assert (size(), asked) == (3 * MIB, [2 * MIB, 2 * MIB, 3 * MIB, 3 * MIB])
     host.unmount()
+
+
+def started(fleet, *words):
+    command = [sys.executable, "-m", "volstore", "volume", *words, "--address", fleet.servers[0].url]
+    return subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+
+
+def ending(command):
+    said = command.communicate(timeout=100)[0]
+    return command.returncode, said
+
+
+def test_commands_wait_for_a_plugin_that_restarts_and_for_an_unmount_and_tell_of_a_failed_growth(life, tmp_path):
+    fleet, host, owner = life
+    owner.ended(owner.create("db1", "block-device"))
+    host.mount()
+    fleet.faults(Fault(call="NodeExpandVolume", kind="hang"))
+    with started(fleet, "expand", "db1", "--size", "2MiB") as growing:
+        until(lambda: fleet.calls("NodeExpandVolume"), "the node grows it")
+        host.kill_driver()
+        until(lambda: not owner.client.get(f"/v1/plugin/csi/{PLUGIN}")["NodesHealthy"], "the plugin is away")
+        host.start_driver()
+        assert ending(growing)[0] == 0
+
+    fleet.faults(Fault(call="NodeExpandVolume", kind="fails", code="FAILED_PRECONDITION", text="not while in use"))
+    (tmp_path / "db1.hcl").write_text(
+        f'id = "db1"\nname = "db1"\ntype = "csi"\nplugin_id = "{PLUGIN}"\ncapacity_min = "3MiB"\n'
+        'capability {\n access_mode = "single-node-writer"\n attachment_mode = "block-device"\n}\n'
+    )
+    for _ in range(2):
+        code, said = ending(started(fleet, "create", str(tmp_path / "db1.hcl")))
+        assert (code, "not while in use" in said) == (1, True), said
+
+    code, said = ending(started(fleet, "delete", "db1"))
+    assert (code, "Waiting" in said) == (1, False), said
+    with (host.user / "db1").open("rb"):  # This holds the unmount up.
+        assert host.run("unmount", "db1", "--wait", "1s")[0] != 0
+        deleting = started(fleet, "delete", "db1")
+        assert "Waiting until the volume has left" in deleting.stdout.readline()
+    assert ending(deleting)[0] == 0

@@ -18,7 +18,7 @@ from volstore.cli.common.output import Failed, Form, complain, echo, failing, fi
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.nodes.drain import whole_node_id
 from volstore.client import SyncClient, segment
-from volstore.common.fence_agents import is_own, stops_guests
+from volstore.common.fence_agents import calls_sleep_off, is_unknown, stops_guests
 from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
 
 
@@ -95,7 +95,7 @@ def _body(
 
 def _warn(client: SyncClient, body: dict[str, Any]) -> None:
     program = body["Program"]
-    if is_own(program):
+    if is_unknown(program):
         complain(
             f'Warning: volstore doesn\'t know {program}. Its status must say "off" (exit code 2) only when the host '
             "has no power, so that this boot can never write again: not when the host is suspended, cut off or "
@@ -105,6 +105,11 @@ def _warn(client: SyncClient, body: dict[str, Any]) -> None:
         complain(
             f'Note: {program} may call a suspended guest "off". So a guest that is off already when it must be fenced '
             "is switched on, and then off. --never-suspended leaves that out."
+        )
+    elif calls_sleep_off(program) and "NeverSuspended" not in body:
+        complain(
+            f'Note: {program} calls a sleeping host "off". So a host that is off already when it must be fenced is '
+            "switched on, and then off. --never-suspended leaves that out."
         )
     if (failover := client.get("/v1/operator/failover"))["Paused"]:
         complain(f"Warning: failover is paused ({failover['Reason']}): volstore operator failover resume")

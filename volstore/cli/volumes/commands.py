@@ -49,6 +49,7 @@ from volstore.cli.volumes.views import (
     show_volume,
     volume_table,
 )
+from volstore.cli.volumes.waits import once_unmounted
 from volstore.client import ClientError, SyncClient, segment
 from volstore.client.exchange import CREATE_ONLY
 
@@ -292,7 +293,7 @@ def deregister(client: SyncClient, volume_id: str, force: bool, yes: bool) -> No
     if not volume_id:
         raise click.UsageError("ID is empty")
     with failing("deregistering volume"):
-        client.delete(f"/v1/volume/csi/{segment(volume_id)}", force="true" if force else "")
+        once_unmounted(lambda: client.delete(f"/v1/volume/csi/{segment(volume_id)}", force="true" if force else ""))
     echo(f'Successfully deregistered volume "{volume_id}"!')
 
 

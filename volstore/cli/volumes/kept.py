@@ -28,6 +28,7 @@ from volstore.cli.volumes.bin_table import (
 )
 from volstore.cli.volumes.operations import begin, detach_option, follow, secret_option
 from volstore.cli.volumes.overview import on_terminal
+from volstore.cli.volumes.waits import once_unmounted
 from volstore.client import ClientError, SyncClient, segment
 from volstore.client.exchange import WARNING
 from volstore.common.text import printable
@@ -131,7 +132,7 @@ def revert(client: SyncClient, volume_id: str, snapshot: str, detach: bool) -> N
     for a day, and `volume restore ID --as NEW-ID` brings it back.
     """
     with failing("reverting volume"):
-        answer = begin(client, "PUT", _path(volume_id, "revert"), {}, {"Snapshot": snapshot})
+        answer = once_unmounted(lambda: begin(client, "PUT", _path(volume_id, "revert"), {}, {"Snapshot": snapshot}))
         if follow(client, answer, detach=detach):
             echo(f'Reverted volume "{volume_id}" to snapshot "{snapshot}". Its former disk is in the bin.')
 

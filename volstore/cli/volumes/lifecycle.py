@@ -19,6 +19,7 @@ from volstore.cli.volumes.operations import begin, detach_option, follow, operat
 from volstore.cli.volumes.overview import read_overview
 from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table
 from volstore.cli.volumes.views import show_volume
+from volstore.cli.volumes.waits import once_unmounted, read_disk, why_not_grown
 from volstore.client import ClientError, HttpError, OperationFailed, SyncClient, segment
 from volstore.common.text import command_line
 from volstore.common.units import format_duration, parse_duration
@@ -155,6 +156,11 @@ def _create(
                 complain(f'Volume "{id}" exists already, and keeps its disk')
         if (found := read_overview(client, id, namespace)) and (local_to := found["Overview"]["LocalTo"]):
             complain(f'The disk of volume "{id}" is on node {local_to}')
+        if client.of_volstore and not detach:
+            with failing("growing the file system"):
+                is_owed = (read_disk(client, id, namespace=namespace) or {}).get("ExpandTo")
+                if is_owed and (why := why_not_grown(client, id, namespace=namespace)):
+                    errors.append(f"Error expanding volume: {why}")
         if verbose:
             with failing("querying volume"):
                 show_volume(client.get(_path(id), namespace=namespace), verbose=True)
@@ -181,27 +187,13 @@ def expand(client: SyncClient, volume_id: str, size: int, current_size: int | No
         answer = begin(client, "PUT", _path(volume_id, "/expand"), {}, asked)
         if not follow(client, answer, detach=detach):
             return
-        if not detach:
-            _wait_for_file_system(client, volume_id)
+        if not detach and (why := why_not_grown(client, volume_id)):
+            raise Failed(f"Error expanding volume: {why}")
         capacity = bytes_text((_if_there(client, _path(volume_id)) or {}).get("Capacity", size))
     if answer.get("Operations"):
         echo(f'Expanded volume "{volume_id}" to {capacity}')
     else:
         echo(f'Volume "{volume_id}" has {capacity} already')
-
-
-def _wait_for_file_system(client: SyncClient, volume_id: str) -> None:
-    """Wait until the nodes have grown the file system. This repeats an expand to a size that the volume has already,
-    which changes nothing, but waits for those nodes. Raises Failed."""
-    while True:
-        warnings = client.request("PUT", _path(volume_id, "/expand"), {"wait": "5s"}, {"RequestedCapacityMin": 1})[
-            "Warnings"
-        ]
-        disk = _if_there(client, _path(volume_id, "/disk"))
-        if not warnings or (disk is not None and not disk["ExpandTo"]):
-            return
-        if disk is None or disk["ExpandError"]:
-            raise Failed(f"Error expanding volume: {warnings.splitlines()[-1].removeprefix('* ')}")
 
 
 @click.command(
@@ -249,7 +241,8 @@ def delete(
         with failing("deleting volume"):
             if asks(yes):
                 _confirm_delete(client, volume_id)
-            answer = begin(client, "DELETE", path, {"despite_snapshots": "true" * despite_snapshots}, secrets=secrets)
+            parameters = {"despite_snapshots": "true" * despite_snapshots}
+            answer = once_unmounted(lambda: begin(client, "DELETE", path, parameters, secrets=secrets))
             if answer.get("Operations") == []:
                 tell_of_bin(client, volume_id)
             try:

@@ -26,6 +26,10 @@ from volstore.node.work import Expansion, RegistryUnavailable
 _CALL = "NodeExpandVolume"
 _NOT_AGAIN = ("FAILED_PRECONDITION", "UNIMPLEMENTED")
 """CSI forbids repeating the call after these codes. The call is tried again at the volume's next mount."""
+RESTART_SECONDS = 60.0
+"""A plugin that is away may just be restarting. The servers hear of its absence only after this time, because a user's
+command ends with the first error."""
+_REDIAL_SECONDS = 0.5
 
 log = structlog.get_logger()
 
@@ -77,11 +81,19 @@ class Expansions:
         """Call the plugin and report the result, until the wanted size has a final answer or no writable mount is
         left."""
         failures, settled, told = 0, None, None
+        clock = asyncio.get_running_loop().time
+        answered_at = clock()
         while (due := self._due(key)) not in (None, settled):
             assert due is not None
             failed = await self._call(key, due)
             if failed is not None and self._due(key) != due:
                 continue
+            is_away = failed is not None and (failed.code == NOT_SENT or not failed.answered)
+            if is_away and clock() - answered_at < RESTART_SECONDS:
+                await self._back_off(key, due, _REDIAL_SECONDS)
+                continue
+            if not is_away:
+                answered_at = clock()
             self._tried[key] = due
             result = Expansion(
                 plugin_id=key.plugin_id, external_id=key.external_id, capacity_bytes=due[0], error=str(failed or "")
