@@ -48,10 +48,10 @@ def test_a_host_that_lacks_a_disk_changes_nothing_and_a_flagged_disk_is_named_wi
     cluster.log_in(a, "far")
 
     def cure():
-        said = "".join(text for text in lvm.problems(cluster, "storage-fault") if "node b" in text or " b," in text or " b:" in text)
-        return re.search("`(vgextend --restoremissing .*?)`", said)
+        said = "\n".join(lvm.problems(cluster, "storage-fault"))
+        return re.search(r"from (node b|nodes a, b), .*`(vgextend --restoremissing .*?)`", said)
 
-    b.sh(until(cure, "health names the flag")[1])
+    b.sh(until(cure, "health names the flag")[2])
     until(lambda: lvm.is_healthy(cluster, a, "two") and not lvm.problems(cluster, "storage-fault"), "all is well")
     assert a.sh("volstore mount f-far /srv/far >/dev/null 2>&1; cat /srv/far/f") == "first\n"
     a.sh("volstore unmount f-far")

@@ -21,6 +21,8 @@ from hashlib import sha256
 from pathlib import Path
 from typing import IO
 
+from volstore.common import paths
+
 _TAIL_BYTES = 1 << 20
 """To find the last line, so many bytes are read from the end of the file. No line is that long."""
 _HASHED = re.compile(rb'(\{.*),"hash":"([0-9a-f]{64})"\}\n', re.DOTALL)
@@ -162,7 +164,7 @@ def _reading(path: Path) -> Iterator[IO[bytes]]:
 
 def _tail(path: Path) -> bytes:
     """Return the last line of a file, or b"" if the file is empty or missing."""
-    if not path.is_file():
+    if not paths.is_file(path):
         return b""
     with path.open("rb") as file:
         file.seek(max(0, path.stat().st_size - _TAIL_BYTES))
@@ -173,5 +175,5 @@ def _tail_of_the_old(path: Path) -> bytes:
     """Return the last line of the newest rotated file. The chain goes on from there if logrotate has moved the file
     while no server ran."""
     name = re.compile(re.escape(path.name) + r"[.-]\d+")
-    old = [file for file in path.parent.iterdir() if name.fullmatch(file.name) and file.is_file()]
+    old = [file for file in path.parent.iterdir() if name.fullmatch(file.name) and paths.is_file(file)]
     return _tail(max(old, key=lambda file: file.stat().st_mtime)) if old else b""

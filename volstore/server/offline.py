@@ -29,6 +29,7 @@ from cluster.storage.replay import list_segments, read_header
 from cluster.storage.sealing import Keyring
 from cluster.tools import inspect
 from cluster.tools import recover as disaster
+from volstore.common import paths
 from volstore.common.private_files import replace_private
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.codec import Stamped, encode
@@ -204,23 +205,23 @@ def prepare_dev_directory(directory: Path, *, fresh: bool) -> None:
     """
     marker = directory / DEV_MARKER
     try:
-        if directory.is_symlink() or (directory.exists() and not directory.is_dir()):
+        if directory.is_symlink() or (paths.exists(directory) and not paths.is_dir(directory)):
             raise OfflineError(f"{directory} is not a directory of volstore: remove it, or give another --data-dir")
-        if directory.exists() and any(directory.iterdir()) and not marker.is_file():
+        if paths.exists(directory) and any(directory.iterdir()) and not paths.is_file(marker):
             raise OfflineError(
                 f"{directory} was not made by `volstore agent --dev`, so it is left alone: give another --data-dir"
             )
-        if directory.exists() and not all(
+        if paths.exists(directory) and not all(
             os.access(path, os.W_OK) or path.is_symlink() for path in directory.iterdir()
         ):
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
-        if fresh and directory.exists():
+        if fresh and paths.exists(directory):
             _wipe(directory)
         directory.mkdir(mode=0o700, exist_ok=True)
         marker.write_text("Made by `volstore agent --dev`, which may wipe this directory (--fresh).\n")
     except PermissionError as error:
         cure = shlex.join(["sudo", "chown", "-R", str(os.geteuid()), str(directory)])
-        advice = f"; if root has run volstore there, give the files back: {cure}" if directory.exists() else ""
+        advice = f"; if root has run volstore there, give the files back: {cure}" if paths.exists(directory) else ""
         raise OfflineError(f"{_explained(directory, error)}{advice}") from None
     except OSError as error:
         raise _explained(directory, error) from None
@@ -232,7 +233,7 @@ def _wipe(directory: Path) -> None:
     try:
         disk.lock()
         for path in sorted(directory.iterdir(), key=lambda path: path.name == DEV_MARKER):
-            if path.is_dir() and not path.is_symlink():
+            if paths.is_dir(path) and not path.is_symlink():
                 shutil.rmtree(path)
             elif path.name != _LOCK:
                 path.unlink()

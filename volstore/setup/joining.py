@@ -21,6 +21,7 @@ from cryptography import x509
 from volstore.cli.common import contexts
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, HttpError, SyncClient
+from volstore.common import paths
 from volstore.common.join_token import JoinToken
 from volstore.common.units import format_duration
 from volstore.setup.machine import Machine
@@ -39,7 +40,11 @@ def urls(servers: Iterable[str]) -> list[str]:
 
 def check_cluster(machine: Machine, token: JoinToken | None) -> None:
     """Refuse the token if this machine already belongs to another cluster. Raises Failed and CertificateError."""
-    if token is not None and machine.ca.exists() and token.pin not in map(fingerprint, read_certificates(machine.ca)):
+    if (
+        token is not None
+        and paths.exists(machine.ca)
+        and token.pin not in map(fingerprint, read_certificates(machine.ca))
+    ):
         raise Failed(f"Error: this machine belongs to another cluster: the token's authority is not in {machine.ca}")
 
 
@@ -159,4 +164,4 @@ def keep_context(machine: Machine, role: str, addresses: Iterable[str], secret: 
 def _works_here(machine: Machine, context: Mapping[str, str]) -> bool:
     """Tell whether the context has the token of this machine's present server or node."""
     files = (machine.etc / "admin-token", machine.lib / "node/token")
-    return any(file.exists() and file.read_text().strip() == context.get("token") for file in files)
+    return any(paths.exists(file) and file.read_text().strip() == context.get("token") for file in files)

@@ -18,6 +18,7 @@ from pathlib import Path
 from volstore.backup.destinations import SUFFIX
 from volstore.cli.common import contexts
 from volstore.cli.common.output import Failed, complain, echo
+from volstore.common import paths
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import read_text
 from volstore.linux import mountinfo, syscalls
@@ -42,12 +43,14 @@ class Removal:
         self._node_settings, self._state = machine.etc / "node.toml", machine.lib / "node"
         self._services.check_rights()
         try:
-            self._server = server_config(self._server_settings) if self._server_settings.exists() else None
-            self._node = node_settings.load({}, {}, str(self._node_settings)) if self._node_settings.exists() else None
+            self._server = server_config(self._server_settings) if paths.exists(self._server_settings) else None
+            self._node = (
+                node_settings.load({}, {}, str(self._node_settings)) if paths.exists(self._node_settings) else None
+            )
         except ConfigError as error:
             raise Failed(f"Error: {error}") from None
         for settings, is_foreign in (
-            (self._server_settings, self._server is not None and not self._admin_token.exists()),
+            (self._server_settings, self._server is not None and not paths.exists(self._admin_token)),
             (self._node_settings, self._node is not None and self._node.token_file != self._state / "token"),
         ):
             if is_foreign:
@@ -110,13 +113,13 @@ class Removal:
         key for backups."""
         node_step = server_step = None
         key_is_shared, node_id = False, ""
-        if self._node is not None and (self._node.state_dir / "token").exists() and self._machine.ca.exists():
+        if self._node is not None and paths.exists(self._node.state_dir / "token") and paths.exists(self._machine.ca):
             node_id = read_text(self._node.state_dir / state_dir.NODE_ID).strip()
             with self._unless_forced():
                 node_step = node_leaving(self._machine, self._node)
             if node_step is not None:
                 node_step = Step(node_step.words, self._unless_forced()(node_step.do))
-        if self._server is not None and self._machine.ca.exists():
+        if self._server is not None and paths.exists(self._machine.ca):
             with self._unless_forced():
                 server_step, key_is_shared = server_leaving(self._machine, self._server, node_id)
         return [step for step in (node_step, server_step) if step is not None], key_is_shared
@@ -138,8 +141,8 @@ class Removal:
 
     def _files(self, *, key_is_shared: bool) -> list[Path]:
         etc, lib = self._machine.etc, self._machine.lib
-        is_server = self._admin_token.exists()
-        is_node = self._node is not None or (self._state / "token").exists()
+        is_server = paths.exists(self._admin_token)
+        is_node = self._node is not None or paths.exists(self._state / "token")
         files = [*self._services.files(), *filter(is_marked, _inside(etc))]
         if is_server or is_node:
             files.insert(0, self._machine.ca)
@@ -191,7 +194,7 @@ class Removal:
         # With --force, the node was still in the cluster, so its agent may have mounted a volume just before it was
         # stopped.
         self.refuse_while_mounted()
-        if path.is_symlink() or not path.is_dir():
+        if path.is_symlink() or not paths.is_dir(path):
             path.unlink(missing_ok=True)
             return
         _refuse_mount_inside(path)
@@ -202,7 +205,7 @@ class Removal:
 
     @staticmethod
     def _delete_tree(path: Path) -> None:
-        if path.is_dir() and not path.is_symlink():
+        if paths.is_dir(path) and not path.is_symlink():
             shutil.rmtree(path)
         else:
             path.unlink()
@@ -214,7 +217,7 @@ def _refuse_mount_inside(path: Path) -> None:
 
 
 def _inside(directory: Path) -> list[Path]:
-    return sorted(directory.iterdir()) if directory.is_dir() else []
+    return sorted(directory.iterdir()) if paths.is_dir(directory) else []
 
 
 def _is_bound_onto_itself(path: str) -> bool:
@@ -225,7 +228,7 @@ def _is_bound_onto_itself(path: str) -> bool:
 
 def _prune(directory: Path) -> None:
     """Remove the empty directories of a tree. Directories with files, and mount points, stay."""
-    if directory.is_dir() and not directory.is_symlink() and not mountinfo.read().at(str(directory)):
+    if paths.is_dir(directory) and not directory.is_symlink() and not mountinfo.read().at(str(directory)):
         for entry in _inside(directory):
             _prune(entry)
         with suppress(OSError):
@@ -247,5 +250,5 @@ def _remove_context(name: str) -> None:
 
 def _fstab_has_volumes() -> bool:
     fstab = Path("/etc/fstab")
-    lines = fstab.read_text(errors="replace").splitlines() if fstab.exists() else []
+    lines = fstab.read_text(errors="replace").splitlines() if paths.exists(fstab) else []
     return any(line.split()[2:3] == ["volstore"] for line in lines if not line.lstrip().startswith("#"))

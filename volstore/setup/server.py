@@ -20,6 +20,7 @@ from typing import NoReturn
 from volstore.backup.destinations import S3
 from volstore.cli.common.output import Failed, complain, echo, failing
 from volstore.client import ClientError, Connection, HttpError, SyncClient, segment
+from volstore.common import paths
 from volstore.common.join_token import TTLS, JoinToken
 from volstore.common.private_files import replace_private
 from volstore.common.quorum import majority
@@ -80,7 +81,7 @@ class ServerSetup:
     def plan(self) -> None:
         self._check()
         token = self._wishes.token
-        if not self._settings.exists():
+        if not paths.exists(self._settings):
             cluster = "a new cluster" if token is None else f"the cluster at {', '.join(token.servers)}"
             echo(f"Would make this machine the server {self._name} of {cluster}, at {self._address()}")
             if token is not None:
@@ -96,7 +97,7 @@ class ServerSetup:
         self._services.check(self._service)
         with self._machine.changing():
             self._check()
-            if not self._settings.exists():
+            if not paths.exists(self._settings):
                 self._configure()
             is_moving = self._correct_address()
             self._services.install()
@@ -123,11 +124,11 @@ class ServerSetup:
         wishes, etc = self._wishes, self._machine.etc
         try:
             check_cluster(self._machine, wishes.token)
-            if self._settings.exists():
+            if paths.exists(self._settings):
                 self._check_present(self._config())
             elif self._has_data():
                 raise Failed(f"Error: {self._data} holds the data of an earlier server: move it away first")
-            elif wishes.token is None and (self._variables.exists() or self._trusts_another()):
+            elif wishes.token is None and (paths.exists(self._variables) or self._trusts_another()):
                 raise Failed(f"Error: {etc} belongs to a cluster already: to make this a server of it, give --join")
         except certificates.CertificateError as error:
             raise Failed(f"Error: {error}") from None
@@ -135,17 +136,19 @@ class ServerSetup:
             raise Failed(f"Error: {error.filename}: {error.strerror}") from None
 
     def _has_data(self) -> bool:
-        return self._data.is_dir() and any(self._data.iterdir())
+        return paths.is_dir(self._data) and any(self._data.iterdir())
 
     def _trusts_another(self) -> bool:
         """Tell whether the machine already has another authority than the one that a new cluster would get here."""
         ca, given = self._machine.ca, self._wishes.ca_cert
         if given is not None:
-            return self._ca_key.exists() or (ca.exists() and read_certificates(ca) != read_certificates(given))
-        return ca.exists() and not self._ca_key.exists()
+            return paths.exists(self._ca_key) or (
+                paths.exists(ca) and read_certificates(ca) != read_certificates(given)
+            )
+        return paths.exists(ca) and not paths.exists(self._ca_key)
 
     def _check_present(self, config: AgentConfig) -> None:
-        if not self._secret.exists():
+        if not paths.exists(self._secret):
             raise Failed(f"Error: this machine has a server, and no {self._secret}: {self._settings} is left as it is")
         _, port = host_and_port(config.http_advertise)
         for option, wish, present in (
@@ -191,7 +194,7 @@ class ServerSetup:
             "tls_ca_file": self._machine.ca,
             "tls_cert_file": self._certificate,
             "tls_key_file": self._key,
-            **({"tls_ca_key_file": self._ca_key} if self._ca_key.exists() else {}),
+            **({"tls_ca_key_file": self._ca_key} if paths.exists(self._ca_key) else {}),
         }
         write(self._settings, toml(_HEADING, settings))
 
@@ -231,7 +234,9 @@ class ServerSetup:
         if not (host := self._new_host(config)):
             return False
         _check_own(host)
-        if not self._ca_key.exists() and host not in certificates.hosts_of(read_certificates(self._certificate)[0]):
+        if not paths.exists(self._ca_key) and host not in certificates.hosts_of(
+            read_certificates(self._certificate)[0]
+        ):
             self._ask_for_signature(host, config.region)
         port, raft_port = host_and_port(config.http_advertise)[1], host_and_port(config.raft_advertise)[1]
         self._check_others_can_follow(config, join_address(host, raft_port))
@@ -298,11 +303,11 @@ class ServerSetup:
 
     def _certify(self, host: str, region: str) -> None:
         key = read_key(self._key)
-        if self._ca_key.exists():
+        if paths.exists(self._ca_key):
             lifetime = certificates.lifetime(certificates.CERTIFICATE_DAYS)
             authority = Authority(self._machine.ca, self._ca_key, region, lifetime)
             write(self._certificate, authority.sign(key.public_key(), Role.SERVER, self._name, [host], _now()))
-        elif not self._certificate.exists():
+        elif not paths.exists(self._certificate):
             self._ask_for_signature(host, region)
         elif certificates.read_public_key(self._certificate) != key.public_key():
             raise Failed(f"Error: {self._certificate} is not for this machine's key, {self._key}")
@@ -318,7 +323,7 @@ class ServerSetup:
         )
         lack = (
             f"{self._certificate} is not for {host}"
-            if self._certificate.exists()
+            if paths.exists(self._certificate)
             else f"there is no {self._certificate}"
         )
         raise Failed(f"Error: {lack} yet")

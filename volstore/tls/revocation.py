@@ -19,6 +19,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import NameOID
 
+from volstore.common import paths
 from volstore.common.private_files import replace_private
 from volstore.tls.certificates import CertificateError, issued_by, read_authority, read_certificates
 
@@ -71,7 +72,7 @@ def revoke(path: Path, given: Iterable[str], *, ca: Path, ca_key: Path, now: dat
     serials = dict.fromkeys(_serial(text, authority) for text in given)
     others: list[x509.CertificateRevocationList] = []
     revoked: dict[int, x509.RevokedCertificate] = {}
-    for crl in _lists(path) if path.exists() else ():
+    for crl in _lists(path) if paths.exists(path) else ():
         if crl.issuer == authority.subject:
             if not _signed(crl, authority):  # Signing it again would make a forged list valid.
                 raise CertificateError(f"{path} has a list of revoked certificates that its authority didn't sign")
@@ -118,7 +119,7 @@ def _signed(crl: x509.CertificateRevocationList, authority: x509.Certificate) ->
 
 def _serial(given: str, authority: x509.Certificate) -> int:
     path = Path(given)
-    if not path.exists() and _SERIAL.fullmatch(given):
+    if not paths.exists(path) and _SERIAL.fullmatch(given):
         if not 0 < (serial := int(given.replace(":", ""), 16)) < 2**159:
             raise CertificateError(f"{given} is no file, and no certificate has this serial number")
         return serial

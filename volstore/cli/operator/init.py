@@ -18,6 +18,7 @@ import click
 
 from volstore.cli.common.arguments import Group
 from volstore.cli.common.output import Failed, complain, echo
+from volstore.common import paths
 from volstore.common.private_files import create_private
 from volstore.common.text import bare_token, host_and_port, join_address
 from volstore.formats.toml import toml
@@ -135,7 +136,7 @@ def one_more(
         "join": [_member(member) for member in members],
     }
     for needed in () if insecure else (directory / "tls" / "ca.pem", directory / "tls" / "ca-key.pem"):
-        if not needed.is_file():
+        if not paths.is_file(needed):
             raise Failed(f"there is no {needed}: --dir must be the folder that `volstore init cluster` wrote")
     _write({_file_of(directory, server): _toml(_apart(server, insecure) | joined, region)})
     if not insecure:
@@ -209,7 +210,7 @@ def _toml(settings: Mapping[str, object], region: str) -> str:
 
 def _write(files: Mapping[Path, str]) -> None:
     """Write all the files, or none of them if any exists already. Raises Failed."""
-    there = [str(path) for path in files if path.exists()]
+    there = [str(path) for path in files if paths.exists(path)]
     if there:
         raise Failed(f"{', '.join(there)} exists already; give another --dir, or remove it")
     try:

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from volstore.common import paths
 from volstore.common.private_files import replace_private
 from volstore.linux.mountinfo import MountTable
 
@@ -97,14 +98,14 @@ def check(state_dir: Path, here: StateDirOwner, table: MountTable) -> None:
     `load_identity` creates an identity. Raises WrongStateDir and OSError."""
     file = state_dir / "place.json"
     _refuse_newer(file)
-    if not (state_dir / NODE_ID).exists():
+    if not paths.exists(state_dir / NODE_ID):
         if left := [point for part in ("s", "p") for point in table.below(f"{here.base_dir}/{part}")]:
             raise WrongStateDir(
                 f"{state_dir} is new, and another node agent's volumes are still mounted here ({', '.join(left[:3])}): "
                 "bring back that node agent's state_dir. If it is lost, stop their users, unmount them, and fence "
                 "the old node"
             )
-    elif file.exists():
+    elif paths.exists(file):
         try:
             before = msgspec.json.decode(file.read_bytes(), type=StateDirOwner)
         except msgspec.DecodeError as error:
@@ -115,7 +116,7 @@ def check(state_dir: Path, here: StateDirOwner, table: MountTable) -> None:
     state_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     content = msgspec.json.encode({"version": VERSION, **msgspec.structs.asdict(here)}) + b"\n"
     # Write only after a change, because a node agent must also start on a full disk.
-    if not file.exists() or file.read_bytes() != content:
+    if not paths.exists(file) or file.read_bytes() != content:
         replace_private(file, content)
 
 

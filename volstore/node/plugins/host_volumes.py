@@ -20,6 +20,7 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
+from volstore.common import paths
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.linux import children as programs
@@ -81,7 +82,7 @@ class HostVolumePlugins:
     async def versions(self) -> tuple[dict[str, str], dict[str, str]]:
         """Return the version of each usable plugin, and the error of each unusable plugin."""
         found, refused = {MKDIR: MKDIR_VERSION}, {}
-        for path in sorted(self._programs.iterdir()) if self._programs.is_dir() else ():
+        for path in sorted(self._programs.iterdir()) if paths.is_dir(self._programs) else ():
             try:
                 if not _NAME.fullmatch(path.name) or path.name == MKDIR:
                     raise CannotDo("its name must be another than mkdir, of letters, digits, - and _")
@@ -127,7 +128,7 @@ class HostVolumePlugins:
         def make() -> None:
             """Make the directory. An existing one stays unchanged. It gets its name only once it is complete."""
             self._prepare()
-            if path.is_dir():
+            if paths.is_dir(path):
                 return
             new.mkdir(exist_ok=True)
             os.chown(new, *owner, follow_symlinks=False)
@@ -143,7 +144,7 @@ class HostVolumePlugins:
     def _prepare(self) -> None:
         """Make the parent directory accessible for the volumes' users, regardless of the node agent's umask. Raises
         OSError."""
-        if not self._volumes.is_dir():
+        if not paths.is_dir(self._volumes):
             self._volumes.mkdir(parents=True, exist_ok=True)
             self._volumes.chmod(0o711)
 
@@ -155,9 +156,9 @@ class HostVolumePlugins:
 
         def remove() -> None:
             # Rename it first, so that a crash doesn't leave half a volume. rmtree doesn't follow symbolic links.
-            if path.is_dir() and not path.is_symlink() and not trash.exists():
+            if paths.is_dir(path) and not path.is_symlink() and not paths.exists(trash):
                 path.rename(trash)
-            if trash.exists():
+            if paths.exists(trash):
                 shutil.rmtree(trash)
 
         try:
