@@ -35,6 +35,7 @@ import volstore.core.legacy.commands
 import volstore.core.legacy.fall_backs
 import volstore.core.lifecycle.commands
 import volstore.core.lifecycle.first_use
+import volstore.core.lifecycle.jobs
 import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
 import volstore.core.nodes.removal

@@ -124,6 +124,7 @@ from volstore.core.lifecycle.commands import (
     WantedSnapshot,
 )
 from volstore.core.lifecycle.first_use import CreateAtFirstUse
+from volstore.core.lifecycle.jobs import BeginJob
 from volstore.core.lifecycle.rows import Question
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import (
@@ -235,6 +236,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (CreateVolumes((volume("w", namespace="other"),)), set()),
     (RegisterAndExpand((volume("w"),)), {"write"}),
     (ExpandVolume("default", "v", 1), {"write"}),
+    (BeginJob("scrub", "default", "v"), {"write"}),
     (DeleteVolumeV1("default", "v"), {"write"}),
     (DeleteVolumeV1("other", "v"), set()),
     (TakeSnapshots("default", (WantedSnapshot("v", "s"),)), {"write"}),

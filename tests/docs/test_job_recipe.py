@@ -1,0 +1,73 @@
+"""The recipe "Add a job on a node" works as it is printed, with a real server, node agent and plugin."""
+
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.csi.world import needs_root
+from volstore.core.store.levels import LEVEL
+
+pytestmark = [needs_root, pytest.mark.slow]
+ROOT = Path(__file__).parents[2]
+_STEP = re.compile(r"at the end of `(volstore/[\w/]+\.py)`.*?```python\n(.*?)```", re.DOTALL)
+_APART = ("unshare", "--net", "--mount", "--propagation", "private", "--pid", "--fork", "--kill-child", "--mount-proc")
+
+# The huge file has no blocks, but reading it takes far longer than the test.
+_SESSION = r"""
+umount /var/lib/volstore/csi 2> /dev/null  # of this machine's own agent: hidden, it would still be listed
+set -ex
+ip link set lo up
+for folder in /var/lib /run /srv; do mount -t tmpfs none $folder; done
+volstore() { "$PYTHON" -m volstore "$@"; }
+await() { until "$@"; do sleep 0.1; done; }
+reads() { grep -qsx tar /proc/[0-9]*/comm; }
+has_stopped() { ! reads; }
+says() { volstore volume operation list | grep "$job" | grep -q "$1"; }
+volstore agent --dev --with-node > server.log 2>&1 &
+await grep -q "In a browser" server.log
+
+volstore mount hello /srv/hello
+echo data > /srv/hello/file
+volstore volume scrub hello
+
+truncate -s 1T /srv/hello/huge
+job=$(volstore volume scrub --detach hello)
+await reads
+says "reading all files, by node"
+volstore volume operation cancel "$job"
+await says cancelled
+await has_stopped
+
+job=$(volstore volume scrub --detach hello)
+await reads
+volstore unmount hello
+await says "waiting for a node that has mounted the volume"
+has_stopped
+volstore mount hello /srv/hello
+await reads
+truncate -s 0 /srv/hello/huge
+volstore volume operation wait "$job"
+
+volstore unmount hello
+volstore volume scrub hello 2>&1 | grep "needs a node that has mounted the volume"
+"""
+
+
+def test_the_job_runs_is_cancelled_and_gives_way_to_an_unmount(tmp_path):
+    recipe = (ROOT / "CONTRIBUTING.md").read_text().partition("## Add a job on a node")[2].partition("\n## ")[0]
+    steps = _STEP.findall(recipe)
+    assert len(steps) == recipe.count("```python") == 4
+    shutil.copytree(ROOT / "volstore", tmp_path / "volstore")
+    for file, code in steps:
+        with (tmp_path / file).open("a") as source:
+            source.write(f"\n{code.replace('OPEN_LEVEL', str(LEVEL))}")
+    environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "PYTHON": sys.executable, "HOME": str(tmp_path)}
+    environment["PYTHONPATH"] = f"{tmp_path}:{ROOT}"
+    done = subprocess.run(
+        [*_APART, "bash", "-c", _SESSION], cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=240
+    )
+    assert done.returncode == 0, (done.stderr[-3000:], (tmp_path / "server.log").read_text()[-3000:])
