@@ -19,6 +19,7 @@ from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover import tables
+from volstore.core.failover.brakes import paused
 from volstore.core.failover.commands import (
     AssignCheckers,
     BeginFence,
@@ -30,7 +31,7 @@ from volstore.core.failover.commands import (
     SetFailover,
 )
 from volstore.core.failover.problems import of_failover
-from volstore.core.failover.rules import is_automatic, paused
+from volstore.core.failover.rules import is_automatic
 from volstore.core.history.changes import undone
 from volstore.core.history.reading import changes_of
 from volstore.core.legacy.fall_backs import PutFenceDevice

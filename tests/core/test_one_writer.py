@@ -1,4 +1,4 @@
-"""A volume with a queue has one writing host, also in the access mode that admits many."""
+"""A volume that is automatic or has a queue has one writing host, also in the access mode that admits many."""
 
 import pytest
 

@@ -170,7 +170,7 @@ def service_work(state: State, row: Standby) -> ServiceWorkView | None:
         )
     other = relief(state, service, but=row.node_id)
     return ServiceWorkView(
-        failures=recent_failures(service, now),
+        failures=recent_failures(state, service, now),
         is_blocked=service.blocked_on == row.node_id,
         is_sick=sickness is not None and shown is None,
         pause_ns=pause_left(state, service, now),

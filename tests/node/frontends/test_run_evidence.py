@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import subprocess
 import sys
 
@@ -44,3 +45,45 @@ def test_a_move_waits_for_the_health_check_and_says_what_it_prints(pair, service
         finally:
             well.touch()
         assert move.wait(60) == 0
+
+
+def health(service):
+    return service.volstore("operator", "health").stdout
+
+
+def test_an_ordinary_move_raises_no_problem(pair, service, tmp_path):
+    """The command stops only when the test lets it, so the test sees the whole time in which it keeps the volume."""
+    script = f"trap 'until [ -e {tmp_path}/go ]; do sleep 0.05; done; exit' TERM; while :; do sleep 0.05; done"
+    service.start(pair[0], command=["sh", "-c", script])
+    until(lambda: "running" in service.errors(), service.errors)
+    service.start(pair[1])
+    service.reaches("a:holding b:waiting")
+    try:
+        assert service.volstore("volume", "move", "--detach", service.volume, "b").returncode == 0
+        volumes = f"/v1/node/{pair[0].id}/volumes"
+        until(lambda: "in use by volstore run" in str(service.fleet.ask("GET", volumes)), service.errors)
+        assert "No problems" in health(service)
+    finally:
+        (tmp_path / "go").touch()
+    service.reaches("b:holding a:waiting", "b starts")
+
+
+def test_a_service_starts_again_where_its_volume_is_mounted_although_the_plugin_is_dead(pair, service):
+    a, b = pair
+    first = service.start(a, command=["sh", "-c", "trap 'exit 9' USR1; echo on >&2; while :; do sleep 0.05; done"])
+    until(lambda: "\non" in service.errors(), service.errors)
+    if "gets no cgroup" in service.errors():
+        pytest.skip("there is no cgroup v2 to write to")
+    service.start(b)
+    service.reaches("a:holding b:waiting")
+    a.kill_driver()
+    try:
+        until(lambda: "is unhealthy on node a" in health(service), lambda: health(service))
+        first.send_signal(signal.SIGUSR1)
+        assert first.wait(60) == 9
+        service.start(a)
+        service.reaches("a:holding b:waiting", "a starts")
+    finally:
+        a.start_driver()
+    assert service.volstore("volume", "move", service.volume, "b").returncode == 0
+    assert service.log() == ["a starts", "a stops", "b starts"]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.csi.fleet import fleet_of
 from tests.csi.world import needs_root, until
 from tests.node.frontends.test_run import Service, pair
 from tests.node.reconcile.test_leaving import container, told
@@ -36,3 +37,31 @@ def test_a_container_that_outlives_its_service_keeps_the_volume(pair, tmp_path, 
             run.terminate()
         for run in service.runs:
             run.wait(120)
+
+
+@pytest.fixture
+def on_nfs(tmp_path_factory):
+    """Two hosts whose plugin attaches nothing, and so lets both mount a volume."""
+    with fleet_of(tmp_path_factory.mktemp("shared"), attaches=False) as fleet:
+        hosts = fleet.host("a"), fleet.host("b")
+        for host in hosts:
+            host.start()
+        yield [host.ready() for host in hosts]
+
+
+def test_an_automatic_volume_for_many_writers_is_mounted_on_one_host(on_nfs):
+    a, b = on_nfs
+    fleet, path = a.fleet, "/v1/volume/csi/shared/failover"
+    fleet.volume("shared", "multi-node-multi-writer")
+    for host in on_nfs:
+        fleet.ask("PUT", f"/v1/node/{host.id}/fence-device", {"Program": "fence_none", "Options": {"plug": host.name}})
+        host.mount(volume="shared")
+    done = Service(fleet, "shared", None).volstore("volume", "failover", "shared", "automatic")
+    assert (done.returncode, "unmount it on all hosts but one" in done.stderr) == (1, True), done.stderr
+    b.unmount(volume="shared")
+    fleet.ask("PUT", path, {"Failover": "automatic"})
+    refused = str(list(told(b, Do="mount", Volume="shared", Wait=0)))
+    assert "an automatic volume takes writers on one node at a time" in refused
+    a.unmount(volume="shared")
+    b.mount(volume="shared")
+    b.unmount(volume="shared")

@@ -17,6 +17,7 @@ from volstore.api.nodes.endpoints import READS_NODES
 from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.failover import brakes, fencing
+from volstore.core.failover.brakes import paused
 from volstore.core.failover.commands import (
     DeleteFenceDevice,
     PauseFailover,
@@ -43,7 +44,7 @@ from volstore.core.failover.rows import (
     caused,
     grouped,
 )
-from volstore.core.failover.rules import failover_of, own_failover, paused
+from volstore.core.failover.rules import failover_of, own_failover
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
 from volstore.core.wording import for_people, node_name

@@ -11,8 +11,8 @@ from msgspec.structs import asdict
 from volstore.api.common.views import View
 from volstore.common.fence_agents import no_proof
 from volstore.core.failover import devices, fencing
+from volstore.core.failover.brakes import paused
 from volstore.core.failover.rows import DUE, OFF, RUNNING, Fence, FenceDevice, caused, grouped
-from volstore.core.failover.rules import paused
 from volstore.core.state import State
 
 _POWER_ON_WITHIN = 300 * fencing.SECOND

@@ -21,6 +21,7 @@ from volstore.core.failover.rules import BEING_FENCED, mount_refusal
 from volstore.core.lifecycle.guards import root_refusal, use_refusal
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Topology, Volume
 
 _ONE_WRITER = "multi-node-single-writer"
@@ -104,11 +105,11 @@ def _check_host(
     if host is None or node is None:
         return Refusal(409, f"node {allocation.node_id} is unknown")
     fingerprint = node.node_plugins.get(volume.plugin_id)
+    row = state.attachments.get((volume.plugin_id, volume.external_id, node.id))
+    if row is not None and (fingerprint is not None or needs_no_plugin(state, volume, node.id, allocation.id)):
+        return _check_row(state, row, allocation, mode, volume, resume)
     if fingerprint is None:
         return Refusal(409, f"unschedulable: node {node.id} doesn't run plugin {volume.plugin_id}")
-    row = state.attachments.get((volume.plugin_id, volume.external_id, node.id))
-    if row is not None:
-        return _check_row(state, row, allocation, mode, volume, resume)
     info = fingerprint.node_info
     if (
         info is not None
@@ -123,6 +124,17 @@ def _check_host(
     if path and (error := path_error(path) or _unprintable(path)):
         return Refusal(400, f"validation: {error}")
     return None
+
+
+def needs_no_plugin(state: State, volume: Volume, node_id: str, allocation_id: str = "") -> bool:
+    """Whether the node still has the volume mounted for this allocation, or else for any writer. The node can then use
+    that mount again without a call to the plugin."""
+    row = state.attachments.get((volume.plugin_id, volume.external_id, node_id))
+    if row is None or not state.has(levels.MOUNTED_NEEDS_NO_PLUGIN):
+        return False
+    # A node calls a released claim "unpublishing" even if its plugin can't be asked to begin with that.
+    mounted = (claim for claim in row.claims if claim.target_state in ("published", "unpublishing"))
+    return any(claim.allocation_id == allocation_id if allocation_id else claim.mode == WRITE for claim in mounted)
 
 
 def _shut(state: State, host: Host) -> Refusal | None:

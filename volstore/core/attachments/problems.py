@@ -20,13 +20,14 @@ from volstore.core.lifecycle import problems as of_operations
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Plugin
 from volstore.core.schedules.running import of_schedules
-from volstore.core.standbys.problems import of_service, of_services
+from volstore.core.standbys import automatic
+from volstore.core.standbys.problems import is_being_stopped, of_service, of_services
 from volstore.core.standbys.rows import WAITING
 from volstore.core.state import State
 from volstore.core.turns.problems import of_turns
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
-from volstore.core.wording import fence_advice, for_people, node_name
+from volstore.core.wording import fence_advice, for_people, node_argument, node_name
 
 FAILURES = 3
 """After this many failures in a row, an attach or detach is reported as a problem."""
@@ -34,6 +35,8 @@ MOUNT_SECONDS = 30
 """How long a claimed volume may take to be mounted before that is a problem. An error is reported at once."""
 _SHOWN = 300
 """How many characters of a message from a node or a driver are shown."""
+_HELD_BY_RUN = "it is in use by volstore run"
+"""This is how a node agent says that the hold of a `volstore run` keeps a released claim."""
 _NAMED = 3
 """How many volumes or standbys one problem names."""
 
@@ -82,6 +85,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     for key in state.standbys.queues():
         yield from of_queue(state, key)
     yield from (Problem(*found) for found in of_services(state, now))
+    yield from (Problem(*found) for found in automatic.of_automatic_volumes(state, now))
     for volume in state.host_volumes.all():
         if volume.state == UNAVAILABLE and not volume.leaving and not is_lost(state, volume.node_id):
             yield _unavailable(state, volume)
@@ -104,6 +108,7 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
             yield from _of_call(state, call)
     yield from of_queue(state, key)
     yield from (Problem(*found) for found in of_service(state, key, now))
+    yield from (Problem(*found) for found in automatic.of_some(state, [key], now))
     yield from (Problem(*found) for found in of_operations.of_one(state, volume))
     yield from (Problem(*found) for found in of_schedules(state, [state.schedules.of(*key)]))
 
@@ -156,6 +161,8 @@ def _node_down(state: State, id: str, held: Sequence[Key]) -> Problem:
 
 
 def _of_plugin(state: State, plugin: Plugin) -> Iterator[Problem]:
+    if plugin.schedulable:
+        yield from _of_instances(state, plugin)
     if plugin.schedulable or not (plugin.present or state.uses_plugin(plugin.id)):
         return
     if not plugin.nodes_expected:
@@ -170,6 +177,22 @@ def _of_plugin(state: State, plugin: Plugin) -> Iterator[Problem]:
     yield Problem(PLUGIN_UNHEALTHY, f"plugin {plugin.id} can't mount anything: {why}{details}", plugin_id=plugin.id)
 
 
+def _of_instances(state: State, plugin: Plugin) -> Iterator[Problem]:
+    """Yield the running nodes that have volumes of a plugin which is unhealthy there. Such volumes can't move."""
+    for node_id in (
+        sorted(state.instances.node_ids(plugin.id)[1]) if plugin.nodes_healthy < plugin.nodes_expected else ()
+    ):
+        node = state.node(node_id)
+        if node is None or node.status == "down" or node.node_plugins[plugin.id].healthy:
+            continue
+        if state.attachments.count_on(node_id, plugin.id):
+            text = (
+                f"plugin {plugin.id} is unhealthy on node {node_name(state, node_id)}, so its volumes can't leave that "
+                f"node: {shortened(node.node_plugins[plugin.id].health_description, _SHOWN)}"
+            )
+            yield Problem(PLUGIN_UNHEALTHY, text, node_id, plugin.id)
+
+
 def _of_hosts(state: State) -> Iterator[Problem]:
     """Yield the hosts that have mounts which they shouldn't have: unlisted ones, or those that a fence has taken."""
     for host in state.attachments.hosts:
@@ -182,7 +205,11 @@ def _of_hosts(state: State) -> Iterator[Problem]:
                 f"run {before}volstore node adopt there"
             )
             yield Problem(NODE_MOUNTS, text + fence_advice(state, host.id), host.id)
-        if host.revoked:
+        if host.revoked and host.fenced and (node := state.node(host.id)) is not None and node.status == "down":
+            text = f"node {node_name(state, host.id)} is down and fenced, so other nodes may have its volumes"
+            remove = command_line("node remove", node_argument(state, host.id))
+            yield Problem(NODE_MOUNTS, f"{text}: start that host again, or, if it is gone for good: {remove}", host.id)
+        elif host.revoked:
             text = f"node {host.id} hasn't given up {len(host.revoked)} volumes that a fence took from it"
             yield Problem(NODE_MOUNTS, for_people(state, text), host.id)
 
@@ -197,7 +224,7 @@ def _of_attachment(state: State, row: Attachment, now: int, only: Key | None = N
     own, and its last reports about claims and conditions are ignored as outdated.
     """
     first = only or (row.namespace, row.volume_id)
-    if is_stuck(row):
+    if is_stuck(row) and not _waits_for_its_service(state, row, now):
         why = row.error or next(claim.error for claim in row.claims if claim.error)
         text = f"volume {_label(first)} ({row.external_id}) doesn't leave node {row.node_id}: {shortened(why, _SHOWN)}"
         yield _about(state, UNMOUNT_STUCK, text, row, first)
@@ -217,6 +244,15 @@ def _of_attachment(state: State, row: Attachment, now: int, only: Key | None = N
 def is_stuck(row: Attachment) -> bool:
     """Whether the disk should leave its node, but the node or a controller has reported an error."""
     return row.state in (LEAVING, DETACHING) and bool(row.error or any(claim.error for claim in row.claims))
+
+
+def _waits_for_its_service(state: State, row: Attachment, now: int) -> bool:
+    """Whether the disk stays only because `volstore run` is still stopping its command, as in every move."""
+    return not row.error and all(
+        _HELD_BY_RUN in claim.error and is_being_stopped(state, (claim.namespace, claim.volume_id), row.node_id, now)
+        for claim in row.claims
+        if claim.error
+    )
 
 
 def _of_claim(state: State, row: Attachment, claim: HostClaim, now: int) -> Problem | None:

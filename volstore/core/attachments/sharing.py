@@ -27,7 +27,8 @@ def check_disk(state: State, volume: Volume, allocation: Allocation, mode: int) 
     """Refuse a claim that conflicts with any other use of its disk. `volume` must already have the modes in which the
     claim would use it."""
     if not state.attachments.used:
-        return None
+        is_automatic = one_writer.has_automatic_disk(state, volume)
+        return _second_writer_refusal(state, volume, allocation.node_id, mode) if is_automatic else None
     for row in rivals(state, volume, allocation.node_id, mode):
         if why := _in_the_way(state, row, volume, allocation, mode):
             return Refusal(409, f"volume max claim reached: {why}: {words(row)}", refusals.TAKEN)
@@ -40,16 +41,17 @@ def check_disk(state: State, volume: Volume, allocation: Allocation, mode: int) 
 
 
 def _second_writer_refusal(state: State, volume: Volume, node_id: str, mode: int) -> Refusal | None:
-    """Refuse a writer on a second host if the volume has a queue of standbys, even if its access mode allows many
-    writers.
+    """Refuse a writer on a second host if the volume is automatic or has a queue of standbys, even if its access mode
+    allows many writers.
 
-    Hosts that wrote side by side before the queue began keep their claims, and the service waits until they have left.
+    Hosts that wrote side by side before that keep their claims, and a service waits until they have left.
     """
     if mode != WRITE or not one_writer.is_guarded(state, volume):
         return None
     if any(claim.node_id == node_id for claim in volume.write_claims.values()):
         return None
-    text = "volume max claim reached: a volume under volstore run takes writers on one node at a time"
+    kind = "an automatic volume" if one_writer.has_automatic_disk(state, volume) else "a volume under volstore run"
+    text = f"volume max claim reached: {kind} takes writers on one node at a time"
     for attachment in state.attachments.of_volume(volume.plugin_id, volume.external_id):
         if attachment.node_id != node_id and one_writer.may_still_write(state, attachment):
             return Refusal(409, f"{text}, and {words(attachment)}", refusals.TAKEN)

@@ -107,7 +107,7 @@ def set_up_waits(state: State, row: Attachment) -> str:
     if row.epoch > state.attachments.restored_at:
         return ""
     if id := one_writer.displaced_by(state, row):
-        return f"{cause(state)}, and node {id} has it under volstore run: release this claim{_or_fence(id)}"
+        return f"{cause(state)}, and node {id} has it as its one writer: release this claim{_or_fence(id)}"
     if _is_shared(state, row):
         return ""
     for id in state.attachments.unlisted_on(row.plugin_id, row.external_id):

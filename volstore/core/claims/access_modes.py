@@ -82,7 +82,8 @@ def check_modes(
         or other_node_refusal(state, volume, allocation)
     )
     if refusal is None and not already_claimed(volume, command):
-        refusal = health_refusal(state, volume) or (
+        is_mounted = claiming.needs_no_plugin(state, volume, allocation.node_id, allocation.id)
+        refusal = (None if is_mounted else health_refusal(state, volume)) or (
             writers_refusal(state, volume, allocation) if command.mode == WRITE else None
         )
     return refusal or jump_refusal(state, volume, allocation.node_id, command.mode) or used

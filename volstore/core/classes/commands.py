@@ -10,10 +10,12 @@ from volstore.core.classes.rows import GuardedClass, VolumeClass, guarded
 from volstore.core.classes.rules import class_refusal, hides_a_secret, may_be_secret
 from volstore.core.classes.use import follow_root, not_found, volumes_of
 from volstore.core.commands import Command, Declaration, management_only
+from volstore.core.failover.rules import own_failover
 from volstore.core.history.changes import REQUEST
 from volstore.core.legacy import bin_obstacles
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.rules import Refusal, quoted
+from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import REDACTED, Capability
@@ -81,6 +83,9 @@ def _conflict(state: State, row: VolumeClass, old: VolumeClass | None) -> Refusa
         return Refusal(409, f"there are {MOST_CLASSES} classes, and {quoted(row.name)} would be one more")
     if old is not None and old.plugin_id != row.plugin_id and (why := _in_use(state, row.name)):
         return Refusal(409, f"the plugin of class {row.name} cannot be updated: {why}")
+    for volume in volumes_of(state, row.name) if old is not None and old.failover != row.failover else ():
+        if not own_failover(state, volume) and (refusal := automatic_refusal(state, volume, row.failover)):
+            return refusal
     for other in state.classes if row.prefix else ():
         shorter, longer = sorted((row.prefix, other.prefix), key=len)
         if other.name != row.name and shorter and longer.startswith(shorter):

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from volstore.common.text import command_line
-from volstore.common.volume_facts import BY_NAME, PROTECTED, SCHEDULE, TRUE
+from volstore.common.volume_facts import BY_NAME, FAILOVER, PROTECTED, SCHEDULE, TRUE
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace, level_of, named_in
 from volstore.core.facts.values import disk_refusal, facts_of, form_refusal, set_facts, without_disk_facts
@@ -18,6 +18,7 @@ from volstore.core.lifecycle.lives import may_write
 from volstore.core.lifecycle.rows import DELETE, full_operation
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, Result, short
+from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.commands import RegisterVolumes
@@ -44,6 +45,8 @@ def _set_facts(state: State, command: SetFacts) -> Refusal | None:
     if refusal := form_refusal(command.values) or disk_refusal(state, volume, command.values):
         return refusal
     if refusal := _too_late_refusal(state, volume, command.values):
+        return refusal
+    if refusal := automatic_refusal(state, volume, command.values.get(FAILOVER.name)):
         return refusal
     set_facts(state, volume, command.values)
     return None
@@ -128,6 +131,8 @@ def changes_facts(state: State, command: RegisterWithFacts) -> bool:
 def facts_refusal(state: State, command: RegisterWithFacts) -> Refusal | None:
     for volume, values in _with_facts(state, command):
         if refusal := form_refusal(values) or disk_refusal(state, volume, values):
+            return refusal
+        if refusal := automatic_refusal(state, volume, values.get(FAILOVER.name)):
             return refusal
     return None
 

@@ -8,6 +8,7 @@ state. The leader adds those that need its knowledge of heartbeats and servers (
 from __future__ import annotations
 
 from volstore.common.text import command_line
+from volstore.core.backups.restored import cause
 from volstore.core.failover.rows import OFF, SHUT_DOWN, STOPPED, CausedFence
 from volstore.core.failover.rules import counted_hosts, too_many_silent
 from volstore.core.state import State
@@ -22,6 +23,17 @@ MOST_OF_ONE_HOST = 3
 """How often one host may be switched off automatically within IN_A_ROW."""
 
 _RESUME = "if that was right, allow more with volstore operator failover resume"
+
+
+def paused(state: State) -> str:
+    """Return why failover is paused, or "" if it isn't.
+
+    A restore or a recovery pauses failover until an operator resumes it, because devices and standbys may be outdated.
+    """
+    pause = state.failover.pause
+    if pause.index < state.attachments.restored_at:
+        return cause(state)
+    return (pause.reason or "an operator paused it") if pause.paused else ""
 
 
 def expected_hosts(state: State) -> list[str]:

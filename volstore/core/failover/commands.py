@@ -17,6 +17,7 @@ from volstore.core.failover.rows import FAILED, OFF, ON, RESULTS, DeviceCheck, F
 from volstore.core.failover.rules import can_execute, set_failover
 from volstore.core.history.changes import POWERED_OFF, REQUEST
 from volstore.core.rules import Refusal, quoted, short
+from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
 from volstore.core.store import levels
 
@@ -288,6 +289,8 @@ def _set_failover(state: State, command: SetFailover) -> Refusal | None:
     volume = state.volume(command.namespace, command.id)
     if volume is None:
         return Refusal(404, f"volume not found: {short(command.id)}")
+    if refusal := automatic_refusal(state, volume, command.failover):
+        return refusal
     set_failover(state, volume, command.failover)
     return None
 

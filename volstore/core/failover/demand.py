@@ -8,7 +8,7 @@ depend on rows that only commands of a new feature level write; otherwise old lo
 from __future__ import annotations
 
 from volstore.core.failover.rules import automatic_on
-from volstore.core.refused.reading import awaits_failover
+from volstore.core.refused.waiting import awaits_failover
 from volstore.core.standbys.queue import next_up
 from volstore.core.standbys.sickness import cause_of_fence
 from volstore.core.state import State

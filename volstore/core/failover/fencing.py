@@ -17,6 +17,7 @@ from volstore.core.attachments.rows import Host
 from volstore.core.backups import unlisted
 from volstore.core.events import HostChanged
 from volstore.core.failover import demand, devices
+from volstore.core.failover.brakes import paused
 from volstore.core.failover.rows import (
     BROKEN,
     CANCELLED,
@@ -35,7 +36,7 @@ from volstore.core.failover.rows import (
     is_ours,
     reason_of,
 )
-from volstore.core.failover.rules import can_execute, paused
+from volstore.core.failover.rules import can_execute
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.store import levels

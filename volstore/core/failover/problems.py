@@ -12,8 +12,9 @@ from volstore.common.text import command_line
 from volstore.core.attachments.operations import attaches
 from volstore.core.attachments.problems import Problem
 from volstore.core.failover import brakes, demand, devices, fencing
+from volstore.core.failover.brakes import paused
 from volstore.core.failover.rows import BROKEN, STALLED, STOPPED
-from volstore.core.failover.rules import automatic_on, can_execute, counted_hosts, paused, too_many_silent
+from volstore.core.failover.rules import automatic_on, can_execute, counted_hosts, too_many_silent
 from volstore.core.nodes.executors import can_call
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume

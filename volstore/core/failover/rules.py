@@ -1,12 +1,11 @@
 """The basic rules of failover, which the rest of the core shares: which volumes fail over automatically, where they may
-be mounted, which nodes can run fence programs, and when failover is paused."""
+be mounted, and which nodes can run fence programs."""
 
 from __future__ import annotations
 
 from volstore.common.fence_devices import ATTRIBUTE
 from volstore.common.text import command_line
 from volstore.core.attachments.rows import ASSIGNED, DETACHING, Attachment, WatchedAttachment
-from volstore.core.backups.restored import cause
 from volstore.core.classes.rows import AUTOMATIC, MANUAL
 from volstore.core.classes.use import class_of
 from volstore.core.failover.rows import VolumeFailover, setting_id
@@ -90,17 +89,6 @@ def can_execute(state: State, node_id: str) -> bool:
     if state.has(levels.EXECUTOR_RIGHTS) and state.access.acl_of_node(node_id).denies_area("node"):
         return False  # The node's policy forbids it to see other hosts' fence devices, which hold passwords.
     return knows_fencing(state, node_id) and not state.failover.under_way(node_id)
-
-
-def paused(state: State) -> str:
-    """Return why failover is paused, or "" if it isn't.
-
-    A restore or a recovery pauses failover until an operator resumes it, because devices and standbys may be outdated.
-    """
-    pause = state.failover.pause
-    if pause.index < state.attachments.restored_at:
-        return cause(state)
-    return (pause.reason or "an operator paused it") if pause.paused else ""
 
 
 def counted_hosts(state: State) -> list[str]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all
 from volstore.core.commands import Command, Declaration
 from volstore.core.history.changes import REQUEST
-from volstore.core.refused.reading import is_current
 from volstore.core.refused.rows import RefusedUse, RefusedUses
+from volstore.core.refused.waiting import is_current
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 

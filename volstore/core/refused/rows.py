@@ -13,7 +13,8 @@ class RefusedUse(Frozen, frozen=True):
     awaits_failover: bool = False
     """Whether it is waiting right now for a volume that a dead host has."""
     user: str = ""
-    """What is down because of the refusal, such as "container db", or "" if nothing is known to be down."""
+    """What is down because of the refusal, such as "container db", or "" if the use only waits for a volume
+    that another host has."""
     why: str = ""
     """The text of the refusal, if `user` is set."""
 

@@ -1,14 +1,21 @@
-"""Gives a volume with a queue one writing host, whatever its access mode.
+"""Gives a volume that is automatic, or that has a queue, one writing host, whatever its access mode.
 
-`volstore run` promises that a service runs only once. Most access modes keep that promise by themselves, but
-multi-node-multi-writer, the usual mode on NFS, admits any number of writers. Every rule that depends on the access mode
-therefore asks here whether a disk must be treated as if it allowed a single writer. Such a disk is called *guarded*.
+Automatic failover and `volstore run` promise that a service runs only once. Most access modes keep that promise by
+themselves, but multi-node-multi-writer, the usual mode on NFS, admits any number of writers. Every rule that depends on
+the access mode therefore asks here whether a disk must be treated as if it allowed a single writer. Such a disk is
+called *guarded*.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 from volstore.core.attachments.rows import DETACHING, LEAVING, Attachment
 from volstore.core.claims.rows import WRITE
+from volstore.core.classes.rows import AUTOMATIC
+from volstore.core.classes.use import class_of
+from volstore.core.failover.rules import is_automatic
+from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
@@ -18,7 +25,7 @@ _MOST_ALIASES = 100
 
 
 def is_guarded(state: State, use: Volume | Attachment) -> bool:
-    """Whether the access mode admits many writers, but a volume of this disk has a queue and so allows only one."""
+    """Whether the access mode admits many writers, but a volume of this disk is automatic or has a queue."""
     if use.access_mode != _MANY_WRITERS or not state.has(levels.ONE_WRITER_IN_QUEUES):
         return False
     disk = use.plugin_id, use.external_id
@@ -26,13 +33,42 @@ def is_guarded(state: State, use: Volume | Attachment) -> bool:
     # again.
     if any(disk in state.failover.notes_of(id).served_disks for id in state.attachments.unlisted_on(*disk)):
         return True
-    if not state.standbys.rows:
+    queues = (state.standbys.has_queue((volume.namespace, volume.id)) for volume in _volumes_on_disk(state, use))
+    return (bool(state.standbys.rows) and any(queues)) or has_automatic_disk(state, use)
+
+
+def has_automatic_disk(state: State, use: Volume | Attachment) -> bool:
+    """Whether the disk has one writing host because one of its volumes is automatic."""
+    if not state.has(levels.ONE_WRITER_IF_AUTOMATIC) or not (state.failover.volumes or state.classes):
         return False
-    first = state.first_on_disk(use.plugin_id, use.external_id)
-    if first is None:
-        return False
-    volumes = [use if isinstance(use, Volume) else first, first, *state.sharing_disk(first, _MOST_ALIASES)]
-    return any(state.standbys.has_queue((volume.namespace, volume.id)) for volume in volumes)
+    return any(is_automatic(state, volume) for volume in _volumes_on_disk(state, use))
+
+
+def _volumes_on_disk(state: State, use: Volume | Attachment) -> Iterator[Volume]:
+    if (first := state.first_on_disk(use.plugin_id, use.external_id)) is not None:
+        yield from (use, first) if isinstance(use, Volume) else (first,)
+        yield from state.sharing_disk(first, _MOST_ALIASES)
+
+
+def writing_nodes(state: State, volume: Volume) -> list[str]:
+    """Return the nodes, sorted, that have a claim to write the volume's disk under any name."""
+    volumes = (volume, *state.sharing_disk_in_use(volume))
+    return sorted({claim.node_id for alias in volumes for claim in alias.write_claims.values()})
+
+
+def automatic_refusal(state: State, volume: Volume, failover: str | None) -> Refusal | None:
+    """Refuse to make a volume automatic while several nodes write it. `failover` is the volume's new own setting, which
+    is "" to follow the class, and None if it doesn't change."""
+    if failover is None or not state.has(levels.ONE_WRITER_IF_AUTOMATIC) or is_automatic(state, volume):
+        return None
+    of_class = class_of(state, volume)
+    if (failover or (of_class and of_class.failover)) != AUTOMATIC or len(nodes := writing_nodes(state, volume)) < 2:
+        return None
+    return Refusal(
+        409,
+        f"volume {volume.id} cannot be updated so: an automatic volume has one writing host, but node {nodes[0]} and "
+        f"node {nodes[1]} write it: unmount it on all hosts but one, and repeat",
+    )
 
 
 def served_by(state: State, node_id: str) -> tuple[tuple[str, str], ...]:

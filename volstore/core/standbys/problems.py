@@ -20,7 +20,7 @@ from volstore.core.volumes.rows import Key
 from volstore.core.wording import fence_advice, node_name
 
 SERVICE_DOWN, SERVICE_FAILING, NO_STANDBY = "service-down", "service-failing", "no-standby"
-ADDRESS_SHARED = "address-shared"
+ADDRESS_SHARED, STANDBY_UNFIT = "address-shared", "standby-unfit"
 HAND_OVER_SECONDS = 30
 """How long a service may be without a holder, or take to start, before that is a problem."""
 
@@ -55,6 +55,20 @@ def label(key: Key) -> str:
     return key[1] if key[0] == DEFAULT_NAMESPACE else "/".join(key)
 
 
+def set_manual(key: Key) -> str:
+    """Return the command that ends a volume's automatic failover."""
+    where = {} if key[0] == DEFAULT_NAMESPACE else {"namespace": key[0]}
+    return command_line("volume failover", key[1], "manual", **where)
+
+
+def is_being_stopped(state: State, key: Key, node_id: str, now: int) -> bool:
+    """Whether the volume's service was asked to leave this node so lately that it may still be stopping."""
+    service = state.standbys.service(state.standbys.queue_of(key))
+    if service is None or service.has_holder or service.last_holder != node_id:
+        return False
+    return abs(now - service.since) < HAND_OVER_SECONDS * 10**9
+
+
 def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
     """Yield the problems of the service that uses this volume."""
     service = state.standbys.service(state.standbys.queue_of(key))
@@ -64,7 +78,7 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
     holder = next((row for row in rows if row.state == HOLDING), None)
     name = f"the service on volume {label(key)}"
     automatic = any(is_automatic(state, volume) for volume in queue.volumes_of(state, service.key))
-    fails = (failures := recent_failures(service, now)) >= KEEPS_FAILING
+    fails = (failures := recent_failures(state, service, now)) >= KEEPS_FAILING
     if fails:
         host = node_name(state, service.failed_on)
         text = f"{name} has failed {failures} times in a row, last on node {host}: {service.failure}"
@@ -79,18 +93,21 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
     elif holder is not None and _is_down(state, holder.node_id):
         text = f"{name} was on node {node_name(state, holder.node_id)}, which is down: start that host again"
         yield SERVICE_DOWN, text + fence_advice(state, holder.node_id), holder.node_id, "", *key
-    elif holder is not None and (why := _why_long_unready(holder, now)):
+    elif holder is not None and (why := standing_of(holder).obstacle or _why_long_unready(holder, now)):
         text = f"{name} doesn't work on node {node_name(state, holder.node_id)}: {why}"
         yield SERVICE_DOWN, f"{text}; see the log of volstore run there", holder.node_id, "", *key
     elif holder is None and rows and is_late and not fails and not all(row.obstacle for row in rows):
         yield SERVICE_DOWN, f"{name} runs nowhere: {_why_waiting(state, service)}", "", "", *key
     elif not rows and automatic and is_late and not queue.in_the_way_of(state, service.key):
-        where = {} if key[0] == DEFAULT_NAMESPACE else {"namespace": key[0]}
-        retire = command_line("volume failover", key[1], "manual", **where)
-        text = f"{name} runs nowhere: start volstore run on its hosts, or, if it shall stay off: {retire}"
+        text = f"{name} runs nowhere: start volstore run on its hosts, or, if it shall stay off: {set_manual(key)}"
         yield SERVICE_DOWN, text, "", "", *key
     if automatic and holder is not None and queue.next_up(state, *service.key) is None:
         yield NO_STANDBY, f"{name} can't fail over: {_why_alone(state, rows)}", holder.node_id, "", *key
+    elif holder is not None:
+        for row in rows:
+            if row is not holder and row.obstacle and row.obstacle == standing_of(row).obstacle:
+                text = f"{name} can't move to node {node_name(state, row.node_id)}: {row.obstacle}"
+                yield STANDBY_UNFIT, text, row.node_id, "", *key
 
 
 def _why_long_unready(holder: Standby, now: int) -> str:

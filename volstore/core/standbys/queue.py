@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from volstore.common import refusals
-from volstore.core.attachments.claiming import reaches
+from volstore.core.attachments.claiming import needs_no_plugin, reaches
 from volstore.core.claims.rows import WRITE
 from volstore.core.classes.rows import VolumeClass
 from volstore.core.events import Event, HostChanged, NodeChanged, VolumeChanged
@@ -62,6 +62,8 @@ def _obstacle_of(state: State, node: Node, volume: Volume) -> str:
     if mount_refusal(state, volume, node.id):
         return "its node has no fence device"
     plugin = node.node_plugins.get(volume.plugin_id)
+    if needs_no_plugin(state, volume, node.id):
+        return ""
     if plugin is None or not plugin.healthy:
         return f"its node has no healthy plugin {volume.plugin_id}"
     info = plugin.node_info

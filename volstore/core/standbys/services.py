@@ -14,16 +14,18 @@ from volstore.core.acl.callers import is_node_of_all
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.failover.rules import is_automatic
 from volstore.core.history.changes import REQUEST
+from volstore.core.legacy import service_failures
 from volstore.core.quota import LEAST_REWRITTEN
 from volstore.core.rules import Refusal, quoted
 from volstore.core.standbys import queue
-from volstore.core.standbys.rows import HOLDING, WAITING, Service, Sickness, Standby
+from volstore.core.standbys.rows import HOLDING, WAITING, Service, Sickness, Standby, standing_of
 from volstore.core.state import State
+from volstore.core.store import levels
 
 LONGEST_TEXT = 400
 LONGEST_PAUSE = 60 * 10**9
 FORGOTTEN_AFTER = 600 * 10**9
-"""After this many nanoseconds without a failure, the count of failures in a row starts again."""
+"""So many nanoseconds after the last failure, the count ends if the service works, or if no host runs it any more."""
 KEEPS_FAILING = 3
 """From this many failures in a row on, a service is reported as failing, and its starts may be delayed."""
 
@@ -68,11 +70,11 @@ def _changed(state: State, service: Service, report: ReportService) -> Service:
     sickness = service.sickness
     own = sickness if sickness is not None and sickness.node_id == report.node_id else None
     match report.event:
-        case events.ENDED if not _must_run(state, service):
-            # Without automatic failover, a command that ends by itself has simply done its work.
+        case events.ENDED if not _must_run(state, service, report.node_id):
+            # The command was a job, and has simply done its work.
             return replace(service, failures=0)
         case events.FAILED | events.ENDED | events.PASSED:
-            failures = recent_failures(service, state.stamp) + 1
+            failures = recent_failures(state, service, state.stamp) + 1
             return replace(
                 service, failures=failures, failed_at=state.stamp, failed_on=report.node_id, failure=report.text
             )
@@ -92,8 +94,13 @@ def _changed(state: State, service: Service, report: ReportService) -> Service:
     return service
 
 
-def _must_run(state: State, service: Service) -> bool:
-    return any(is_automatic(state, volume) for volume in queue.volumes_of(state, service.key))
+def _must_run(state: State, service: Service, node_id: str) -> bool:
+    """Whether the command on this node is meant to keep running: its volume is automatic, or another host waits to
+    start it again."""
+    if any(is_automatic(state, volume) for volume in queue.volumes_of(state, service.key)):
+        return True
+    rows = state.standbys.of_volume(*service.key)
+    return state.has(levels.FAILURES_NEED_EVIDENCE) and any(row.node_id != node_id for row in rows)
 
 
 def _reorder(state: State, service: Service, row: Standby, report: ReportService, *, has_volume: bool) -> None:
@@ -121,12 +128,19 @@ Declaration(
 )
 
 
-def recent_failures(service: Service, now: int) -> int:
-    """Return the service's failures in a row, or 0 if the last one is old. `now` is a date.
+def recent_failures(state: State, service: Service, now: int) -> int:
+    """Return the service's failures in a row. `now` is a date.
 
-    A failure that is dated far in the future counts as old, because a wrong clock must not keep it for ever.
+    The count normally ends by the report WELL. That report may be lost, as in a restore, so an old count also ends once
+    the holder says that the service works. A failure that is dated far in the future counts as old, because a wrong
+    clock must not keep it for ever.
     """
-    return service.failures if abs(now - service.failed_at) < FORGOTTEN_AFTER else 0
+    if not state.has(levels.FAILURES_NEED_EVIDENCE):
+        return service_failures.recent_failures(service, now)
+    rows = state.standbys.of_volume(*service.key)
+    works = any(row.state == HOLDING and not standing_of(row).unready for row in rows)
+    is_old = abs(now - service.failed_at) >= FORGOTTEN_AFTER
+    return 0 if is_old and (works or not rows) else service.failures
 
 
 def pause_left(state: State, service: Service, now: int) -> int:
@@ -135,7 +149,7 @@ def pause_left(state: State, service: Service, now: int) -> int:
     There is no backoff until the service has failed KEEPS_FAILING times, and as often as the queue has hosts. Then the
     backoff begins with one second, and doubles with each failure.
     """
-    beyond = recent_failures(service, now) - max(KEEPS_FAILING, len(state.standbys.of_volume(*service.key)))
+    beyond = recent_failures(state, service, now) - max(KEEPS_FAILING, len(state.standbys.of_volume(*service.key)))
     if beyond < 0:
         return 0
     pause = min(LONGEST_PAUSE, 10**9 << min(beyond, 10))

@@ -32,6 +32,7 @@ from volstore.core.lifecycle import guards
 from volstore.core.nodes.rows import Plugin
 from volstore.core.quota import LEAST_REWRITTEN, any_grows, namespace_full, volume_cost
 from volstore.core.rules import Refusal, id_refusal, quoted, short
+from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
 from volstore.core.store.frozen import NOTHING
 from volstore.core.store.interning import remembering
@@ -329,7 +330,8 @@ def check_merge(state: State, command: Registration, *, as_nomad: bool = False) 
             given = _plain(volume)
             if not as_nomad:
                 existing, given = _prepared(existing, given, command)
-            refusal = _change_refusal(state, existing, given)
+            failover = command.failover.get((volume.namespace, volume.id)) or None
+            refusal = _change_refusal(state, existing, given) or automatic_refusal(state, existing, failover)
             if refusal is not None:
                 return refusal
         elif _is_redacted(volume.mount_options):

@@ -3,9 +3,9 @@
 The queue on the servers says whose turn it is. Following the queue alone would leave a service down in three cases,
 which only this host can see:
 
-- Something keeps the volume on this host, such as a shell whose directory is in it. No other host can have the volume
-  then, so the service starts again here. It doesn't start while a container or a process of the last run has the
-  volume, because that may be the old copy of the service.
+- Something keeps the volume on this host, such as a shell whose directory is in it, or a plugin that is stopped. No
+  other host can have the volume then, so the service starts again here. It doesn't start while a container or a process
+  of the last run has the volume, because that may be the old copy of the service.
 - No server answers when a service ends. The node agent then keeps the claim, and the next run on this host takes it
   over. That is safe, because no other host can get a volume that is still mounted here.
 - The mount fails while another standby waits, so this host passes the turn on. A mount that is merely slow keeps the
@@ -243,6 +243,8 @@ class ServiceTurns:
         service = (row.service if row is not None else None) or Service()
         if row is not None and (row.holder or row.obstacle) and row.state == "waiting":
             run.kept_since = math.inf
+            if claims and not row.holder:
+                return f"{self._what_keeps(run, holds, claims)}; the service can't start here, as {row.obstacle}"
             return _place(row)
         if not claims:
             self._unfinished.discard(run.key)

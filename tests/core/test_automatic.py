@@ -1,0 +1,110 @@
+"""An automatic volume has one writing host, and health says when it has more, or when nothing could take it over."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.attachments.test_attachments import report
+from tests.core.machine import allocation, volume
+from tests.core.test_one_writer import MANY, takes
+from tests.core.test_services import SECOND, problems
+from tests.core.test_standbys import KEY, claim, fleet, join
+from volstore.core.attachments.problems import of_registry
+from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
+from volstore.core.claims.rows import READ, WRITE
+from volstore.core.classes.commands import PutClass
+from volstore.core.classes.rows import VolumeClass
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.facts.commands import SetFacts
+from volstore.core.failover.commands import SetFailover
+from volstore.core.failover.rules import is_automatic
+from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.refused.commands import ReportRefusedUses
+from volstore.core.refused.rows import RefusedUse
+from volstore.core.volumes.commands import RegisterVolumes
+
+WAYS = {
+    "setting": SetFailover(*KEY, "automatic"),
+    "fact": SetFacts(*KEY, {"failover": "automatic"}),
+    "file": RegisterVolumes((volume("v", access_mode=MANY),), failover={KEY: "automatic"}),
+    "class": PutClass(VolumeClass(name="nfs", plugin_id="p", failover="automatic")),
+}
+
+
+def shared(level=11):
+    machine = fleet(MANY, queued="")
+    machine.done(AdoptLevel(level))
+    for node in "abcd":
+        machine.done(PutFenceDevice(node, "fence_ipmilan", {"ip": node}))
+    machine.done(PutClass(VolumeClass(name="nfs", plugin_id="p")))
+    machine.done(SetFacts(*KEY, {"class": "nfs"}))
+    takes(machine, "a")
+    return machine
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_second_host_may_write_only_once_the_first_has_unstaged(way):
+    machine = shared()
+    machine.done(WAYS[way])
+    machine.register(volume("alias", access_mode=MANY, external_id="ext-v"))
+    for second in (claim("b"), ClaimVolume("default", "alias", "b", WRITE)):
+        assert "an automatic volume takes writers on one node at a time" in machine.do(second).text
+    machine.done(ReleaseClaim(*KEY, "a", 3))
+    report(machine, "a", staged=True)
+    assert machine.do(claim("b")).status == 409
+    report(machine, "a")
+    takes(machine, "b")
+    machine.done(claim("c", READ))
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_a_volume_is_not_made_automatic_while_two_hosts_write_it(way):
+    machine = shared()
+    takes(machine, "b")
+    refused = machine.do(WAYS[way])
+    assert (refused.status, "node a and node b write it" in refused.text) == (409, True)
+    assert not is_automatic(machine.state, machine.state.volume(*KEY))
+
+
+def test_a_volume_does_not_return_to_its_automatic_class_while_two_hosts_write_it():
+    machine = shared()
+    machine.done(SetFailover(*KEY, "manual"))
+    takes(machine, "b")
+    machine.done(WAYS["class"])
+    assert machine.do(SetFailover(*KEY, "")).status == 409
+
+
+def test_writers_from_before_the_upgrade_stay_and_are_a_problem():
+    machine = shared(level=10)
+    machine.done(WAYS["setting"])
+    takes(machine, "b")
+    machine.done(AdoptLevel(11))
+    machine.done(claim("b"))
+    assert machine.do(claim("c")).status == 409
+    assert "the nodes a, b write it" in problems(machine)["several-writers"]
+
+
+def kinds(machine):
+    return [problem.kind for problem in of_registry(machine.state, machine.state.stamp + 30 * SECOND)]
+
+
+@pytest.mark.parametrize("standby", [join("b"), ReportRefusedUses("b", "boot", (RefusedUse(*KEY),))])
+def test_an_automatic_volume_needs_something_that_waits_for_it_whoever_holds_it(standby):
+    machine = shared()
+    assert kinds(machine) == []
+    machine.done(WAYS["class"])
+    assert (problems(machine), kinds(machine)) == ({}, ["no-standby"])
+    machine.done(standby)
+    assert "no-standby" not in kinds(machine)
+    machine.done(SetNodeStatus("b", "down"))
+    assert "nothing that could take it waits on another host" in problems(machine, 30)["no-standby"]
+
+
+@pytest.mark.parametrize(("name", "found"), [("db", ["no-standby"]), ("db.1.x7k2m9q4w8e5r1t6y3u0i9o8p", [])])
+def test_a_container_of_swarm_needs_only_another_host(name, found):
+    machine = shared()
+    machine.done(WAYS["setting"])
+    users = {"UsedBy": [{"Kind": "container", "Name": name, "Path": ""}]}
+    machine.done(PutAllocationsAnywhere((replace(allocation("a", node_id="a"), stub=users),)))
+    assert kinds(machine) == found
