@@ -216,6 +216,7 @@ class Snapshot(Row, frozen=True, kw_only=True):
     scheduled: bool = False
     source_capacity: int = 0
     source_deleted: bool = False
+    of_former_disk: bool = False
 
 
 class KeptVolume(Row, frozen=True, kw_only=True):
@@ -223,6 +224,7 @@ class KeptVolume(Row, frozen=True, kw_only=True):
     not read singly.
 
     `why` is deregistered, dropped, deleted or reverted. Times are in nanoseconds since 1970, and 0 means "not set".
+    `damaged` says that a delete of the disk was begun, so that files may be missing.
     """
 
     LIST = "/v1/volumes/kept"
@@ -237,6 +239,8 @@ class KeptVolume(Row, frozen=True, kw_only=True):
     time: int = 0
     destroy_time: int = 0
     error: str = ""
+    damaged: bool = False
+    used_bytes: int | None = None
 
 
 class Usage(Struct, frozen=True, rename=_in_the_api):

@@ -86,6 +86,13 @@ def test_a_delete_call_marks_the_disk_as_damaged(level):
     site.done(RestoreVolume(*DB))
 
 
+def test_a_failed_delete_is_remembered_when_its_volume_leaves(site):
+    site.made("rows", class_name="plain")
+    site.fail(site.begun(DeleteVolume(*DB)), "FAILED_PRECONDITION")
+    site.done(DeregisterVolume(*DB))
+    assert [type(row) for row in site.state.kept] == [DamagedVolume]
+
+
 def test_room_is_made_only_of_the_oldest_disks_that_were_made_elsewhere(site):
     site.made("rows")
     site.done(DeregisterVolume(*DB))

@@ -77,13 +77,19 @@ def _visible(call: Call, given: Volume) -> list[KeptVolume]:
 
 
 def _former_disk(call: Call, given: Volume) -> str:
-    volume = call.service.registry.state.volume(given.namespace, given.id)
-    former = [row for row in _visible(call, given) if row.volume.external_id == given.external_id]
-    if volume is None or not former:
+    state = call.service.registry.state
+    volume = state.volume(given.namespace, given.id)
+    if volume is None or given.external_id in ("", volume.external_id):
+        return ""
+    if former := [row for row in _visible(call, given) if row.volume.external_id == given.external_id]:
+        named = f"the former disk {described(call, former)}"
+    elif (given.plugin_id, given.external_id) in state.deletions.disks.rows:
+        named = "a disk that was destroyed"
+    else:
         return ""
     return (
-        f". The request names the former disk {described(call, former)} of volume {volume.id}, whose present data is "
-        f"on {quoted(volume.external_id)}: put that external ID into the volume's file"
+        f". The request for volume {volume.id} names {named}, and its present data is on {quoted(volume.external_id)}: "
+        "put that external ID into the volume's file"
     )
 
 

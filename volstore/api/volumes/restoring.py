@@ -19,7 +19,7 @@ from volstore.api.volumes.other_disks import described, how_to_change_disks
 from volstore.common.volume_facts import FAILOVER, SCHEDULE
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.facts.commands import RegisterWithFacts
-from volstore.core.facts.values import own_facts
+from volstore.core.facts.values import advice, own_facts
 from volstore.core.history.changes import BINNED, DELETED
 from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
@@ -114,7 +114,14 @@ async def _from_the_state(call: Call, command: RestoreVolume, kept: KeptVolume) 
     if call.service.registry.state.volume(command.namespace, id) is None:
         await _ask_for_the_disk(call, _registering(replace(kept.volume, id=id)))
     others = [row for row in fitting(call.service.registry.state, command) if row.id != kept.id]
-    done = await commit(further(call), replace(command, external_id=kept.volume.external_id))
+    try:
+        done = await commit(further(call), replace(command, external_id=kept.volume.external_id))
+    except Refused as refused:
+        if refused.text.startswith("volume exists") and not command.new_id:
+            refused.text += (
+                f". To get it in place of the registered one, first run {advice('volume deregister', kept.volume)}"
+            )
+        raise
     state = call.service.registry.state
     if others:
         call.remarks.append(

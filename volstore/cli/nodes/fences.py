@@ -1,7 +1,7 @@
 """`volstore node fence`: frees the volumes of a host that is off, so that other hosts can have them.
 
 Either the operator vouches that the host is off, or `--power-off` has the host's fence device prove it. A wrong word
-lets two hosts write to one disk, which is why the command asks on a terminal.
+lets two hosts write to one disk, which is why the command asks whoever types it.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _MUST_BE_RESET = (
 @click.option("--force", is_flag=True, help="Also while its agent is heard.")
 @click.option("--power-off", is_flag=True, help="Have its fence device switch it off, and wait for the proof.")
 @click.option("--off", is_flag=True, help="End the fence: let it have volumes again.")
-@click.option("--yes", is_flag=True, help="Don't ask on a terminal.")
+@click.option("--yes", is_flag=True, help="Don't ask. A script is never asked.")
 @connected
 def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off: bool, off: bool, yes: bool) -> None:
     """Declare that a node's machine is OFF: others may have its volumes at once.

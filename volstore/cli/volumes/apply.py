@@ -188,21 +188,16 @@ def _show(changes: Sequence[Change], surplus: Sequence[Key]) -> None:
 def _tell_of_other_disks(
     client: SyncClient, given: dict[Key, dict[str, Any]], there: dict[Key, dict[str, Any]]
 ) -> None:
-    """Warn of each file that names another disk than its volume has, as a file from before a revert does."""
+    """List a volume's former disks if its file names another disk than it has, as a file from before a revert does."""
     for key, volume in given.items():
         named, present = volume.get("ExternalID"), there.get(key, {}).get("ExternalID")
         if not named or not present or named == present:
             continue
         with failing("querying the bin"):
             rows = kept_volumes(client, key[1], namespace=key[0])
-        text = (
-            f'Warning: the file of volume {"/".join(key)} names the disk "{named}", but its present data is on '
-            f'"{present}". To keep that data, put its external_id into the file.'
-        )
         if rows:
-            show_choice(f"{text} The volume's former disks:", rows)
-        else:
-            complain(text)
+            heading = f'Warning: the file of volume {"/".join(key)} names the disk "{named}"'
+            show_choice(f'{heading}, but its present data is on "{present}". Its former disks:', rows)
 
 
 def _end_dry_run(changes: Sequence[Change], surplus: Sequence[Key]) -> NoReturn:

@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from volstore.common.volume_facts import PROTECTED
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.values import own_facts, set_facts
-from volstore.core.kept.rows import DEREGISTERED, DROPPED, KeptVolume
+from volstore.core.kept.rows import DEREGISTERED, DROPPED, KeptVolume, damaged
 from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.rows import DELETE
 from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
@@ -63,13 +64,24 @@ def as_kept(state: State, volume: Volume, why: str) -> KeptVolume:
     # `volume kept forget` clears the disk's volume ID. The disk has been registered again since, so set the ID again.
     if not disk.volume_id:
         state.lifecycle.put_disk(replace(disk, volume_id=volume.id))
-    return KeptVolume(
+    row = KeptVolume(
         volume=without_claims(volume),
         facts=own_facts(state, volume),
         why=why,
         date=state.stamp,
         create_index=state.index,
     )
+    failed_delete = _failed_delete(state, volume) if state.has(levels.DAMAGE_BY_DELETES) else ""
+    return damaged(row, failed_delete) if failed_delete else row
+
+
+def _failed_delete(state: State, volume: Volume) -> str:
+    """The ID of a recent operation that has called the driver to delete the disk which this volume still has."""
+    for operation in state.lifecycle.about(volume.namespace, volume.id):
+        is_of_disk = operation.external_id == volume.external_id and operation.create_index > volume.create_index
+        if operation.kind == DELETE and operation.attempt and is_of_disk:
+            return operation.id
+    return ""
 
 
 def store(state: State, row: KeptVolume) -> None:

@@ -41,6 +41,7 @@ const taken = (snapshot) => [ago(snapshot.CreateTime * 1e9), snapshot.Scheduled 
 const marks = (snapshot) => [
   !snapshot.IsReady && stateOf({ tone: 'wait', word: 'Not ready' }),
   snapshot.SourceDeleted && stateOf({ tone: 'warn', word: 'Of a deleted disk' }),
+  snapshot.OfFormerDisk && stateOf({ tone: 'warn', word: 'Of a former disk', why: snapshot.ExternalSourceVolumeID }),
 ]
 
 export const snapshots = listing({

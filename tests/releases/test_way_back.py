@@ -1,0 +1,83 @@
+"""The ways back from a slip, and the wall between namespaces, with a real server, node agent and directory plugin."""
+
+import re
+
+import pytest
+
+from tests.csi.world import needs_root, until
+from tests.releases import trees
+from tests.releases.site import running
+
+pytestmark = [pytest.mark.slow, needs_root, pytest.mark.xdist_group("way back")]
+
+WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}
+SERVICE = """
+service() { volstore mount $SOCKET --class binned "$1" "$PWD/data"; sh -c "$2"; volstore unmount $SOCKET "$PWD/data"; }
+"""
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    with running(trees.HERE, tmp_path_factory.mktemp("server")) as site:
+        site.ask("PUT", "/v1/class/binned", {"PluginID": "dir", "KeepDeleted": "24h"})
+        yield site
+
+
+def script(site, text, **more):
+    return site.script(SERVICE + text, SOCKET=site.node.socket, **more)
+
+
+def test_the_recipe_of_the_manual_brings_the_deleted_data_back(site):
+    manual = (trees.HERE / "docs/volumes.md").read_text()
+    recipe = re.search(r"### I deleted it.*?```sh\n(.*?)```", manual, re.DOTALL)[1]
+    script(
+        site,
+        """
+        service db1 'head -c 3000000 /dev/urandom > data/rows'
+        volstore volume delete db1
+        service db1 'test ! -e data/rows'
+        """,
+    )
+
+    def measured():
+        return [row for row in site.ask("GET", "/v1/volumes/kept?volume_id=db1") if (row["UsedBytes"] or 0) >= 3000000]
+
+    (old,) = until(measured, "the disk in the bin is measured", 180)
+    shown = script(site, f"{recipe}service db1 'test -s data/rows'", OLD_DISK=old["ExternalID"])
+    assert re.search(rf"{old['ExternalID']} +2\.9 MiB +deleted .* UTC\s+db1 .* deregistered .* never", shown), shown
+    script(site, "volstore volume bin empty --kept db1; service db1 'test -s data/rows'")
+    assert site.ask("GET", "/v1/volumes/kept?volume_id=db1") == []
+
+
+def test_a_file_from_before_a_revert_names_the_present_disk(site):
+    shown = script(
+        site,
+        """
+        volstore volume create db2 --class binned
+        volstore volume snapshot create db2 monday
+        volstore volume export db2 > db2.hcl
+        volstore volume revert db2 monday
+        volstore volume apply db2.hcl && exit 1
+        volstore volume deregister db2
+        volstore volume apply db2.hcl
+        """,
+    )
+    (kept,) = site.ask("GET", "/v1/volumes/kept?volume_id=db2")
+    assert f'present data is on "{kept["ExternalID"]}"' in shown
+    assert f'the data that it last had is on "{kept["ExternalID"]}"' in shown
+
+
+def test_a_second_namespace_gets_no_copy(site):
+    prod, other = site.token_of("prod"), site.token_of("other")
+
+    def put(token, path, body=None):
+        return site.server.ask("PUT", f"/v1/volume/csi/{path}", body, token)
+
+    disk = put(prod, "v/create?namespace=prod", {"Class": "binned"})[1]["Volumes"][0]["ExternalID"]
+    alias, schedule = {"PluginID": "dir", "ExternalID": disk} | WRITABLE, {"SnapshotSchedule": "every 1h, kept for 2h"}
+    assert site.server.ask("DELETE", "/v1/volume/csi/v/delete?namespace=prod", token=prod)[0] == 200
+    assert put(other, "alias?namespace=other", alias)[0] == 200
+    assert put(other, "copy/first-use?namespace=other", {"Class": "binned", "Clone": "alias"})[0] == 403
+    assert put(other, "alias/facts?namespace=other", schedule)[0] == 403
+    assert put(other, "alias?namespace=other", alias | schedule)[0] == 403
+    assert put(prod, "v/restore?namespace=prod")[0] == 200
