@@ -30,9 +30,9 @@ time.sleep(3000 * (sys.argv[2] == "hold"))
 """
 
 
-def prepare(cluster):
-    nas, *guests = at_once(cluster.nas, partial(cluster.guest, "a"), partial(cluster.guest, "b"))
-    nas.sh("printf '10.0.0.11 a\\n10.0.0.12 b\\n' >>/etc/hosts")
+def prepare(cluster, hosts="ab"):
+    nas, *guests = at_once(cluster.nas, *(partial(cluster.guest, name) for name in hosts))
+    nas.sh("; ".join(f"echo {guest.address} {guest.name} >>/etc/hosts" for guest in guests))
     for name in MOUNTS:
         line = f"{EXPORT}-{name} 10.0.0.0/16(rw,no_root_squash,no_subtree_check)"
         nas.sh(f"mkdir -p {EXPORT}-{name}; echo '{line}' >>/etc/exports; exportfs -r")
@@ -41,15 +41,15 @@ def prepare(cluster):
     for guest in guests:
         guest.write("/etc/nfsmount.conf", settings)
         guest.write("/root/write.py", _WRITE)
-    cluster.nodes(" ".join(f"--nfs {name}=nas:{EXPORT}-{name}" for name in MOUNTS))
+    cluster.nodes(" ".join(f"--nfs {name}=nas:{EXPORT}-{name}" for name in MOUNTS), hosts)
     for name in MOUNTS:
         cluster.sh(f"volstore volume create {name} --class {name}")
     print(guests[0].sh("findmnt -rno TARGET,OPTIONS -t nfs,nfs4"))
 
 
-def measure(cluster, lease, names):
-    """Print the seconds from the power cut of host a until host b has committed a row."""
-    nas, a, b = cluster.nas(), cluster.guest("a"), cluster.guest("b")
+def measure(cluster, lease, names, hosts="ab"):
+    """Print the seconds from the power cut of the first host until the second host has committed a row."""
+    nas, a, b = cluster.nas(), *map(cluster.guest, hosts)
     nas.write("/etc/nfs.conf.d/lab.conf", f"[nfsd]\ngrace-time = 10\nlease-time = {lease}\n")
     nas.sh("systemctl restart nfs-server")
 
@@ -66,7 +66,7 @@ def measure(cluster, lease, names):
     a.sh("sync")
     a.power_cut()
     began = time.monotonic()
-    until(lambda: cluster.run("volstore node fence --yes --force a").returncode == 0, "the node is fenced")
+    until(lambda: cluster.run(f"volstore node fence --yes --force {a.name}").returncode == 0, "the node is fenced")
 
     def take_over(name):
         b.sh(f"volstore mount {name} /srv/{name}")
@@ -83,7 +83,7 @@ def measure(cluster, lease, names):
     for name in locked:
         until(partial(is_done, b, name), "the boot of the dead host has freed its lock")
         print(f"{name}: written once the dead host had booted, after {time.monotonic() - began:.0f} s")
-    until(lambda: cluster.run("volstore node fence --off a").returncode == 0, "the fence has ended")
+    until(lambda: cluster.run(f"volstore node fence --off {a.name}").returncode == 0, "the fence has ended")
     for name in names:
         b.sh(f"volstore unmount {name}")
 

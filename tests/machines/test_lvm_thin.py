@@ -38,9 +38,9 @@ def test_snapshots_and_clones_are_of_one_moment_and_outlast_their_source(cluster
 def test_health_warns_before_the_pool_is_full_and_a_new_volume_shows_no_old_data(cluster, host):
     lvm.create_from_file(cluster, "t-full", "own", "400MiB", attachment="block-device")
     host.sh("volstore mount t-full /srv/full; yes | dd of=/srv/full bs=1M count=370 iflag=fullblock oflag=direct")
-    (warning,) = until(lambda: lvm.problems(cluster, "volume-abnormal"), "health warns")
-    assert "own/volstore-pool is 80% full" in warning
     host.sh("volstore unmount t-full")
+    (warning,) = until(lambda: lvm.problems(cluster, "storage-nearly-full"), "health warns, without a mount")
+    assert "lvextend --size +SIZE own/volstore-pool" in warning
     cluster.sh("volstore volume delete t-full")
 
     lvm.create_from_file(cluster, "t-new", "own", "8MiB", attachment="block-device")
@@ -55,7 +55,8 @@ def test_a_second_host_cannot_take_the_group(cluster, host):
     for options, said in {"": "the group of another host", "--shared": "can't be shared"}.items():
         refused = other.run(f"volstore setup node --join {cluster.join_token} --lvm own {options}")
         assert (refused.returncode, said in refused.stdout) == (1, True), refused.stdout
-    assert "own-" not in other.sh("vgchange -aay own >/dev/null; ls /dev/mapper")  # as its next boot would
+    # As its next boot would. The host's hints are from before the group was made, and a boot drops them.
+    assert "own-" not in other.sh("pvscan --cache; vgchange -aay own >/dev/null; ls /dev/mapper")
 
 
 def test_the_plugin_activates_its_pool_after_a_boot(cluster, host):

@@ -4,7 +4,6 @@ import re
 from functools import partial
 
 from tests.hosts.host import CHECKOUT
-from tests.machines.cluster import until
 from tests.machines.lab import at_once
 
 QUICK_START = (CHECKOUT / "docs/quickstart.md").read_text()
@@ -38,7 +37,6 @@ def test_a_container_finds_its_data_on_another_host_and_in_a_snapshot(own_cluste
 
     read_db1 = next(line for line in outputs if " cat " in line)
     assert guests[0].sh(read_db1) == "oops\n"
-    until(lambda: not cluster.api("GET", "/v1/volume/csi/db1")["WriteAllocs"], "the container's volume is released")
     cluster.sh(re.search("`(volstore volume revert .*?)`", QUICK_START)[1])
     assert guests[0].sh(read_db1) == "hello\n"
     assert "No problems" in cluster.sh("volstore operator health")

@@ -184,4 +184,6 @@ class PluginFacts:
     def why_no_unmount(self) -> str:
         """Why the plugin can't be asked to unmount, or "". Lost storage is no reason: a volume must be able to leave
         such a host, or its service could run nowhere."""
-        return "" if self.lacks_storage else self.why_not
+        if self.lacks_storage or not self.why_not:
+            return ""
+        return f"{self.why_not} (`volstore unmount --force` does without the plugin)"
