@@ -14,6 +14,9 @@ MANIFEST = "volstore."
 ONLY_FIND = "volstore/only-find"
 """With this parameter, CreateVolume and CreateSnapshot make nothing. They remove what an unfinished copy of that name
 has left, and answer with the finished disk or snapshot, or else with NOT_FOUND."""
+INCONSISTENT = "volstore/inconsistent"
+"""A volume's context has this key if the volume began as a copy during which files changed. The answer about a snapshot
+says the same in its field `inconsistent`."""
 _LONGEST_KEY = 256
 
 

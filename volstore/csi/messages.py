@@ -199,6 +199,7 @@ SNAPSHOT = Message(
     creation_time=(4, TIMESTAMP),
     ready_to_use=(5, BOOL),
     group_snapshot_id=(6, STRING),
+    inconsistent=(10_001, BOOL),  # This field is volstore's own: files changed while the plugin copied them.
 )
 _STORED_ITEM = Message(id=(1, STRING), used_bytes=(2, INT_VALUE), used_inodes=(3, INT))
 

@@ -11,7 +11,7 @@ import pytest
 from tests.csi.world import needs_root
 from volstore.csi.serving import Refusal
 from volstore.linux import mountinfo, syscalls
-from volstore.plugins.dir import files, loop_devices
+from volstore.plugins.dir import loop_devices
 from volstore.plugins.dir.plugin import TOPOLOGY_KEY, DirPlugin
 
 WRITER = {"mode": "SINGLE_NODE_WRITER"}
@@ -280,14 +280,14 @@ async def test_half_a_copy_is_no_volume_and_its_source_stays_meanwhile(csi, monk
     (csi.root / "v" / "file").write_text("whole")
     copying = asyncio.Event()
 
-    async def half(source, target):
+    async def half(source, target, room):
         target.mkdir()
         (target / "file").write_text("ha")
         copying.set()
         await asyncio.Event().wait()
 
     with monkeypatch.context() as patch:
-        patch.setattr(files, "copy", half)
+        patch.setattr("volstore.plugins.dir.copying.copy", half)
         clone = asyncio.create_task(csi.create("clone", volume_content_source=FROM_VOLUME))
         await copying.wait()
     assert await csi.refused("DeleteVolume") == await csi.refused("CreateVolume", name="clone") == "ABORTED"

@@ -12,7 +12,7 @@ import pytest
 from tests.csi.world import needs_root
 from tests.plugins.dir.test_plugin import BLOCK, MOUNT
 from volstore.csi.serving import Refusal
-from volstore.plugins.dir import files, identity, local_folder, nfs, plugin, shared_folder
+from volstore.plugins.dir import copying, files, identity, local_folder, nfs, plugin, shared_folder
 from volstore.plugins.dir.plugin import FOLDER_KEY, DirPlugin
 from volstore.plugins.dir.shared_folder import SharedFolder, give_id
 
@@ -127,16 +127,17 @@ class Stalled:
     """Makes the next copy stop after its files are there, as on a host that is paused."""
 
     def __init__(self, monkeypatch):
-        self.reached, self.goes_on, real = asyncio.Event(), asyncio.Event(), files.run
+        self.reached, self.goes_on, real = asyncio.Event(), threading.Event(), copying._run_cp
+        loop = asyncio.get_running_loop()
 
-        async def run(*command):
-            output = await real(*command)
-            if command[0] == "cp" and not self.reached.is_set():
-                self.reached.set()
-                await self.goes_on.wait()
-            return output
+        def run(*arguments):
+            is_whole = real(*arguments)
+            if not self.reached.is_set():
+                loop.call_soon_threadsafe(self.reached.set)
+                assert self.goes_on.wait(60)
+            return is_whole
 
-        monkeypatch.setattr(files, "run", run)
+        monkeypatch.setattr(copying, "_run_cp", run)
 
 
 @pytest.mark.parametrize("capability", [MOUNT, BLOCK])

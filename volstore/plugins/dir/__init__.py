@@ -8,5 +8,11 @@ from volstore.common.plugin_properties import Properties
 
 NAME = "dir.csi.volstore"
 PROPERTIES = Properties(
-    keeps_snapshots=True, probes_storage=True, never_shrinks=True, default_size=0, host_key=f"{NAME}/node"
+    keeps_snapshots=True,
+    probes_storage=True,
+    never_shrinks=True,
+    reports_storage=True,
+    finds_copies=True,
+    default_size=0,
+    host_key=f"{NAME}/node",
 )

@@ -3,7 +3,7 @@
 Work in progress lies beside its place under a hidden name. The next call about that place removes what a crash left.
 
 In a shared folder, that call may come on another host while the first still works. No lock can keep the two apart, as
-a host may stall for any time. So a tree is only ever erased by the call that has renamed it away, and only ever
+a host may stall for any time. So a tree is erased only after it has been renamed away (trash.py), and is only ever
 published by a rename: of two renames of one tree, the storage lets just one succeed.
 """
 
@@ -15,14 +15,14 @@ import errno
 import logging
 import os
 import secrets
-import shutil
 import stat
 from collections.abc import AsyncIterator
 from pathlib import Path
 
 from volstore.linux import mountinfo, syscalls
+from volstore.plugins.dir import threads, trash
 
-_PARTIAL, _TRASH = ".partial-", ".deleted-"
+PARTIAL = ".partial-"
 _OF_THE_SYSTEM = frozenset(("/", "/etc", "/home", "/opt", "/run", "/srv", "/usr", "/var", "/var/lib"))
 
 log = logging.getLogger(__name__)
@@ -44,44 +44,45 @@ async def run(*command: str | Path) -> str:
     return out.decode().strip()
 
 
-async def copy(source: Path, target: Path) -> None:
-    """Copy a file or a tree with its owners, links, attributes and holes, and sync the copy. Raises OSError."""
-    inode = os.lstat(source).st_ino
-    await run("cp", "--archive", "--one-file-system", "--reflink=auto", "--no-target-directory", source, target)
-    await run("sync", "--file-system", target)
-    # If another host erases the source meanwhile, `cp` may succeed with a part of the files.
-    await asyncio.to_thread(forget_cache, source)
-    if os.lstat(source).st_ino != inode:
-        raise OSError(errno.ESTALE, "it was deleted while it was copied", str(source))
+def found_at(path: Path) -> os.stat_result | None:
+    """The attributes of the file, or of the symbolic link, at this path; None if there is none. Raises OSError.
+
+    `Path.exists` and its relatives answer False if the storage fails, and a delete would then claim success.
+    """
+    try:
+        return path.lstat()
+    except FileNotFoundError:
+        return None
 
 
 @contextlib.asynccontextmanager
 async def making(place: Path) -> AsyncIterator[Path]:
     """Yield a path at which to make a file or a tree. The result moves to `place`, unless the block raises or `place`
     is taken by then."""
-    workshop = place.with_name(_PARTIAL + place.name)
-    await asyncio.to_thread(_discard, workshop)
+    await discard_unfinished(place)
+    workshop = _workshop_of(place)
     workshop.mkdir(mode=0o700)
-    # The `cp` of a killed plugin, or of another host, may still run. It must never write into a later copy.
+    # The `cp` of another host may still run. It must never write into a later copy.
     new = workshop / secrets.token_hex(8)
     try:
         yield new
         _publish(new, place)
     finally:
-        await asyncio.to_thread(_clear_away, new)
+        await asyncio.wrap_future(threads.start(lambda: _clear_away(new)))
+        await trash.empty(workshop)
 
 
 def must_be_free(place: Path) -> None:
     """Raises FileExistsError if another host has filled the place meanwhile. The repeated call then finds that work."""
     forget_cache(place.parent)
-    if os.path.lexists(place):
+    if found_at(place):
         raise FileExistsError(errno.EEXIST, "another call has made it meanwhile", str(place))
 
 
 def _publish(new: Path, place: Path) -> None:
     """A rename would replace a file that another host has published a moment ago, with its data. A link doesn't."""
     must_be_free(place)
-    if not (new.is_file() and _linked(new, place)):
+    if not (stat.S_ISREG(new.lstat().st_mode) and _linked(new, place)):
         new.rename(place)
     sync(place.parent)
 
@@ -97,63 +98,55 @@ def _linked(file: Path, place: Path) -> bool:
     return True
 
 
+def _workshop_of(place: Path) -> Path:
+    return place.with_name(PARTIAL + place.name)
+
+
 def _clear_away(new: Path) -> None:
-    trash = _trash_of(new.parent)
-    if os.path.lexists(new):
-        _move(new, trash)
-    _erase(trash)
+    trash.throw(new, new.parent)
     with contextlib.suppress(OSError):  # another host works in it, or has removed it
         new.parent.rmdir()
 
 
-def _discard(workshop: Path) -> None:
-    """Remove unfinished work. Each piece is renamed by itself: a client of NFS follows a directory that another host
-    has renamed, and could publish a piece from there while it is being erased."""
-    trash = _trash_of(workshop)
-    if workshop.exists():
+async def discard_unfinished(place: Path) -> None:
+    """Remove what an unfinished call has made for this place."""
+    workshop = _workshop_of(place)
+    if found_at(workshop):
+        await asyncio.wrap_future(threads.start(lambda: throw_workshop(workshop)))
+    await trash.empty(workshop)
+
+
+def throw_workshop(workshop: Path) -> None:
+    """Move unfinished work into the trash. Each piece is renamed by itself: a client of NFS follows a directory that
+    another host has renamed, and could publish a piece from there while it is being erased."""
+    with contextlib.suppress(FileNotFoundError):  # another call has removed it meanwhile
         for piece in list(workshop.iterdir()):
-            _move(piece, trash)
+            trash.throw(piece, workshop)
         workshop.rmdir()
         sync(workshop.parent)
-    _erase(trash)
 
 
 async def remove(path: Path) -> None:
-    """Remove a file or a tree, if it exists, and unfinished work on it. It leaves its place before the first await."""
-    await asyncio.to_thread(_erase, _moved_to_trash(path))
-    await asyncio.to_thread(_discard, path.with_name(_PARTIAL + path.name))
-
-
-def _moved_to_trash(path: Path) -> Path:
-    trash = _trash_of(path)
-    if os.path.lexists(path):
-        _move(path, trash)
-        sync(path.parent)
-    return trash
-
-
-def _trash_of(path: Path) -> Path:
-    return path.with_name(_TRASH + path.name)
-
-
-def _move(path: Path, trash: Path) -> None:
-    trash.mkdir(mode=0o700, exist_ok=True)
-    path.rename(trash / secrets.token_hex(8))
-
-
-def _erase(path: Path) -> None:
-    if path.is_dir():
-        shutil.rmtree(path)  # it follows no symbolic link
-    else:
-        path.unlink(missing_ok=True)
+    """Remove a file or a tree, if it exists, and unfinished work on it. It leaves its place before the first await,
+    unless the storage is too full for a rename."""
+    if found_at(path):
+        if not trash.throw_at_once(path):
+            await asyncio.wrap_future(threads.start(lambda: trash.throw(path, path)))
+        await asyncio.to_thread(sync, path.parent)
+    await trash.empty(path)
+    await discard_unfinished(path)
 
 
 def write(path: Path, data: bytes) -> None:
     """Replace a small file in one step, and sync it."""
     new = path.with_name(f"{path.name}.{secrets.token_hex(4)}")  # another host may write it at the same time
-    new.write_bytes(data)
-    sync(new)
-    new.replace(path)
+    try:
+        new.write_bytes(data)
+        sync(new)
+        new.replace(path)
+    except OSError:
+        new.unlink(missing_ok=True)
+        raise
     sync(path.parent)
 
 
@@ -190,17 +183,3 @@ def close_to_others(folder: Path) -> None:
             raise OSError(errno.EPERM, "its file system keeps no modes; mount it below a directory that is closed")
     except OSError as error:
         log.warning("Warning: other users can enter %s, which can't be closed: %s", folder, error.strerror)
-
-
-def measure(directory: Path) -> tuple[int, int]:
-    """The bytes and the inodes that a tree uses. Files may come and go meanwhile."""
-    size, inodes, linked = 0, 1, set[int]()
-    for _, folders, files, descriptor in os.fwalk(directory):
-        for name in (*folders, *files):
-            with contextlib.suppress(FileNotFoundError):
-                found = os.lstat(name, dir_fd=descriptor)
-                if found.st_ino not in linked:
-                    size, inodes = size + found.st_blocks * 512, inodes + 1
-                if found.st_nlink > 1 and not stat.S_ISDIR(found.st_mode):
-                    linked.add(found.st_ino)
-    return size, inodes

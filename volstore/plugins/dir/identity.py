@@ -25,6 +25,6 @@ def give(folder: Path, node_id: str) -> None:
 def node_id(folder: Path) -> str:
     """The name that the folder keeps. A folder without a name gets the host's present name. Raises OSError."""
     file = folder / FILE
-    if not file.exists():
+    if not files.found_at(file):
         files.write(file, f"{socket.gethostname()}\n".encode())
     return file.read_text(errors="replace").strip()

@@ -17,7 +17,7 @@ from volstore.plugins.dir.shared_folder import unmounted_above
 
 def check_disk_is_mounted(folder: Path) -> None:
     """Raises OSError if the folder is empty or missing, and /etc/fstab lists a disk for it that isn't mounted."""
-    if folder.is_dir() and any(folder.iterdir()):  # this also sets off an automount
+    if files.found_at(folder) and any(folder.iterdir()):  # this also sets off an automount
         return
     if point := unmounted_above(folder.resolve()):
         raise OSError(errno.ENODEV, f"nothing is mounted at {point}, which /etc/fstab lists", str(folder))

@@ -15,15 +15,22 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from volstore.common.plugin_properties import INCONSISTENT, ONLY_FIND
+from volstore.common.units import MAX_INT64
+from volstore.csi import storage_report
 from volstore.csi.requests import Unsupported, confirmation, page, path_in, required, rpcs, segments_of, size_range
 from volstore.csi.serving import Answer, Refusal, plugin_info
+from volstore.csi.storage_report import StorageReport
 from volstore.csi.targets import remove_target
 from volstore.linux import mountinfo
-from volstore.plugins.dir import NAME, PROPERTIES, binds, files, loop_devices, volumes
+from volstore.plugins.dir import NAME, PROPERTIES, binds, files, loop_devices, trash, volumes
 from volstore.plugins.dir.capabilities import Capability, capability_of
 from volstore.plugins.dir.local_folder import LocalFolder
-from volstore.plugins.dir.shared_folder import SharedFolder
+from volstore.plugins.dir.report import Reporter
+from volstore.plugins.dir.room import ADVICE, Room
+from volstore.plugins.dir.shared_folder import ROOT_IS_DENIED, RootIsDenied, SharedFolder
 from volstore.plugins.dir.snapshots import Snapshot, Snapshots, snapshot_id
+from volstore.plugins.dir.usage import Usage
 from volstore.plugins.dir.volumes import Content, Volumes, is_block, kind_of, size_of
 
 log = logging.getLogger(__name__)
@@ -40,6 +47,10 @@ _IN_THE_FOLDER = (
 )
 """The calls that must see what other hosts have done in a shared folder."""
 
+_NEED_SPACE = ("CreateVolume", "CreateSnapshot", "ControllerExpandVolume")
+STATS_SECONDS = 2.0
+"""How long NodeGetVolumeStats waits for a volume to be measured."""
+
 
 class DirPlugin:
     """Serves the volumes below `root` on the node `node_id`.
@@ -49,8 +60,9 @@ class DirPlugin:
     """
 
     def __init__(self, root: Path, node_id: str, *, shared: bool | SharedFolder = False) -> None:
-        self.volumes = Volumes(root)
-        self.snapshots = Snapshots(root)
+        room = Room(root.resolve())
+        self.volumes = Volumes(root, room)
+        self.snapshots = Snapshots(root, room)
         self.node_id = node_id
         self.shared = SharedFolder(root) if shared is True else shared or None
         self._local = LocalFolder(root) if self.shared is None else None
@@ -58,6 +70,8 @@ class DirPlugin:
         """The segments of the topology. A shared folder without an ID has no segments."""
         if self.shared is not None and self.shared.id:
             self._place = {FOLDER_KEY: self.shared.id}
+        self._usage = Usage()
+        self._reporter = Reporter(root, self.shared, self.volumes, self.snapshots, self._usage)
         self.stages = True
         """Whether callers must stage a volume first."""
         self._attaching = asyncio.Lock()
@@ -88,14 +102,23 @@ class DirPlugin:
             "NodeUnpublishVolume": self.node_unpublish_volume,
             "NodeExpandVolume": self.node_expand_volume,
             "NodeGetVolumeStats": self.node_get_volume_stats,
+            **storage_report.answering(self._report),
         }
         for name in (*_IN_THE_FOLDER, "NodePublishVolume", "NodeGetVolumeStats"):
-            answers[name] = partial(self._in_folder, answers[name], fresh=name in _IN_THE_FOLDER)
+            answers[name] = partial(self._in_folder, name, answers[name])
         return answers
 
-    async def _in_folder(self, answer: Answer, request: dict[str, Any], *, fresh: bool) -> dict[str, Any]:
+    async def _in_folder(self, name: str, answer: Answer, request: dict[str, Any]) -> dict[str, Any]:
+        fresh = name in _IN_THE_FOLDER
         await self._reach_folder(fresh=fresh)
-        response = await answer(request)
+        try:
+            response = await answer(request)
+        except OSError as error:
+            if error.errno in trash.FULL and name in _NEED_SPACE:
+                raise Refusal("RESOURCE_EXHAUSTED", f"the storage is full ({error.strerror}): {ADVICE}") from None
+            if isinstance(error, PermissionError) and self.shared is not None and name in _NEED_SPACE:
+                raise Refusal("PERMISSION_DENIED", f"{error.strerror}: {ROOT_IS_DENIED}") from None
+            raise
         if fresh:  # If the folder was unmounted during the call, a delete would have found nothing to do.
             await self._reach_folder(fresh=False)
         return response
@@ -113,6 +136,15 @@ class DirPlugin:
             raise Refusal("UNAVAILABLE", str(error)) from None
         if fresh:
             await asyncio.to_thread(files.forget_cache, self.shared.path)
+
+    async def _report(self, with_contents: bool) -> StorageReport:
+        try:
+            await self._reach_folder(fresh=False)
+        except RootIsDenied:
+            return self._reporter.bare(ROOT_IS_DENIED)
+        report = await self._reporter.report(with_contents)
+        await self._reach_folder(fresh=False)  # If the folder was unmounted meanwhile, all volumes would seem gone.
+        return report
 
     async def get_plugin_info(self, request: dict[str, Any]) -> dict[str, Any]:
         return plugin_info(NAME, PROPERTIES)
@@ -148,10 +180,13 @@ class DirPlugin:
 
     def _described(self, path: Path) -> dict[str, Any]:
         reach = {"accessible_topology": [{"segments": self._place}]} if self._place else {}
-        return {"volume_id": path.name, "capacity_bytes": size_of(path), **reach}
+        marked = {"volume_context": {INCONSISTENT: "true"}} if volumes.is_inconsistent(path) else {}
+        return {"volume_id": path.name, "capacity_bytes": size_of(path), **reach, **marked}
 
     async def create_volume(self, request: dict[str, Any]) -> dict[str, Any]:
         name = required(request, "name")
+        if ONLY_FIND in request.get("parameters", {}):
+            return await self._find_volume(name)
         kinds = {capability.block for capability in _capabilities(request)}
         if len(kinds) > 1:
             raise Refusal("INVALID_ARGUMENT", "a volume is a block device or a file system, not both")
@@ -167,6 +202,14 @@ class DirPlugin:
             path = self.volumes.made(name, block=block, wanted=wanted, source=origin)
             path = path or await self.volumes.create(name, block=block, wanted=wanted, source=origin, content=find())
         return {"volume": self._described(path) | ({"content_source": source} if source else {})}
+
+    async def _find_volume(self, name: str) -> dict[str, Any]:
+        with self._changing(*(f"volume {id}" for id in volumes.ids_for(name))):
+            for path in self.volumes.named(name):
+                await files.discard_unfinished(path)
+                if files.found_at(path):
+                    return {"volume": self._described(path)}
+        raise Refusal("NOT_FOUND", f"there is no volume {name!r}")
 
     def _source(self, source: dict[str, Any]) -> tuple[str, Callable[[], Content | None]]:
         """A new volume's source in words, and a function that finds its content. Finding it comes later, because a
@@ -197,6 +240,7 @@ class DirPlugin:
         with self._changing(_volume(volume_id)):
             async with self._attaching if volume_id.endswith(".img") else nullcontext():
                 await self.volumes.delete(volume_id)
+        self._usage.forget(volume_id)
         return {}
 
     async def controller_expand_volume(self, request: dict[str, Any]) -> dict[str, Any]:
@@ -211,7 +255,11 @@ class DirPlugin:
     async def create_snapshot(self, request: dict[str, Any]) -> dict[str, Any]:
         id, volume_id = snapshot_id(required(request, "name")), required(request, "source_volume_id")
         with self._changing(f"snapshot {id}", reading=_volume(volume_id)):
-            made = self.snapshots.get(id) or await self.snapshots.create(id, volume_id, self.volumes.content(volume_id))
+            made = self.snapshots.get(id)
+            if made is None and ONLY_FIND in request.get("parameters", {}):
+                await self.snapshots.discard_unfinished(id)
+                raise Refusal("NOT_FOUND", f"there is no snapshot {id!r}")
+            made = made or await self.snapshots.create(id, volume_id, self.volumes.content(volume_id))
         if made.volume_id != volume_id:
             raise Refusal("ALREADY_EXISTS", f"{id} is a snapshot of {made.volume_id}")
         return _snapshot(made)
@@ -317,13 +365,17 @@ class DirPlugin:
         size = size_of(path)
         if is_block(path):
             return {"usage": [{"unit": "BYTES", "total": size}], "volume_condition": {}}
-        used, inodes = await asyncio.to_thread(files.measure, path)
+        measured = await self._usage.current(path, wait_seconds=STATS_SECONDS)
+        if measured is None:
+            return {"volume_condition": {}}
+        used, inodes = measured
         holder = await asyncio.to_thread(os.statvfs, path)
-        room = holder.f_bavail * holder.f_frsize
+        # Amazon's EFS reports almost the largest number that CSI can carry as its free space.
+        room = min(holder.f_bavail * holder.f_frsize, MAX_INT64 - used)
         room = max(0, min(room, size - used)) if size else room
         usage = [{"unit": "BYTES", "total": size or used + room, "used": used, "available": room}]
         if holder.f_files:  # SMB and btrfs have no limit for inodes, and report 0 free ones.
-            free = holder.f_favail
+            free = min(holder.f_favail, MAX_INT64 - inodes)
             usage.append({"unit": "INODES", "total": inodes + free, "used": inodes, "available": free})
         outgrown = {"abnormal": True, "message": f"it holds more than its capacity of {size} bytes"}
         return {"usage": usage, "volume_condition": outgrown if 0 < size < used else {}}
@@ -349,6 +401,7 @@ def _snapshot(snapshot: Snapshot) -> dict[str, Any]:
         "source_volume_id": snapshot.volume_id,
         "size_bytes": snapshot.size,
         "ready_to_use": True,
+        **({"inconsistent": True} if snapshot.inconsistent else {}),
     }
     return {"snapshot": described | {"creation_time": {"seconds": seconds, "nanos": nanos}}}
 

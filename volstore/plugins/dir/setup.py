@@ -20,6 +20,7 @@ from volstore.formats.toml import toml
 from volstore.linux import mountinfo
 from volstore.plugins.dir import NAME, identity, local_folder, nfs, shared_folder
 from volstore.plugins.dir.plugin import FOLDER_KEY
+from volstore.plugins.dir.report import check_root_may_write
 from volstore.plugins.dir.verb import read_settings
 from volstore.setup.machine import Machine, write
 from volstore.setup.services import MARK, Service
@@ -145,9 +146,7 @@ class SharedStorage:
         """The plugin gives volumes and their copies their owners, which only root may do."""
         advice = ": export it with rw,no_root_squash" if self._export else ""
         try:
-            with tempfile.NamedTemporaryFile(dir=folder, prefix=".volstore-check-") as trial:
-                if self._export:
-                    os.fchown(trial.fileno(), 1, 1)
+            check_root_may_write(folder, gives_away=bool(self._export))
         except OSError as error:
             problem = f"root can't make files for other users in {self._label} ({error.strerror})"
             raise Failed(f"Error: {problem}{advice}") from None

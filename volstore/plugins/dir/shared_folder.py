@@ -21,7 +21,15 @@ from volstore.plugins.dir import files, nfs
 
 MARKER = ".volstore"
 """A directory in the folder, whose file `id` tells this folder from every other one, and from an empty mount point."""
+ROOT_IS_DENIED = (
+    "root may not work in the folder, which happens when its server squashes root: export it with rw,no_root_squash, "
+    "and run `exportfs -r` on the server"
+)
 _FSTAB = Path("/etc/fstab")
+
+
+class RootIsDenied(Refusal):
+    """The folder answers, but doesn't let this host's root in."""
 
 
 def read_id(folder: Path) -> str:
@@ -65,7 +73,7 @@ class SharedFolder:
     mounts at `path`; it is empty if the user mounts the folder."""
 
     def __init__(self, path: Path, *, id: str = "", export: str = "") -> None:
-        self.path, self.id, self._export = path.resolve(), id, export
+        self.path, self.id, self.export = path.resolve(), id, export
         self._mount_point = "/"
         """The mount point of the file system on which the folder was last seen."""
         self._is_closed_to_others = False
@@ -79,26 +87,28 @@ class SharedFolder:
             self._inspection.add_done_callback(asyncio.Future.exception)
         done, _ = await asyncio.wait([self._inspection], timeout=seconds)
         if not done:
-            raise TimeoutError(f"{self._export or self.path} doesn't answer")
+            raise TimeoutError(f"{self.export or self.path} doesn't answer")
         done.pop().result()
 
     def _inspect(self) -> None:
         try:
-            if self._export and not mountinfo.read().shows(str(self.path)):
+            if self.export and not mountinfo.read().shows(str(self.path)):
                 self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 self.path.mkdir(exist_ok=True)
-                nfs.mount(self._export, self.path)
+                nfs.mount(self.export, self.path)
             why = self._why_wrong()
             if not why:
                 os.statvfs(self.path)  # no client answers this from its cache
+        except PermissionError:
+            raise RootIsDenied("UNAVAILABLE", f"{self.export or self.path} can't be used: {ROOT_IS_DENIED}") from None
         except OSError as error:
-            why = f"{self._export or self.path} can't be used: {error.strerror}"
+            why = f"{self.export or self.path} can't be used: {error.strerror}"
         if why:
             # A mount keeps showing the directory that it found, also after the server has mounted its disk over that.
             self.unmount()
             raise Refusal("UNAVAILABLE", why)
         # Others can't get to an export, as its mount point lies in a closed directory.
-        if not self._is_closed_to_others and not self._export:
+        if not self._is_closed_to_others and not self.export:
             files.close_to_others(self.path)
             self._is_closed_to_others = True
 
@@ -106,11 +116,9 @@ class SharedFolder:
         if self.id:
             found = read_id(self.path)
             if not found:
-                there = "the server's disk isn't mounted there" if self._export else "its file system isn't mounted"
-                return (
-                    f"{self._export or self.path} lacks the file {MARKER}/id with the text {self.id}: perhaps {there}"
-                )
-            return "" if found == self.id else f"{self._export or self.path} is the folder {found}, and not {self.id}"
+                there = "the server's disk isn't mounted there" if self.export else "its file system isn't mounted"
+                return f"{self.export or self.path} lacks the file {MARKER}/id with the text {self.id}: perhaps {there}"
+            return "" if found == self.id else f"{self.export or self.path} is the folder {found}, and not {self.id}"
         # Without an ID, only the tables of mounts can tell an empty folder from a missing one.
         if point := unmounted_above(self.path):
             return f"nothing is mounted at {point}, which /etc/fstab lists"
@@ -123,7 +131,7 @@ class SharedFolder:
 
     def unmount(self) -> None:
         """Unmount the plugin's export, unless a block volume's file is open in it. Mounted volumes stay mounted."""
-        if self._export:
+        if self.export:
             with contextlib.suppress(OSError):
                 nfs.unmount(self.path)
                 self.path.rmdir()

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import msgspec
 
 from volstore.csi.serving import Refusal
 from volstore.plugins.dir import files
+from volstore.plugins.dir.room import Room
 from volstore.plugins.dir.volumes import ID, Content, ids_for
 
 _PREFIX = ".snapshot-"
@@ -16,19 +16,21 @@ _DATA, _NOTE = "data", "note.json"
 
 
 class Snapshot(msgspec.Struct, frozen=True):
-    """`size` is the capacity that its volume had, and `created` is in nanoseconds since 1970."""
+    """`size` is the capacity that its volume had, and `created` is in nanoseconds since 1970. A snapshot is
+    `inconsistent` if files changed while they were copied."""
 
     id: str
     volume_id: str
     size: int
     created: int
+    inconsistent: bool = False
 
 
 class Snapshots:
     """Snapshots by ID. They outlive their volumes."""
 
-    def __init__(self, root: Path) -> None:
-        self._root = root.resolve()
+    def __init__(self, root: Path, room: Room) -> None:
+        self._root, self._room = root.resolve(), room
 
     def get(self, id: str) -> Snapshot | None:
         if not ID.fullmatch(id):
@@ -43,15 +45,18 @@ class Snapshots:
         found = self.get(id)
         if found is None:
             raise Refusal("NOT_FOUND", f"there is no snapshot {id!r}")
-        return Content(self._path(id) / _DATA, found.size)
+        return Content(self._path(id) / _DATA, found.size, found.inconsistent)
 
     async def create(self, id: str, volume_id: str, content: Content) -> Snapshot:
-        snapshot = Snapshot(id, volume_id, content.size, time.time_ns())
         async with files.making(self._path(id)) as new:
             new.mkdir(mode=0o700)
-            (new / _NOTE).write_bytes(msgspec.json.encode(snapshot))
-            await content.copy(new / _DATA)
+            copied = await content.copy(new / _DATA, self._room)
+            snapshot = Snapshot(id, volume_id, content.size, copied.began, copied.inconsistent)
+            files.write(new / _NOTE, msgspec.json.encode(snapshot))
         return snapshot
+
+    async def discard_unfinished(self, id: str) -> None:
+        await files.discard_unfinished(self._path(id))
 
     async def delete(self, id: str) -> None:
         if ID.fullmatch(id):
@@ -59,8 +64,12 @@ class Snapshots:
 
     def all(self) -> list[Snapshot]:
         """All snapshots, in the order of their IDs."""
-        ids = sorted(path.name.removeprefix(_PREFIX) for path in self._root.glob(f"{_PREFIX}*"))
-        return [found for id in ids if (found := self.get(id)) is not None]
+        return [found for id in self.paths() if (found := self.get(id)) is not None]
+
+    def paths(self) -> dict[str, Path]:
+        """The directories of all snapshots by their IDs, in that order."""
+        found = sorted(path for path in self._root.iterdir() if path.name.startswith(_PREFIX))
+        return {path.name.removeprefix(_PREFIX): path for path in found}
 
     def _path(self, id: str) -> Path:
         return self._root / f"{_PREFIX}{id}"

@@ -1,7 +1,8 @@
 """The volumes below a directory: `NAME/` is a file system, `NAME.img` a block device.
 
 The folder is the plugin's only record. What a directory can't say by itself is in a hidden note beside it: the volume's
-capacity, and the source from which it was copied. A repeated create needs both to recognise its own volume.
+capacity, the source from which it was copied, and whether files changed during that copy. A repeated create needs these
+to recognise its own volume, and to answer as before.
 """
 
 from __future__ import annotations
@@ -10,17 +11,21 @@ import errno
 import hashlib
 import os
 import re
+import stat
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from volstore.csi.requests import Range
 from volstore.csi.serving import Refusal
 from volstore.linux import mountinfo
-from volstore.plugins.dir import files
+from volstore.plugins.dir import copying, files
+from volstore.plugins.dir.copying import Copied
 from volstore.plugins.dir.loop_devices import devices_of
+from volstore.plugins.dir.room import Room
 
 ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,131}")
 """This allows four characters more than new IDs have: an existing block volume may have `.img` after a full name."""
@@ -47,32 +52,36 @@ def _size_for(wanted: Range, *, block: bool, at_least: int) -> int:
 
 
 class Content(NamedTuple):
-    """The directory or file of a volume or a snapshot, and its capacity."""
+    """The directory or file of a volume or a snapshot, and its capacity. A snapshot may be `inconsistent`, and each
+    copy of it is so too."""
 
     path: Path
     size: int
+    inconsistent: bool = False
 
-    async def copy(self, target: Path) -> None:
+    async def copy(self, target: Path, room: Room) -> Copied:
         for device in devices_of(self.path):  # what was written to it may not be in the file yet
             await files.run("sync", device)
-        await files.copy(self.path, target)
+        copied = await copying.copy(self.path, target, room)
+        return Copied(copied.began, copied.inconsistent or self.inconsistent)
 
 
 class _Note(msgspec.Struct, frozen=True):
     capacity: int = 0
     source: str = ""
+    inconsistent: bool = False
 
 
 class Volumes:
     """Volumes by ID, which is the file's or directory's name."""
 
-    def __init__(self, root: Path) -> None:
-        self._root = root.resolve()
+    def __init__(self, root: Path, room: Room) -> None:
+        self._root, self._room = root.resolve(), room
 
     def find(self, volume_id: str) -> Path:
         """Raises Refusal NOT_FOUND."""
         path = self._path(volume_id)
-        if path is None or not path.exists() or path.is_symlink() or path.is_file() != (path.suffix == _BLOCK):
+        if path is None or not _is_volume(path):
             raise Refusal("NOT_FOUND", f"there is no volume {volume_id!r}")
         return path
 
@@ -81,10 +90,14 @@ class Volumes:
         path = self.find(volume_id)
         return Content(path, size_of(path))
 
+    def named(self, name: str) -> list[Path]:
+        """The paths at which a volume of this name may be. Raises Refusal."""
+        return [self._root / (id + suffix) for id in ids_for(name) for suffix in ("", _BLOCK)]
+
     def made(self, name: str, *, block: bool, wanted: Range, source: str) -> Path | None:
         """The volume that an earlier call has made under this name, if any. Raises Refusal if it isn't as wanted."""
-        for path in (self._root / (id + suffix) for id in ids_for(name) for suffix in ("", _BLOCK)):
-            if path.exists():
+        for path in self.named(name):
+            if files.found_at(path):
                 size = size_of(path)
                 if is_block(path) != block:
                     raise Refusal("ALREADY_EXISTS", f"{name} is a {kind_of(path)}")
@@ -99,12 +112,13 @@ class Volumes:
         """Make a volume that isn't there: empty, or with the `content` of `source`. Raises Refusal."""
         suffix = _BLOCK if block else ""
         path = self._root / next(id + suffix for id in ids_for(name) if len(id + suffix) <= _LONGEST)
-        if content is not None and content.path.is_file() != block:
+        if content is not None and stat.S_ISREG(content.path.lstat().st_mode) != block:
             raise Refusal("INVALID_ARGUMENT", f"the {source} is no {kind_of(path)}")
         size = _size_for(wanted, block=block, at_least=content.size if content is not None else 0)
+        inconsistent = False
         async with files.making(path) as new:
             if content is not None:
-                await content.copy(new)
+                inconsistent = (await content.copy(new, self._room)).inconsistent
             elif block:
                 new.touch()
             else:
@@ -112,7 +126,7 @@ class Volumes:
             if block:
                 _resize(new, size)
             files.must_be_free(path)  # the note may be that of another host's volume by now
-            _write_note(path, _Note(0 if block else size, source))
+            _write_note(path, _Note(0 if block else size, source, inconsistent))
         return path
 
     def expand(self, path: Path, wanted: Range) -> None:
@@ -121,30 +135,34 @@ class Volumes:
         if is_block(path):
             _resize(path, size)
         else:
-            _write_note(path, _Note(size, _note(path).source))
+            _write_note(path, replace(_note(path), capacity=size))
 
     async def delete(self, volume_id: str) -> None:
         """Remove a volume with its data, if it exists. Raises Refusal if it is in use on this host."""
         path = self._path(volume_id)
-        if path is None or path.is_symlink() or (path.exists() and path.is_file() != is_block(path)):
+        if path is None or (files.found_at(path) and not _is_volume(path)):
             return
-        if path.exists() and (used := _uses(path)):
+        if files.found_at(path) and (used := _uses(path)):
             raise Refusal("FAILED_PRECONDITION", f"{path.name} is in use at {used[0]}")
         await files.remove(path)
         _write_note(path, _Note())
 
     def all(self) -> Iterator[Path]:
         """All volumes, in the order of their IDs."""
-        for path in sorted(self._root.iterdir()):
-            if (
-                ID.fullmatch(path.name)
-                and not path.is_symlink()
-                and (path.is_file() if is_block(path) else path.is_dir())
-            ):
-                yield path
+        return (path for path in sorted(self._root.iterdir()) if ID.fullmatch(path.name) and _is_volume(path))
 
     def _path(self, volume_id: str) -> Path | None:
         return self._root / volume_id if ID.fullmatch(volume_id) else None
+
+
+def _is_volume(path: Path) -> bool:
+    found = files.found_at(path)
+    return found is not None and (stat.S_ISREG if is_block(path) else stat.S_ISDIR)(found.st_mode)
+
+
+def is_inconsistent(path: Path) -> bool:
+    """Whether the volume began as a copy that doesn't show a single moment."""
+    return _note(path).inconsistent
 
 
 def is_block(path: Path) -> bool:

@@ -1,0 +1,104 @@
+"""Finds out whether a volume's files have changed between two moments.
+
+A copy reads one file after the other, so it shows a single moment only if nothing changed while it ran. A *survey*
+before the copy and another after it tell that, because each write, rename and removal changes a timestamp. Only the
+equality of timestamps counts, so the clocks of hosts and file servers don't matter. Three things could hide a write:
+
+- Timestamps are coarse, so a write in the same tick as an earlier one changes nothing. `arm` waits for the next tick.
+- A write through mmap sets the timestamp only if its page was clean. `arm` has all dirty pages written out.
+- A client of NFS caches attributes for up to a minute. So a survey asks the server about each file. What another host
+  still has in its cache isn't in the copy, just as it wouldn't be there after that host's power was cut.
+
+On a file system that isn't known to behave like this, such as tmpfs, ZFS or FUSE, a survey also reads the files.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+import threading
+import zlib
+from pathlib import Path
+from typing import NamedTuple
+
+from volstore.linux import files as kernel
+from volstore.linux import mountinfo
+from volstore.plugins.dir import trees
+from volstore.plugins.dir.room import Amount
+from volstore.plugins.dir.threads import Stopped
+
+_LOCAL = ("ext2", "ext3", "ext4", "xfs", "btrfs")
+"""These file systems cache no attributes, and set the timestamp at the first write to a clean page of a mapped file."""
+_TICK, _COARSE_TICK = 0.03, 2.0
+"""Linux advances timestamps at least every 10 ms, and Windows every 16 ms. Some file systems keep whole seconds only,
+and FAT keeps even seconds."""
+_BTRFS_STUB = 2
+"""In a snapshot of btrfs, a directory with this inode number stands for a nested subvolume. It is always empty, and its
+timestamps show the present time."""
+_CHUNK = 2**20
+
+
+class Survey(NamedTuple):
+    """`digest` differs between two surveys in one process if any file has changed. `size` is what a copy would take."""
+
+    digest: int
+    size: Amount
+    has_fractions: bool
+    """Whether any timestamp has a fraction of a second."""
+
+
+class Watch:
+    """Watches the tree at `top`, which lies in the file system of the `folder`. The methods raise OSError, and Stopped
+    once `stop` is set."""
+
+    def __init__(self, top: str, folder: Path, stop: threading.Event) -> None:
+        self._top, self._folder, self._stop = top, folder, stop
+        holder = mountinfo.read().holding(str(folder))
+        kind = holder.fs_type if holder is not None else ""
+        self._is_local, self._is_nfs = kind in _LOCAL, kind in mountinfo.NFS_TYPES
+        self._timeless_inode = _BTRFS_STUB if kind == "btrfs" else None
+
+    def survey(self) -> Survey:
+        digest = size = inodes = fractions = 0
+        reads, is_stopped = not (self._is_local or self._is_nfs), self._stop.is_set
+        for directory, name, found in trees.once_each(trees.walk(self._top, fresh=not self._is_local)):
+            if is_stopped():
+                raise Stopped
+            # A name needn't be in the digest, because a rename changes the timestamps of its directory.
+            if found.st_ino != self._timeless_inode:
+                digest += hash((found.st_size, found.st_mtime_ns, found.st_ctime_ns))
+            fractions = fractions or found.st_ctime_ns % 10**9
+            # Blocks that are only reserved beyond the end of a file aren't copied.
+            size, inodes = size + min(found.st_blocks * 512, found.st_size + 4095), inodes + 1
+            if reads and stat.S_ISREG(found.st_mode):
+                digest += hash((found.st_ctime_ns, self._checksum(directory, name)))
+        return Survey(digest, Amount(size, inodes), bool(fractions))
+
+    def arm(self, before: Survey) -> None:
+        """Make sure that each write from now on shows in the next survey. The tick must pass first: otherwise a mapped
+        page could become dirty again without a new timestamp."""
+        if self._stop.wait(_TICK if before.has_fractions else _COARSE_TICK):
+            raise Stopped
+        kernel.sync_file_system(self._folder)
+
+    def has_changed(self, before: Survey) -> bool:
+        if self._is_nfs:  # The server sets the timestamp of this host's own writes only when it gets them.
+            kernel.sync_file_system(self._folder)
+        return self.survey().digest != before.digest
+
+    def _checksum(self, directory: int | None, name: str) -> int:
+        """The checksum of a file's data, without reading its holes. It is -1 for a file that has vanished."""
+        checksum = offset = 0
+        try:
+            with os.fdopen(os.open(name, trees.ANY_FILE, dir_fd=directory), "rb", buffering=0) as file:
+                while chunk := os.pread(file.fileno(), _CHUNK, offset := file.seek(offset, os.SEEK_DATA)):
+                    if self._stop.is_set():
+                        raise Stopped
+                    checksum, offset = zlib.crc32(chunk, checksum), offset + len(chunk)
+        except OSError as error:
+            if error.errno in trees.GONE:
+                return -1
+            if error.errno != errno.ENXIO:  # That error says that no more data follows.
+                raise
+        return checksum
