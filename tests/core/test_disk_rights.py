@@ -173,6 +173,14 @@ def test_a_file_with_the_present_schedule_can_be_applied_again():
     assert do_as(site, Caller("other"), again).status == 200
 
 
+def test_a_create_from_the_owners_file_gets_a_disk_of_its_own():
+    site = prepared()
+    create = CreateVolumes((wanted("copy", namespace="other", external_id=DISK),))
+    assert do_as(site, Caller("other"), RegisterWithFacts(create, {COPY: SCHEDULED})).status == 200
+    site.work()
+    assert site.volume("copy", "other").external_id != DISK
+
+
 def test_another_namespace_takes_nothing_from_the_owner():
     site = prepared()
     site.done(DeregisterVolume(*OWN))

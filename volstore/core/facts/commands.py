@@ -162,10 +162,16 @@ def _may_register(state: State, rights: Rights, command: RegisterWithFacts) -> b
     """The caller needs the rights of the register, and the right to write wherever it states facts. So a node, which
     may create at first use, can't state facts."""
     may_register = DECLARATIONS[type(command.register)].may(state, rights, command.register)
+    # A create gives a new volume a disk of its own, whichever external ID its file has.
+    creates = isinstance(command.register, CreateVolumes)
     return (
         may_register
         and all(may_write(rights, namespace) for namespace, _ in command.facts)
-        and all(_owner_allows(state, rights, volume, values) for volume, values in _with_facts(state, command))
+        and all(
+            _owner_allows(state, rights, volume, values)
+            for volume, values in _with_facts(state, command)
+            if not creates or state.volume(volume.namespace, volume.id) is not None
+        )
     )
 
 
