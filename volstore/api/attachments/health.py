@@ -39,6 +39,7 @@ from volstore.core.failover.rows import OFF, RUNNING, WAITING
 from volstore.core.lifecycle.problems import STORAGE_LEAKED
 from volstore.core.nodes.rows import Fingerprint, Node
 from volstore.core.refused.reading import START_REFUSED, of_refused_uses
+from volstore.core.schedules.consistency import SNAPSHOTS_INCONSISTENT
 from volstore.core.schedules.running import SCHEDULE_FAILS
 from volstore.core.standbys.problems import NO_STANDBY, SERVICE_DOWN, SERVICE_FAILING
 from volstore.core.state import State
@@ -53,7 +54,7 @@ LOSSES = 3
 """A plugin that loses its health so many times within the window counts as flapping."""
 MOST_SHOWN = 20
 """`operator health` lists at most so many problems of each kind."""
-WARNINGS = (VOLUME_ABNORMAL, STORAGE_NEARLY_FULL, STORAGE_UNMEASURED)
+WARNINGS = (VOLUME_ABNORMAL, STORAGE_NEARLY_FULL, STORAGE_UNMEASURED, SNAPSHOTS_INCONSISTENT)
 """These kinds don't fail the check of health. A driver's opinion of a mount may be wrong, and that of the driver
 hostpath always is."""
 _MOST = 10_000

@@ -60,6 +60,8 @@ class SnapshotView(View):
     """A snapshot of a volume. `ID` and `ExternalSourceVolumeID` are the driver's IDs. `CreateTime` is in seconds since
     1970. A snapshot that wasn't taken here has only the fields that the driver lists.
 
+    `Inconsistent` says that files changed while the plugin copied them, so a database in the snapshot may be damaged.
+
     `Class` and `SourceCapacity` describe the source when the snapshot was taken. `SourceDeleted` says that the source's
     disk is gone, even if another disk has its name now. `SourceVolumeID` is the volume that has that disk now,
     or else had it last; `OfFormerDisk` says that the disk exists, but has left that volume.
@@ -71,6 +73,7 @@ class SnapshotView(View):
     create_time: int
     external_source_volume_id: str
     id: str
+    inconsistent: bool
     is_ready: bool
     modify_index: int
     name: str
@@ -107,6 +110,7 @@ def snapshot_view(state: State, row: VolumeSnapshot) -> SnapshotView:
         create_time=row.created,
         external_source_volume_id=row.external_id,
         id=row.id,
+        inconsistent=rows.is_inconsistent(row),
         is_ready=row.ready,
         modify_index=row.modify_index,
         name=row.name,
@@ -201,6 +205,7 @@ async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply
                     create_time=snapshot.creation_time.seconds,
                     external_source_volume_id=snapshot.source_volume_id,
                     id=snapshot.snapshot_id,
+                    inconsistent=row is not None and rows.is_inconsistent(row),
                     is_ready=snapshot.ready_to_use,
                     modify_index=row.modify_index if row else 0,
                     name=row.name if row else "",

@@ -17,11 +17,13 @@ from volstore.api.common.paging import NEXT, rendered
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
 from volstore.api.volumes.views import VolumeView, nobody, volume_view
+from volstore.common.plugin_properties import INCONSISTENT
 from volstore.common.volume_users import listed
 from volstore.core.attachments.problems import is_lost, is_stuck
 from volstore.core.attachments.rows import ATTACHING, Attachment, HostClaim
 from volstore.core.claims.rows import WRITE, Claim
 from volstore.core.lifecycle.lives import has_source, known_size
+from volstore.core.lifecycle.rows import is_inconsistent
 from volstore.core.nodes.declared import declared_on
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -72,6 +74,7 @@ class LastSnapshotView(View):
     """`CreateTime` is in nanoseconds since 1970; 0 if the driver has given no date."""
 
     create_time: int
+    inconsistent: bool
     name: str
 
 
@@ -79,11 +82,13 @@ class OverviewView(View):
     """`Holder` says in words who has the volume; "" if nobody has. `LocalTo` names the node whose own storage holds the
     disk; "" if the disk isn't tied to one. `Size` is in bytes; 0 if unknown. `Stuck` says why the volume can't leave a
     node; "" if it can. `TakenBytes` is what the disk takes of its storage, mounted or not; null if its plugin doesn't
-    say. `Use` is null unless the volume is mounted and measured."""
+    say. `Use` is null unless the volume is mounted and measured. `Inconsistent` says that the disk began as a copy
+    during which files changed."""
 
     class_: str
     holder: str
     id: str
+    inconsistent: bool
     last_snapshot: LastSnapshotView | None
     local_to: str
     namespace: str
@@ -194,7 +199,7 @@ def _last_snapshot(state: State, volume: Volume) -> LastSnapshotView | None:
     snapshots = reversed(state.lifecycle.snapshots_on(volume.plugin_id, volume.external_id))
     usable = (row for row in snapshots if row.ready and row.namespace == volume.namespace and has_source(state, row))
     last = next(usable, None)
-    return None if last is None else LastSnapshotView(create_time=last.created * 10**9, name=last.name)
+    return None if last is None else LastSnapshotView(last.created * 10**9, is_inconsistent(last), last.name)
 
 
 def _home_of(state: State, volume: Volume) -> str:
@@ -220,6 +225,7 @@ def overview_of(state: State, board: Board, stored: StorageBoard, volume: Volume
         class_=class_of(state, volume),
         holder=_holder_text(state, volume, _attachments(state, volume)),
         id=volume.id,
+        inconsistent=INCONSISTENT in volume.context,
         last_snapshot=_last_snapshot(state, volume),
         local_to=host_name(state, home) if (home := _home_of(state, volume)) else "",
         namespace=volume.namespace,

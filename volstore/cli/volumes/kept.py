@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from typing import Any
 
 import click
 
@@ -26,10 +27,11 @@ from volstore.cli.volumes.bin_table import (
     show_choice,
     wide_table,
 )
+from volstore.cli.volumes.inconsistent import warn_of_snapshots
 from volstore.cli.volumes.operations import begin, detach_option, follow, secret_option
 from volstore.cli.volumes.overview import on_terminal
 from volstore.cli.volumes.waits import once_unmounted
-from volstore.client import ClientError, SyncClient, segment
+from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.client.exchange import WARNING
 from volstore.common.text import printable
 
@@ -132,9 +134,21 @@ def revert(client: SyncClient, volume_id: str, snapshot: str, detach: bool) -> N
     for a day, and `volume restore ID --as NEW-ID` brings it back.
     """
     with failing("reverting volume"):
+        warn_of_snapshots(_snapshots_called(client, volume_id, snapshot))
         answer = once_unmounted(lambda: begin(client, "PUT", _path(volume_id, "revert"), {}, {"Snapshot": snapshot}))
         if follow(client, answer, detach=detach):
             echo(f'Reverted volume "{volume_id}" to snapshot "{snapshot}". Its former disk is in the bin.')
+
+
+def _snapshots_called(client: SyncClient, volume_id: str, name_or_id: str) -> list[dict[str, Any]]:
+    """The list is empty if the token may not list snapshots, which a revert doesn't need."""
+    try:
+        listed = client.get("/v1/snapshots", volume_id=volume_id)
+    except HttpError as error:
+        if error.status not in (403, 404, 405):
+            raise
+        return []
+    return [row for row in listed if name_or_id in (row["ID"], row["Name"])]
 
 
 def _show(client: SyncClient, paging: Paging, form: Form, volume_id: str = "", *, only_kept: bool = False) -> None:

@@ -14,6 +14,7 @@ from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.host_volumes import create_host_volume, delete_host_volume, host_volume_id, policy_override
 from volstore.cli.volumes.bin_table import kept_volumes
 from volstore.cli.volumes.facts import facts_if_known
+from volstore.cli.volumes.inconsistent import warn_of_volume
 from volstore.cli.volumes.kept import asks, confirm, despite_snapshots_option, tell_of_bin, yes_option
 from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option, wait_for
 from volstore.cli.volumes.overview import read_overview
@@ -83,6 +84,9 @@ def create(
 
     A CSI volume that exists is changed as by `register`, and grows if it is smaller than asked. A host volume
     (`type = "host"`) is changed if the file has its `id`; the first node that meets the constraints gets a new one.
+
+    With the directory plugin, --clone is not for a running database: if files keep changing during the copy, the new
+    volume is marked as inconsistent.
     """
     if class_name or snapshot or clone:
         if volume_id or (snapshot and clone):
@@ -156,6 +160,8 @@ def _create(
                 complain(f'Volume "{id}" exists already, and keeps its disk')
         if (found := read_overview(client, id, namespace)) and (local_to := found["Overview"]["LocalTo"]):
             complain(f'The disk of volume "{id}" is on node {local_to}')
+        if found and found["Overview"].get("Inconsistent"):
+            warn_of_volume(id)
         if client.of_volstore and not detach:
             with failing("growing the file system"):
                 is_owed = (read_disk(client, id, namespace=namespace) or {}).get("ExpandTo")

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from volstore.cli.common.output import ago, bytes_text, echo, failing, fields, table
+from volstore.cli.volumes.inconsistent import MEANING
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import printable
 
@@ -85,9 +86,14 @@ def cells(overview: Overview | None) -> list[str]:
         _used(overview),
         overview["Class"],
         overview["Holder"] + (" (stuck)" if overview["Stuck"] else ""),
-        (ago(snapshot["CreateTime"], time.time()) if snapshot["CreateTime"] else snapshot["Name"]) if snapshot else "",
+        _snapshot_text(snapshot) if snapshot else "",
     )
     return [text or _NOTHING for text in texts]
+
+
+def _snapshot_text(snapshot: dict[str, Any]) -> str:
+    when = ago(snapshot["CreateTime"], time.time()) if snapshot["CreateTime"] else str(snapshot["Name"])
+    return f"{when} (inconsistent)" if snapshot.get("Inconsistent") else when
 
 
 def _used(overview: Overview) -> str:
@@ -101,13 +107,15 @@ def _used(overview: Overview) -> str:
 
 def owners_table(volumes: Sequence[dict[str, Any]], overviews: dict[tuple[str, str], Overview]) -> None:
     """Print the list of volumes for a terminal. It has a column for the namespace only if the volumes have several, and
-    the column Schedulable only if some volume isn't."""
+    the column Schedulable only if some volume isn't. The column Inconsistent is there if some volume is such a copy."""
     extra = ["Namespace"] if len({volume["Namespace"] for volume in volumes}) > 1 else []
     extra += [] if all(volume["Schedulable"] for volume in volumes) else ["Schedulable"]
-    rows = [
-        [volume["ID"], *(volume[name] for name in extra), *cells(overviews.get((volume["Namespace"], volume["ID"])))]
-        for volume in volumes
-    ]
+    extra += ["Inconsistent"] if any(overview.get("Inconsistent") for overview in overviews.values()) else []
+    rows = []
+    for volume in volumes:
+        overview = overviews.get((volume["Namespace"], volume["ID"]))
+        values = volume | {"Inconsistent": overview is not None and overview.get("Inconsistent", False)}
+        rows.append([volume["ID"], *(values[name] for name in extra), *cells(overview)])
     table(["ID", *extra, *COLUMNS], rows)
 
 
@@ -119,6 +127,9 @@ def show_holders(found: dict[str, Any] | None) -> None:
     if local_to := found["Overview"]["LocalTo"]:
         echo()
         fields([("Stored On", local_to)])
+    if found["Overview"].get("Inconsistent"):
+        echo()
+        fields([("Inconsistent Copy", MEANING)])
     # Scripts of a scheduler's users may expect the table of claims to end the output, so they don't get this section.
     if any(holder["Users"] or on_terminal() for holder in found["Holders"]):
         echo("\nHeld By")

@@ -12,6 +12,7 @@ import click
 from volstore.cli.common.arguments import Duration, Group, complete_volume, connected, output_options, reading
 from volstore.cli.common.output import Failed, Form, ago, bytes_text, complain, echo, failing, fields, table
 from volstore.cli.common.paging import Paging, list_options
+from volstore.cli.volumes.inconsistent import MEANING, warn_of_snapshots
 from volstore.cli.volumes.kept import for_each
 from volstore.cli.volumes.operations import begin, detach_option, follow, pairs, secret_option, secrets_header
 from volstore.cli.volumes.views import find_volume, schedule_text
@@ -46,11 +47,12 @@ def _table_as_nomads(snapshots: Sequence[dict[str, Any]], *, verbose: bool) -> N
         for snapshot in snapshots
     ]
     table(["Snapshot ID", "Volume ID", "Size", "Create Time", "Ready?"], rows)
+    warn_of_snapshots(snapshots)
 
 
 def snapshot_table(snapshots: Sequence[dict[str, Any]]) -> None:
     """Print a table of snapshots. The column Source is there only if some snapshot isn't of its volume's present
-    disk."""
+    disk, and the column Inconsistent only if some snapshot is marked so."""
     heads = ["Name", "Volume ID", "Size", "Create Time", "Ready?", "Scheduled", "Snapshot ID"]
     rows = [
         [snapshot["Name"], snapshot["SourceVolumeID"], *_facts(snapshot), snapshot["Scheduled"], snapshot["ID"]]
@@ -59,7 +61,12 @@ def snapshot_table(snapshots: Sequence[dict[str, Any]]) -> None:
     sources = [_source(listed) for listed in snapshots]
     if set(sources) - {"exists"}:
         heads, rows = [*heads, "Source"], [[*row, source] for row, source in zip(rows, sources, strict=True)]
+    marks = [listed.get("Inconsistent", False) for listed in snapshots]
+    if any(marks):
+        heads, rows = [*heads, "Inconsistent"], [[*row, mark] for row, mark in zip(rows, marks, strict=True)]
     table(heads, rows)
+    if any(marks):
+        complain(f"Inconsistent means that {MEANING}")
 
 
 def _source(snapshot: dict[str, Any]) -> str:
@@ -104,7 +111,11 @@ def create(
 ) -> None:
     """Take a snapshot of a volume. The same NAME gives the same snapshot; the default is the volume's ID and the time.
 
-    It holds what is on the disk at that moment, as after a power cut.
+    With LVM and most drivers, a snapshot holds what is on the disk at one moment, as after a power cut.
+
+    The directory plugin (also --nfs and --shared-dir) copies one file after the other, so its snapshots are not for a
+    running database: stop the database first, or keep it on LVM. If files change during each of up to three tries, the
+    snapshot is marked as inconsistent.
     """
     volume = find_volume(client, volume_id, list_matches=True)
     name = name or f"{volume['ID'][:100]}-{datetime.now(UTC):%Y%m%d-%H%M%S}"
@@ -266,6 +277,9 @@ def schedule(
     """Show or change the schedule of a volume's snapshots.
 
     The first is taken at once. The newest three always stay, and so do all that no schedule took.
+
+    A schedule stops no service, so with the directory plugin it is no backup of a running database. Its snapshots are
+    then marked as inconsistent, and the newest three without that mark stay too.
     """
     changes = every is not None or keep is not None
     if changes + off + as_class > 1:

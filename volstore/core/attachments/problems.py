@@ -19,6 +19,7 @@ from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.core.lifecycle import problems as of_operations
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Plugin
+from volstore.core.schedules.consistency import of_inconsistent_schedules
 from volstore.core.schedules.running import of_schedules
 from volstore.core.standbys import automatic
 from volstore.core.standbys.problems import is_being_stopped, of_service, of_services
@@ -80,6 +81,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
         yield from _of_call(state, call)
     yield from (Problem(*found) for found in of_operations.of_all(state))
     yield from (Problem(*found) for found in of_schedules(state, state.schedules))
+    yield from (Problem(*found) for found in of_inconsistent_schedules(state, state.schedules))
     yield from _of_hosts(state)
     yield from (Problem(*found) for found in of_turns(state, now))
     for key in state.standbys.queues():
@@ -111,6 +113,7 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
     yield from (Problem(*found) for found in automatic.of_some(state, [key], now))
     yield from (Problem(*found) for found in of_operations.of_one(state, volume))
     yield from (Problem(*found) for found in of_schedules(state, [state.schedules.of(*key)]))
+    yield from (Problem(*found) for found in of_inconsistent_schedules(state, [state.schedules.of(*key)]))
 
 
 def of_queue(state: State, key: Key) -> Iterator[Problem]:

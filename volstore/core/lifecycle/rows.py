@@ -153,6 +153,17 @@ class FullSnapshot(VolumeSnapshot, frozen=True, kw_only=True):
     """The source's file system hadn't yet grown to fill its disk, so a restored copy must grow it too."""
 
 
+class MarkedSnapshot(FullSnapshot, frozen=True, kw_only=True):
+    """The row of a snapshot that its plugin has marked. Feature level 11 added this form."""
+
+    inconsistent: bool = False
+    """Files changed while the plugin copied them, so the snapshot doesn't show a single moment."""
+
+
+def is_inconsistent(row: VolumeSnapshot) -> bool:
+    return isinstance(row, MarkedSnapshot) and row.inconsistent
+
+
 def full_snapshot(row: VolumeSnapshot) -> FullSnapshot:
     return row if isinstance(row, FullSnapshot) else FullSnapshot(**asdict(row))
 
@@ -307,7 +318,8 @@ def full_operation(operation: VolumeOperation) -> FullOperation:
 
 class CallResult(Frozen, frozen=True, kw_only=True):
     """The parts of a driver's answer that the state machine uses. `id` and `size` describe the disk or the snapshot,
-    depending on the call. `needs_node` says that a node must still grow the file system."""
+    depending on the call. `needs_node` says that a node must still grow the file system. The `context` of a snapshot
+    carries its mark, under the same key as that of a disk."""
 
     id: str = ""
     size: int = 0

@@ -6,8 +6,9 @@ the volume, because a snapshot is often the only way back from a wrong delete.
 
 from __future__ import annotations
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
+from volstore.common.plugin_properties import INCONSISTENT
 from volstore.common.text import command_line
 from volstore.core.classes.use import snapshot_parameters
 from volstore.core.history.changes import SNAPSHOT_NAME
@@ -26,6 +27,7 @@ from volstore.core.lifecycle.rows import (
     SNAPSHOT,
     CallResult,
     FullOperation,
+    MarkedSnapshot,
     Root,
     VolumeOperation,
     VolumeSnapshot,
@@ -148,6 +150,8 @@ def succeeded(state: State, operation: VolumeOperation, result: CallResult) -> N
         operations.end(state, operation, FAILED, Refusal(409, f"{text}: the plugin answered with another snapshot"))
         return
     row = old or _new(state, operation, result)
+    if INCONSISTENT in result.context and state.has(levels.INCONSISTENT_SNAPSHOTS):
+        row = MarkedSnapshot(**asdict(full_snapshot(row)) | {"inconsistent": True})
     if old is None:
         _record(state, row, "", row.name)
     row = replace(row, size=result.size, ready=result.ready, late_until=max(row.late_until, operation.late_until))

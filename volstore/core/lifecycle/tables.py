@@ -29,6 +29,7 @@ from volstore.core.lifecycle.rows import (
     FullDisk,
     FullOperation,
     FullSnapshot,
+    MarkedSnapshot,
     Question,
     VolumeOperation,
     VolumeSnapshot,
@@ -200,7 +201,7 @@ class Lifecycle:
             attrgetter("key"),
             tombstones,
             note,
-            grown(VolumeSnapshot, FullSnapshot),
+            grown(VolumeSnapshot, FullSnapshot, MarkedSnapshot),
             self.snapshot_sizes,
         )
         self.disks: Table[tuple[str, str], Disk] = Table(

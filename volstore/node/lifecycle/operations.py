@@ -164,14 +164,21 @@ class VolumeOperations:
             if key not in self._running:
                 lease = _AttemptLease(leased_at + operation.lease_ns / 1e9)
                 self._running[key] = tasks.create_task(self._attempt(operation, lease, ended.get(key))), lease
-            elif operation.kind in JOBS and not operation.lease_ns:
-                # A cancelled attempt has no lease left. Ask the servers at once, so that the job stops soon.
+            elif not operation.lease_ns and self._can_be_stopped(operation):
+                # A cancelled attempt has no lease left. Ask the servers at once, so that the work stops soon.
                 self._running[key][1].renew_now.set()
         for key in self._running.keys() - listed.keys():
             task, lease = self._running[key]
             lease.renew_now.set()
             if task.done():
                 del self._running[key]
+
+    def _can_be_stopped(self, operation: Operation) -> bool:
+        """Whether ending the attempt stops its work. Most drivers go on copying after their call is cancelled, and it
+        is better to wait for their answer."""
+        plugin = self._plugin(operation.plugin_id)
+        seen = plugin.fingerprint if plugin is not None else None
+        return operation.kind in JOBS or (operation.long and seen is not None and seen.properties.finds_copies)
 
     async def _attempt(self, operation: Operation, lease: _AttemptLease, outcome: Outcome | None) -> None:
         if outcome is None:

@@ -139,7 +139,10 @@ export async function beginSnapshot(volume, name) {
 export function takeSnapshot(volume) {
   confirm({
     title: `Take a snapshot of ${volume.ID}`,
-    consequence: ['It holds what is on the disk at that moment, as after a power cut.'],
+    consequence: [
+      'With LVM and most drivers, it holds what is on the disk at one moment, as after a power cut.',
+      'The directory plugin copies one file after the other, so its snapshots are not for a running database.',
+    ],
     fields: [{ name: 'name', label: 'Name', needed: true, value: snapshotName(volume, timeInName()) }],
     does: 'Take snapshot',
     danger: false,
@@ -171,6 +174,7 @@ export function revert({ SourceVolumeID: id, ...snapshot }) {
   confirm({
     title: `Revert ${id} to ${snapshot.Name}?`,
     consequence: [
+      ...(snapshot.Inconsistent ? [b(`This snapshot is inconsistent. ${INCONSISTENT}`)] : []),
       'The volume gets a new disk with the snapshot’s content. This is refused while the volume is in use.',
       'Its present disk, with all that was written since, goes to the bin.',
     ],
@@ -183,6 +187,8 @@ export function revert({ SourceVolumeID: id, ...snapshot }) {
     },
   })
 }
+
+export const INCONSISTENT = 'Files changed while they were copied, so a database among them may be damaged.'
 
 export const DESPITE_SNAPSHOTS = {
   name: 'despite',

@@ -9,7 +9,7 @@ import { classLink, dash, namespaceTag, section, stateOf } from '../parts/pieces
 import { ago } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
 import { bytes, counted, scheduleInWords } from '../words.js'
-import { create, deleteSnapshot, revert } from './lifecycle_actions.js'
+import { INCONSISTENT, create, deleteSnapshot, revert } from './lifecycle_actions.js'
 import { editSchedule } from './schedules.js'
 
 /** @typedef {import('../answers.js').Snapshot & {denied: string}} Row `denied`: why the token may not use or delete it. */
@@ -40,6 +40,7 @@ const taken = (snapshot) => [ago(snapshot.CreateTime * 1e9), snapshot.Scheduled 
 /** @param {Row} snapshot */
 const marks = (snapshot) => [
   !snapshot.IsReady && stateOf({ tone: 'wait', word: 'Not ready' }),
+  snapshot.Inconsistent && stateOf({ tone: 'warn', word: 'Inconsistent', why: INCONSISTENT }),
   snapshot.SourceDeleted && stateOf({ tone: 'warn', word: 'Of a deleted disk' }),
   snapshot.OfFormerDisk && stateOf({ tone: 'warn', word: 'Of a former disk', why: snapshot.ExternalSourceVolumeID }),
 ]

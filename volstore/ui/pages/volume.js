@@ -26,6 +26,7 @@ import { denials, lifecycleDenial } from '../rights.js'
 import { bytes, capital, modeInWords, requestedSize, short, volumeState } from '../words.js'
 import { keptCard, loadKept } from './bin.js'
 import { failoverCard, loadFailover } from './failover.js'
+import { INCONSISTENT } from './lifecycle_actions.js'
 import { mountState } from './nodes.js'
 import { isOpen, operationList, pending } from './operations.js'
 import { loadSnapshots, snapshotsCard } from './snapshots.js'
@@ -288,6 +289,7 @@ function described(volume, { disk, own, overview }) {
     ['Requested size', requestedSize(volume.RequestedCapacityMin, volume.RequestedCapacityMax)],
     ['From snapshot', volume.SnapshotID],
     ['Clone of', volume.CloneID],
+    ['Inconsistent copy', overview?.Overview.Inconsistent && INCONSISTENT],
     ['Access modes', modes(volume.RequestedCapabilities)],
     ['Current mode', volume.AccessMode && modeInWords(volume.AccessMode)],
     ['File system', options?.FSType],

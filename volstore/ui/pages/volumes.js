@@ -168,6 +168,7 @@ function holder({ HeldOn: nodes, Overview: overview }) {
 const classCell = ({ Overview: overview }) => [
   overview?.Class ? classLink(overview.Class) : dash(),
   overview?.LocalTo && h('small', { title: `Its disk is on ${overview.LocalTo}` }, `on ${overview.LocalTo}`),
+  overview?.Inconsistent && h('small', {}, 'an inconsistent copy'),
 ]
 
 /** A volume without a size shows its bytes, also while it isn't mounted. @param {FoundVolume} volume */

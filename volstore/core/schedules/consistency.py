@@ -1,0 +1,33 @@
+"""Warns of a schedule whose snapshots are all inconsistent. Nobody watches a schedule, so its user would otherwise
+learn of that only on the day of a revert."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+
+from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.problems import Found
+from volstore.core.lifecycle.rows import is_inconsistent
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.schedules.rows import OFF, VolumeSchedule
+from volstore.core.state import State
+
+SNAPSHOTS_INCONSISTENT = "snapshots-inconsistent"
+_IN_A_ROW = 3
+
+
+def of_inconsistent_schedules(state: State, rows: Iterable[VolumeSchedule | None]) -> Iterator[Found]:
+    for row in rows:
+        if row is None or row.schedule == OFF:
+            continue
+        newest_first = reversed(state.lifecycle.snapshots_of(row.namespace, row.volume_id))
+        own = (snapshot for snapshot in newest_first if snapshot.scheduled and lives.has_source(state, snapshot))
+        if sum(map(is_inconsistent, islice(own, _IN_A_ROW))) == _IN_A_ROW:
+            name = row.volume_id if row.namespace == DEFAULT_NAMESPACE else row.id
+            text = (
+                f"the last {_IN_A_ROW} scheduled snapshots of volume {name} are inconsistent, because its files "
+                "changed during each copy: a database in them may be damaged. Back the database up with its own "
+                "tools, or keep it in a volume of the LVM plugin"
+            )
+            yield SNAPSHOTS_INCONSISTENT, text, "", "", row.namespace, row.volume_id
