@@ -18,7 +18,7 @@ from tests.process.agents import until
 from volstore.core.claims.allocation_commands import PutAllocations
 from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.fall_backs import UpdateDrainV1
-from volstore.core.nodes.commands import ReportNode
+from volstore.core.nodes.commands import ReportNode, SetNodeStatus
 from volstore.core.nodes.rows import reported
 
 __all__ = ["registry"]
@@ -122,3 +122,21 @@ async def test_a_drain_that_is_called_off_fails_its_monitor(claimed: InProcessRe
     assert (done.code, done.stderr) == (1, "The drain of node host-node was called off\n")
     for wrong in (("-monitor", "-disable"), ("-monitor", "-m", "x"), ("-meta", "x")):
         assert (await cli("node", "drain", *wrong, "host")).code == 2
+
+
+async def test_the_status_of_the_cluster_names_a_dead_host_beside_the_lines_for_scripts(
+    claimed: InProcessRegistry, cli: Cli
+) -> None:
+    before = await cli("status")
+    claimed.apply(SetNodeStatus("host-node", "down"))
+    after = await cli("status")
+    assert (after.code, after.stdout, before.stderr) == (0, before.stdout, "")
+    assert "Nodes that are down: host-node." in after.stderr
+
+
+async def test_a_drain_of_a_dead_node_names_the_fence(claimed: InProcessRegistry, cli: Cli) -> None:
+    claimed.apply(SetNodeStatus("host-node", "down"))
+    waiting = asyncio.ensure_future(cli("node", "drain", "host-node"))
+    await until(lambda: len(claimed.watch))
+    claimed.apply(UpdateDrainV1("host-node"))
+    assert "if that host is off for good: volstore node fence -- host-node\n" in (await waiting).stderr

@@ -8,7 +8,7 @@ import click
 
 from volstore.cli.attachments.mount import own_node, own_node_id
 from volstore.cli.common.arguments import Duration, SingleDash, connected
-from volstore.cli.common.output import Failed, echo, failing, only_match
+from volstore.cli.common.output import Failed, complain, echo, failing, only_match
 from volstore.cli.common.short_ids import matching_nodes
 from volstore.client import SyncClient, segment
 from volstore.common.text import command_line
@@ -122,13 +122,18 @@ def _wait_for_end(client: SyncClient, id: str) -> None:
     """Wait until the last claim on the node is gone, or the drain is cancelled. Raises Failed and ClientError."""
     from volstore.client import Node
 
-    waiting = False
+    waiting, was_down = False, False
     for node in SyncClient(client.connection, patience=_PATIENCE).watch(Node, id):
         if node is None or not node.drain:
             break
         if not waiting:
             echo(f"Waiting until nothing is claimed there. What is left: {command_line('node volumes', id)}")
-        waiting = True
+        if node.status == "down" and not was_down:
+            complain(
+                f"Waiting: node {node.name or id} is down, and can't give up its volumes: start it again, or, if that "
+                f"host is off for good: {command_line('node fence', id)}"
+            )
+        waiting, was_down = True, node.status == "down"
     last = client.get(f"/v1/node/{segment(id)}")["LastDrain"]
     if last is None:
         echo(f"Node {id} was never drained")

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 import time
+from contextlib import redirect_stdout
 from typing import Any
 
 import click
@@ -16,8 +18,9 @@ from volstore.cli.nodes.plugins import find_plugin, show_plugin
 from volstore.cli.operator.server_removal import remove
 from volstore.cli.operator.storage import show_storage
 from volstore.cli.volumes.views import find_volume, show_host_volume, show_problems, show_volume
-from volstore.client import ClientError, SyncClient, segment
+from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import join_address, printable
+from volstore.common.volume_users import listed
 
 
 @click.group(cls=Group)
@@ -113,8 +116,9 @@ def _raft_address(member: dict[str, Any]) -> str:
 def status(client: SyncClient, identifier: str | None, form: Form) -> None:
     """Show the status of the cluster, or of the only object with this ID or beginning of an ID.
 
-    The cluster's status has each storage, with what volumes, snapshots and the bin take of it. That table goes to
-    stderr unless the output is a terminal. ID may be of a volume, a plugin, a node or an allocation.
+    The cluster's status has the nodes that are down, and each storage, with what volumes, snapshots and the bin take of
+    it. Those parts go to stderr unless the output is a terminal. ID may be of a volume, a plugin, a node or an
+    allocation.
 
     The exit code is 1 if there is no leader, or if ID matches nothing or more than one thing.
     """
@@ -136,9 +140,29 @@ def status(client: SyncClient, identifier: str | None, form: Form) -> None:
             ]
         )
         if leader:
+            _show_down_nodes(client)
             show_storage(client)
     if problem:
         raise Failed(f"Error determining leader: {problem}")
+
+
+def _show_down_nodes(client: SyncClient) -> None:
+    """Name the nodes that are down, unless the token may not list nodes. If the output goes to a program, the line goes
+    to stderr, because scripts expect the lines about the servers alone."""
+    if not client.of_volstore:
+        return
+    with failing("querying nodes"):
+        try:
+            down = client.get("/v1/nodes", filter='Status == "down"')
+        except HttpError as error:
+            if error.status != 403:
+                raise
+            return
+    if down:
+        names = listed(sorted(node["Name"] or node["ID"] for node in down))
+        with redirect_stdout(sys.stdout if sys.stdout.isatty() else sys.stderr):
+            echo()
+            echo(f"Nodes that are down: {printable(names)}. `volstore operator health` says which volumes they keep.")
 
 
 def _find(client: SyncClient, identifier: str, form: Form) -> None:
