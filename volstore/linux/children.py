@@ -139,6 +139,23 @@ async def ask_child(call: Callable[[], bytes], *, timeout_seconds: float = TIMEO
         return answer.read()
 
 
+def leave_behind(call: Callable[[], object]) -> int:
+    """Make the call in a fork that may outlive this process, and return the fork's process ID. Raises OSError.
+
+    The fork has none of this process's descriptors, so nobody who reads this process's output waits for the fork.
+    """
+
+    def quietly() -> None:
+        nothing = os.open(os.devnull, os.O_RDWR)
+        for descriptor in range(3):
+            os.dup2(nothing, descriptor)
+        call()
+
+    if (pid := os.fork()) == 0:
+        os._exit(_as_child(quietly, ()))
+    return pid
+
+
 def _as_child(call: Callable[[], object], keep: Collection[int]) -> int:
     """Make the call in the child, and return the child's exit code: 0, an errno, or 255 for any other failure.
 

@@ -17,7 +17,7 @@ import structlog
 
 from volstore.common.settings import ConfigError
 from volstore.common.text import printable, with_commas
-from volstore.node import lifeline
+from volstore.node import goodbye, lifeline
 from volstore.node.daemon import CannotRun, RunsAlready, run
 from volstore.node.settings import load, settled
 
@@ -57,7 +57,7 @@ def main() -> int:
 def _refuse(why: str, code: int, *, is_alone: bool = True) -> int:
     sys.stderr.write(f"Error: {printable(why)}\n")
     if is_alone:  # If another node agent is running here, that one sends the heartbeats.
-        _keep_host_alive(why, lifeline.LINGER_SECONDS)
+        _keep_host_alive(why, goodbye.LINGER_SECONDS)
     return code
 
 
@@ -66,7 +66,7 @@ def _keep_host_alive(problem: str, seconds: float) -> None:
     switched off because its node agent is silent."""
     if (way := lifeline.last_way()) is not None:
         try:
-            asyncio.run(lifeline.linger(way, problem, seconds))
+            asyncio.run(goodbye.linger(way, problem, seconds))
         except (OSError, ValueError) as error:
             sys.stderr.write(f"Error: the servers can't be told of that: {printable(str(error))}\n")
 

@@ -38,6 +38,7 @@ from volstore.node.frontends.engines.plugin import VolumePlugin
 from volstore.node.frontends.mounting import Mounting, Unmounts
 from volstore.node.frontends.standbys import LocalStandbys
 from volstore.node.frontends.used_names import UsedNames
+from volstore.node.goodbye import Goodbye
 from volstore.node.holds.hold_names import HoldNames
 from volstore.node.holds.hold_paths import HoldPaths
 from volstore.node.holds.hold_store import HoldStore
@@ -111,6 +112,7 @@ class _Node:
     tls: ssl.SSLContext | None
     has_device: bool
     engine_socket: Listening | None
+    goodbye: Goodbye
 
 
 def _open(settings: NodeSettings, locks: contextlib.ExitStack) -> _Node:
@@ -130,7 +132,8 @@ def _open(settings: NodeSettings, locks: contextlib.ExitStack) -> _Node:
     # host has for its next heartbeat.
     servers = sorted(settings.servers, key=lambda server: earlier is None or server != earlier.servers[0])
     registry = Registry(tuple(servers), identity, tls=tls, token_file=settings.token_file)
-    return _Node(settings, host, records, registry, way, tls, earlier is not None, open_socket(settings.engine_socket))
+    engine_socket, goodbye = open_socket(settings.engine_socket), Goodbye(way, registry, tls)
+    return _Node(settings, host, records, registry, way, tls, earlier is not None, engine_socket, goodbye)
 
 
 async def _parts(node: _Node) -> list[Part]:
@@ -195,6 +198,7 @@ async def _parts(node: _Node) -> list[Part]:
         StorageReports(reconciler.plugins, registry),
         expansions,
         lifeline.StandIn(node.way, registry, node.tls, lambda: fencing.has_device, changed.set),
+        node.goodbye,
         mounting,
         holds,
         HoldNames(reconciler, holds),
@@ -225,7 +229,7 @@ async def _serve(node: _Node, parts: list[Part]) -> None:
     log.info("node_agent_starts", node=node.registry.identity.id, servers=servers, plugins=plugins)
     async with node.registry:
         await run_until(stop, parts)
-        await lifeline.say_goodbye(node.registry)
+        await node.goodbye.say()
 
 
 def _plugins(settings: NodeSettings, changed: asyncio.Event, tell_reconciler: Callable[[str], None]) -> Plugins:

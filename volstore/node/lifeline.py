@@ -3,7 +3,7 @@
 To the servers, a host without heartbeats is dead. But the services may be running well while the node agent is stopped,
 has a bad setting, or hangs on the host's own disk. There is a remedy for each case:
 
-- A node agent that stops in order tells the servers so.
+- A node agent that stops in order tells the servers so (goodbye.py).
 - The servers' addresses and the node's secret are kept in /run, so a node agent that can't start still sends
   heartbeats.
 - A child process sends the heartbeats while the node agent hangs.
@@ -29,18 +29,15 @@ from volstore.client import segment
 from volstore.common.private_files import replace_private
 from volstore.linux import children
 from volstore.node.host.state_dir import Identity
-from volstore.node.registry import NotKnown, Refused, Registry
+from volstore.node.registry import Refused, Registry
 from volstore.node.settings import NodeSettings
 from volstore.node.work import RegistryUnavailable
 from volstore.tls.trust import trusting
 
-LINGER_SECONDS = 10.0
-"""How long a node agent that can't run sends heartbeats before it exits. systemd then starts a new node agent, which
-reads the settings again."""
 _TICK = 1.0
 _HANGS_AFTER, _REPORTED_AFTER = 2.0, 30.0
 """After the first of these times without a tick, the child sends heartbeats. After the second, it reports the hang."""
-_ANSWER_SECONDS, _TELLING_SECONDS = 2.0, 7.0
+ANSWER_SECONDS, TELLING_SECONDS = 2.0, 7.0
 """The time limit for each server's answer, and the time limit for trying all servers."""
 _CHILD_SECONDS = 3600.0
 """The child is replaced after this time, because it keeps the certificate that the node agent had at the fork."""
@@ -49,7 +46,8 @@ log = structlog.get_logger()
 
 
 class Way(msgspec.Struct, frozen=True):
-    """Everything that is needed to reach the servers as this node. The server that answered last comes first."""
+    """Everything that is needed to reach the servers as this node. The server that answered last comes first.
+    goodbye.py explains `messenger_file`."""
 
     servers: tuple[str, ...]
     node_id: str
@@ -57,9 +55,13 @@ class Way(msgspec.Struct, frozen=True):
     ca_file: str = ""
     cert_file: str = ""
     key_file: str = ""
+    messenger_file: str = "/run/volstore/node.sock.messenger"
 
     def __repr__(self) -> str:
         return f"Way({self.node_id})"
+
+    def with_servers(self, servers: tuple[str, ...]) -> Way:
+        return msgspec.structs.replace(self, servers=servers)
 
     def tls(self) -> ssl.SSLContext | None:
         if not any(server.startswith("https://") for server in self.servers):
@@ -76,7 +78,8 @@ class Way(msgspec.Struct, frozen=True):
 def way_of(settings: NodeSettings, identity: Identity) -> Way:
     files = (settings.ca_file, settings.cert_file, settings.key_file)
     ca_file, cert_file, key_file = (str(file.absolute()) if file else "" for file in files)
-    return Way(settings.servers, identity.id, identity.secret, ca_file, cert_file, key_file)
+    messenger_file = f"{settings.socket.absolute()}.messenger"
+    return Way(settings.servers, identity.id, identity.secret, ca_file, cert_file, key_file, messenger_file)
 
 
 def _file() -> Path | None:
@@ -109,59 +112,14 @@ def _leave(way: Way | None) -> None:
         log.warning("way_to_servers_not_kept", file=str(file), reason=error.strerror)
 
 
-async def _tell(registry: Registry, state: str, problem: str = "") -> str:
-    """Report the node agent's state. Return why no server has taken the report, or "" if a server has."""
+async def tell(registry: Registry, state: str, problem: str = "") -> None:
+    """Report the node agent's state. Raises Refused and RegistryUnavailable."""
     path = f"/v1/node/{segment(registry.identity.id)}/agent-state"
     try:
-        async with asyncio.timeout(_TELLING_SECONDS):
-            await registry.done("PUT", path, {"State": state, "Problem": problem}, seconds=_ANSWER_SECONDS)
-    except (Refused, RegistryUnavailable, TimeoutError) as error:
-        return str(error) or "no server has answered"
-    return ""
-
-
-# These functions serve a node agent that stops or can't run.
-
-
-async def say_goodbye(registry: Registry) -> None:
-    """Tell the servers that the node agent stops, or that the host shuts down. All other tasks must have ended first,
-    because a later registration would cancel this report."""
-    if not registry.known.is_set():
-        return
-    state = "shut-down" if await _shuts_down() else "stopped"
-    if why := await _tell(registry, state):
-        log.warning("stop_not_announced", state=state, reason=why)
-    else:
-        log.info("stop_announced", state=state)
-
-
-async def _shuts_down() -> bool:
-    # systemd sets this variable for each unit, so without it there is no systemd to ask.
-    if "INVOCATION_ID" not in os.environ:
-        return False
-    try:
-        answer = await children.run(["systemctl", "is-system-running"], {"PATH": os.defpath}, seconds=_TELLING_SECONDS)
-    except OSError:
-        return False  # The host then counts as still running, which is the safe assumption.
-    return answer.out.strip() == "stopping"
-
-
-async def linger(way: Way, problem: str, seconds: float = LINGER_SECONDS) -> None:
-    """Report why the node agent can't run, and send heartbeats for a while. Raises OSError and ValueError if the
-    certificates can't be read."""
-    end, told = time.monotonic() + seconds, False
-    async with way.registry(way.tls()) as registry:
-        while True:
-            told = told or not await _tell(registry, "broken", problem)
-            try:
-                await registry.heartbeat(_ANSWER_SECONDS)
-            except NotKnown:
-                return
-            except RegistryUnavailable as error:
-                log.warning("heartbeat_missed", reason=str(error))
-            if time.monotonic() >= end:
-                return
-            await asyncio.sleep(_TICK)
+        async with asyncio.timeout(TELLING_SECONDS):
+            await registry.done("PUT", path, {"State": state, "Problem": problem}, seconds=ANSWER_SECONDS)
+    except TimeoutError:
+        raise RegistryUnavailable("no server has answered") from None
 
 
 # The rest of this file serves a node agent that hangs.
@@ -203,7 +161,7 @@ class StandIn:
     async def _with_child(self) -> None:
         """Run one child, until the host has no fence device, the list of servers changes, or the child ends."""
         reading, writing = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
-        way = msgspec.structs.replace(self._way, servers=self._registry.servers)
+        way = self._way.with_servers(self._registry.servers)
         if way != self._left:
             self._left = way
             _leave(way)
@@ -234,7 +192,7 @@ class StandIn:
             log.warning("node_agent_hung", seconds=round(seconds))
             self._hung()
             # The child's report may still be on its way, so withdraw it once more when it must have arrived.
-            asyncio.get_running_loop().call_later(2 * _TELLING_SECONDS, self._hung)
+            asyncio.get_running_loop().call_later(2 * TELLING_SECONDS, self._hung)
 
 
 def _stand_in(way: Way, tls: ssl.SSLContext | None, ticks: int) -> None:
@@ -255,9 +213,11 @@ async def _beat_until_tick(registry: Registry, ticks: int) -> None:
         while not select.select([ticks], [], [], 0)[0]:
             if not _parent_is_stopped():
                 with contextlib.suppress(RegistryUnavailable):  # The next heartbeat follows in a second.
-                    await registry.heartbeat(_ANSWER_SECONDS)
+                    await registry.heartbeat(ANSWER_SECONDS)
                 if time.monotonic() >= report_at and not told and not select.select([ticks], [], [], 0)[0]:
-                    told = not await _tell(registry, "stalled")
+                    with contextlib.suppress(Refused, RegistryUnavailable):  # It is repeated with the next heartbeat.
+                        await tell(registry, "stalled")
+                        told = True
             await asyncio.sleep(_TICK)
 
 

@@ -9,12 +9,15 @@ from volstore.core.attachments import fences
 from volstore.core.failover import brakes, demand, devices, fencing, rules
 from volstore.core.failover.rows import Fence
 from volstore.core.failover.tables import Failover
-from volstore.core.standbys import one_writer
+from volstore.core.standbys import one_writer, queue
+from volstore.core.standbys.rows import Standing
+from volstore.node import goodbye
 from volstore.node.plugins.fence_programs import OFF
 from volstore.node.power import PowerCut
 from volstore.server.leader import fencing as planning
 from volstore.server.leader import heartbeats
 from volstore.server.leader.heartbeats import Heartbeats
+from volstore.server.leader.witness import STILL_HEARD, WrongDevices
 
 
 def _returning(owner, name, value):
@@ -31,6 +34,14 @@ async def _only_the_first(self, group, _switch_off=PowerCut._switch_off):
     return await _switch_off(self, group[:1])
 
 
+async def _nothing(*_):
+    pass
+
+
+def _only_after_a_while(self, suspicion, since):
+    return self._heartbeats.was_heard_after(suspicion.node_id, since + STILL_HEARD)
+
+
 _BY_FORCE = fences, "fence", lambda *given, _fence=fences.fence, **named: _fence(*given, **{**named, "force": True})
 _ALL_ARE_HEARD = _returning(Heartbeats, "has_outlived", True)
 _NONE_IS_OVERDUE = _returning(Heartbeats, "is_overdue", False)
@@ -42,6 +53,10 @@ BREACHES = {
     "a suspended guest is off": ("no proof", _returning(PowerCut, "_doubts", False)),
     "one power supply is enough": ("no proof", (PowerCut, "_switch_off", _only_the_first)),
     "a queue shares as its access mode does": ("two writers", _returning(one_writer, "is_guarded", False)),
+    "an automatic volume shares": ("two writers", _returning(one_writer, "has_automatic_disk", False)),
+    "a doubtful device is trusted": ("no proof", (WrongDevices, "_is_borne_out", _only_after_a_while)),
+    "a stop is announced only once": ("stopped in order", (goodbye, "keep_telling", _nothing)),
+    "a host without a link is called": ("no link", _returning(queue, "standing_of", Standing())),
     "a twin is used": ("off after its fence", _returning(devices, "unusable", "")),
     "the quorum doesn't count": ("quorum", _returning(planning, "quorum_brake", "")),
     "any number in a row": ("in a row", _returning(brakes, "many_switched_off", "")),

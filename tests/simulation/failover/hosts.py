@@ -28,6 +28,7 @@ from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse
 from volstore.core.standbys.commands import JoinQueue
 from volstore.core.store.errors import NoLeader
+from volstore.node import goodbye
 from volstore.node.fencing import FenceWork
 from volstore.node.plugins.fence_programs import FAILED, OFF, ON, STATUS, FenceResult
 from volstore.node.registration import HeartbeatSender
@@ -53,7 +54,9 @@ class Host:
         """Its hypervisor calls it "off" while it is suspended."""
         self.outlets = {name: True}
         """Whether each of its power supplies has power."""
-        self.agent = self.server = None
+        self.agent = self.server = self.messenger = None
+        self.has_no_link = False
+        """Its services have told the servers that clients can't reach it."""
         self.troubled_at = 0.0
         """When it last had a fault of its own."""
         self.missed_at = 0.0
@@ -68,9 +71,11 @@ class Host:
         return self.powered and self.linked and not self.frozen and self.agent is not None
 
     def _loops(self):
-        return [process.loop for process in (self.agent, self.server) if process is not None]
+        return [process.loop for process in (self.agent, self.server, self.messenger) if process is not None]
 
     def _changed(self, what):
+        if self.messenger is not None and (self.frozen or not self.linked):
+            self.stopped_in_order = False  # Its messenger can't reach the servers, which may have a majority.
         self.troubled_at = self.world.now
         self.world.say(f"{self.name} {what}")
         self.world.elect()
@@ -90,8 +95,9 @@ class Host:
             self.start_agent()
 
     def power_off(self):
-        for process in filter(None, (self.agent, self.server)):
+        for process in filter(None, (self.agent, self.server, self.messenger)):
             process.end()
+        self.messenger = None
         self.powered, self.frozen, self.mounted, self.agent, self.server = False, False, {}, None, None
         self.suspended = self.booting = False
         self.outlets = dict.fromkeys(self.outlets, False)
@@ -122,11 +128,15 @@ class Host:
     def stop_agent_in_order(self):
         if self.healthy:
             self.stop_agent()
-            self.stopped_in_order = self.world.operator(ReportAgent(self.name, "stopped"))
+            self.stopped_in_order = True
+            if not self.world.operator(ReportAgent(self.name, "stopped")):
+                self.messenger = Messenger(self)
 
     def start_agent(self):
         if self.powered and not self.booting and self.agent is None:
-            self.stopped_in_order = False
+            if self.messenger is not None:
+                self.messenger.end()
+            self.stopped_in_order, self.messenger = False, None
             self.agent = Agent(self)
             if self.frozen:
                 self.agent.loop.pause(freeze=False)
@@ -147,6 +157,9 @@ class Programs:
         if mood == FAILS or "dead" in switch.options:
             await asyncio.sleep(0.5)
             return FenceResult(FAILED, "no answer")
+        if "wrong" in switch.options:  # It is the outlet of another machine, which is off.
+            await asyncio.sleep(0.2)
+            return FenceResult(OFF)
         already = action == OFF and host.suspended
         if action == OFF and mood != IDLE and not already:
             if host.server is not None and host.server.answers:
@@ -173,6 +186,9 @@ class Agent:
         self.identity = SimpleNamespace(id=host.name)
         self._at = self.world.random.randrange(len(self.world.members))
         self._news = None
+        self._begin()
+
+    def _begin(self):
         self._heartbeats = HeartbeatSender(self, lambda error: None)
         self._fencing = FenceWork(self, Programs(self), self._heartbeats.hurry, self.loop.time)
         self._tasks = list(map(self.loop.create_task, (self._heartbeats.run(), self._fencing.run(), self._run())))
@@ -248,6 +264,8 @@ class Agent:
         if path.endswith("/outcome"):
             id = path.split("/")[3]
             command = ReportFence(id, body["Attempt"], body["Result"], body["Message"], body["Unanswered"])
+        elif path.endswith("/agent-state"):
+            command = ReportAgent(self.host.name, body["State"])
         else:
             command = ReportCheck(self.host.name, body["NodeID"], body["Revision"], body["Result"], "", body["Again"])
         if (outcome := await self._commit(command, seconds)).status != 200:
@@ -325,3 +343,14 @@ class Agent:
                 await self._commit(PutAllocationsAnywhere((allocation(own, node_id=host.name),)))
                 if (await self._commit(ClaimVolume("default", id, own, WRITE))).status != 200:
                     raise RegistryUnavailable("not yet")
+
+
+class Messenger(Agent):
+    """The process that a node agent leaves behind if no server has heard of its stop."""
+
+    def _begin(self):
+        self._tasks = [self.loop.create_task(goodbye.keep_telling(self, "stopped"))]
+
+    @property
+    def linked(self):
+        return self.host.messenger is self and self.host.linked

@@ -86,6 +86,9 @@ class Rules:
         state = self.world.state
         for volume, name, user in sorted(had - self.holders()) if not isinstance(command, RestoreBackup) else ():
             self._left(command, volume, self.world.hosts[name], user)
+        for row in state.standbys.rows:
+            is_in_vain = row.state == "called" and self.world.hosts[row.node_id].has_no_link
+            self._demand(not is_in_vain, f"no link: {row.node_id} is called for {row.volume_id}")
         match command:
             case PauseFailover():
                 self.paused = command.paused

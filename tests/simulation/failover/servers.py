@@ -72,7 +72,9 @@ class Server:
             )
             for host in self.world.members
         ]
-        return SimpleNamespace(name=self.host.name, servers=servers)
+        leader = self.world.leader if self.answers else None
+        leading = next((view for view in servers if leader and view.name == f"server-{leader.host.name}"), None)
+        return SimpleNamespace(name=f"server-{self.host.name}", servers=servers, leader=leading)
 
     async def barrier(self, *, stale=False, deadline):
         await asyncio.sleep(0.002)

@@ -8,7 +8,7 @@ from tests.core.machine import node, put_node
 from tests.simulation.failover.breaches import BREACHES, made
 from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS
 from tests.simulation.failover.rules import Broken
-from tests.simulation.failover.world import FALLBACK, GUEST, PLAIN, RESTARTS, TWO_SUPPLIES, World
+from tests.simulation.failover.world import FALLBACK, GUEST, PLAIN, RARE_FAULTS, RESTARTS, TWO_SUPPLIES, World
 from volstore.core.failover.commands import DeleteFenceDevice, PauseFailover
 from volstore.core.failover.host_commands import ReportAgent, RequestPowerOff
 from volstore.core.failover.problems import of_failover
@@ -32,6 +32,10 @@ FOUND_WITH = {
     "a suspended guest is off": {**ONE_HOST, "devices": (GUEST,)},
     "one power supply is enough": {**ONE_HOST, "devices": (TWO_SUPPLIES,)},
     "a queue shares as its access mode does": {"faults": ("move", "move", "restore"), "hosts": 4},
+    "an automatic volume shares": {"faults": ("move",), "hosts": 7, "containers": True},
+    "a doubtful device is trusted": {"faults": ("wrong plug",), "moods": (WORKS,), "hosts": 4},
+    "a stop is announced only once": {"faults": ("unheard stop",), "moods": (WORKS,), "hosts": 4},
+    "a host without a link is called": {"faults": ("no link",), "hosts": 3},
     "a twin is used": {**ONE_HOST, "faults": ("twin",)},
     "the quorum doesn't count": {**ONE_HOST, "hosts": 3},
     "any number in a row": {"faults": ("rollout",), "moods": (WORKS,), "hosts": 4, "servers": 1, "devices": (PLAIN,)},
@@ -57,6 +61,12 @@ FOUND_WITH = {
 @pytest.mark.parametrize("seed", [0, 8, 33, 81])
 def test_all_rules_hold(seed):
     assert World(seed).run().state.failover.fences
+
+
+@pytest.mark.parametrize("servers", [1, 3])
+@pytest.mark.parametrize("fault", RARE_FAULTS)
+def test_all_rules_hold_with_a_rare_fault(fault, servers):
+    World(0, hosts=4, servers=servers, moods=(WORKS,), faults=(fault,)).run()
 
 
 @pytest.mark.parametrize("name", BREACHES)
@@ -88,22 +98,53 @@ def health(world):
 
 @pytest.mark.parametrize("seed", range(6))
 def test_a_service_is_back_within_its_budget(seed):
-    """A real host also needs time to mount, and to start the service: 5 s are left for that."""
+    """The 15 s also hold if the leader was on the host."""
     with story(seed=seed) as world:
         victim = world.writer("v0")
-        budget = 25 if world.leader.host is victim else 15
         world.pass_(seed * 0.4)
         victim.power_off()
-        world.pass_(budget)
+        world.pass_(15)
         assert (world.writer("v0").name in ("h1", "h2"), fenced(world)) == (True, ["h0"])
 
 
-def test_a_service_is_back_within_its_budget_when_the_leader_dies_with_it():
-    with story(hosts=4) as world:
+@pytest.mark.parametrize("seed", range(6))
+def test_a_service_is_back_within_its_budget_when_the_leader_dies_with_it(seed):
+    with story(hosts=4, seed=seed) as world:
         victim = world.leader.host
         victim.power_off()
-        world.pass_(25)
+        world.pass_(15)
         assert world.writer(victim.name.replace("h", "v"))
+
+
+def test_the_host_of_the_last_leader_gets_the_full_time_after_a_long_outage():
+    with story(hosts=4) as world:
+        last = world.leader.host
+        for host in world.members:
+            host.link(False)
+            world.later(25 if host is last else 10, host.link, True)
+        world.pass_(60)
+        assert not world.state.failover.fences
+
+
+def test_a_device_that_said_on_proves_a_power_cut_that_its_check_has_just_seen():
+    with story(hosts=4, servers=1) as world:
+        world.hosts["h1"].power_off()
+        for name in ("h2", "h3"):  # A node agent checks its devices when it starts.
+            world.hosts[name].stop_agent()
+            world.hosts[name].start_agent()
+        world.pass_(15)
+        assert fenced(world) == ["h1"]
+
+
+def test_a_host_that_outlives_a_requested_power_off_and_then_falls_silent_keeps_its_volume():
+    with story(hosts=4, servers=1) as world:
+        host = world.hosts["h1"]
+        world.switch_off = lambda host, seconds, outlet: host.outlets.update({outlet: False})
+        assert world.operator(RequestPowerOff("h1"))
+        world.pass_(6)
+        host.link(False)
+        world.pass_(40)
+        assert (world.writer("v1"), "may have hit another machine" in health(world)) == (host, True)
 
 
 @pytest.mark.parametrize("seconds", [4.9, 11, 60])

@@ -17,12 +17,16 @@ from tests.simulation.loop import NodeLoop, Scheduler
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
 from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.host_commands import RequestPowerOff
 from volstore.core.failover.rows import Switch
 from volstore.core.legacy.fall_backs import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.standbys.rows import Standing
+from volstore.core.standbys.standing import ReportStanding
+from volstore.core.store.levels import LEVEL
 
 SETTLING, FAULTY, QUIET = 15.0, 400.0, 250.0
 """Seconds before, with and after the faults."""
@@ -41,12 +45,14 @@ FAULTS = (
     *("one", "one", "one", "two", "many", "leader", "quorum", "server", "pause", "word"),
     *("twin", "restore", "cold start", "rollout", "request", "move"),
 )
+RARE_FAULTS = ("unheard stop", "wrong plug", "no link")
+"""Faults that a world has only if it asks for them."""
 
 
 class World:
     """Hosts h0, h1, …, of which the first `servers` are servers too. Each volume has a service on three hosts; the
     last volume is manual. `show` gets a line for everything that happens. `containers`: the services of volumes for
-    one node are containers that a scheduler starts again and again, and no standbys."""
+    one writing node are containers that a scheduler starts again and again, and no standbys."""
 
     def __init__(
         self,
@@ -71,6 +77,7 @@ class World:
         self.members = [host for host in self.hosts.values() if host.serves]
         self.leader, self._term, self._electing = None, 0, False
         self.machine, self.rules = Machine().measured(), Rules(self)
+        self.machine.done(AdoptLevel(LEVEL))
         self.volumes = [f"v{n}" for n in range(count)]
         self.automatic = set(self.volumes[:-1])
         for name in self.hosts:
@@ -84,7 +91,7 @@ class World:
             self.machine.done(SetFailover("default", id, "automatic" if id in self.automatic else "manual"))
             self.hosts[f"h{number}"].wants.append(id)
         for_one_node = {id for id in self.volumes if self.machine.volume(id).access_mode.startswith("single-node")}
-        self.of_containers = for_one_node if containers else set()
+        self.of_containers = for_one_node | self.automatic if containers else set()
         self._loop.call_soon(self._begin)
 
     def _equip(self, host, kind):
@@ -157,15 +164,22 @@ class World:
         if self.leader is not None and not self.leads and (len(self.members) > 1 or not self.leader.loop.paused):
             self.leader.learns(None)
             self.leader = None
+            self._tell_followers()
         if self.leader is None and not self._electing:
             self._electing = True
             self.later(self.random.uniform(0.15, 1.0), self._count_votes)
+
+    def _tell_followers(self):
+        for host in self.members:
+            if host.server not in (None, self.leader):
+                host.server.learns(None)
 
     def _count_votes(self):
         self._electing = False
         if voters := self._voters():
             self.leader, self._term = self.random.choice(voters), self._term + 1
             self.leader.learns(self._term)
+            self._tell_followers()
             self.say(f"{self.leader.host.name} leads")
 
     def apply(self, command):
@@ -251,10 +265,53 @@ class World:
             self.operator(RequestPowerOff(draw.choice(hosts).name))
         elif kind == "move" and (holder := self.writer(id := draw.choice(self.volumes))):
             self.operator(ReleaseClaim("default", id, holder.boot_id, 3))
+        elif kind in RARE_FAULTS and all(host.healthy for host in hosts):
+            begin = {"unheard stop": self._stop_unheard, "wrong plug": self._set_wrong_plug, "no link": self._lose_link}
+            begin[kind](draw.choice(hosts), seconds)
         if draw.random() < 0.2:
             self._backup = b"".join(self.machine.fsm.capture().chunks())
         if self.now < SETTLING + FAULTY - 100:
             self.later(draw.uniform(5, 45), self._draw_fault)
+
+    def _stop_unheard(self, host, seconds):
+        """A node agent is stopped in order while the servers are away, and stays stopped long after their return."""
+        for member in self.members:
+            self.pause_server(member, seconds)
+        host.stop_agent_in_order()
+        self.later(seconds + 40, host.start_agent)
+
+    def _set_wrong_plug(self, host, seconds):
+        """A running host gets a device that calls it off, and is cut off soon after the device's first check."""
+
+        def cut_after_the_check():
+            device = self.state.failover.devices.get(host.name)
+            if "wrong" not in device.options:
+                return
+            if any(check.result == "off" for check in device.checks):
+                self.later(self.random.uniform(0.5, 9), host.link, False)
+                self.later(10 + seconds, host.link, True)
+                self.later(15 + seconds, self._set_devices, host.name)
+            else:
+                self.later(0.1, cut_after_the_check)
+
+        is_calm = all(self.now - other.troubled_at > 10 for other in self.hosts.values())
+        switch = Switch(program="fence_apc", options={"plug": host.name, "wrong": "1"})
+        if is_calm and self.operator(SetFenceDevice(host.name, switch)):
+            cut_after_the_check()
+
+    def _lose_link(self, host, seconds):
+        """The host's runs report that the network of their addresses has no link, and a volume is given up."""
+
+        def tell(obstacle):
+            host.has_no_link = False
+            for id in host.wants:
+                self.apply(ReportStanding("default", id, host.name, host.boot_id, Standing(obstacle=obstacle)))
+            host.has_no_link = bool(obstacle)
+
+        tell("eth1 has no link")
+        self.later(seconds, tell, "")
+        if holder := self.writer(id := self.random.choice(host.wants)):
+            self.operator(ReleaseClaim("default", id, holder.boot_id, 3))
 
     def _paste_device(self, host, other, seconds):
         """The command of 0.2.0 takes another host's device. The host then fails."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 
 import msgspec
@@ -41,6 +41,7 @@ from volstore.http.limits.table import SLICE
 from volstore.http.server.registry import Heard, Registry
 from volstore.server.leader.fencing import FencePlanner
 from volstore.server.leader.heartbeats import TICK, Heartbeats
+from volstore.server.leader.witness import Predecessor
 
 # The sweep removes nodes that have been down for too long, and claims that nobody will release. The leader proposes
 # these commands regularly. The state machine checks each of them again, by log time.
@@ -215,6 +216,7 @@ class Leading:
         self._failed = failed
         self._sweep_every = sweep_every
         self._led_term: int | None = None
+        self._predecessor = Predecessor(heartbeats)
         self._task: asyncio.Task[None] | None = None
         self._ready = False
         self._going_down: set[str] = set()
@@ -224,7 +226,8 @@ class Leading:
     # The replicated log calls these methods.
 
     def leadership_changed(self) -> None:
-        """Begin or end the duties after this server's role or term has changed."""
+        """Begin or end the duties after this server's role, term or leader has changed."""
+        self._predecessor.follow(self._registry.cluster())
         term = self._term()
         if term == self._led_term:
             return
@@ -280,15 +283,15 @@ class Leading:
             self._task.cancel()
             self._task = None
 
-    def _begin(self) -> None:
+    def _begin(self, suspects: Collection[str] = ()) -> None:
         state = self._registry.state
-        self._heartbeats.begin(state.nodes(), state.node_count())
+        self._heartbeats.begin(state.nodes(), state.node_count(), suspects)
         self._ready = True
 
     async def _lead(self) -> None:
         try:
             await self._catch_up()
-            self._begin()
+            self._begin(self._predecessor.hosts(self._registry.state))
             self._noted = ()
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._sweep_regularly())

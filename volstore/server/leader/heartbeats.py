@@ -143,8 +143,12 @@ class Heartbeats:
         """Return the number of nodes that have a running timer."""
         return len(self._deadlines)
 
-    def begin(self, nodes: Iterable[Node], node_count: int) -> None:
-        """Forget all heartbeats, as a new leader must. Every node that isn't down gets its full time to be heard."""
+    def begin(self, nodes: Iterable[Node], node_count: int, suspects: Collection[str] = ()) -> None:
+        """Forget all heartbeats, as a new leader must. Every node that isn't down gets its full time to be heard.
+
+        `suspects` are hosts with a fence device on which the last leader has just fallen silent. They get no time
+        beyond their usual time-out, provided that the time-out is ample for finding a new leader.
+        """
         self._longest = max(self._longest, self.settings.longest_ttl(node_count))
         self._expected.clear()
         self._deadlines.clear()
@@ -154,7 +158,9 @@ class Heartbeats:
         self._next_bucket = math.floor(now / TICK)
         self._looked = now, self._asleep_too()
         for node in nodes:
-            patience = self.settings.timing(self._state(), node.id, node_count, self._longest).patience
+            ttl, grace, patience = self.settings.timing(self._state(), node.id, node_count, self._longest)
+            if node.id in suspects:
+                patience = min(patience, max(ttl + grace, 1.5 * FINDING_A_LEADER))
             self._expected[node.id] = _Expected(now, now, now + patience, heard=False)
             if node.status != "down":
                 self._expect(node.id, now + patience)

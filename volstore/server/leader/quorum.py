@@ -44,7 +44,7 @@ def _marks(state: State, node_id: str) -> set[str]:
     return {node.name, host.boot_id, reported(node).attributes.get("unique.hostname", "")}
 
 
-def _running_on(state: State, node_id: str, servers: list[ServerView]) -> list[str]:
+def running_on(state: State, node_id: str, servers: list[ServerView]) -> list[str]:
     """Return the names of the servers that run on the node's host."""
     marks = _marks(state, node_id) & {mark for server in servers for mark in server.machine}
     if marks:  # A mark that other nodes have too, such as the name "localhost", doesn't identify this host.
@@ -59,9 +59,9 @@ def quorum_brake(state: State, node_id: str, servers: Iterable[ServerView], swit
     leader hasn't missed them yet.
     """
     voters = [server for server in servers if server.voter]
-    gone = {name for id in switched if id != node_id for name in _running_on(state, id, voters)}
+    gone = {name for id in switched if id != node_id for name in running_on(state, id, voters)}
     answering = [server for server in voters if server.answers and server.name not in gone]
-    lost = _running_on(state, node_id, answering)
+    lost = running_on(state, node_id, answering)
     left = len(answering) - len(lost)
     if not lost or 2 * left > len(voters):
         return ""

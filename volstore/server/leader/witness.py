@@ -1,8 +1,8 @@
-"""Draws two conclusions for failover from the heartbeats that the leader hears, and turns them into commands.
+"""Draws three conclusions for failover from what the leader hears.
 
 The first is that a fence device is wrong, because it calls a host "off" that is running. The second is that the site is
-starting after a power cut, so silent hosts may still be booting. Neither follows from the state, in which a node's
-"ready" may be hours old. Nothing here does I/O.
+starting after a power cut, so silent hosts may still be booting. The third is that a host may have died together with
+the last leader. None follows from the state, in which a node's "ready" may be hours old. Nothing here does I/O.
 """
 
 from __future__ import annotations
@@ -13,13 +13,20 @@ from volstore.core.commands import Command
 from volstore.core.failover import devices, fencing
 from volstore.core.failover.device_commands import DistrustDevice
 from volstore.core.failover.host_commands import AwaitBoot
-from volstore.core.failover.rows import grouped
+from volstore.core.failover.rows import ON, grouped
+from volstore.core.failover.rules import knows_fencing
 from volstore.core.state import State
+from volstore.http.server.registry import ClusterView, ServerView
 from volstore.server.leader.heartbeats import Heartbeats
+from volstore.server.leader.quorum import running_on
 
+ON_ITS_WAY = 1.0
+"""A heartbeat that arrives within so many seconds after a device's "off" may have left before the power was lost."""
 STILL_HEARD = 8.0
-"""A device counts as wrong once its host has gone on sending heartbeats for so many seconds after being called off.
-That is longer than a heartbeat can be on its way, and longer than a host that has just booted needs to report so."""
+"""A device counts as wrong once its host has gone on sending heartbeats for so many seconds after being switched off.
+That is longer than a host that has just booted needs to report so."""
+QUICK_ELECTION = 5.0
+"""If the cluster was without a leader for longer than so many seconds, more than one host may have failed."""
 BOOTS_AFTER_OUTAGE = 30.0
 """If a host reports a new boot within so many seconds after an outage, the outage is taken to have been a power cut."""
 
@@ -31,16 +38,38 @@ class WrongDevices:
     def __init__(self, heartbeats: Heartbeats) -> None:
         self._heartbeats = heartbeats
         self._heard_since: dict[DistrustDevice, float] = {}
+        """For each suspicion, when this leader first had it while the host's heartbeats were on time."""
+        self._said_on: dict[str, int] = {}
+        """For each node, the last revision of its device that this leader has seen to say "on"."""
 
     def commands(self, state: State) -> list[Command]:
-        now = self._heartbeats.now()
-        suspected = (command for command in _suspicions(state) if not self._heartbeats.is_overdue(command.node_id))
-        self._heard_since = {command: self._heard_since.get(command, now) for command in suspected}
-        return [
-            command
-            for command, since in self._heard_since.items()
-            if self._heartbeats.was_heard_after(command.node_id, since + STILL_HEARD)
-        ]
+        now, earlier, found = self._heartbeats.now(), self._heard_since, list[Command]()
+        for device in state.failover.devices:
+            if any(check.result == ON for check in device.checks):
+                self._said_on[device.node_id] = device.revision
+        self._heard_since = {}
+        for suspicion in _suspicions(state):
+            if suspicion in earlier or not self._heartbeats.is_overdue(suspicion.node_id):
+                since = earlier.get(suspicion, now)
+                if self._is_borne_out(suspicion, since):
+                    found.append(suspicion)
+                elif self._heartbeats.is_overdue(suspicion.node_id):
+                    continue
+                self._heard_since[suspicion] = since
+        return found
+
+    def _is_borne_out(self, suspicion: DistrustDevice, since: float) -> bool:
+        """Return whether the device must be taken out of use now.
+
+        A check's "off" is distrusted at the first doubt, because that ends when the device says "on". A device that
+        has never said "on" is doubtful as soon as its host is on time. The mark of a wrong device stays until an
+        operator acts, so that waits for STILL_HEARD, unless the host falls silent and would be fenced by the device.
+        """
+        node_id, heartbeats = suspicion.node_id, self._heartbeats
+        is_heard = heartbeats.was_heard_after(node_id, since + ON_ITS_WAY)
+        if not suspicion.wrong:
+            return is_heard or self._said_on.get(node_id) != suspicion.revision
+        return heartbeats.was_heard_after(node_id, since + STILL_HEARD) or (is_heard and heartbeats.is_overdue(node_id))
 
 
 def _suspicions(state: State) -> Iterator[DistrustDevice]:
@@ -100,3 +129,30 @@ class ColdStarts:
                 yield AwaitBoot(late)
             else:
                 self._boots = {}  # The outage is dealt with. A host that falls silent from now on has really failed.
+
+
+class Predecessor:
+    """Remembers the leader that this server followed last, so that a host which died with that leader is found sooner.
+
+    A new leader gives hosts extra time, because an outage may have kept them from all servers. An election that follows
+    the loss of the leader at once was no such outage, and the lost server is a second sign that its host has failed.
+    """
+
+    def __init__(self, heartbeats: Heartbeats) -> None:
+        self._heartbeats = heartbeats
+        self._server: ServerView | None = None
+        self._lost_at: float | None = None
+
+    def follow(self, cluster: ClusterView) -> None:
+        """Call this at each change of the leader."""
+        if cluster.leader is not None and cluster.leader.name != cluster.name:
+            self._server, self._lost_at = cluster.leader, None
+        elif self._lost_at is None:
+            self._lost_at = self._heartbeats.now()
+
+    def hosts(self, state: State) -> list[str]:
+        """Return the host of the last leader, if that leader was lost moments ago and the host has a fence device."""
+        if self._server is None or self._lost_at is None or self._heartbeats.now() - self._lost_at > QUICK_ELECTION:
+            return []
+        hosts = (id for id in state.failover.devices.rows if knows_fencing(state, id))
+        return [id for id in hosts if running_on(state, id, [self._server])]
