@@ -12,6 +12,7 @@ from volstore.linux import addresses
 pytestmark = [needs_root, pytest.mark.slow]
 
 _NETWORK = """
+echo 0 | tee /proc/sys/net/ipv4/conf/*/promote_secondaries >/dev/null
 ip link add eth0 type veth peer name eth1; ip link set eth0 up; ip link set eth1 up
 ip address add 10.0.0.1/24 dev eth0; ip address add fd00::1/64 dev eth0 nodad
 echo; read never
@@ -38,7 +39,7 @@ async def test_an_address_comes_and_goes_and_the_hosts_own_is_never_touched(run,
     address = await addresses.place(addresses.parse(moving), run)
     assert str(address) == f"{moving}@eth0"
     assert [await addresses.add(address, run), await addresses.add(address, run)] == [True, False]
-    await run(addresses.announcement(address))
+    await addresses.announce(address, run)
     assert await addresses.place(addresses.parse(moving), run) == address  # a killed run may have left it
     with pytest.raises(OSError, match="own address on eth0"):
         await addresses.place(addresses.parse(own), run)
@@ -52,3 +53,48 @@ async def test_an_address_needs_a_device(run):
     for text, said in (("192.0.2.5/24", "name the device"), ("10.0.0.50/24@eth9", "there is no network device eth9")):
         with pytest.raises(OSError, match=said):
             await addresses.place(addresses.parse(text), run)
+
+
+async def listed(run):
+    """The addresses of eth0 without the link-local one, the primary one first."""
+    return [word for word in (await run(["ip", "-brief", "address", "show", "eth0"])).split()[2:] if word[:4] != "fe80"]
+
+
+@pytest.mark.parametrize(("moving", "own"), [("10.0.0.50/24", "10.0.0.1/24"), ("fd00::50/64", "fd00::1/64")])
+@pytest.mark.parametrize("looks_again", [False, True])
+async def test_an_address_that_came_before_the_hosts_own_leaves_alone(run, moving, own, looks_again):
+    address = addresses.parse(f"{moving}@eth0")
+    gateway = str(address.interface.network[9])
+    far = "192.0.2.0/24" if address.interface.version == 4 else "fd01::/64"
+    await run(["ip", "address", "flush", "dev", "eth0"])
+    await addresses.add(address, run)
+    await run(["ip", "address", "add", own, "dev", "eth0", *(["nodad"] if ":" in own else [])])
+    await run(["ip", "route", "add", far, "via", gateway])
+    if looks_again:
+        await addresses.add(address, run)
+        assert await listed(run) == [own, moving]
+        assert not await addresses.add(address, run)
+    await addresses.remove(address, run)
+    assert await listed(run) == [own]
+    for target in (gateway, far.partition("/")[0]):
+        assert f"src {own.partition('/')[0]} " in await run(["ip", "route", "get", target])
+
+
+@pytest.mark.parametrize("pair", [("192.0.2.5/24", "192.0.2.6/24"), ("fd05::5/64", "fd05::6/64")])
+async def test_two_services_in_a_network_without_the_host_leave_one_by_one(run, pair):
+    first, second = (addresses.parse(f"{text}@eth0") for text in pair)
+    added = [await addresses.add(address, run) for address in (first, second, first, second)]
+    assert added == [True, True, False, False]
+    await addresses.remove(first, run)
+    assert set(await listed(run)) == {"10.0.0.1/24", "fd00::1/64", pair[1]}
+    assert "dev eth0" in await run(["ip", "route", "get", str(second.interface.network[9])])
+
+
+async def test_a_pulled_cable_and_a_lost_device_are_named(run):
+    both = [addresses.parse("10.0.0.50/24@eth0")]
+    assert await addresses.without_link(both, run) == ""
+    await run(["ip", "link", "set", "eth1", "down"])
+    assert await addresses.without_link(both, run) == "its address 10.0.0.50 has no link on eth0"
+    await run(["ip", "link", "delete", "eth0"])
+    assert await addresses.without_link(both, run) == "the device eth0 for its address 10.0.0.50 is gone"
+    await addresses.remove(both[0], run)

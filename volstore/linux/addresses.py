@@ -7,11 +7,15 @@ never remove.
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import ipaddress
 import json
 import os
 import shutil
-from collections.abc import Awaitable, Callable, Sequence
+import socket
+import sys
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 Run = Callable[[Sequence[str]], Awaitable[str]]
@@ -19,6 +23,7 @@ Run = Callable[[Sequence[str]], Awaitable[str]]
 
 _FOR_EVER = 2**32 - 1
 _PACKAGES = {"ip": "iproute2", "arping": "iputils-arping", "ndptool": "libndp-tools"}
+_RTMGRP_LINK, _RTMGRP_IPV4_IFADDR, _RTMGRP_IPV6_IFADDR = 0x1, 0x10, 0x100
 
 
 class Address(NamedTuple):
@@ -56,18 +61,31 @@ def program(name: str) -> str:
     return found
 
 
-async def _devices(run: Run, *only: str) -> dict[str, list[dict[str, Any]]]:
-    """Return the addresses of each of this host's network devices. `only` is passed to `ip address show` as a
-    filter."""
-    listed = json.loads(await run([program("ip"), "-json", "address", "show", *only]) or "[]")
-    # `ip` prints an empty object for each device or address that the filter leaves out.
-    named = (device for device in listed if "ifname" in device)
-    return {device["ifname"]: [entry for entry in device.get("addr_info", ()) if entry] for device in named}
+class _Device(NamedTuple):
+    """A network device. `entries` are its addresses, as `ip -json address show` lists them."""
+
+    has_link: bool
+    entries: list[dict[str, Any]]
+
+
+async def _devices(run: Run) -> dict[str, _Device]:
+    listed = json.loads(await run([program("ip"), "-json", "address", "show"]) or "[]")
+    return {
+        device["ifname"]: _Device(
+            "LOWER_UP" in device["flags"] and "NO-CARRIER" not in device["flags"], device.get("addr_info", [])
+        )
+        for device in listed
+    }
 
 
 async def _entries(address: Address, run: Run) -> list[dict[str, Any]]:
-    """Return what `ip address show` lists for this IP address on its device. The list is empty if it isn't there."""
-    return (await _devices(run, "to", str(address.interface.ip))).get(address.device, [])
+    """Return all addresses of the device that gets this address. The list is empty if the device is gone."""
+    device = (await _devices(run)).get(address.device)
+    return [] if device is None else device.entries
+
+
+def _interface(entry: dict[str, Any]) -> ipaddress.IPv4Interface | ipaddress.IPv6Interface:
+    return ipaddress.ip_interface(f"{entry['local']}/{entry['prefixlen']}")
 
 
 def _moves(entry: dict[str, Any]) -> bool:
@@ -80,8 +98,8 @@ async def place(address: Address, run: Run) -> Address:
     network. Raises OSError if there is none, if a program is missing, or if the address is the host's own."""
     devices, ip = await _devices(run), address.interface.ip
     announcement(address)
-    for name, entries in devices.items():
-        if any(ipaddress.ip_address(entry["local"]) == ip and not _moves(entry) for entry in entries):
+    for name, device in devices.items():
+        if any(_interface(entry).ip == ip and not _moves(entry) for entry in device.entries):
             raise OSError(f"{ip} is this host's own address on {name}: give the service one that no host has")
     if address.device:
         if address.device not in devices:
@@ -89,11 +107,8 @@ async def place(address: Address, run: Run) -> Address:
         return address
     fitting = [
         name
-        for name, entries in devices.items()
-        if any(
-            not _moves(entry) and ip in ipaddress.ip_interface(f"{entry['local']}/{entry['prefixlen']}").network
-            for entry in entries
-        )
+        for name, device in devices.items()
+        if any(not _moves(entry) and ip in _interface(entry).network for entry in device.entries)
     ]
     if len(fitting) != 1:
         found = f"{' and '.join(fitting)} are" if fitting else "no network device of this host is"
@@ -101,23 +116,91 @@ async def place(address: Address, run: Run) -> Address:
     return Address(address.interface, fitting[0])
 
 
+async def without_link(addresses: Sequence[Address], run: Run) -> str:
+    """Describe the first of the addresses that clients can't reach on this host, or return "" if all have a link."""
+    devices = await _devices(run)
+    for address in addresses:
+        if (device := devices.get(address.device)) is None:
+            return f"the device {address.device} for its address {address.interface.ip} is gone"
+        if not device.has_link:
+            return f"its address {address.interface.ip} has no link on {address.device}"
+    return ""
+
+
 async def add(address: Address, run: Run) -> bool:
-    """Add the address unless it is there. Returns whether it was added. Raises OSError if `ip` fails."""
-    if await _entries(address, run):
-        return False
+    """Add the address unless it is there. Returns whether it was added. Raises OSError if `ip` fails.
+
+    While a network restarts, the address may come back before the host's own, and is then the primary address
+    (promotion.py). The host would use it for its own connections, which would break at the next move. So the address
+    is then removed and added again, behind the host's own.
+    """
+    entries = await _entries(address, run)
+    if (found := next((each for each in entries if _interface(each).ip == address.interface.ip), None)) is not None:
+        if not _moves(found) or all(map(_moves, _secondaries(found, entries))):
+            return False
+        await remove(address, run)
     # `nodad` skips IPv6's search for duplicates, during which the service couldn't listen on the address.
     flags = ["preferred_lft", "0", *(["nodad"] if address.interface.version == 6 else [])]
     await run([program("ip"), "address", "add", str(address.interface), "dev", address.device, *flags])
     return True
 
 
+def _is_primary(entry: dict[str, Any]) -> bool:
+    """Return whether other addresses can depend on this address. In IPv6 none can."""
+    return entry["family"] == "inet" and not entry.get("secondary")
+
+
+def _secondaries(entry: dict[str, Any], entries: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the addresses that Linux would remove together with this address."""
+    others = [other for other in entries if other is not entry and _is_primary(entry)]
+    return [other for other in others if _interface(other).network == _interface(entry).network]
+
+
 async def remove(address: Address, run: Run) -> None:
-    """Remove the address if volstore has added it. Raises OSError if `ip` fails."""
-    for entry in await _entries(address, run):
-        if _moves(entry):
-            await run(
-                [program("ip"), "address", "del", f"{entry['local']}/{entry['prefixlen']}", "dev", address.device]
-            )
+    """Remove the address if volstore has added it, and never another address with it. Raises OSError."""
+    entries = await _entries(address, run)
+    for entry in entries:
+        if _interface(entry).ip != address.interface.ip or not _moves(entry):
+            continue
+        try:
+            # This is done also if there is no secondary address, because a network manager may add one at any moment.
+            if _is_primary(entry):
+                await run([sys.executable, "-P", "-m", "volstore.linux.promotion", address.device])
+        except OSError:
+            if _secondaries(entry, entries):
+                raise
+        await run([program("ip"), "address", "del", str(_interface(entry)), "dev", address.device])
+
+
+@contextlib.contextmanager
+def changes() -> Iterator[asyncio.Event]:
+    """Yield an event that is set whenever a link or an address of this host changes. Raises OSError."""
+    loop, changed = asyncio.get_running_loop(), asyncio.Event()
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE) as kernel:
+
+        def read() -> None:
+            with contextlib.suppress(OSError):  # Messages were lost in a burst, which is a change as well.
+                kernel.recv(1)
+            changed.set()
+
+        kernel.bind((0, _RTMGRP_LINK | _RTMGRP_IPV4_IFADDR | _RTMGRP_IPV6_IFADDR))
+        loop.add_reader(kernel, read)
+        try:
+            yield changed
+        finally:
+            loop.remove_reader(kernel)
+
+
+async def announce(address: Address, run: Run) -> None:
+    """Tell the neighbours once that this host has the address. Raises OSError."""
+    command, ip = announcement(address), str(address.interface.ip)
+    if address.interface.version == 4 and "Habets" in await run(["/bin/sh", "-c", '"$0" -h 2>&1 || :', command[0]]):
+        # Debian's package `arping` has another program of that name. It announces the host's own address unless it gets
+        # -S, and it exits with 1 because nobody replies. So only its messages show a failure.
+        quiet = 'said=$("$@" 2>&1); printf %s "$said"; test -z "$said"'
+        options = ["-q", "-U", "-c", "1", "-W", "0.01", "-i", address.device, "-S", ip, ip]
+        command = ["/bin/sh", "-c", quiet, "sh", command[0], *options]
+    await run(command)
 
 
 def announcement(address: Address) -> list[str]:
