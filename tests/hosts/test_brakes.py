@@ -7,7 +7,7 @@ import time
 import pytest
 
 from tests.hosts.lab import until
-from tests.hosts.test_postgres import power_switch
+from tests.hosts.switches import power_switch
 from volstore.drill.hosts import fence
 
 TIMES = 'min_heartbeat_ttl = "5s"\nheartbeat_grace = "6s"\n'

@@ -7,19 +7,17 @@ import fcntl
 import os
 import re
 import shutil
-import socketserver
 import struct
 import subprocess
 import sys
-import threading
 from pathlib import Path
 
 import pytest
 
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import until
+from tests.hosts.switches import FENCE_PROGRAM, plug_into_switch, power_switch
 from volstore.drill.hosts import disk as drill_disk
-from volstore.drill.hosts import fence
 
 EXAMPLE = (CHECKOUT / "docs" / "failover.md").read_text().split("\n## Example: PostgreSQL")[1].split("\n## ")[0]
 ADDRESS = "10.0.0.50"
@@ -67,39 +65,6 @@ def frozen_disk(host, image):
         yield freezer.stdin.close
 
 
-def plug_into_switch(lab, host):
-    """Gives a host a second device, in one segment with the other hosts and the client."""
-    link = f"s{host.number}"
-    lab.in_hub(
-        f"ip link del {link} 2>/dev/null || true; ip link add {link} type veth peer name eth1 netns {host.pid};"
-        f"ip link set {link} master switch up"
-    )
-    host.sh(f"ip addr add 10.0.0.{host.number}/24 dev eth1; ip link set eth1 up")
-
-
-@contextlib.contextmanager
-def power_switch(lab, before_off):
-    """Serves the drill's fence program. Yields the names of the hosts that it was asked to turn off."""
-    fenced = []
-
-    class Switch(socketserver.StreamRequestHandler):
-        def handle(self):
-            action, name = self.rfile.readline().decode().split()
-            (host,) = [one for one in lab.hosts if one.name == name]
-            if action == "off":
-                fenced.append(name)
-                before_off.pop(name, lambda: None)()
-                host.power_cut()
-            self.wfile.write(fence.ON if host.is_on else fence.OFF)
-
-    with socketserver.UnixStreamServer(str(lab.shared / "power.sock"), Switch) as server:
-        threading.Thread(target=server.serve_forever).start()
-        try:
-            yield fenced
-        finally:
-            server.shutdown()
-
-
 @pytest.mark.timeout(900)
 def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab):
     image, devices = disk
@@ -116,8 +81,7 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
     for host in hosts:
         plugin = f"/opt/volstore/bin/python -m tests.hosts.ext4_plugin {devices[host.name]}"
         host.write("/etc/systemd/system/csi-dir.service.d/ext4.conf", f"[Service]\nExecStart=\nExecStart={plugin}\n")
-        program = f"#!/bin/sh\nexec /opt/volstore/bin/python -m {fence.__name__} /srv/shared/power.sock\n"
-        host.write("/usr/sbin/fence_lab", program, "755")
+        host.write("/usr/sbin/fence_lab", FENCE_PROGRAM, "755")
         host.write("/etc/systemd/system/pg.service", unit)
         host.sh("cp /srv/shared/arping /usr/bin")
     lab.serve_on(hosts)

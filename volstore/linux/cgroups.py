@@ -33,15 +33,22 @@ def own_cgroup() -> Path:
     """Return this process's cgroup. Raises OSError without cgroup v2, or without the right to make cgroups in it."""
     lines = Path("/proc/self/cgroup").read_text().splitlines()
     own = next((line.removeprefix("0::") for line in lines if line.startswith("0::")), None)
+    if not own or (cgroup := directory_of(own)) is None:
+        raise OSError(errno.ENOENT, "cgroup v2 isn't mounted")
+    if not os.access(cgroup / "cgroup.procs", os.W_OK):
+        raise PermissionError(errno.EACCES, f"{cgroup} isn't delegated to this process")
+    return cgroup
+
+
+def directory_of(name: str) -> Path | None:
+    """Return the directory of the cgroup that /proc/PID/cgroup calls `name`, or None if it isn't mounted."""
     table = mountinfo.read()
     for point in _MOUNTS:
         mounts = table.at(point)
-        if own and mounts and Path(point, "cgroup.controllers").exists() and Path(own).is_relative_to(mounts[-1].root):
-            cgroup = point / Path(own).relative_to(mounts[-1].root)
-            if not os.access(cgroup / "cgroup.procs", os.W_OK):
-                raise PermissionError(errno.EACCES, f"{cgroup} isn't delegated to this process")
-            return cgroup
-    raise OSError(errno.ENOENT, "cgroup v2 isn't mounted")
+        if mounts and Path(point, "cgroup.controllers").exists() and Path(name).is_relative_to(mounts[-1].root):
+            below = Path(name).relative_to(mounts[-1].root)
+            return None if ".." in below.parts else point / below
+    return None
 
 
 @contextlib.contextmanager
@@ -118,6 +125,14 @@ def kill(cgroup: Path) -> None:
             for pid in filter(None, map(int, _words(listed))):
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, signal.SIGKILL)
+
+
+def is_frozen(cgroup: Path) -> bool:
+    """Return whether this cgroup itself was told to freeze."""
+    words = []
+    with _unless_removed():
+        words = _words(cgroup / "cgroup.freeze")
+    return words == ["1"]
 
 
 def freeze(cgroup: Path, *, frozen: bool) -> None:

@@ -10,7 +10,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Sequence
 
-from volstore.cli.common.output import complain
+from volstore.cli.common.output import Failed, complain
 from volstore.common.tasks import wait_for
 from volstore.linux import addresses
 from volstore.linux.addresses import Address
@@ -26,22 +26,27 @@ _ANNOUNCEMENTS = 5
 
 
 class Network:
-    """The service's addresses on this host. `placed` has each address with its network device."""
+    """The service's addresses on this host."""
 
-    def __init__(self, placed: Sequence[Address], news: News, run: addresses.Run) -> None:
-        self.placed = placed
+    def __init__(self, news: News, run: addresses.Run) -> None:
+        self.placed: list[Address] = []
+        """Each address with its network device."""
         self._news = news
         self._run = run
 
-    async def look_at_links(self) -> None:
-        """Note in the news at once whether an address has no link. Raises OSError."""
-        if self.placed:
-            self._news.obstacle = await addresses.without_link(self.placed, self._run)
+    async def place(self, wanted: Sequence[Address]) -> None:
+        """Find the network device of each address. Raises Failed if this host can't have an address, so that the user
+        learns of it now and not at a failover."""
+        try:
+            self.placed = [await addresses.place(each, self._run) for each in wanted]
+            self._news.obstacle = await addresses.without_link(self.placed, self._run) if wanted else ""
+        except OSError as error:
+            raise Failed(f"Error: --address: {error}") from None
 
     async def watch_links(self) -> None:
         """Keep the run's obstacle up to date, until the task is cancelled."""
         if not self.placed:
-            return
+            await asyncio.Event().wait()
         clock, lost_at = asyncio.get_running_loop().time, math.inf
         with addresses.changes() as changed:
             while True:

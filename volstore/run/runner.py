@@ -15,10 +15,10 @@ from pathlib import Path
 
 from volstore.cli.common.output import Failed, complain
 from volstore.common.service_events import FAILED
-from volstore.linux import addresses, cgroups, systemd
-from volstore.linux.addresses import Address
+from volstore.linux import cgroups, systemd
 from volstore.linux.workload import Children
 from volstore.run.agent import Agent, Line
+from volstore.run.network import Network
 from volstore.run.service import NOT_STARTED, News, Service
 from volstore.run.standing import Standing
 from volstore.run.turn import STUCK_SECONDS, UNKILLABLE_SECONDS, End, Turn
@@ -53,7 +53,7 @@ class Runner:
         self._cgroup: Path | None = None
         self._no_cgroup = ""
         """The reason why the command can't have a cgroup, for the warning to the user."""
-        self._addresses: list[Address] = []
+        self._network = Network(self._news, self._children.output_of)
         self._in_turn = False
         self._is_busy = False
         """Whether the run is mounting, serving or releasing. It then tells the user that, and not its place in the
@@ -74,16 +74,18 @@ class Runner:
             except OSError as error:
                 self._no_cgroup = error.strerror or str(error)
             await stack.enter_async_context(news.beside(news.standstills.watch()))
-            await self._place_addresses()
+            await self._network.place(self._service.addresses)
+            links = await stack.enter_async_context(news.beside(self._network.watch_links()))
             systemd.notify("READY=1", f"STATUS={self._waits}")
             await stack.enter_async_context(news.beside(self._standing.keep_telling()))
             queued = await stack.enter_async_context(news.beside(self._stand_by()))
             while True:
-                await news.until(lambda: news.has_turn or news.ending or queued.done())
+                await news.until(lambda: news.has_turn or news.ending or queued.done() or links.done())
                 if news.ending is not None:
                     return 0 if news.ending == signal.SIGTERM else -news.ending
-                if queued.done():
-                    queued.result()
+                for task in (queued, links):
+                    if task.done():
+                        task.result()
                 self._in_turn, self._is_busy, news.is_fenced = True, True, False
                 end = await self._take_turn()
                 if end.status is not None:
@@ -94,22 +96,13 @@ class Runner:
                 if not news.has_turn:
                     news.say(self._waits)
 
-    async def _place_addresses(self) -> None:
-        """Find the network device of each address. Raises Failed if this host can't have an address, so that the user
-        learns of it now and not at a failover."""
-        try:
-            self._addresses = [
-                await addresses.place(each, self._children.output_of) for each in self._service.addresses
-            ]
-        except OSError as error:
-            raise Failed(f"Error: --address: {error}") from None
-
     async def _stand_by(self) -> None:
         """Keep this run in the volume's queue until cancelled, and copy what the node agent says into the news. Raises
         Failed if the run is refused a place."""
         service, news = self._service, self._news
         (_, path), *others = service.paths.items()
         asked = {**service.first_use, "Path": path, "Others": dict(others), "HasCgroup": self._cgroup is not None}
+        asked["HasContainers"] = service.has_containers
 
         def request() -> Line:
             return {**asked, "Turn": news.turn, "InTurn": self._in_turn, **self._standing.fields()}
@@ -143,7 +136,7 @@ class Runner:
                         holds=holds,
                         directories=directories,
                         cgroup=cgroup,
-                        placed=self._addresses,
+                        network=self._network,
                     )
                     await stack.enter_async_context(self._turn.watched())
                     end = await self._turn.serve()
@@ -180,7 +173,8 @@ class Runner:
         """Mount all volumes, and return the directory of each. The result is empty if the run has lost its turn
         meanwhile, or was asked to end. Raises Failed if a mount fails for good."""
         news = self._news
-        asked = {"Cgroup": str(cgroup or ""), "Wait": MOUNT_SECONDS, "Addresses": list(map(str, self._addresses))}
+        asked = {"Cgroup": str(cgroup or ""), "Wait": MOUNT_SECONDS, "Addresses": list(map(str, self._network.placed))}
+        asked["HasContainers"] = self._service.has_containers
 
         def hear(line: Line) -> None:
             if line.get("Kind") in ("waits", "absent"):
@@ -249,6 +243,7 @@ class Runner:
     async def _release(self, holds: dict[str, Line]) -> None:
         if self._turn is not None:
             await self._turn.until_gone()
+            await self._turn.tell_of_containers()
         await asyncio.gather(*(self._end_hold(volume, names) for volume, names in holds.items()))
 
     async def _end_hold(self, volume: str, names: Line) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import signal
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass
@@ -21,6 +22,7 @@ from volstore.run.checks import Health
 from volstore.run.standstills import Standstills
 
 T = TypeVar("T")
+_STARTS_CONTAINERS = re.compile(r"(?:^|[\s/;&|(])(?:docker|docker-compose|podman-compose|podman\s+compose)\s")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +50,12 @@ class Service:
     @property
     def volume(self) -> str:
         return next(iter(self.paths))
+
+    @property
+    def has_containers(self) -> bool:
+        """Whether the command line shows that an engine runs containers for the service, so that its paths must be
+        blocked even before its first turn. Containers that a script starts are found when they run."""
+        return bool(_STARTS_CONTAINERS.search(" ".join((*self.command, self.on_start, ""))))
 
 
 NOT_STARTED = "its command hasn't started yet"

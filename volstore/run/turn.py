@@ -1,7 +1,7 @@
 """One turn of a `volstore run`, whose volumes are mounted: sets the service up, watches it, and takes it down.
 
 The addresses are added first, then `--on-start` runs, and then the command. At the end these steps are undone in the
-opposite order.
+opposite order. The containers that use the service's paths are treated as a part of the command (containers.py).
 
 Meanwhile the turn tells the registry whether this host is sick. The host is *ailing* when its storage seems not to
 work, and *stuck* when it has tried to give the volume up and can't. A stuck host may be switched off, so the turn
@@ -16,7 +16,7 @@ import contextlib
 import math
 import os
 import signal
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,11 +24,12 @@ from volstore.cli.common.output import Failed, complain
 from volstore.common.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
 from volstore.common.tasks import Supervisor
 from volstore.linux import addresses, cgroups, systemd
-from volstore.linux.addresses import Address
 from volstore.linux.storage_ways import ways_to
 from volstore.linux.workload import Child, Children, ending_of
 from volstore.run.agent import Agent, Line
 from volstore.run.checks import NOT_PASSED, HealthCheck, StorageCheck
+from volstore.run.containers import ServiceContainers, places_of
+from volstore.run.network import Network
 from volstore.run.service import News, Service
 
 CAN_NOT_RUN, NOT_FOUND = 126, 127
@@ -50,9 +51,8 @@ HOOK_SECONDS = 60.0
 """A hook is killed after so many seconds, or after --stop-timeout if that is longer."""
 TICK_SECONDS = 0.25
 """Conditions that depend on the time are tested at this interval."""
-ADDRESS_SECONDS = 10.0
-"""The addresses are checked at this interval, because a network manager that restarts removes those it doesn't know."""
-_ANNOUNCEMENTS = 5
+LINK_SECONDS = 5.0
+"""The turn is given up once an address has had no link for so many seconds while a standby could take over."""
 _UNTIL = "until a server says that the host wasn't fenced"
 _REASON_LAG_SECONDS = 0.2
 """When the node agent kills the command, its reason arrives within so many seconds."""
@@ -79,7 +79,7 @@ class Turn:
     """Runs the service once on this host.
 
     For each volume, `directories` says where it is mounted, and `holds` has the fields that name its hold in a request
-    to the node agent. `placed` are the service's addresses, each with its network device.
+    to the node agent.
     """
 
     def __init__(
@@ -92,10 +92,11 @@ class Turn:
         holds: Mapping[str, Line],
         directories: Mapping[str, str],
         cgroup: Path | None,
-        placed: Sequence[Address],
+        network: Network,
     ) -> None:
         self._service, self._news, self._agent, self._children = service, news, agent, children
-        self._holds, self._directories, self._cgroup, self._addresses = holds, directories, cgroup, placed
+        self._holds, self._directories, self._cgroup, self._network = holds, directories, cgroup, network
+        self._containers = ServiceContainers(places_of(service, directories), cgroup, children.output_of)
         self._clock = asyncio.get_running_loop().time
         self._variables = {name: value for name, value in os.environ.items() if name != systemd.SOCKET_VARIABLE}
         self._variables |= {"VOLSTORE_VOLUME": service.volume, "VOLSTORE_PATH": directories[service.volume]}
@@ -106,6 +107,8 @@ class Turn:
         ]
         self._running = f"running: {', '.join(f'{volume} is at {path}' for volume, path in directories.items())}"
         self.command: Child | None = None
+        self._is_detached = False
+        """Whether the command has ended, and the service goes on in its containers."""
         self._last_hook: Child | None = None
         self._taken = ""
         """The node agent's reason for taking the volume away, such as a move. It is empty while the volume may stay."""
@@ -169,6 +172,7 @@ class Turn:
                     tasks.start(check.watch())
                 for names in self._holds.values():
                     tasks.start(self._watch_hold(names))
+                tasks.start(self._containers.watch(self.tell_of_containers))
                 end = await self._with_addresses()
                 await self._look_at_storage()
         finally:
@@ -183,10 +187,11 @@ class Turn:
         if not await self._confirm_before_start():
             return self._not_started(self._storage_fault())
         try:
+            # A container that runs already was started on the bare directory. Compose would take it for up to date.
+            await self._containers.kill()
             async with self._tasks() as tasks:
                 try:
-                    for address in self._addresses:
-                        await addresses.add(address, self._children.output_of)
+                    await self._network.add()
                 except OSError as error:
                     return self._not_started(f"its address can't be added: {error}")
                 tasks.start(self._guard())
@@ -203,8 +208,8 @@ class Turn:
         finally:
             if self._cgroup is not None:
                 cgroups.kill(self._cgroup)  # Nothing that a hook has started may act once the next host has its turn.
-            for address in self._addresses:
-                await self._remove(address)
+            await self._containers.kill()
+            await self._network.remove()
 
     async def _may_start(self) -> bool:
         """Wait while this host may have been fenced. Returns False if the turn must end instead."""
@@ -270,24 +275,39 @@ class Turn:
             news.say(self._running)
             async with self._tasks() as tasks:
                 tasks.start(self._watch_health())
-                await news.until(lambda: command.status is not None or self._must_stop())
+                tasks.start(self._watch_link())
+                async with news.beside(self._until_ended(command)) as running:
+                    await news.until(lambda: running.done() or self._must_stop())
+                    if running.done():
+                        running.result()
+                    is_stopped = not running.done() and (command.status is None or self._is_detached)
             await self._await_reason(command)
             failure = self._failure or self._storage_fault()
-            is_stopped = command.status is None
-            if is_stopped and not news.is_fenced:
+            if not news.is_fenced:
                 await self._stop(command, self._taken or failure)
         finally:
             await self._kill(command)
         if news.is_fenced:
             news.say("killed the command: this node was fenced")
         status = -signal.SIGKILL if command.status is None else command.status
+        if self._is_detached and is_stopped:
+            status = 0
         if news.is_fenced or self._taken:
             return End(None if news.ending is None else status, is_taken=True)
         if news.ending is not None:
             return End(status)
         if is_stopped:
             return End(None, FAILED, failure)
-        return End(status, FAILED if status else ENDED, f"its command {ending_of(status)}")
+        how = "its containers have ended" if self._is_detached else f"its command {ending_of(status)}"
+        return End(status, FAILED if status else ENDED, how)
+
+    async def _until_ended(self, command: Child) -> None:
+        """Wait until the service has ended by itself."""
+        await command.ended.wait()
+        if self._news.ending is None and await self._containers.outlast(command.status or 0):
+            self._is_detached = True
+            self._news.say(f"{self._running}; the command has ended, and its containers go on")
+            await self._containers.until_ended()
 
     def _must_stop(self) -> bool:
         """Return whether the service must be stopped, or must not start.
@@ -295,56 +315,100 @@ class Turn:
         Of the signals, only SIGTERM stops a running command. The others are passed on, and the command decides.
         """
         news = self._news
-        is_ending = news.ending == signal.SIGTERM or (news.ending is not None and self.command is None)
+        has_command = self.command is not None and self.command.status is None
+        is_ending = news.ending == signal.SIGTERM or (news.ending is not None and not has_command)
         return bool(
             is_ending or news.is_fenced or self._taken or self._failure or self._defect or self._storage_fault()
         )
 
     async def _stop(self, command: Child, why: str) -> None:
-        """Send the stop signal, and wait until the command has ended or its time is over."""
+        """Stop what still runs of the service, and wait until it has ended or its time is over."""
         news, seconds = self._news, self._service.stop_seconds
+        async with news.beside(self._stop_in_order(command, f": {why}" if why else "")) as stopping:
 
-        def is_over() -> bool:
-            return news.is_fenced or command.status is not None
+            def is_over() -> bool:
+                return news.is_fenced or stopping.done()
 
-        command.send(self._service.stop_signal)
-        if not self.may_be_fenced:  # Without a cgroup, SIGCONT would thaw a command that is frozen after a standstill.
-            command.send(signal.SIGCONT)  # A process that SIGSTOP has paused would not handle the stop signal.
-        news.say(f"stopping the command{': ' + why if why else ''}")
-        await news.until(lambda: is_over() or self._storage_fault(), seconds)
-        if self._storage_fault():
-            await news.until(is_over, seconds := min(seconds, SICK_STOP_SECONDS))
-        if not is_over():
-            news.say(f"killing the command: it hasn't stopped within {seconds:g} s")
+            await asyncio.sleep(0)  # The signal is sent even if --stop-timeout is 0s.
+            await news.until(lambda: is_over() or self._storage_fault(), seconds)
+            if self._storage_fault():
+                await news.until(is_over, seconds := min(seconds, SICK_STOP_SECONDS))
+            if stopping.done():
+                stopping.result()
+            elif not news.is_fenced:
+                news.say(f"killing the command: it hasn't stopped within {seconds:g} s")
+
+    async def _stop_in_order(self, command: Child, why: str) -> None:
+        """Stop the command first, because it may know the order in which its containers must stop."""
+        if command.status is None:
+            command.send(self._service.stop_signal)
+            # A process that SIGSTOP has paused would not handle the stop signal. But without a cgroup, SIGCONT would
+            # thaw a command that is frozen after a standstill.
+            if not self.may_be_fenced:
+                command.send(signal.SIGCONT)
+            self._news.say(f"stopping the command{why}")
+            await command.ended.wait()
+        if found := self._containers.find():
+            self._news.say(f"stopping its containers{why}")
+            await self._containers.stop(found, self._service.stop_seconds)
 
     async def _kill(self, command: Child) -> None:
         """Kill all processes of the command, and wait briefly for their end. If a process doesn't die, the turn goes on
         anyway, so that the service's addresses are removed."""
         self._killed_at = self._clock()
         while self._clock() < self._killed_at + _DYING_SECONDS:
-            if self._try_to_kill(command):
+            if await self._try_to_kill(command):
                 return
             await asyncio.sleep(0.01)
 
-    def _try_to_kill(self, command: Child) -> bool:
-        """Send SIGKILL to all processes of the command. Returns whether they are all gone."""
+    async def _try_to_kill(self, command: Child) -> bool:
+        """Kill all processes of the command, and its containers. Returns whether they are all gone."""
         command.kill()
         if self._cgroup is None:
             # The command's children can be found as orphans only after it has ended.
             has_ended = command.status is not None
-            self._is_gone = not self._children.kill_orphans() and has_ended
+            is_gone = not self._children.kill_orphans() and has_ended
         else:
             cgroups.kill(self._cgroup)
-            self._is_gone = command.status is not None and not cgroups.is_populated(self._cgroup)
+            is_gone = command.status is not None and not cgroups.is_populated(self._cgroup)
+        self._is_gone = await self._containers.kill() and is_gone
         return self._is_gone
 
     async def until_gone(self) -> None:
         """Wait until the last process of the command has died. It could write until then, so the hold must stay."""
-        while self.command is not None and not self._is_gone and not self._try_to_kill(self.command):
+        while self.command is not None and not self._is_gone and not await self._try_to_kill(self.command):
             self._news.say(f"the command doesn't end, although it was killed: {self._doubt() or 'see dmesg'}")
             await asyncio.sleep(TICK_SECONDS)
 
+    async def tell_of_containers(self) -> None:
+        """If the service has had containers, tell the node agent, which then blocks the paths after the turn."""
+        for names in self._holds.values() if self._containers.were_seen else ():
+            try:
+                await self._agent.done("hold-has-containers", names)
+            except Failed:
+                complain("Warning: the node agent is too old to look after the service's containers: restart it")
+                return
+
     # What the turn watches while the service runs.
+
+    async def _watch_link(self) -> None:
+        """End the turn when an address has no link, and a standby could take over. Without such a standby the service
+        stays, because it works again as soon as the link is back."""
+        news = self._news
+
+        def should_leave() -> bool:
+            return bool(news.obstacle and news.relief)
+
+        while True:
+            await news.until(should_leave)
+            if await news.until(lambda: not should_leave(), LINK_SECONDS):
+                continue
+            # The lost link may be the way to the servers too. The volume can't leave then, and the news is stale.
+            with contextlib.suppress(Failed):  # The registry has answered, if only with a refusal.
+                await self._agent.done("confirm", {})
+            if not await news.until(lambda: not should_leave(), 1):
+                self._failure = self._failure or news.obstacle
+                return news.wake()
 
     async def _watch_hold(self, names: Line) -> None:
         """Wait until the node agent asks for a volume back, and note whether the reason is a fence."""
@@ -416,31 +480,6 @@ class Turn:
             self._news.say("waits for an answer of the storage")
             await self._news.until(is_known)
 
-    async def _keep(self, address: Address) -> None:
-        """Announce an address to the network, and add it again whenever something removes it."""
-        run, announcements = self._children.output_of, _ANNOUNCEMENTS
-        while True:
-            try:
-                for _ in range(announcements):  # The announcement is repeated, because a single packet may get lost.
-                    await run(addresses.announcement(address))
-                    await asyncio.sleep(0.2)
-                await asyncio.sleep(ADDRESS_SECONDS)
-                announcements = _ANNOUNCEMENTS if await addresses.add(address, run) else 0
-            except OSError as error:
-                complain(f"Warning: clients may not find the address {address}: {error}")
-                await asyncio.sleep(ADDRESS_SECONDS)
-                announcements = 0
-
-    async def _remove(self, address: Address) -> None:
-        """Remove an address, however many tries that takes. If the volume were released first, the next host would add
-        the address while this host still has it."""
-        while True:
-            try:
-                return await addresses.remove(address, self._children.output_of)
-            except OSError as error:
-                self._news.say(f"the address {address} can't be removed: {error}")
-                await asyncio.sleep(1)
-
     async def _keep_time(self) -> None:
         """Wake the waits whose conditions depend on the time."""
         while True:
@@ -458,43 +497,41 @@ class Turn:
     async def _guard(self) -> None:
         """Keep the addresses in place, and hold the whole service back whenever this host may have been fenced.
 
-        The command and the hooks are frozen, and the addresses are removed because the next host may have them. All of
-        that is undone once a server has said that this host wasn't fenced.
+        The command, its containers and the hooks are frozen, and the addresses are removed because the next host may
+        have them. All of that is undone once a server has said that this host wasn't fenced.
         """
         news = self._news
         while True:
             async with self._tasks() as tasks:
-                for address in self._addresses:
-                    tasks.start(self._keep(address))
+                for address in self._network.placed:
+                    tasks.start(self._network.keep(address))
                 await news.until(lambda: self.may_be_fenced)
             if news.is_fenced:
                 return
             self._freeze(frozen=True)
             news.say(f"this host has stood still: the command {'is frozen' if self.command else 'waits'} {_UNTIL}")
-            await self._change_addresses(addresses.remove, "removed")
-            count = await self._confirm()
+            async with self._tasks() as tasks:
+                tasks.start(self._containers.keep_frozen())
+                await self._network.try_to(addresses.remove, "removed")
+                count = await self._confirm()
             if not news.is_fenced:
-                await self._change_addresses(addresses.add, "added again")
+                await self._network.try_to(addresses.add, "added again")
                 news.standstills.settle(count)
                 news.wake()
             if not self.may_be_fenced:
                 self._freeze(frozen=False)
-                news.say(self._running if self.command and self.command.status is None else "this host wasn't fenced")
+                runs = self._is_detached or (self.command is not None and self.command.status is None)
+                news.say(self._running if runs else "this host wasn't fenced")
 
     def _freeze(self, *, frozen: bool) -> None:
-        """Freeze or thaw the command and the hooks. No child may be started in a frozen cgroup, because starting it
-        would block this process."""
+        """Freeze or thaw the command, its containers and the hooks. No child may be started in a frozen cgroup, because
+        starting it would block this process."""
         for child in filter(None, (self.command, self._last_hook)):
             child.freeze(frozen=frozen)
-
-    async def _change_addresses(self, change: Callable[[Address, addresses.Run], Awaitable[object]], done: str) -> None:
-        """Try once to add or remove each address. A failure is only a warning, because `_keep` and `_remove` go on
-        trying."""
-        for address in self._addresses:
-            try:
-                await change(address, self._children.output_of)
-            except OSError as error:
-                complain(f"Warning: the address {address} can't be {done}: {error}")
+        if frozen:
+            self._containers.freeze()
+        else:
+            self._containers.thaw()
 
     async def _confirm(self) -> int:
         """Ask the registry whether this host was fenced, and note the answer in the news. Returns the number of the

@@ -126,6 +126,13 @@ class Paths(HostSide):
     async def give_back(self, path: str, *, made: bool) -> None:
         """Mount points aren't simulated."""
 
+    async def is_blocked(self, path: str) -> bool:
+        return False
+
+    async def kill_containers(self, hold: Hold) -> bool:
+        """The simulated runs have no containers."""
+        return False
+
 
 class Requests:
     """As `Registry`, for the requests of `Claiming`."""

@@ -21,6 +21,7 @@ from volstore.cli.attachments.mount import first_use, socket_option
 from volstore.cli.common.arguments import Duration, SingleDash
 from volstore.cli.common.node_socket import NoAgent, ask
 from volstore.cli.common.output import Failed, complain
+from volstore.common.settings import ConfigError
 from volstore.common.volume_options import OF_ONE_VOLUME, first_use_fields
 from volstore.linux import mount_points, mountinfo, syscalls
 
@@ -31,6 +32,8 @@ WAIT_SECONDS = 80.0
 time-out."""
 AGENT_SECONDS = 10.0
 """The helpers wait so many seconds for a node agent, which may be restarting."""
+_NODE_CONFIG = Path("/etc/volstore/node.toml")
+"""The file that volstore-node.service gives to the node agent."""
 _ASK_SECONDS = 0.25
 _QUIET_SECONDS = 1.0
 _PREFIX = "volstore:"
@@ -262,8 +265,29 @@ def umount_helper(path: str, lazy: bool, force: bool, unrecorded: bool, socket_p
 )
 def seal() -> None:
     """Make the mount points of volstore's fstab lines and mount units immutable, so that nothing is written there while
-    their volumes are absent. The unit volstore-seal.service runs this early in each boot.
+    their volumes are absent. Also block the paths that a volstore run with containers had when the host went down. The
+    unit volstore-seal.service runs this early in each boot.
     """
     for path in sorted(mount_points.configured()):
         if Path(path).is_dir() and not _is_mounted(path):
             _seal(path)
+    _block_paths_of_containers()
+
+
+def _block_paths_of_containers() -> None:
+    """Keep restart policies from starting a service's containers on the bare mount points that a crash has left. The
+    node agent would do that too late, because the engines start before it."""
+    from volstore.node.holds.hold_store import HoldStore
+    from volstore.node.host.user_path import block_here
+    from volstore.node.settings import TABLE
+
+    config_file = str(_NODE_CONFIG) if _NODE_CONFIG.exists() else None
+    try:
+        state_dir = (TABLE.defaults() | TABLE.collect({}, os.environ, config_file))["state_dir"].value
+        paths = HoldStore(Path(state_dir, "holds")).paths_of_containers()
+    except (ConfigError, OSError) as error:
+        complain(f"Warning: the paths of services with containers can't be found: {error}")
+        return
+    for path in paths:
+        if not _is_mounted(path) and (why := block_here(path)):
+            complain(f"Warning: containers may start on {path} without its volume: it can't be blocked: {why}")

@@ -51,6 +51,13 @@ def _check_mount_point(path: str) -> None:
         return
 
 
+def _check_compose(command: tuple[str, ...]) -> None:
+    """Raise Failed if the command is `docker compose`, and Docker lacks that plugin. The test needs no daemon."""
+    is_compose = (Path(command[0]).name, *command[1:2]) == ("docker", "compose")
+    if is_compose and subprocess.run([*command[:2], "version"], capture_output=True).returncode:
+        raise Failed("Error: Docker has no command compose on this host: install its Compose plugin")
+
+
 def _paths(volume: str, path: str, others: tuple[str, ...]) -> dict[str, str]:
     """Return the mount point of each volume, beginning with the main volume. `others` are the values of --volume.
 
@@ -166,9 +173,10 @@ def run(
 ) -> int:
     """Wait for VOLUME in a queue of hosts, mount it at PATH, and run COMMAND. Start the same on several hosts.
 
-    When COMMAND ends, all processes that it started are killed, the volume is released to the next host, and this exits
-    with COMMAND's code. After a move, a drain, a fence or a failed check it waits again instead. With PATH -, the
-    volume is mounted only where the node agent has it. COMMAND finds the directory in $VOLSTORE_PATH.
+    Containers that use PATH belong to the service, which lasts while they run, as after docker compose up -d. When the
+    service ends, all its processes are killed, the volume is released to the next host, and this exits with COMMAND's
+    code. After a move, a drain, a fence or a failed check it waits again instead. With PATH -, the volume is mounted
+    only where the node agent has it. COMMAND finds the directory in $VOLSTORE_PATH.
 
     SIGTERM stops COMMAND by --stop-signal. INT, QUIT, HUP, USR1, USR2 and WINCH are passed on. Exit codes of its own: 0
     stopped as a standby, 1 the volume can't be used here, 126 COMMAND can't be run, 127 it isn't found.
@@ -220,6 +228,8 @@ def run(
     if not on_volume and shutil.which(command[0]) is None:
         complain(f"Error: there is no program {command[0]}")
         return NOT_FOUND
+    if not on_volume and not user:  # Another user may have a plugin of their own.
+        _check_compose(command)
     for place in places:
         _check_mount_point(place)
     status = asyncio.run(Runner(socket_path, service).run())

@@ -130,7 +130,10 @@ class Control:
                 )
                 await self._tell(updates, reader, writer, asked)
             case "standby":
-                await self._tell(self._standbys.stand_by(_wanted(asked), _peer(writer), asked), reader, writer)
+                await self._tell(self._stand_by(_wanted(asked), _peer(writer), asked), reader, writer)
+            case "hold-has-containers":
+                self._holds.note_containers(self._key(asked))
+                await _say(writer, {"Done": "noted"})
             case "turn-over" | "report" | "confirm":
                 await self._tell(self._standbys.answer(_wanted(asked), _peer(writer), asked), reader, writer)
             case "release-holds":
@@ -163,6 +166,17 @@ class Control:
             case other:
                 await _say(writer, {"Failed": f"this node agent can't do {other!r}"})
 
+    async def _stand_by(
+        self, wanted: WantedMount, owner: hold_users.Process, asked: dict[str, Any]
+    ) -> AsyncGenerator[Update]:
+        """Keep a run in its queue. If the run has containers, block its paths first."""
+        if asked.get("HasContainers") and not asked.get("InTurn"):
+            for path in filter(None, (wanted.path, *dict(asked.get("Others") or {}).values())):
+                await self._holds.block(str(path))
+        async with contextlib.aclosing(self._standbys.stand_by(wanted, owner, asked)) as updates:
+            async for update in updates:
+                yield update
+
     def _gives_up_lost_mount(self, what: str, namespace: str) -> bool:
         """Cancel the return of a permanent mount that a fence has ended. Return whether that is all there is to do,
         because `what` names no claim."""
@@ -188,8 +202,11 @@ class Control:
         if not wanted.volume or (key.kind == FSTAB and not wanted.path):
             raise ValueError("its volume or its path is missing")
         addresses = tuple(str(parse_address(str(text))) for text in asked.get("Addresses") or ())
+        has_containers = key.kind == RUN and bool(asked.get("HasContainers"))
         wanted = dataclasses.replace(wanted, user=user_of_process(key.kind, owner.pid, wanted.path))
-        updates = self._holds.take(key, wanted, owner=owner, cgroup=cgroup, addresses=addresses)
+        updates = self._holds.take(
+            key, wanted, owner=owner, cgroup=cgroup, addresses=addresses, has_containers=has_containers
+        )
         unit = mount_unit_of(owner.pid) if key.kind == FSTAB else ""
         return self._noting(Use(SYSTEMD, unit, wanted.namespace, wanted.volume), updates) if unit else updates
 

@@ -16,9 +16,9 @@ import structlog
 
 from volstore.common.tasks import wait_for
 from volstore.common.volume_users import CONTAINER, FSTAB, SERVICE, User
+from volstore.linux.containers import Container, cgroup_of
 from volstore.linux.proc_stat import parent_of
 from volstore.node.holds import hold_starters, hold_stop
-from volstore.node.holds.hold_stop import Container
 from volstore.node.holds.hold_store import RUN, Hold
 from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
@@ -49,7 +49,7 @@ def _unit_of(pid: int) -> str:
             return ""
     except (ProcessLookupError, PermissionError):
         return ""
-    groups = (group for line in hold_stop.cgroup_of(pid).splitlines() for group in line.split("/"))
+    groups = (group for line in cgroup_of(pid).splitlines() for group in line.split("/"))
     return next((group for group in groups if group.endswith(".service")), "")
 
 

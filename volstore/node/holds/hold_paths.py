@@ -6,7 +6,8 @@ from collections.abc import Collection
 
 from volstore.linux import mount_points
 from volstore.linux.mount_points import AUTOMOUNT
-from volstore.node.holds import hold_users
+from volstore.node.holds import hold_containers, hold_users
+from volstore.node.holds.hold_store import Hold
 from volstore.node.holds.hold_users import Process
 from volstore.node.host import user_path
 from volstore.node.host.host import Host, HostRefused
@@ -82,6 +83,29 @@ class HoldPaths:
     async def give_back(self, path: str, *, made: bool) -> None:
         if not self._host.table().at(path):
             await user_path.give_back(path, made=made)
+
+    async def is_blocked(self, path: str) -> bool:
+        return await user_path.is_blocked(path)
+
+    async def block(self, path: str, *, checked: bool = False) -> None:
+        """Keep engines from starting containers on a path, unless something is mounted there. With `checked`, refuse a
+        path at which no volume could be mounted."""
+        if not self._host.table().at(path):
+            if checked:
+                await user_path.check_place(path, self._host.paths.base)
+            await user_path.block_path(path)
+
+    async def kill_containers(self, hold: Hold) -> bool:
+        """Kill the containers of a run, and return whether there were any."""
+        return await hold_containers.kill(hold)
+
+    async def clear_containers(self, hold: Hold) -> None:
+        """Leave nothing of a run's containers, once the run's path is unmounted. The path is blocked first, so that a
+        restart policy can't bring a container back."""
+        if hold.path:
+            await self.block(hold.path)
+        await hold_containers.kill(hold)
+        await hold_containers.unmount_local_volumes(hold)
 
 
 def _configured(path: str) -> str:

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from volstore.linux import children
+from volstore.linux.containers import DOCKER, Container, cgroup_of
 from volstore.linux.proc_stat import life_of
-from volstore.node.holds.hold_stop import DOCKER, Container, cgroup_of
 
 ASK_SECONDS = 20.0
 START_SECONDS = 300.0

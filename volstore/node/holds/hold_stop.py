@@ -9,39 +9,20 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import socket
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
-from typing import NamedTuple
 
 from volstore.linux import namespaces, processes
+from volstore.linux.containers import Container, cgroup_of, container_in
 from volstore.linux.mountinfo import MountTable
 from volstore.node.holds import hold_users
 from volstore.node.holds.hold_users import Process
 
-DOCKER, PODMAN = "docker", "podman"
-_CONTAINER_CGROUP = re.compile(r"\b(docker|libpod)(?:-payload)?[-/]([0-9a-f]{64})\b")
-
-
-class Container(NamedTuple):
-    engine: str
-    id: str
-
-
-def cgroup_of(pid: int) -> str:
-    """Return the content of /proc/PID/cgroup, or "" if the process has ended."""
-    try:
-        return Path(f"/proc/{pid}/cgroup").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
-        return ""
-
 
 def container_of(pid: int) -> Container | None:
-    """Return the container in which a process runs, if any. Both engines name a container's cgroup after its ID. The
-    outermost ID counts, because a container may run an engine of its own."""
-    found = _CONTAINER_CGROUP.search(cgroup_of(pid))
-    return None if found is None else Container(DOCKER if found[1] == DOCKER else PODMAN, found[2])
+    """Return the container in which a process runs, if any."""
+    return container_in(cgroup_of(pid))
 
 
 def container_behind(socket_path: str) -> Container | None:

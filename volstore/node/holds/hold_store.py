@@ -6,6 +6,7 @@ outlasts the node agent, but not the boot.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from pathlib import Path
 from typing import NamedTuple
@@ -43,6 +44,7 @@ class Hold(msgspec.Struct, frozen=True, kw_only=True):
     - `owner` is the process that asked for the hold, and `cgroup` is where its command runs.
     - `count` is the number of an engine's Mount requests that have had no Unmount yet.
     - `addresses` are the IP addresses that the owner adds to this host.
+    - `has_containers` says that an engine runs containers for the owner. The path is then blocked after the hold.
     """
 
     key: HoldKey
@@ -58,6 +60,7 @@ class Hold(msgspec.Struct, frozen=True, kw_only=True):
     cgroup: str = ""
     count: int = 1
     addresses: tuple[str, ...] = ()
+    has_containers: bool = False
 
     def __str__(self) -> str:
         if self.key.kind == CONTAINER:
@@ -98,6 +101,15 @@ class HoldStore:
                 log.error("hold_damaged", file=str(file))
                 file.unlink()
         return found
+
+    def paths_of_containers(self) -> list[str]:
+        """Return the paths of the stored holds that have containers. This changes nothing. Raises OSError."""
+        paths = []
+        for file in self._directory.glob("*.json"):
+            with contextlib.suppress(msgspec.DecodeError):  # `load` reports such a file.
+                hold = msgspec.json.decode(file.read_bytes(), type=Hold)
+                paths += [hold.path] if hold.has_containers and hold.path else []
+        return sorted(paths)
 
     def write(self, hold: Hold) -> None:
         """Store a hold. Raises OSError."""

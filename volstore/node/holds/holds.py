@@ -189,6 +189,7 @@ class Holds:
         owner: Process | None = None,
         cgroup: str = "",
         addresses: tuple[str, ...] = (),
+        has_containers: bool = False,
     ) -> AsyncGenerator[Update]:
         """Take a hold, and yield the progress. Raises RequestFailed.
 
@@ -202,6 +203,9 @@ class Holds:
         try:
             async with self._alone_at(wanted.path, deadline):
                 made = await self._check_path(key, wanted)
+                if key.kind == RUN and wanted.path and not has_containers:
+                    old = self.get(key)
+                    has_containers = old.has_containers if old else await self._paths.is_blocked(wanted.path)
                 # An engine binds the target itself, so a container that only reads can't share the target of a writer.
                 exact = key.kind == CONTAINER
                 await self._take_back_releases(wanted, exact=exact)
@@ -216,12 +220,36 @@ class Holds:
                             if update.kind != "path":
                                 yield update
                     hold = await self._new(key, wanted, allocation_id, made=made)
-                    await self._begin(replace(hold, owner=owner, cgroup=cgroup, addresses=addresses))
+                    await self._begin(
+                        replace(hold, owner=owner, cgroup=cgroup, addresses=addresses, has_containers=has_containers)
+                    )
         except HostRefused as refusal:
             raise RequestFailed(str(refusal)) from None
         except OSError as error:
             raise RequestFailed(f"volume {key.volume} can't be held: {error}") from None
         yield Update("path", hold.path if key.kind == RUN and hold.path else hold.directory)
+
+    async def block(self, path: str) -> None:
+        """Block the path of a standby that has containers, unless the path is in use. Raises RequestFailed."""
+        await self._ready.wait()
+        async with self._locks.setdefault(path, asyncio.Lock()):
+            try:
+                if path not in self._by_path:
+                    await self._paths.block(path, checked=True)
+            except HostRefused as refusal:
+                raise RequestFailed(str(refusal)) from None
+
+    def note_containers(self, key: HoldKey) -> None:
+        """Note that an engine runs containers for a run's hold."""
+        if (hold := self.get(key)) is not None and not hold.has_containers:
+            self._rewrite(replace(hold, has_containers=True))
+
+    def _rewrite(self, hold: Hold) -> None:
+        self._table.by_volume[hold.key.namespace, hold.key.volume][hold.key] = hold
+        try:
+            self._store.write(hold)
+        except OSError as error:  # The next node agent searches for a hold's containers anyway before the hold ends.
+            log.warning("hold_not_written", id=hold.key.id, reason=error.strerror)
 
     @contextlib.asynccontextmanager
     async def _alone_at(self, path: str, deadline: float) -> AsyncIterator[None]:
@@ -436,11 +464,7 @@ class Holds:
         if hold.target in self._surplus:
             self._to_search.set()
         if hold.count > 1:
-            hold = self._table.by_volume[key.namespace, key.volume][key] = replace(hold, count=hold.count - 1)
-            try:
-                self._store.write(hold)
-            except OSError as error:  # A wrong count does no harm, because a hold without a container ends by itself.
-                log.warning("hold_not_written", id=key.id, reason=error.strerror)
+            self._rewrite(replace(hold, count=hold.count - 1))
         elif hold.path:
             self._ending[key] = linger
             self._busy.pop(key, None)
@@ -516,15 +540,20 @@ class Holds:
         """Unmount a hold's path, and end the hold. The path's lock must be held. Raises HostRefused and OSError."""
         found = self._claims.find(hold.allocation_id)
         force = found is not None and found.claim.force
+        if hold.key.kind == RUN and await self._paths.kill_containers(hold):
+            self.note_containers(hold.key)
+            hold = self.get(hold.key) or hold
         await self._paths.unbind(
             hold.target,
             hold.path,
             hold.origin,
-            made=hold.made,
-            sealed=sealed,
+            made=hold.made and not hold.has_containers,
+            sealed=sealed or hold.has_containers,
             force=force,
             of_fstab=hold.key.kind == FSTAB,
         )
+        if hold.has_containers:
+            await self._paths.clear_containers(hold)
         self._drop(hold, linger)
 
     async def watch(self, key: HoldKey) -> AsyncGenerator[Update]:
@@ -643,7 +672,9 @@ class Holds:
 
     async def _tidy(self, hold: Hold) -> None:
         try:
-            if hold.key.kind == RUN and hold.path:
+            if hold.has_containers and hold.path:
+                await self._paths.block(hold.path)
+            elif hold.key.kind == RUN and hold.path:
                 await self._paths.give_back(hold.path, made=hold.made)
         except HostRefused as refusal:
             log.warning("mount_point_left", path=hold.path, reason=str(refusal))
@@ -678,7 +709,11 @@ class Holds:
         if key in self._watched and self._why_over(hold):
             self._tell(key)
         if not hold.path:
-            if self._is_orphaned(hold) or self._has_left(hold.allocation_id):
+            if not (self._is_orphaned(hold) or self._has_left(hold.allocation_id)):
+                return
+            if hold.has_containers:
+                once(self._clearing, hold.directory, lambda: self._drop_with_containers(hold))
+            else:
                 self._drop(hold, 0)
         elif self._is_locked(hold.path) or (key in self._busy and now < self._busy[key].since + LOOK_SECONDS):
             return
@@ -711,6 +746,15 @@ class Holds:
             over = self._why_lost(hold.allocation_id) or not self._paths.shows(hold.path, hold.origin)
             return LINGER_SECONDS if over and not self._paths.lives(hold.owner) else None
         return 0 if self._is_revoked(hold.allocation_id) else None
+
+    async def _drop_with_containers(self, hold: Hold) -> None:
+        """End the hold of a dead run that has containers and no path."""
+        try:
+            await self._paths.clear_containers(hold)
+        except OSError as error:  # This is safe, because the volume isn't unmounted while a container has it.
+            log.warning("containers_not_killed", volume=hold.key.volume, reason=str(error))
+        if self.get(hold.key) is hold:
+            self._drop(hold, 0)
 
     async def _try_to_clear(self, hold: Hold, linger: float) -> None:
         async with self._locks.setdefault(hold.path, asyncio.Lock()):

@@ -25,10 +25,10 @@ from volstore.common.refusals import TAKEN
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.common.text import shortened
+from volstore.linux.containers import DOCKER, PODMAN
 from volstore.node.frontends.claiming import Claiming, RequestFailed, WantedMount
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.holds import hold_starters
-from volstore.node.holds.hold_stop import DOCKER, PODMAN
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import BLOCK_DEVICE, RegistryUnavailable

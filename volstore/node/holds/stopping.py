@@ -16,9 +16,9 @@ from collections.abc import AsyncGenerator, Collection
 import structlog
 
 from volstore.common.tasks import Supervisor
+from volstore.linux.containers import Container, cgroup_of
 from volstore.node.frontends.claiming import RequestFailed, Update
-from volstore.node.holds import hold_starters, hold_stop
-from volstore.node.holds.hold_stop import Container
+from volstore.node.holds import hold_containers, hold_starters, hold_stop
 from volstore.node.holds.hold_store import FSTAB, RUN, Hold
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
@@ -88,6 +88,11 @@ class Stopping:
                 await self._reconciler.news()
                 continue
             containers, others = await self._users(targets)
+            # The containers of a run are killed with its hold, in a way that their restart policies don't undo.
+            for hold in self._holds.every() if containers else ():
+                if hold.key.kind == RUN and hold.path and hold.target in targets:
+                    for running in hold_containers.of(hold):
+                        containers.pop(running.container, None)
             for process in (*others, *(process for members in containers.values() for process in members)):
                 hold_stop.send(process, signal.SIGKILL)
             if containers or others:
@@ -154,9 +159,7 @@ class Stopping:
         while True:
             containers, others = await self._users(self._targets(volumes) - _of_runs(self._holds.every()))
             groups: list[tuple[Container | None, list[Process]]] = [*containers.items()]
-            groups += [
-                (None, [process]) for process in others if strays and ".service" not in hold_stop.cgroup_of(process.pid)
-            ]
+            groups += [(None, [process]) for process in others if strays and ".service" not in cgroup_of(process.pid)]
             for container, (first, *descendants) in groups:
                 if first not in kill_at:
                     number, seconds = await _way_to_stop(container)

@@ -3,6 +3,10 @@
 The mount point is *sealed*, which means that it has the immutable flag. Otherwise a service that starts while the
 volume is absent would write its data to the host's own disk. A user's path may lie on a file system that hangs, so only
 child processes touch it.
+
+A seal doesn't keep an engine from starting a container on the empty directory, and Docker creates a directory that is
+missing. So the path of a service with containers is *blocked* while its volume is absent: it is a link that leads
+nowhere, and no engine can bind it. A mount replaces the link by a directory.
 """
 
 from __future__ import annotations
@@ -17,7 +21,7 @@ from pathlib import Path
 
 import structlog
 
-from volstore.linux import mountinfo, syscalls
+from volstore.linux import mountinfo, processes, syscalls
 from volstore.linux.children import TookTooLong, in_child, in_reused_child
 from volstore.node.host import users
 from volstore.node.host.host import Host, HostRefused
@@ -29,6 +33,8 @@ _SYSTEM = frozenset({"/", "/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/p
 _OUR_SEAL = "trusted.volstore.sealed"
 """This extended attribute marks a mount point that volstore has sealed. If a mount point is immutable without it, its
 owner made it so, and it stays immutable."""
+_NOWHERE = "/proc/volstore/the-volume-is-not-mounted-on-this-host"
+"""The target of a blocked path. Nobody can create anything in /proc."""
 
 log = structlog.get_logger()
 
@@ -54,8 +60,13 @@ async def check_place(path: str, base: str) -> None:
 
 
 async def is_missing(path: str) -> bool:
-    """Return whether nothing exists at the path. Raises HostRefused if the file system doesn't answer."""
+    """Return whether the mount point must be made. Raises HostRefused if the file system doesn't answer."""
     return bool(await in_child_at(path, _missing))
+
+
+async def is_blocked(path: str) -> bool:
+    """Return whether volstore has blocked the path. Raises HostRefused if the file system doesn't answer."""
+    return bool(await in_child_at(path, _blocked))
 
 
 async def check_directory(path: str) -> None:
@@ -119,6 +130,32 @@ def seal_here(path: str) -> str:
         return str(refusal)
 
 
+async def block_path(path: str) -> None:
+    """Block a path at which nothing is mounted. Raises HostRefused."""
+    if reason := await in_child_at(path, block_here):
+        log.warning("path_not_blocked", path=path, reason=reason)
+
+
+def block_here(path: str) -> str:
+    """Block a path without a child process, as `seal_here` seals one. Return why that failed, or "". A directory that
+    can't be replaced is sealed instead."""
+    if _blocked(path):
+        return ""
+    try:
+        parent, name = _opened(str(Path(path).parent)), Path(path).name
+        _unseal(path)
+        with contextlib.suppress(FileNotFoundError):
+            os.rmdir(name, dir_fd=parent)
+        os.symlink(_NOWHERE, name, dir_fd=parent)
+    except HostRefused as refusal:
+        return str(refusal)
+    except OSError as error:
+        if error.errno != errno.ENOTEMPTY:  # Whoever has put files there must be able to remove them.
+            _seal(path)
+        return str(error.strerror)
+    return ""
+
+
 def _warn_if_unsealed(path: str, reason: str) -> None:
     if reason:
         log.warning("mount_point_stays_writable", path=path, reason=reason)
@@ -165,7 +202,11 @@ def _answer(function: Callable[[str], str | None], path: str) -> str | HostRefus
 
 
 def _missing(path: str) -> str:
-    return "" if os.path.lexists(path) else "missing"
+    return "missing" if _blocked(path) or not os.path.lexists(path) else ""
+
+
+def _blocked(path: str) -> str:
+    return "blocked" if processes.link(path) == _NOWHERE else ""
 
 
 def _sealed(path: str) -> str:
@@ -177,7 +218,7 @@ def _sealed(path: str) -> str:
 
 
 def _check_place(path: str) -> None:
-    if os.path.lexists(path):
+    if not _missing(path):
         descriptor = _opened(path)
         _check_empty(path, descriptor, block=not stat.S_ISDIR(os.fstat(descriptor).st_mode))
     elif not Path(path).parent.is_dir():
@@ -218,6 +259,8 @@ def _mount(path: str, *, source: str, inside: bool, block: bool) -> str:
 def _make(path: str, *, block: bool) -> None:
     """Create the mount point unless it exists. It is a directory, or a file for a block device."""
     try:
+        if _blocked(path):
+            os.unlink(Path(path).name, dir_fd=_opened(str(Path(path).parent)))
         if block:
             os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600))
         else:

@@ -19,13 +19,13 @@ from volstore.common.units import parse_size
 from volstore.common.volume_options import OF_ONE_VOLUME, first_use_fields
 from volstore.common.volume_users import User
 from volstore.linux import mountinfo
+from volstore.linux.containers import DOCKER, PODMAN
 from volstore.node.frontends.claiming import RequestFailed, WantedMount
 from volstore.node.frontends.engines import listener
 from volstore.node.frontends.engines.listener import EngineRequest, Listening, NoAnswer
 from volstore.node.frontends.engines.names import VolumeNames, VolumeOrder
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.holds import hold_users
-from volstore.node.holds.hold_stop import DOCKER, PODMAN
 from volstore.node.holds.hold_store import CONTAINER, HoldKey
 from volstore.node.holds.holds import Holds
 from volstore.node.holds.refused import OTHER, RefusalKeeper, Use

@@ -1,0 +1,75 @@
+"""The manual's Compose project, with a web server and PostgreSQL on two volumes and one address, through each fault."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from tests.hosts.lab import until
+from tests.hosts.project import ADDRESS, project
+from tests.hosts.switches import plug_into_switch
+
+
+@pytest.mark.timeout(900)
+def test_a_client_of_the_project_keeps_every_order_through_each_fault(lab):
+    if shutil.which("arping") is None:
+        pytest.skip("there is no arping")
+    with project(lab) as app:
+        a, b = app.hosts
+
+        def problems():
+            return " ".join(problem["Text"] for problem in lab.api("GET", "/v1/volume/csi/app/problems"))
+
+        def cable(host, state):
+            lab.in_hub(f"ip link set s{host.number} {state}")
+
+        # Nothing starts on the bare directories of a standby, even before its first turn.
+        assert b.run("cd /etc/app; docker compose up -d").returncode
+        assert b.sh("docker ps -q") == ""
+
+        # The network restarts, and the service's address is back before the host's own. Then a move.
+        a.sh("ip addr flush dev eth1")
+        until(lambda: ADDRESS in a.sh("ip -br addr"), "the address is back")
+        a.sh("ip addr add 10.0.0.1/24 dev eth1")
+        app.is_served_by(a)
+        assert problems() == ""
+        lab.volstore("volume", "move", "app", "b")
+        app.is_served_by(b)
+        assert "10.0.0.1/24" in a.sh("ip -br addr")
+        assert "database system is shut down" in a.sh("docker logs $(docker ps -aqf name=db) 2>&1")
+
+        b.sh("systemctl restart docker")
+        app.is_served_by(a)
+
+        a.sh("systemctl kill --kill-whom=main -s KILL app")
+        app.is_served_by(b)
+
+        # Without a standby that has a link, the holder keeps the service.
+        cable(a, "down")
+        until(lambda: "no link on eth1" in problems(), "health names the standby")
+        assert "no link on eth1" in a.run("volstore volume move app a").stdout
+        cable(b, "down")
+        until(lambda: "on node b" in problems() and len(app.obstacles()) == 2, "health names the holder")
+        assert app.queue() == "b:holding a:waiting"
+        cable(a, "up")
+        app.is_served_by(a)
+        cable(b, "up")
+        until(lambda: not app.obstacles(), "b has its link")
+        assert app.fenced == []
+
+        a.power_cut()
+        app.is_served_by(b)
+        a.boot()  # Docker starts before volstore, and applies the restart policy.
+        assert "error while creating mount source path" in a.journal("docker")
+        plug_into_switch(lab, a)
+        app.is_served_by(b)
+        until(lambda: not app.obstacles(), "the fence of a has ended")
+        lab.volstore("volume", "move", "app", "a")
+        app.is_served_by(a)
+
+        told = [id for _, id, _ in app.orders()]
+        assert len(set(told)) == len(told)
+        assert set(told) <= app.stored()
+        assert app.writers("app/ticks") == app.writers("db/data/ticks") == "abababa"
+        assert app.fenced == ["a"]

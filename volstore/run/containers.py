@@ -1,0 +1,139 @@
+"""The containers that an engine runs for a service: those that use the service's paths.
+
+They belong to the service although they aren't in its cgroup, so the turn stops, kills and freezes them together with
+the command. They may also outlast the command, as with `docker compose up -d`. The service then runs until they have
+ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
+
+from volstore.cli.common.output import complain
+from volstore.linux import containers, mountinfo
+from volstore.linux.containers import Container, Place, Running
+from volstore.run.service import Service
+
+RESTART_SECONDS = 3.0
+"""The containers have ended once none has run for so many seconds. A restart policy brings one back sooner."""
+DAEMON_SECONDS = 2.0
+"""If the command fails because Docker's daemon is stopping, the daemon is gone within so many seconds."""
+_GRACE_SECONDS = 10.0
+"""A container that is stopped without its engine gets so many seconds, as both engines give it by default."""
+_LOOK_SECONDS = 0.25
+_LONGEST_PAUSE = 30.0
+
+
+def places_of(service: Service, directories: Mapping[str, str]) -> list[Place]:
+    """Return the places of the service's volumes, which are mounted at these directories now.
+
+    A volume without a path is in the node agent's own directory, which containers that name the volume get too. Those
+    can't be told from the service's, so such a place counts only if the command is known to start containers.
+    """
+    table, now = mountinfo.read(), int(time.clock_gettime(time.CLOCK_BOOTTIME) * os.sysconf("SC_CLK_TCK"))
+    places = []
+    for volume, directory in directories.items():
+        is_shared = not service.paths[volume]
+        if (mount := table.holding(directory)) is not None and (service.has_containers or not is_shared):
+            root = Path(mount.root, Path(directory).relative_to(mount.point))
+            places.append(Place(directory, (mount.device, str(root)), now, is_shared))
+    return places
+
+
+class ServiceContainers:
+    """The containers of one turn. Those in the turn's `cgroup` are left out, because they are part of the command."""
+
+    def __init__(self, places: list[Place], cgroup: Path | None, run: containers.Run) -> None:
+        self._places = places
+        self._cgroup = cgroup
+        self._run = run
+        self._clock = asyncio.get_running_loop().time
+        self._frozen: dict[Container, Running] = {}
+        self._unfrozen: set[Container] = set()
+        """The containers that this user may not freeze, so that the warning is given once."""
+        self._daemon: tuple[int, int] | None = None
+        """Docker's daemon at the time when the first container was found."""
+        self.were_seen = False
+
+    def find(self) -> list[Running]:
+        found = [each for each in containers.using(*self._places) if not each.is_in(self._cgroup)]
+        if found and not self.were_seen:
+            self._daemon, self.were_seen = containers.docker_daemon(), True
+        return found
+
+    async def watch(self, found: Callable[[], Awaitable[None]]) -> None:
+        """Wait for the service's first container, and then call `found`. Most services never have one, so the searches
+        become rarer."""
+        pause = _LOOK_SECONDS
+        while not self.were_seen and not self.find():
+            await asyncio.sleep(pause)
+            pause = min(pause * 1.25, _LONGEST_PAUSE)
+        await found()
+
+    async def outlast(self, status: int) -> bool:
+        """Return whether the service goes on in its containers, although its command has ended with this status.
+
+        It does if the command has succeeded, or has lost its connection to a daemon that restarts with live-restore.
+        """
+        if status < 0 or not self.find():
+            return False
+        deadline = self._clock() + DAEMON_SECONDS
+        while status and containers.docker_daemon() == self._daemon:
+            if self._daemon is None or self._clock() >= deadline:
+                return False
+            await asyncio.sleep(_LOOK_SECONDS)
+        return True
+
+    async def until_ended(self) -> None:
+        found: list[Running] = []
+        seen_at = self._clock()
+        while self._clock() - seen_at < RESTART_SECONDS:
+            if any(each.lives for each in found) or (found := self.find()):
+                seen_at = self._clock()
+            await asyncio.sleep(_LOOK_SECONDS)
+
+    async def stop(self, found: list[Running], seconds: float) -> None:
+        """Stop containers in order, each with its own stop signal and time-out. Without its engine, a container gets
+        SIGTERM."""
+        left = await containers.ask_to_stop(found, self._run, seconds)
+        for container in left:
+            with contextlib.suppress(PermissionError):  # The node agent kills the container when the hold ends.
+                container.terminate()
+        deadline = self._clock() + _GRACE_SECONDS
+        while any(each.lives for each in left) and self._clock() < deadline:  # noqa: ASYNC110
+            await asyncio.sleep(_LOOK_SECONDS / 5)
+
+    async def kill(self) -> bool:
+        """Kill all containers. Returns whether none was left to kill.
+
+        Only root waits for containers to die. Another user may lack the right to kill them, which must not make the
+        host count as stuck. The node agent kills them when the hold ends.
+        """
+        found = self.find()
+        await containers.kill(found, self._run)
+        return not found or os.geteuid() != 0
+
+    def freeze(self) -> None:
+        for running in self.find():
+            try:
+                if running.freeze():
+                    self._frozen[running.container] = running
+            except PermissionError:
+                if running.container not in self._unfrozen:
+                    self._unfrozen.add(running.container)
+                    complain(f"Warning: the container {running} can't be frozen, because volstore run isn't root")
+
+    async def keep_frozen(self) -> None:
+        """Freeze each container that the engine starts, until the task is cancelled."""
+        while True:
+            await asyncio.sleep(_LOOK_SECONDS)
+            self.freeze()
+
+    def thaw(self) -> None:
+        while self._frozen:
+            self._frozen.popitem()[1].thaw()
