@@ -15,8 +15,9 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
 from volstore.cli.common.output import complain
-from volstore.linux import containers, mountinfo
+from volstore.linux import containers, mountinfo, proc_stat, processes
 from volstore.linux.containers import Container, Place, Running
+from volstore.linux.workload import Child
 from volstore.run.service import Service
 
 RESTART_SECONDS = 3.0
@@ -43,6 +44,22 @@ def places_of(service: Service, directories: Mapping[str, str]) -> list[Place]:
             root = Path(mount.root, Path(directory).relative_to(mount.point))
             places.append(Place(directory, (mount.device, str(root)), now, is_shared))
     return places
+
+
+def send(command: Child, number: int) -> None:
+    """Send a signal to the service's command.
+
+    `docker compose` runs its plugin as a child, and before Docker 25 it swallows signals instead of passing them on. So
+    the plugin gets the signal in its place. It must not get two, because Compose kills its containers at the second.
+    """
+    own = Path("/proc", str(command.pid))
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # The command or the plugin has just ended.
+        program, *words = (own / "cmdline").read_bytes().split(b"\0") if command.status is None else [b""]
+        if program.rpartition(b"/")[2] == b"docker" and b"compose" in words:
+            for process in processes.every():
+                if proc_stat.parent_of(process) == command.pid:
+                    return os.kill(int(process.name), number)
+    command.send(number)
 
 
 class ServiceContainers:

@@ -18,6 +18,7 @@ from volstore.common.service_events import FAILED
 from volstore.linux import cgroups, systemd
 from volstore.linux.workload import Children
 from volstore.run.agent import Agent, Line
+from volstore.run.containers import send
 from volstore.run.network import Network
 from volstore.run.service import NOT_STARTED, News, Service
 from volstore.run.standing import Standing
@@ -275,5 +276,5 @@ class Runner:
         if number == signal.SIGTERM or ((number in _ENDING or hung_up) and news.ending is None):
             news.ending = number
         if number != signal.SIGTERM and command is not None:
-            command.send(number)
+            send(command, number)
         news.wake()

@@ -22,13 +22,13 @@ from pathlib import Path
 
 from volstore.cli.common.output import Failed, complain
 from volstore.common.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
-from volstore.common.tasks import Supervisor
+from volstore.common.tasks import Supervisor, wait_for
 from volstore.linux import addresses, cgroups, systemd
 from volstore.linux.storage_ways import ways_to
 from volstore.linux.workload import Child, Children, ending_of
 from volstore.run.agent import Agent, Line
 from volstore.run.checks import NOT_PASSED, HealthCheck, StorageCheck
-from volstore.run.containers import ServiceContainers, places_of
+from volstore.run.containers import ServiceContainers, places_of, send
 from volstore.run.network import Network
 from volstore.run.service import News, Service
 
@@ -339,18 +339,20 @@ class Turn:
                 news.say(f"killing the command: it hasn't stopped within {seconds:g} s")
 
     async def _stop_in_order(self, command: Child, why: str) -> None:
-        """Stop the command first, because it may know the order in which its containers must stop."""
+        """Stop the command first, because it may know the order in which its containers must stop. If it doesn't stop
+        them, they still get half of the time."""
         if command.status is None:
-            command.send(self._service.stop_signal)
+            send(command, self._service.stop_signal)
             # A process that SIGSTOP has paused would not handle the stop signal. But without a cgroup, SIGCONT would
             # thaw a command that is frozen after a standstill.
             if not self.may_be_fenced:
                 command.send(signal.SIGCONT)
             self._news.say(f"stopping the command{why}")
-            await command.ended.wait()
+            await wait_for(command.ended, self._service.stop_seconds / 2)
         if found := self._containers.find():
             self._news.say(f"stopping its containers{why}")
             await self._containers.stop(found, self._service.stop_seconds)
+        await command.ended.wait()
 
     async def _kill(self, command: Child) -> None:
         """Kill all processes of the command, and wait briefly for their end. If a process doesn't die, the turn goes on

@@ -1,0 +1,196 @@
+"""Which containers belong to a service of `volstore run`, and what happens to them, with real Docker and podman."""
+
+from __future__ import annotations
+
+import itertools
+import time
+
+import pytest
+
+from tests.hosts.lab import until
+from tests.hosts.project import install_compose
+
+UNIT = """\
+[Service]
+Type=notify
+WorkingDirectory=/root
+ExecStart=/opt/volstore/bin/volstore run {arguments}
+KillMode=mixed
+Delegate=yes
+"""
+WRITER = "trap 'echo stops >> /data/log; exit' TERM; echo starts >> /data/log; while :; do echo >> /data/ticks; sleep .1; done"
+COMPOSE = """\
+services:
+  writer:
+    image: bb
+    network_mode: none
+    restart: always
+    command: [sh, -c, "{writer}"]
+    volumes: ["data:/data"]
+volumes:
+  data:
+    driver_opts: {{type: none, o: bind, device: {path}}}
+"""
+_NUMBERS = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def host(module_lab):
+    module_lab.start_server()
+    (host,) = module_lab.nodes("a")
+    host.sh("""sed -i 's/^{/{"live-restore": true, /' /etc/docker/daemon.json""")
+    host.write("/etc/systemd/system/docker.service.d/often.conf", "[Unit]\nStartLimitIntervalSec=0\n")
+    host.write("/etc/systemd/system/docker.service.d/z.conf", "[Service]\nStartLimitInterval=0\n")
+    for engine in ("docker", "podman"):
+        host.engine(engine)
+    install_compose(host)
+    return host
+
+
+class Service:
+    """A service on a volume of its own. Its container notes its starts and stops, and ticks in between."""
+
+    def __init__(self, host):
+        self.host, self.lab, self.name = host, host.lab, f"v{next(_NUMBERS)}"
+        self.path = f"/srv/{self.name}"
+        self.lab.register(self.name)
+        self.files = self.lab.shared / self.name / "sub"
+        self.files.mkdir()
+
+    def container(self, engine, options, source=None):
+        mount = source or f"{self.path}/sub:/data"
+        return f'{engine} run --name {self.name} --network none {options} -v {mount} bb sh -c "{WRITER}"'
+
+    def compose(self, up):
+        self.host.write(f"/root/{self.name}.yaml", COMPOSE.format(writer=WRITER, path=f"{self.path}/sub"))
+        return f"docker compose -p {self.name} -f {self.name}.yaml {up}"
+
+    def start(self, command, path=None):
+        arguments = f"{self.name} {path or self.path} -- {command}"
+        self.host.write(f"/etc/systemd/system/{self.name}.service", UNIT.format(arguments=arguments))
+        self.host.sh(f"systemctl start {self.name}")
+        self.writes()
+
+    def log(self):
+        return (self.files / "log").read_text().split()
+
+    def ticks(self):
+        return (self.files / "ticks").stat().st_size if (self.files / "ticks").exists() else 0
+
+    def writes(self):
+        before = self.ticks()
+        until(lambda: self.ticks() > before + 1, "the container writes")
+
+    def is_silent(self):
+        before = self.ticks()
+        time.sleep(1)
+        return self.ticks() == before
+
+    def says(self, text):
+        until(lambda: text in self.host.journal(self.name), f"volstore run says {text}")
+
+    def kill(self):
+        self.host.sh(f"systemctl kill --kill-whom=main -s KILL {self.name}")
+
+    def has_left(self):
+        until(lambda: self.name not in self.host.sh("volstore mounts"), "the volume has left")
+        assert self.is_silent()
+
+
+@pytest.fixture
+def service(host):
+    made = Service(host)
+    yield made
+    host.sh(f"systemctl stop {made.name}; systemctl start docker")
+
+
+@pytest.mark.parametrize("engine", ["docker", "podman"])
+def test_a_container_that_a_script_has_detached_is_the_service(host, service, engine):
+    host.write("/root/start", f"#!/bin/sh\n{service.container(engine, '-d --restart always')}\n", "755")
+    service.start("/root/start")
+    service.says("its containers go on")
+    host.sh(f"systemctl stop {service.name}")
+    assert host.sh(f"systemctl show -P Result {service.name}") == "success\n"
+    service.has_left()
+    assert host.run(f"{engine} start {service.name}").returncode
+    assert service.log() == ["starts", "stops"]
+
+    service.start(f"{engine} start {service.name}")
+    service.kill()
+    service.has_left()
+    assert host.run(f"{engine} start {service.name}").returncode
+    assert service.log() == ["starts", "stops", "starts"]
+
+    service.start(f"{engine} start {service.name}")
+    host.sh(f"{engine} stop {service.name}")
+    until(lambda: host.run(f"systemctl is-active {service.name}").returncode, "the run ends with its container")
+    host.sh(
+        f"volstore mount {service.name} {service.path}; test -e {service.path}/sub; volstore unmount {service.path}"
+    )
+
+
+def test_a_project_with_a_named_volume_outlasts_its_daemon_but_not_its_run(host, service):
+    service.start(service.compose("up"))
+    host.sh("systemctl restart docker")
+    service.writes()
+    time.sleep(3)
+    service.writes()
+    assert service.log() == ["starts"]
+
+    host.sh("systemctl stop docker.socket docker")
+    service.kill()
+    service.has_left()
+    host.sh("systemctl start docker")
+    assert host.sh("docker ps -q") == ""
+
+    service.start(service.compose("up -d"))
+    host.sh(f"systemctl stop {service.name}")
+    service.has_left()
+    assert service.log() == ["starts", "starts", "stops"]
+
+
+def test_a_service_without_a_path_has_containers_too(host, service):
+    host.write("/root/start", f"{service.container('docker', '', '$VOLSTORE_PATH/sub:/data')}\n")
+    service.start("sh /root/start docker run", path="-")
+    service.kill()
+    service.has_left()
+
+
+def test_other_users_of_the_volume_and_of_the_host_are_left_alone(host, service):
+    service.start(service.container("docker", "--rm"))
+    others = {"by-name": f"--volume-driver volstore -v {service.name}:/data", "monitor": "-v /:/host:ro,rslave"}
+    others |= {"copy": "-v /:/host:ro", "neighbour": "-v /srv/shared:/shared", "follower": "-v /srv:/s:rslave"}
+    for name, options in others.items():
+        host.sh(f"docker run -d --name {name} --network none {options} bb sleep 600")
+    try:
+        service.kill()
+        until(lambda: host.run(f"test -L {service.path}").returncode == 0, "the path is blocked")
+        assert service.is_silent()
+        assert set(host.sh("docker ps --format '{{.Names}}'").split()) == set(others)
+    finally:
+        host.sh(f"docker rm -f {' '.join(others)}")
+    service.has_left()
+
+
+def test_a_container_is_frozen_after_a_pause_and_killed_after_a_fence(host, service):
+    lab = host.lab
+
+    def pause():
+        host.freeze(True)
+        time.sleep(6)
+
+    service.start(service.container("docker", "--restart always"))
+    lab.kill_server()
+    pause()
+    host.freeze(False)
+    service.says("is frozen")
+    assert service.is_silent()
+    lab.start_server()
+    service.writes()
+
+    pause()
+    lab.volstore("node", "fence", "--force", "a")
+    host.freeze(False)
+    service.has_left()
+    assert host.sh("docker ps -q") == ""
+    assert service.log() == ["starts"]
