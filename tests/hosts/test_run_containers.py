@@ -127,6 +127,7 @@ def test_a_container_that_a_script_has_detached_is_the_service(host, service, en
     host.sh(
         f"volstore mount {service.name} {service.path}; test -e {service.path}/sub; volstore unmount {service.path}"
     )
+    assert host.run(f"{engine} start {service.name}").returncode
 
 
 def test_a_project_with_a_named_volume_outlasts_its_daemon_but_not_its_run(host, service):

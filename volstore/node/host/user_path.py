@@ -35,6 +35,8 @@ _OUR_SEAL = "trusted.volstore.sealed"
 owner made it so, and it stays immutable."""
 _NOWHERE = "/proc/volstore/the-volume-is-not-mounted-on-this-host"
 """The target of a blocked path. Nobody can create anything in /proc."""
+_WAS_BLOCKED = "trusted.volstore.blocked"
+"""This extended attribute marks a mount point that has replaced such a link. The link returns after the unmount."""
 
 log = structlog.get_logger()
 
@@ -259,12 +261,15 @@ def _mount(path: str, *, source: str, inside: bool, block: bool) -> str:
 def _make(path: str, *, block: bool) -> None:
     """Create the mount point unless it exists. It is a directory, or a file for a block device."""
     try:
-        if _blocked(path):
+        if was_blocked := _blocked(path):
             os.unlink(Path(path).name, dir_fd=_opened(str(Path(path).parent)))
         if block:
             os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600))
         else:
             Path(path).mkdir(mode=0o755)
+        if was_blocked and not block:
+            with contextlib.suppress(OSError):  # Not all file systems have extended attributes.
+                os.setxattr(path, _WAS_BLOCKED, b"", follow_symlinks=False)
     except FileExistsError:
         pass
     except FileNotFoundError:
@@ -337,6 +342,10 @@ def _unseal(path: str) -> None:
 def _give_back(path: str, *, made: bool) -> None:
     """Unseal the mount point, and remove it if it was `made` and is still empty. The errors of a broken file system are
     ignored, because they must not keep the volume on this host."""
+    with contextlib.suppress(OSError):  # Most mount points lack the attribute.
+        os.getxattr(path, _WAS_BLOCKED, follow_symlinks=False)
+        block_here(path)
+        return
     try:
         _unseal(path)
         if made:
