@@ -15,7 +15,7 @@ import sys
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from tests.bench import containers, creates, fleet, growth, hosts, large, mounts, peers, report, storage
+from tests.bench import compose, containers, creates, fleet, growth, hosts, large, mounts, peers, report, storage
 from tests.bench.options import Options
 from tests.bench.report import Row
 
@@ -36,6 +36,7 @@ PARTS = {
     "creates": Part(creates.rows, "the driver alone"),
     "containers": Part(containers.rows),
     "hosts": Part(hosts.rows),
+    "compose": Part(compose.rows),
     "large": Part(large.rows),
     "growth": Part(growth.rows, "against"),
     "fleet": Part(fleet.rows),

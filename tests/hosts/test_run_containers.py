@@ -18,7 +18,8 @@ ExecStart=/opt/volstore/bin/volstore run {arguments}
 KillMode=mixed
 Delegate=yes
 """
-WRITER = "trap 'echo stops >> /data/log; exit' TERM; echo starts >> /data/log; while :; do echo >> /data/ticks; sleep .1; done"
+WRITER = "trap 'echo stops >> /data/log; exit' TERM; echo starts >> /data/log; "
+WRITER += "while :; do echo >> /data/ticks; sleep .1; done"
 COMPOSE = """\
 services:
   writer:
@@ -106,7 +107,8 @@ def service(host):
 
 @pytest.mark.parametrize("engine", ["docker", "podman"])
 def test_a_container_that_a_script_has_detached_is_the_service(host, service, engine):
-    host.write("/root/start", f"#!/bin/sh\n{service.container(engine, '-d --restart always')}\n", "755")
+    options = "-d --restart always" + (" --replace" if engine == "podman" else "")
+    host.write("/root/start", f"#!/bin/sh\n{service.container(engine, options)}\n", "755")
     service.start("/root/start")
     service.says("its containers go on")
     host.sh(f"systemctl stop {service.name}")
@@ -121,7 +123,7 @@ def test_a_container_that_a_script_has_detached_is_the_service(host, service, en
     assert host.run(f"{engine} start {service.name}").returncode
     assert service.log() == ["starts", "stops", "starts"]
 
-    service.start(f"{engine} start {service.name}")
+    service.start("/root/start" if engine == "podman" else f"docker start {service.name}")
     host.sh(f"{engine} stop {service.name}")
     until(lambda: host.run(f"systemctl is-active {service.name}").returncode, "the run ends with its container")
     host.sh(
