@@ -49,7 +49,7 @@ def places_of(service: Service, directories: Mapping[str, str]) -> list[Place]:
 def send(command: Child, number: int) -> None:
     """Send a signal to the service's command.
 
-    `docker compose` runs its plugin as a child, and before Docker 25 it swallows signals instead of passing them on. So
+    `docker compose` runs its plugin as a child, and older clients, such as 20.10, don't pass signals on to it. So
     the plugin gets the signal in its place. It must not get two, because Compose kills its containers at the second.
     """
     own = Path("/proc", str(command.pid))
@@ -58,7 +58,8 @@ def send(command: Child, number: int) -> None:
         if program.rpartition(b"/")[2] == b"docker" and b"compose" in words:
             for process in processes.every():
                 if proc_stat.parent_of(process) == command.pid:
-                    return os.kill(int(process.name), number)
+                    os.kill(int(process.name), number)
+                    return
     command.send(number)
 
 
