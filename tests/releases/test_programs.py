@@ -61,7 +61,10 @@ def test_a_namespace_is_made_again(sites, commit):
           touch w/written
           volstore unmount $SOCKET $PWD/w
           for id in v w; do VOLSTORE_TOKEN=$BRANCH volstore volume deregister --namespace branch $id; done
-          volstore operator api -X PUT /v1/system/gc
+          volstore operator api '/v1/allocations?namespace=branch' > allocations
+          for id in $(grep -o '"ID": *"[-0-9a-f]*"' allocations | cut -d'"' -f4); do
+            volstore operator api -X DELETE /v1/allocation/$id
+          done
           volstore namespace delete branch
         done
         """,

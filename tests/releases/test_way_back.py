@@ -1,6 +1,7 @@
 """The ways back from a slip, and the wall between namespaces, with a real server, node agent and directory plugin."""
 
 import re
+import sys
 
 import pytest
 
@@ -67,13 +68,34 @@ def test_a_file_from_before_a_revert_names_the_present_disk(site):
     assert f'the data that it last had is on "{kept["ExternalID"]}"' in shown
 
 
+def test_a_service_does_not_start_with_half_of_its_volumes(site):
+    shown = script(
+        site,
+        """
+        serve() { volstore run $SOCKET --class binned --volume "log:$PWD/log.d" main "$PWD/main.d" -- sh -c "$1"; }
+        delete() { timeout 60 sh -c 'until "$@"; do sleep 0.2; done' - "$PYTHON" -m volstore volume delete "$1"; }
+        serve 'touch main.d/rows log.d/lines'
+        delete log
+        serve true && exit 1
+        volstore volume restore log
+        serve 'test -e log.d/lines'
+        delete log; delete main
+        serve 'test ! -e main.d/rows -a ! -e log.d/lines'
+        """,
+        PYTHON=sys.executable,
+    )
+    assert "volume log of this service lies in the bin" in shown
+
+
 def test_a_second_namespace_gets_no_copy(site):
     prod, other = site.token_of("prod"), site.token_of("other")
 
     def put(token, path, body=None):
         return site.server.ask("PUT", f"/v1/volume/csi/{path}", body, token)
 
-    disk = put(prod, "v/create?namespace=prod", {"Class": "binned"})[1]["Volumes"][0]["ExternalID"]
+    status, created = put(prod, "v/create?namespace=prod", {"Volumes": [{"ID": "v", "Class": "binned"}]})
+    assert status == 200, created
+    disk = created["Volumes"][0]["ExternalID"]
     alias, schedule = {"PluginID": "dir", "ExternalID": disk} | WRITABLE, {"SnapshotSchedule": "every 1h, kept for 2h"}
     assert site.server.ask("DELETE", "/v1/volume/csi/v/delete?namespace=prod", token=prod)[0] == 200
     assert put(other, "alias?namespace=other", alias)[0] == 200

@@ -19,6 +19,7 @@ from volstore.api.common.resource import Events, Resource, Right
 from volstore.api.common.schemas import IDENTIFIER, NAME
 from volstore.api.common.views import View
 from volstore.api.volumes.endpoints import MISSING_ID
+from volstore.api.volumes.other_disks import telling_of_binned_volumes
 from volstore.core.acl.callers import Rights, may_mount
 from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
 from volstore.core.standbys.queue import volumes_of
@@ -249,9 +250,9 @@ _MOVE = Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
 async def _join(call: Call) -> Reply:
     body = read_json(call.body, _JOINING)
     standby = body.namespace, body.volume_id, call.path_id(_MISSING_NODE), body.boot_id, body.run_id
-    return (
-        await commit(call, JoinQueueWithOthers(*standby, body.others) if body.others else JoinQueue(*standby))
-    ).reply()
+    with telling_of_binned_volumes(call, body.namespace, (body.volume_id, *body.others)):
+        done = await commit(call, JoinQueueWithOthers(*standby, body.others) if body.others else JoinQueue(*standby))
+    return done.reply()
 
 
 async def _report(call: Call) -> Reply:

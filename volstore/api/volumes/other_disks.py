@@ -1,7 +1,7 @@
 """Tells a caller when the ID in its request could mean another disk than the one that it gets.
 
 An ID outlives its disks: a revert gives the volume a new disk, and a deleted volume's name may be taken again. Programs
-rely on such requests to succeed, so they get a warning that names the other disks.
+rely on most such requests to succeed, so those get a warning that names the other disks.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from itertools import islice
 
+from volstore.common.refusals import DISK_KEPT, NO_VOLUME
 from volstore.common.text import bytes_text
 from volstore.core.classes.use import class_of
 from volstore.core.facts.values import advice
@@ -69,6 +70,44 @@ def telling_of_other_disks(call: Call, volumes: Sequence[Volume]) -> Iterator[No
     if state.kept.rows or state.classes.rows:
         warnings = (text for given in volumes[:_LOOKED_AT] for text in _warnings(call, given, before))
         call.remarks.extend(islice(warnings, _NAMED))
+
+
+@contextmanager
+def telling_of_binned_volumes(call: Call, namespace: str, ids: Sequence[str]) -> Iterator[None]:
+    """Wrap the request by which a service with these volumes joins its queue.
+
+    A node agent answers "volume not found" by creating the missing volumes. If one of them is in the bin while another
+    still has its data from before, the service would start with half of its data. So that refusal gets another code.
+    """
+    try:
+        yield
+    except Refused as refused:
+        if refused.reason == NO_VOLUME and (text := _half_deleted(call, namespace, ids)):
+            raise ApiError(409, text, DISK_KEPT) from None
+        raise
+
+
+def _half_deleted(call: Call, namespace: str, ids: Sequence[str]) -> str:
+    state = call.service.registry.state
+
+    def since(volume: Volume) -> int:
+        return min(volume.create_index, lives.born(state, volume.plugin_id, volume.external_id) or volume.create_index)
+
+    oldest = min(filter(None, (state.volume(namespace, id) for id in ids)), key=since, default=None)
+    if oldest is None:
+        return ""
+    for id in ids:
+        is_missing = state.volume(namespace, id) is None and state.lifecycle.creating(namespace, id) is None
+        rows = _visible(call, Volume(id, namespace=namespace)) if is_missing else []
+        if rows and rows[-1].in_bin and rows[-1].create_index > since(oldest):
+            volume = rows[-1].volume
+            which = {"disk": "DISK"} if len(rows) > 1 else {}
+            return (
+                f"validation: volume {id} of this service lies in the bin, on {described(call, rows)}, while volume "
+                f"{oldest.id} still has its data. So no empty disk is made in its place. To get it back, run "
+                f"{advice('volume restore', volume, **which)}; to begin it afresh, use volstore volume create"
+            )
+    return ""
 
 
 def _visible(call: Call, given: Volume) -> list[KeptVolume]:
