@@ -327,6 +327,8 @@ async def test_only_the_first_reading_touches_the_disks_of_other_storage(host, m
     await host.expand(name, 64 * MIB)
     await host.calls["DeleteVolume"]({"volume_id": name})
     await host.report()
+    host.server.close()
+    await host.start(shared=True)
     assert model.scans == 1
 
 

@@ -8,7 +8,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from volstore.csi.serving import Refusal
-from volstore.linux import mountinfo
+from volstore.linux import block_devices, mountinfo
 from volstore.plugins.lvm import programs
 from volstore.plugins.lvm.group import BLOCK, Group
 
@@ -55,6 +55,20 @@ def mounts_of(device: Path) -> list[mountinfo.Mount]:
         for mount in mountinfo.read()
         if mount.device == number or (mount.fs_type == "devtmpfs" and mount.root == node)
     ]
+
+
+def is_misplaced(group: Group, name: str) -> bool:
+    """Whether a plain volume's device on this host uses a disk on which the metadata has no part of that volume. That
+    is so after `pvmove` on another host."""
+    disks = {place.rpartition(":")[0] for place in group.volumes[name].extents}
+    number = block_devices.number_at(str(device_of(group.name, name)))
+    if not number or not disks <= set(group.disks):  # It isn't active here, or it is being moved.
+        return False
+    try:
+        used = {file.read_text().strip() for file in Path("/sys/dev/block", number).glob("slaves/*/dev")}
+    except OSError:  # It was deactivated at this moment.
+        return False
+    return not used <= set(map(block_devices.number_at, disks))
 
 
 async def activate(group: Group, name: str, lock: int) -> None:

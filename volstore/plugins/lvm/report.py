@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from volstore.csi.storage_report import Contents, Item, StorageReport
-from volstore.plugins.lvm import space
+from volstore.plugins.lvm import devices, space
 from volstore.plugins.lvm.group import SNAPSHOT, VOLUME, Group
 from volstore.plugins.lvm.storage import Storage
 
@@ -14,6 +14,7 @@ class Reporter:
         self._used: dict[str, int] = {}
         """The bytes of each logical volume. LVM can only measure a thin volume while it is active, so the last figure
         is kept. It includes the blocks that the volume shares with its snapshots."""
+        self._misplaced: set[str] = set()
 
     async def report(self, with_contents: bool) -> StorageReport:
         """Raises Refusal if the group has never been read."""
@@ -23,14 +24,29 @@ class Reporter:
             return StorageReport(name=name, shared_id=shared_id, faults=(why,))
         group = await self._storage.latest()
         self._measure(group)
+        faults = (group.why_flagged, self._why_misplaced(group) if shared else space.pool_fault(group))
         return StorageReport(
             name=name,
             shared_id=shared_id,
             limits=space.limits(group, shared=shared),
-            faults=tuple(filter(None, (group.why_flagged, "" if shared else space.pool_fault(group)))),
+            faults=tuple(filter(None, faults)),
             contents=Contents(disks=self._items(group, VOLUME), snapshots=self._items(group, SNAPSHOT))
             if with_contents
             else None,
+        )
+
+    def _why_misplaced(self, group: Group) -> str:
+        """A volume counts only at the second look, because it seems misplaced at the moment when this host moves it."""
+        before, self._misplaced = (
+            self._misplaced,
+            {name for name in group.own(VOLUME) if devices.is_misplaced(group, name)},
+        )
+        if not (names := sorted(before & self._misplaced)):
+            return ""
+        return (
+            f"this host writes {', '.join(names[:3])} to a disk on which LVM doesn't have it, as after `pvmove` on "
+            "another host, so those writes are lost at the next mount: create and grow nothing in the group, copy the "
+            "data from the mounted volume to other storage, and then unmount the volume"
         )
 
     def _measure(self, group: Group) -> None:

@@ -44,7 +44,7 @@ class Storage:
         self.shared = shared
         self._locks = locks
         self._node_socket = node_socket
-        self._reader = Reader(name)
+        self._reader = Reader(name, locks / "disks.json")
         self._latest: Group | None = None
         self._read_at = 0.0
         self._why_unread = ""

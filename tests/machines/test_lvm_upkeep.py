@@ -1,0 +1,83 @@
+"""LVM volumes while an operator works on their storage, and after accidents to LVM's own metadata."""
+
+import re
+from functools import partial
+
+import pytest
+
+from tests.machines import lvm
+from tests.machines.cluster import until
+from tests.machines.lab import at_once
+
+# Stops the next lvrename when it has committed the new metadata to one of the group's two disks. Without asynchronous
+# I/O, LVM writes to each disk three times: the text, the header that announces it, and the header that commits it.
+HALTING_LVM = """#!/bin/sh
+if [ "$1" = lvrename ]; then
+  settings="$3 global/use_aio=0"; shift 3
+  exec strace -o /run/stopped -P {disk} -e trace=write -e inject=write:signal=STOP:when=3 \\
+    /usr/sbin/lvm lvrename --config "$settings" "$@"
+fi
+exec /usr/sbin/lvm "$@"
+"""
+
+
+@pytest.fixture
+def hosts(cluster):
+    return lvm.shared_hosts(cluster)
+
+
+def new_disk(cluster, hosts, name):
+    cluster.lab.lun(name, 256 * 2**20)
+    return at_once(*(partial(cluster.log_in, guest, name) for guest in hosts))[0]
+
+
+def test_a_group_outlasts_pvresize_pvmove_and_a_power_cut_between_the_commits_to_its_disks(cluster, hosts):
+    a, b = hosts
+    old, new = (new_disk(cluster, hosts, name) for name in ("old", "new"))
+    a.sh(f"pvcreate -y --setphysicalvolumesize 64m {old}; vgcreate care {old}")
+    cluster.nodes("--lvm care --shared")
+    cluster.sh("volstore volume create u1 --class lvm-care --size 32MiB")
+    b.sh("volstore mount u1 /srv/u1; echo first >/srv/u1/f; sync")
+    a.sh(f"pvresize {old}")
+    cluster.sh("volstore volume expand u1 --size 96MiB")
+    assert lvm.mebibytes(b, "/srv/u1") > 70
+
+    b.sh(f"vgextend --metadatasize 16m care {new}; pvmove -i1 {old} {new}; echo second >>/srv/u1/f; sync")
+    a.sh(f"pvmove -i1 {new} {old}")  # The manual forbids this, because b has the volume.
+    until(lambda: "`pvmove` on another host" in "".join(lvm.problems(cluster, "storage-fault")), "health says so")
+    b.sh("volstore unmount u1")
+
+    a.write("/usr/local/sbin/lvm", HALTING_LVM.format(disk=a.sh(f"realpath {old}").strip()), "755")
+    a.sh(f"rm -f /run/stopped; ({lvm.calling('care', [lvm.create_call('cut')])}) >/dev/null &")
+    until(lambda: a.run("grep -q 'stopped by SIGSTOP' /run/stopped").returncode == 0, "lvrename has stopped")
+    a.sh("rm /usr/local/sbin/lvm; sync -f /usr/local/sbin")
+    a.power_cut()
+    assert "Inconsistent metadata" in b.sh("vgs care")
+    assert b.sh("volstore mount u1 /srv/u1 >/dev/null 2>&1; cat /srv/u1/f") == "first\nsecond\n"
+    b.sh("volstore unmount u1")
+    a.boot()
+    lvm.create_directly(b, "care", ["cut", "after"])
+    assert [name.split("_")[2] for name in lvm.logical_volumes(b, "care")] == ["after", "cut", "u1"]
+    assert "WARNING" not in b.sh("vgs care")
+
+
+def test_a_volume_on_a_multipath_disk_outlasts_the_loss_of_a_path(cluster, hosts):
+    b = hosts[1]
+    disk = new_disk(cluster, [b], "paths")
+    b.sh(f"vgcreate paths {disk}")
+    cluster.node("b", "--lvm paths --shared")
+    cluster.sh("volstore volume create u2 --class lvm-paths --size 32MiB")
+    session = re.search(r"\[(\d+)\].*:paths", b.sh("iscsiadm -m session"))[1]
+    b.write("/etc/multipath.conf", "defaults {\n find_multipaths yes\n}\n")
+    b.sh(f"modprobe dm_multipath; iscsiadm -m session -r {session} -o new; udevadm settle; systemctl start multipathd")
+    try:
+        until(lambda: "/dev/mapper/" in b.run("vgs -o pv_name paths").stdout, "LVM has the multipath device")
+        b.sh("volstore mount u2 /srv/u2; echo first >/srv/u2/f; sync")
+        b.sh(f"iscsiadm -m session -r {session} -u; echo second >>/srv/u2/f; sync")
+        cluster.sh("volstore volume expand u2 --size 64MiB")
+        assert (lvm.is_healthy(cluster, b, "paths"), lvm.mebibytes(b, "/srv/u2") > 45) == (True, True)
+        b.sh("volstore unmount u2; volstore mount u2 /srv/u2")
+        assert b.sh("cat /srv/u2/f") == "first\nsecond\n"
+        b.sh("volstore unmount u2")
+    finally:
+        b.sh("systemctl stop multipathd.socket multipathd; multipath -F; multipath -W; rm /etc/multipath.conf")
