@@ -170,8 +170,8 @@ class _Ways:
 
     def _kept(self, some: list[Taker]) -> str:
         row = some[0].row
-        delete = command_line("volume kept delete", row.id, **_in(row.namespace), disk=row.external_id)
-        return f"Deregistered volumes hold {self._amount(some)}: delete the largest with `{delete}`, then empty the bin"
+        delete = command_line("volume bin empty --kept", row.id, **_in(row.namespace), disk=row.external_id)
+        return f"Deregistered volumes hold {self._amount(some)}: destroy the largest with `{delete}`"
 
     def _volumes(self, some: list[Taker]) -> str:
         """Only a directory gives room back when its files are deleted, and only a directory has inodes of the
