@@ -15,11 +15,12 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from volstore.linux import syscalls
+from volstore.linux import mountinfo, syscalls
 
 MOUNT_SECONDS = 60.0
 _OPTIONS = "hard,retry=0"
 """With a soft mount, writes would be lost when the server is away for long. /etc/nfsmount.conf may add options."""
+_MOUNTS = Path("/proc/self/mounts")
 _EXPORT = re.compile(r"(?:\[(?P<address>[^\]]+)\]|[A-Za-z0-9_][A-Za-z0-9_.-]*):(?P<path>/[^\x00-\x1f]*)")
 
 
@@ -50,6 +51,14 @@ def mount(export: str, point: Path) -> None:
         raise OSError(errno.ETIMEDOUT, f"its server didn't answer within {MOUNT_SECONDS:g} s") from None
     if done.returncode:
         raise OSError(errno.EIO, " ".join(done.stderr.decode(errors="replace").split()) or "mount.nfs failed")
+
+
+def mount_options(point: str) -> dict[str, str]:
+    """The options with which the kernel has mounted an export, such as the version on which it has agreed with the
+    server. An option without a value has "". Raises OSError."""
+    lines = (line.split(b" ") for line in _MOUNTS.read_bytes().splitlines())
+    found = [fields[3].decode(errors="replace") for fields in lines if mountinfo.plain(fields[1]) == point]
+    return {name: value for option in "".join(found[-1:]).split(",") for name, _, value in [option.partition("=")]}
 
 
 def unmount(point: Path) -> None:

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.common.output import Failed, echo
+from volstore.cli.common.output import Failed, complain, echo
 from volstore.formats.toml import toml
 from volstore.linux import mountinfo
-from volstore.plugins.dir import NAME, identity, local_folder, nfs, shared_folder
+from volstore.plugins.dir import NAME, files, identity, local_folder, nfs, shared_folder
 from volstore.plugins.dir.plugin import FOLDER_KEY
 from volstore.plugins.dir.report import check_root_may_write
 from volstore.plugins.dir.verb import read_settings
@@ -120,12 +120,15 @@ class SharedStorage:
     def check(self) -> None:
         with self._opened() as folder:
             folder_id = shared_folder.read_id(folder)
-            present = read_settings(self._settings) if self._settings.exists() else {}
+            present = read_settings(self._settings) if files.found_at(self._settings) else {}
             if present.get("folder_id", folder_id) != folder_id:
                 raise self._other_folder(f"this node's plugin {self.plugin_id}", str(present["folder_id"]))
             if not self._export and not folder_id:
                 self._check_new_directory()
             self._check_root_may_write(folder)
+            holder = mountinfo.read().holding(str(folder))
+            if holder is not None and holder.fs_type in mountinfo.NFS_TYPES:
+                show_nfs_version(self._label, nfs.mount_options(holder.point))
 
     def _check_new_directory(self) -> None:
         holder, root = (mountinfo.read().holding(path) for path in (str(self._directory), "/"))
@@ -165,7 +168,7 @@ class SharedStorage:
             **({"nfs": self._export} if self._export else {}),
         }
         text = toml(f"The plugin {self.plugin_id}; see `volstore plugin dir --help`.", settings) + MARK.encode()
-        old = self._settings.read_bytes() if self._settings.exists() else None
+        old = self._settings.read_bytes() if files.found_at(self._settings) else None
         if old is not None and MARK.encode() not in old:
             echo(f"Kept {self._settings}, which was edited")
             return False
@@ -196,6 +199,25 @@ class SharedStorage:
             yield self._directory
         except OSError as error:
             raise Failed(f"Error: {self._label} can't be used: {error.strerror}") from None
+
+
+def show_nfs_version(label: str, options: Mapping[str, str]) -> None:
+    """mount.nfs falls back to version 3 without a word, and the version decides whether a failover can succeed."""
+    version = options.get("vers", "")
+    uses = f"{label} uses NFS {version}"
+    if version.startswith("4"):
+        echo(
+            f"{uses}. If a host dies, its file locks stay until the server's lease ends, which takes 90 s on Linux. A "
+            "service that locks files, as SQLite and MariaDB do, can start on another host only after that"
+        )
+    elif "nolock" in options or options.get("local_lock") == "all":
+        echo(f"{uses}, and each host keeps its file locks to itself. So no two hosts may use one volume at a time")
+    else:
+        complain(
+            f"Warning: {uses}. If a host dies, the server keeps its file locks until that host has booted again. A "
+            "service that locks files, as SQLite and MariaDB do, can't start on another host meanwhile. Switch on NFS "
+            "4 at the server if you can"
+        )
 
 
 def _mount_or_advise(export: str, point: Path) -> None:

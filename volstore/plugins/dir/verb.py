@@ -33,8 +33,9 @@ SETUP = SetupOptions(
             help="Keep volumes in this folder, which you mount on every node (CephFS, GlusterFS). [ID: shared]",
         ),
     ],
-    help="With --nfs or --shared-dir, the sizes of volumes aren't enforced, and a snapshot is a copy of all files. The "
-    "join token lets the first such node give the cluster a class for that storage.",
+    help="With --nfs or --shared-dir, the sizes of volumes aren't enforced, and a snapshot is a copy of all files, "
+    "which is not for a running database. The join token lets the first such node give the cluster a class for that "
+    "storage.",
     examples=[
         "volstore setup node --join TOKEN --nfs nas:/export/volumes",
         "volstore setup node --join TOKEN --shared-dir ceph=/mnt/cephfs/volumes",
@@ -107,6 +108,10 @@ def verb(directory: Path, socket_path: Path, node_id: str | None, shared: bool, 
     Each directory in it is a volume with a file system, which the plugin bind mounts. Each NAME.img is a block device,
     which it attaches as a loop device. The name is the volume's external ID. Mounting needs root. It also creates,
     grows, copies and deletes volumes, and takes snapshots. It closes DIRECTORY to other users.
+
+    A snapshot or clone copies one file after the other, so it is not for a running database: stop the database first,
+    or keep it on LVM. A copy during which files keep changing is marked as inconsistent. A copy that would take the
+    storage's last 5%, or its last 10 GiB if that is less, is refused.
 
     Mount flags are those of a bind mount, such as ro, noexec, nosuid, nodev and noatime; others are ignored with a
     warning. `volstore setup node` starts this plugin for --plugin dir, --nfs and --shared-dir.
