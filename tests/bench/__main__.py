@@ -15,7 +15,20 @@ import sys
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from tests.bench import compose, containers, creates, fleet, growth, hosts, large, mounts, peers, report, storage
+from tests.bench import (
+    compose,
+    containers,
+    copies,
+    creates,
+    fleet,
+    growth,
+    hosts,
+    large,
+    mounts,
+    peers,
+    report,
+    storage,
+)
 from tests.bench.options import Options
 from tests.bench.report import Row
 
@@ -33,6 +46,7 @@ PARTS = {
     "etcd": Part(peers.against_etcd, "etcd"),
     "mounts": Part(mounts.rows, "against"),
     "storage": Part(storage.rows),
+    "copies": Part(copies.rows, "`cp -a` and a sync"),
     "creates": Part(creates.rows, "the driver alone"),
     "containers": Part(containers.rows),
     "hosts": Part(hosts.rows),
