@@ -34,7 +34,7 @@ from volstore.core.failover.problems import of_failover
 from volstore.core.failover.rules import is_automatic
 from volstore.core.history.changes import undone
 from volstore.core.history.reading import changes_of
-from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.legacy.fall_backs import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue
 from volstore.core.volumes.commands import DeregisterVolume
@@ -96,10 +96,10 @@ def problems(machine):
     return " | ".join(f"{one.kind}: {one.text}" for one in of_failover(machine.state))
 
 
-def restore(machine, data, **how):
+def restore(machine, data, by=RestoreBackup, **how):
     machine.done(BeginRestore("r", len(data), sha256(data).digest()))
     machine.done(RestorePiece("r", 1, data))
-    machine.done(RestoreBackup("r", **how))
+    machine.done(by("r", **how))
 
 
 def backup(machine):
@@ -143,7 +143,8 @@ def test_an_operators_fence_never_lifts_itself_even_over_an_automatic_one():
         lambda machine: report(machine, "a", "a", boot="next"),
         lambda machine: machine.done(PutFenceDevice("a", "fence_redfish")),
         lambda machine: machine.done(DeleteFenceDevice("a")),
-        lambda machine: restore(machine, backup(machine)),
+        lambda machine: restore(machine, backup(machine), RestoreBackupV2),
+        lambda machine: restore(machine, backup(machine), foreign=True),
         lambda machine: machine.done(NoteRecovery()),
     ],
 )

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.core.attachments.test_attachments import report
-from tests.core.backups.test_restore import backup_of, restore
+from tests.core.attachments.test_sharing import restored
+from tests.core.backups.test_restore import backup_of
 from tests.core.machine import volume
 from tests.core.test_standbys import KEY, claim, fleet, join, states
 from volstore.common import service_events as events
@@ -97,7 +98,7 @@ def test_a_sickness_that_is_over_fences_nobody(end):
         leave(machine, "a")
         tell(machine, "a", events.STUCK, "a late report")
     elif end == "restore":
-        restore(machine, backup_of(machine))
+        restored(machine, backup_of(machine))
     else:
         machine.done(SetFailover(*KEY, "manual"))
         assert "node fence --power-off" in problems(machine)["service-down"]

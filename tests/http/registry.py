@@ -91,6 +91,9 @@ class InProcessRegistry:
             raise NoLeader(may_happen=False)
         return self.apply(known_form(command, self.state, self.other_members), idempotency, caller)
 
+    async def known_to_all(self, command: Command, deadline: float) -> Command:
+        return known_form(command, self.state, self.other_members)
+
     def apply(self, command: Command, idempotency: Idempotency | None = None, caller: Caller | None = None) -> Outcome:
         """Handle a committed entry: apply it, then wake the waiters."""
         return decode_outcome(self._machine.apply(encode(Stamped(time.time_ns(), command, idempotency, caller))))

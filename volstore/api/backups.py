@@ -7,11 +7,13 @@ import asyncio
 import os
 import re
 import time
+from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from hashlib import sha256
+from itertools import islice
 
 import structlog
 
@@ -22,17 +24,21 @@ from volstore.api.history import past_moment
 from volstore.api.operator.cluster_admin import ClusterAdmin, ServerStatus
 from volstore.backup import archive as backup
 from volstore.backup.archive import BackupMeta, BadBackup
-from volstore.backup.differences import ADDED, RELEASED, REMOVED, of_restore
+from volstore.backup.differences import ADDED, RELEASED, REMOVED, differences
+from volstore.backup.preview import harm, tried, unlike_the_backup
 from volstore.backup.sealed import BackupKeys
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import SNAPSHOT_SAVE
-from volstore.core.acl.rows import MANAGEMENT_TYPE
+from volstore.core.acl.rows import MANAGEMENT_TYPE, AclToken
+from volstore.core.backups import pause
+from volstore.core.backups.access import is_a_servers
 from volstore.core.backups.commands import (
     RESTORE_PIECE_BYTES,
     AbandonRestore,
     BeginRestore,
     RestoreBackup,
     RestorePiece,
+    Restoring,
 )
 from volstore.core.backups.restored import Lineage, is_own, lineage_of, unknown_hosts
 from volstore.core.state import State
@@ -100,12 +106,30 @@ class RemovedView(View):
     names: list[str]
 
 
+class DifferenceView(View):
+    """`Change` is added, removed, changed, claimed or released."""
+
+    change: str
+    detail: str
+    kind: str
+    name: str
+
+
 class PreviewView(View):
-    """What a restore would do now: how many objects it adds, how many it changes, and which ones it removes."""
+    """What a restore would do now: how many objects it adds, how many it changes, and which ones it removes.
+
+    `Differences` has the first 1,000 of each kind and change. `Unrestored` says of at most as many volumes why they
+    won't be as in the backup. `EndsOwnToken`: the caller's token is among those that are removed. `Pauses`: nothing is
+    destroyed unasked until failover is resumed.
+    """
 
     added: int
     changed: int
+    differences: list[DifferenceView]
+    ends_own_token: bool
+    pauses: bool
     removed: list[RemovedView]
+    unrestored: list[str]
 
 
 def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admin, Admin, Admin]:
@@ -173,8 +197,9 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             raise ApiError(409, "a restore is under way through this server: wait for its end")
         async with restoring:
             _, data, command = await _admitted(call, admin, keys)
-            present = call.service.registry.state.capture().chunks()
-            return Reply(json=Json(encode(await asyncio.to_thread(_previewed, present, data, command))))
+            state = call.service.registry.state
+            present, own = state.capture().chunks(), call.caller.rights(state).token
+            return Reply(json=Json(encode(await asyncio.to_thread(_previewed, present, data, command, own))))
 
     endpoints = (
         Admin(
@@ -197,7 +222,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             route="PUT /v1/operator/snapshot",
             name="restoreSnapshot",
             need=management,
-            summary="Replace the state by a backup",
+            summary="Restore a backup",
             parameters=_OF_RESTORE,
             largest_body=LARGEST_BACKUP,
             statuses=(409, 503),
@@ -217,7 +242,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             route="PUT /v1/operator/snapshot/preview",
             name="previewRestore",
             need=management,
-            summary="What a restore of this backup would remove",
+            summary="What a restore of this backup would change",
             answer=PreviewView,
             parameters=_OF_RESTORE,
             largest_body=LARGEST_BACKUP,
@@ -280,14 +305,14 @@ def _packed(
     return content, backup.digest_header(content)
 
 
-async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[BackupMeta, bytes, RestoreBackup]:
+async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[BackupMeta, bytes, Restoring]:
     """Check the backup in the request's body. Returns its header, its state, and the command that completes its
     restore. Raises ApiError."""
     keep, replace_tokens = call.query.flag("keep_tokens"), call.query.flag("replace_tokens")
     if keep and replace_tokens:
         raise ApiError(400, "validation: keep_tokens and replace_tokens exclude each other")
     try:
-        meta, data, can_be_managed, lineage = await asyncio.to_thread(_checked, call.body, keys)
+        meta, data, managers, lineage = await asyncio.to_thread(_checked, call.body, keys)
     except BadBackup as error:
         raise ApiError(400, f"validation: {error}") from None
     if keys.seals and not meta.key and not call.query.flag("allow_unsealed"):
@@ -296,26 +321,45 @@ async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[
             "validation: this backup isn't sealed, so anybody may have changed it, and this cluster seals its backups "
             "(backup_key_file): say allow_unsealed=true (--allow-unsealed) if you know where it comes from",
         )
-    if call.caller.restricted and not (can_be_managed or keep or replace_tokens):
+    registry = call.service.registry
+    await call.barrier()
+    own = meta.cluster_id == admin.status().cluster_id and meta.index <= registry.state.index
+    own, checked = own and is_own(registry.state, lineage), call.query.flag("hosts_checked")
+    if own and not any(map(is_a_servers, registry.state.access.tokens)):
+        managers = [token for token in managers if not is_a_servers(token)]  # Their servers have been removed.
+    if call.caller.restricted and not (managers or keep or replace_tokens):
         raise ApiError(
             409,
             "this backup has no management token, so the first caller could make one (acl bootstrap): say "
             "keep_tokens=true (--keep-tokens) to keep the present tokens and policies, or replace_tokens=true "
             "(--replace-tokens) to have the backup's all the same",
         )
-    registry = call.service.registry
-    await call.barrier()
-    own = meta.cluster_id == admin.status().cluster_id and meta.index <= registry.state.index
-    own, checked = own and is_own(registry.state, lineage), call.query.flag("hosts_checked")
     if not own and (why := unknown_hosts(registry.state, lineage, checked=checked)):
         raise ApiError(409, why)
-    return meta, data, RestoreBackup(os.urandom(8).hex(), keep, not own, checked)
+    deadline = asyncio.get_running_loop().time() + STEP_DEADLINE
+    command = await registry.known_to_all(RestoreBackup(os.urandom(8).hex(), keep, not own, checked), deadline)
+    assert isinstance(command, Restoring), "each form of a restore is a restore"
+    if not isinstance(command, RestoreBackup) and registry.state.attachments.used:
+        await asyncio.to_thread(_refuse_harm, registry.state.capture().chunks(), data, command)
+    return meta, data, command
 
 
-def _previewed(present: Iterable[bytes], data: bytes, command: RestoreBackup) -> PreviewView:
+def _refuse_harm(present: Iterable[bytes], data: bytes, command: Restoring) -> None:
+    """Check the restore of an earlier release, which the servers use during an upgrade. Raises ApiError 409."""
+    if what := harm(tried(list(present), data, command, time.time_ns())):
+        raise ApiError(
+            409, f"until all servers are upgraded, this restore would {what}: finish the upgrade, then repeat"
+        )
+
+
+def _previewed(present: Iterable[bytes], data: bytes, command: Restoring, own: AclToken | None) -> PreviewView:
+    trial = tried(list(present), data, command, time.time_ns())
     removed: dict[str, list[str]] = {}
-    added, changed = 0, set()
-    for difference in of_restore(present, data, command, time.time_ns()):
+    added, changed, shown, counts = 0, set(), [], Counter[tuple[str, str]]()
+    for difference in differences(trial.before, trial.after):
+        counts[difference.kind, difference.change] += 1
+        if counts[difference.kind, difference.change] <= _MOST_NAMES:
+            shown.append(DifferenceView(**difference._asdict()))
         if difference.change == REMOVED:
             removed.setdefault(difference.kind, []).append(difference.name)
         elif difference.change == RELEASED:
@@ -324,8 +368,15 @@ def _previewed(present: Iterable[bytes], data: bytes, command: RestoreBackup) ->
             added += 1
         else:
             changed.add((difference.kind, difference.name))
-    kinds = [RemovedView(len(names), kind, names[:_MOST_NAMES]) for kind, names in removed.items()]
-    return PreviewView(added, len(changed), kinds)
+    return PreviewView(
+        added=added,
+        changed=len(changed),
+        differences=shown,
+        ends_own_token=own is not None and trial.after.access.token_of(own.secret_hash, trial.after.log_time) is None,
+        pauses=bool(pause.reason(trial.after)),
+        removed=[RemovedView(len(names), kind, names[:_MOST_NAMES]) for kind, names in removed.items()],
+        unrestored=list(islice(unlike_the_backup(trial), _MOST_NAMES)),
+    )
 
 
 async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
@@ -351,11 +402,10 @@ async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
     return done.reply(index_only=True)
 
 
-def _checked(packed: bytes, keys: BackupKeys) -> tuple[BackupMeta, bytes, bool, Lineage]:
+def _checked(packed: bytes, keys: BackupKeys) -> tuple[BackupMeta, bytes, list[AclToken], Lineage]:
     """Check a backup before it goes through the log. Raises BadBackup.
 
-    Returns the backup's header, its decrypted state, whether it has a management token that doesn't expire, and its
-    lineage.
+    Returns the backup's header, its decrypted state, its management tokens that don't expire, and its lineage.
     """
     meta, state = backup.unpack(packed)
     data = keys.opened(meta, state)
@@ -363,5 +413,7 @@ def _checked(packed: bytes, keys: BackupKeys) -> tuple[BackupMeta, bytes, bool, 
         restored = State.restored([data])
     except ValueError as error:
         raise BadBackup(str(error)) from None
-    managed = any(token.type == MANAGEMENT_TYPE and not token.expiration_time for token in restored.access.tokens)
-    return meta, data, managed, lineage_of(restored)
+    managers = [
+        token for token in restored.access.tokens if token.type == MANAGEMENT_TYPE and not token.expiration_time
+    ]
+    return meta, data, managers, lineage_of(restored)

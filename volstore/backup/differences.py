@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from hashlib import sha256
+from collections.abc import Iterator
 from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
 from volstore.common.text import shortened
-from volstore.core.backups.commands import RESTORE_PIECE_BYTES, BeginRestore, RestoreBackup, RestorePiece
+from volstore.core.acl.rows import AclToken
 from volstore.core.belongings import TABLES
-from volstore.core.codec import Stamped
-from volstore.core.commands import Command
-from volstore.core.fsm import apply
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
@@ -45,27 +41,16 @@ def differences(before: State, after: State) -> Iterator[Difference]:
         old, new = ({name(row): row for row in rows(state)} for state in (before, after))
         for key in sorted(old.keys() | new.keys()):
             if key not in old:
-                yield Difference(kind, key, ADDED)
+                yield Difference(kind, key, ADDED, _title(new[key]))
             elif key not in new:
-                yield Difference(kind, key, REMOVED)
+                yield Difference(kind, key, REMOVED, _title(old[key]))
             elif old[key] != new[key]:
                 yield from _changes(kind, key, old[key], new[key])
 
 
-def of_restore(present: Iterable[bytes], backup: bytes, command: RestoreBackup, date: int) -> Iterator[Difference]:
-    """What a restore would change: it is done on a copy of the `present` state. Raises ValueError."""
-    copy = State.restored(present)
-    starts = range(0, len(backup), RESTORE_PIECE_BYTES)
-    steps: tuple[Command, ...] = (
-        BeginRestore(command.id, len(backup), sha256(backup).digest()),
-        *(RestorePiece(command.id, n, backup[at : at + RESTORE_PIECE_BYTES]) for n, at in enumerate(starts, 1)),
-        command,
-    )
-    for step in steps:
-        outcome = apply(copy, Stamped(date, step))
-    if copy.successor is None:
-        raise ValueError(outcome.text)
-    return differences(copy, copy.successor)
+def _title(row: object) -> str:
+    """Nobody recognises a token by its accessor ID, so its name is shown too."""
+    return row.name if isinstance(row, AclToken) else ""
 
 
 def _changes(kind: str, key: str, old: Any, new: Any) -> Iterator[Difference]:

@@ -242,13 +242,14 @@ def inspect(file: str, as_json: bool) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Don't ask on a terminal.")
 @connected
 def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
-    """Replace the whole state of the cluster with the backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
+    """Bring back the settings and volumes of the backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
 
-    It first lists what it will remove, and asks if it runs on a terminal. To undo one deregistration, use `volstore
-    volume restore` instead.
+    Each volume keeps the disk, the snapshots and the holders that it has now, and servers and nodes keep their tokens.
+    The command first lists what it will change, and asks if it runs on a terminal. To undo one deregistration, use
+    `volstore volume restore` instead.
 
-    The restore is atomic: clients see the old state until it completes. Blocking queries return. For an encrypted
-    backup the server needs its key (backup_key_file); `inspect` shows which one.
+    The restore is atomic: clients see the old state until it completes. For an encrypted backup the server needs its
+    key (backup_key_file); `inspect` shows which one.
     """
     content = _read(file)
     meta = _checked(content, file)
@@ -256,7 +257,8 @@ def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     asks = not yes and is_typed_by_hand()
     with failing("restoring the snapshot"), progress("Comparing the backup with the present state"):
         preview = _preview(client, query, content)
-    _list_removed(preview)
+    if preview is not None:
+        _show(preview)
     if asks:
         _ask(meta, preview)
     with failing("restoring the snapshot"), progress(f"Restoring {bytes_text(len(content))}"):
@@ -264,6 +266,11 @@ def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     echo(f"State of index {meta.index} restored, at index {headers.get('X-Nomad-Index', '')}")
     if not said["keep_tokens"]:
         echo("Tokens and policies are the backup's now, too: tokens that were made later are gone.")
+    if preview is not None and preview.get("Pauses"):
+        complain(
+            "Failover, pruning, the bin's expiry and clean-ups are paused. See what would be destroyed with "
+            "`volstore operator failover status`, then run `volstore operator failover resume`."
+        )
 
 
 def _preview(client: SyncClient, query: str, content: bytes) -> dict[str, Any] | None:
@@ -279,17 +286,44 @@ def _preview(client: SyncClient, query: str, content: bytes) -> dict[str, Any] |
     return preview
 
 
-def _list_removed(preview: dict[str, Any] | None) -> None:
-    if preview is None or not preview["Removed"]:
-        return
-    complain("The restore removes:")
-    for kind in preview["Removed"]:
-        for name in kind["Names"]:
-            complain(f"* {kind['Kind']} {name}")
-        if more := kind["Count"] - len(kind["Names"]):
-            complain(f"* and {more} more of the kind {kind['Kind']}")
+def _show(preview: dict[str, Any]) -> None:
+    """Print the preview. A server of release 0.3.0 sends only what is removed, and the numbers of the rest."""
+    differences = preview.get("Differences", [])
+    _section("The restore removes:", list(_removed(preview["Removed"], differences)))
+    for title, changes, total in (("adds", ("added",), "Added"), ("changes", ("changed", "claimed"), "Changed")):
+        rows = [row for row in differences if row["Change"] in changes]
+        lines = [_described(row["Kind"], row["Name"], row["Detail"]) for row in rows]
+        if (more := preview[total] - len({(row["Kind"], row["Name"]) for row in rows})) and rows:
+            lines.append(f"and {more} more")
+        _section(f"The restore {title}:", lines)
+    _section("Unlike in the backup:", preview.get("Unrestored", []))
     if any(kind["Kind"] == "volume" for kind in preview["Removed"]):
         complain("No disk is deleted: volstore volume restore ID brings a removed volume back.")
+    if preview.get("EndsOwnToken"):
+        complain(
+            "Warning: the token that you are using ends with the restore, so you will need one from the backup. "
+            "--keep-tokens keeps the present tokens."
+        )
+
+
+def _removed(kinds: list[dict[str, Any]], differences: list[dict[str, Any]]) -> Iterator[str]:
+    details = {(row["Kind"], row["Name"]): row["Detail"] for row in differences if row["Change"] == "removed"}
+    for kind in kinds:
+        for name in kind["Names"]:
+            yield _described(kind["Kind"], name, details.get((kind["Kind"], name), ""))
+        if more := kind["Count"] - len(kind["Names"]):
+            yield f"and {more} more of the kind {kind['Kind']}"
+
+
+def _described(kind: str, name: str, detail: str) -> str:
+    return f"{kind} {name} ({detail})" if detail else f"{kind} {name}"
+
+
+def _section(title: str, lines: list[str]) -> None:
+    if lines:
+        complain(title)
+    for line in lines:
+        complain(f"* {line}")
 
 
 def _ask(meta: BackupMeta, preview: dict[str, Any] | None) -> None:

@@ -212,6 +212,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     # The remaining tables are the cluster's own bookkeeping, which no user sets.
     OfCluster("acl-keys", WORLD),
     OfCluster("acl-one-time", WORLD),
+    OfCluster("ancestors", WORLD),
     OfCluster("conditions", WORLD),
     OfCluster("deleted_disks", WORLD),
     OfCluster("deleted_snaps", WORLD),
@@ -224,6 +225,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("outcomes", WORLD),
     OfCluster("questions", WORLD),
     OfCluster("refused-uses", WORLD),
+    OfCluster("restore_pause", WORLD),
     OfCluster("staged", WORLD),
     OfCluster("tickets", WORLD),
     OfCluster("timers", WORLD),

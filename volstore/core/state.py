@@ -13,6 +13,7 @@ from typing import Any
 
 from volstore.core.acl.tables import Access
 from volstore.core.attachments.tables import Attachments
+from volstore.core.backups.rows import Ancestor, RestorePause
 from volstore.core.backups.upload import Upload
 from volstore.core.claims.counts import Job
 from volstore.core.claims.rows import Allocation
@@ -117,6 +118,8 @@ class State:
         self.schedules = Schedules(self.tombstones, self.note)
         self.refused_uses: Table[str, RefusedUses] = Table("refused-uses", RefusedUses, lambda row: row.node_id)
         self.tickets: Table[tuple[str, str], Ticket] = Table("tickets", Ticket, lambda row: row.key)
+        self.restore_pauses: Table[str, RestorePause] = Table("restore_pause", RestorePause, lambda row: "")
+        self.ancestors: Table[tuple[int, int], Ancestor] = Table("ancestors", Ancestor, lambda row: row.key)
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -149,6 +152,8 @@ class State:
         yield Stored(self.kept, self.kept.load, bool(self.kept))
         yield from self.deletions.stored()
         yield self.standbys.stored_services()
+        yield Stored(self.restore_pauses, self.restore_pauses.load, bool(self.restore_pauses))
+        yield Stored(self.ancestors, self.ancestors.load, bool(self.ancestors))
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

@@ -341,7 +341,7 @@ class RunningServer:
         caller: Caller | None = None,
     ) -> Outcome:
         if self._lacking(command):
-            command = await self._known_to_all(command, deadline)
+            command = await self.known_to_all(command, deadline)
         if DECLARATIONS[type(command)].fresh_time is not None:
             try:
                 await self._clock.prepare(command, self, deadline)
@@ -364,7 +364,7 @@ class RunningServer:
         level = level_of(command)
         return lacking(level, self._known_members()) if level > self.state.level else None
 
-    async def _known_to_all(self, command: Command, deadline: float) -> Command:
+    async def known_to_all(self, command: Command, deadline: float) -> Command:
         """Return `command`, or an older form of it that every member knows. Raises NotKnownToAll if there is no such
         form, and NoLeader if this server can't catch up."""
         try:

@@ -453,6 +453,12 @@ export interface Standby {
   Since: number
 }
 
+export interface PausedDeletes {
+  Reason: string
+  Count: number
+  Listed: { Kind: string; Name: string; Namespace: string; VolumeID: string; Why: string }[]
+}
+
 export interface Pause {
   Paused: boolean
   Reason: string

@@ -187,8 +187,8 @@ async def test_a_backup_goes_there_and_back(node: InProcessRegistry, cli: Cli) -
         node.apply(DeleteNode(one.id))
     assert node.state.node_count() == 0
     restored = await cli("operator", "snapshot", "restore", "x.snap")
-    assert (restored.code, restored.stderr) == (0, "")
-    assert node.state.node_count() == before
+    assert (restored.code, restored.stderr.splitlines()[0]) == (0, "The restore adds:")
+    assert restored.stderr.count("* node ") == node.state.node_count() == before
     assert f"restored, at index {node.state.index}\nTokens and policies are the backup's now" in restored.stdout
 
 

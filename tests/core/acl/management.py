@@ -32,7 +32,13 @@ from volstore.core.legacy.commands import (
     ReplaceRegistry,
     ReplaceState,
 )
-from volstore.core.legacy.fall_backs import FenceNodeV2, PutFenceDevice, RestoreBackupV1, RestoreForeignBackup
+from volstore.core.legacy.fall_backs import (
+    FenceNodeV2,
+    PutFenceDevice,
+    RestoreBackupV1,
+    RestoreBackupV2,
+    RestoreForeignBackup,
+)
 from volstore.core.lifecycle.commands import AskPlugins
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
@@ -64,6 +70,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         AdoptRestore,
         ReplaceRegistry,
         RestoreBackupV1,
+        RestoreBackupV2,
         ReplaceState,
         NoteLeader,
         AdoptLevel,

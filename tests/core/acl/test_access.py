@@ -103,6 +103,7 @@ from volstore.core.legacy.fall_backs import (
     RegisterVolumesV3,
     ReportOutcomeV4,
     RestoreBackupV1,
+    RestoreBackupV2,
     RestoreForeignBackup,
     UpdateDrainV1,
 )
@@ -341,6 +342,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (NoteRecovery(), set()),
     (ConfirmNodes(), set()),
     (RestoreForeignBackup("id"), set()),
+    (RestoreBackupV2("id"), set()),
     (RestoreBackup("id"), set()),
     (CancelOperation("op-1-0"), set()),
     (BootstrapAcl("accessor", b"hash"), set(CALLERS)),

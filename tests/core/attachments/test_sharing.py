@@ -13,12 +13,12 @@ from volstore.core.attachments.claiming import listed_refusal
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
 from volstore.core.attachments.tables import Attachments
-from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
+from volstore.core.backups.commands import BeginRestore, RestorePiece
 from volstore.core.backups.restored import set_up_waits
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
+from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2, RestoreBackupV2
 from volstore.core.namespaces.rows import Namespace
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
@@ -200,10 +200,10 @@ def test_a_volume_stays_registered_while_a_node_has_a_claim_of_it() -> None:
 
 
 def restored(machine: Machine, backup: bytes) -> None:
-    """Put a backup on."""
+    """Put a backup on as release 0.3.0 does, so that the registry forgets who has the volumes."""
     machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
     machine.done(RestorePiece("r", 1, backup))
-    machine.done(RestoreBackup("r"))
+    machine.done(RestoreBackupV2("r"))
 
 
 def test_after_a_backup_was_restored_hosts_say_first_what_they_have() -> None:

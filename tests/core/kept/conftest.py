@@ -6,6 +6,7 @@ from tests.core.lifecycle.fleet import NODES, Fleet
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.classes.commands import PutClass, PutGuardedClass
 from volstore.core.classes.rows import GuardedClass, Schedule, VolumeClass
+from volstore.core.failover.commands import PauseFailover
 from volstore.core.lifecycle.commands import CreateVolumes, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.core.state import State
@@ -66,6 +67,9 @@ class Site(Fleet):
         self.restore(backup, foreign=foreign)
         assert State.restored([self.backup()]).digest() == self.state.digest()
         self.hosts_report()
+
+    def resume(self):
+        self.ask(PauseFailover(False))
 
     def reason(self, outcome):
         return self.state.outcomes.reason_of(outcome)

@@ -7,19 +7,31 @@ from tests.core.kept.conftest import HOUR, WITH_BIN, Site
 from tests.core.lifecycle.fleet import wanted
 from volstore.core.attachments.problems import of_registry
 from volstore.core.attachments.rows import UnexpectedMount
+from volstore.core.backups.commands import RestoreBackup
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import READY_TO_FREE
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import DeleteKept, ForgetKept, RestoreVolume, RevertVolume
-from volstore.core.legacy.fall_backs import DeleteVolumeV1
-from volstore.core.lifecycle.commands import DeleteSnapshot, DeleteVolume, ExpandVolume, ReportExpansion
+from volstore.core.legacy.fall_backs import DeleteVolumeV1, RestoreBackupV2
+from volstore.core.lifecycle.commands import (
+    CancelVolumeOperation,
+    DeleteSnapshot,
+    DeleteVolume,
+    ExpandVolume,
+    ReportExpansion,
+)
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 
 DB = "default", "db"
 DELETE = DeleteVolume(*DB, despite_snapshots=True)
+
+
+@pytest.fixture(autouse=True, params=[RestoreBackup, RestoreBackupV2], ids=["now", "0.3.0"])
+def _by_both_restores(request, monkeypatch):
+    monkeypatch.setattr(Site, "restores_by", request.param)
 
 
 def while_mounted(site):
@@ -100,6 +112,7 @@ def test_a_backup_from_before_a_delete_into_the_bin_changes_nothing_of_that(site
     kept = site.kept()
     site.back_to(backup)
     assert (site.state.volume_count(), site.kept(), len(site.state.attachments.rows)) == (0, kept, 0)
+    site.resume()
     site.wait(HOUR + 1)
     assert site.data_at_the_driver() == []
 
@@ -138,6 +151,7 @@ def test_a_reverted_volume_keeps_its_new_disk(site, seconds):
     for _ in range(2):
         site.back_to(backup)
         assert (site.read(), site.volume("db").in_use) == ("since the revert", False)
+    site.resume()
     site.wait(2 * HOUR)
     assert site.data_at_the_driver() == ["since the revert"]
 
@@ -170,7 +184,8 @@ def test_a_disk_that_has_moved_to_another_namespace_is_not_served_in_the_old_one
     site.done(DeregisterVolume(*DB))
     site.done(RegisterVolumes((wanted("moved", namespace="lab", external_id=disk),)))
     site.back_to(backup)
-    assert (site.state.volume_count(), [id for id, _ in site.kept()]) == (0, ["db", "moved"])
+    assert site.state.volume(*DB) is None
+    assert [id for id, _ in site.kept()] == (["db"] if site.restores_by is RestoreBackup else ["db", "moved"])
 
 
 def test_the_bin_goes_on_with_a_destruction_that_a_restore_has_ended(site):
@@ -180,6 +195,7 @@ def test_the_bin_goes_on_with_a_destruction_that_a_restore_has_ended(site):
     site.pass_(HOUR + 1)
     assert site.assigned()
     site.back_to(backup)
+    site.resume()
     site.wait(HOUR)
     assert (site.data_at_the_driver(), site.kept()) == ([], [])
 
@@ -246,6 +262,7 @@ def test_a_restore_lifts_no_protection(site, protect, foreign):
 
 
 def test_a_disk_that_gets_its_old_id_back_stays_protected(site):
+    site.restores_by = RestoreBackupV2
     site.made("rows")
     backup = site.backup()
     site.done(DeregisterVolume(*DB))
@@ -276,7 +293,7 @@ def test_a_restore_takes_no_bin_away(site):
 def test_an_unanswered_expansion_keeps_its_time_on_another_clusters_clock(site):
     site.made("rows")
     site.fail(site.begun(ExpandVolume(*DB, 30)), "DEADLINE_EXCEEDED", unanswered=True)
-    site.back_to(site.backup())  # this ends the operation
+    site.done(CancelVolumeOperation(site.state.lifecycle.unfinished()[0].id))
     ahead = site.rebuilt()
     ahead.wait(HOUR)
     site.back_to(ahead.backup(), foreign=True)

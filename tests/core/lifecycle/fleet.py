@@ -115,7 +115,9 @@ class Fleet(Machine):
     def backup(self):
         return b"".join(self.fsm.capture().chunks())
 
+    restores_by = RestoreBackup
+
     def restore(self, backup, *, foreign=False):
         self.done(BeginRestore("r", len(backup), sha256(backup).digest()))
         self.done(RestorePiece("r", 1, backup))
-        self.done(RestoreBackup("r", foreign=foreign, hosts_checked=foreign))
+        self.done(self.restores_by("r", foreign=foreign, hosts_checked=foreign))

@@ -7,19 +7,25 @@ Each names the quirks and acts that show it, so that one of the first seeds does
 from __future__ import annotations
 
 import sys
+from types import SimpleNamespace
 from typing import NamedTuple
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.lifecycle.simulation import World
-from volstore.core.kept import after_restore, bin, taken_names
+from volstore.core.backups import pause
+from volstore.core.belongings import remove_volume
+from volstore.core.kept import after_restore, bin, safeguards, taken_names
+from volstore.core.legacy.fall_backs import RestoreBackupV2
 from volstore.core.lifecycle import creating, deleting, lives, names, operations, outcomes, parameters, placement, sizes
 from volstore.core.lifecycle.kinds import KINDS
 from volstore.core.lifecycle.rows import SNAPSHOT
+from volstore.core.schedules import running
 from volstore.core.volumes import commands as volumes
 
 _SEEDS = 150
-_generated, _correct = names.generated, after_restore._correct
+_generated = names.generated
 
 
 class Fault(NamedTuple):
@@ -51,21 +57,23 @@ def _plain_for_snapshots(state, operation):
     return operation.name if operation.of_snapshot and is_free else _generated(state, operation)
 
 
-def _correct_only_unused(before, after, volume, **options):
-    if before.first_on_disk(volume.plugin_id, volume.external_id) is None:
-        _correct(before, after, volume, **options)
+def _backups_disk(state, present, wanted):
+    state.put_volume(replace(present, external_id=wanted.external_id, touch_index=state.index))
 
 
 _BY_ID_ALONE = [(lives, "has_source", _gives(True))]
-_BACKUP_AT_ITS_WORD = [(after_restore, "follow_storage", _gives(None))]
-_BACKUP_KEEPS_USED_IDS = [(after_restore, "_correct", _correct_only_unused)]
+_BACKUP_AT_ITS_WORD = [(after_restore, "deleted_disks", _gives(set()))]
+_RESTORE_OF_0_3 = [(World, "restores_by", RestoreBackupV2)]
 _ANY_CONTROLLER = [(placement, "_is_served_from_afar", _gives(True))]
 _RESTORES = "restores rough calm create delete"
 _LOST_DISK, _LOST_SNAPSHOT = "a disk is gone that nobody deleted", "a snapshot is gone that nobody deleted"
+_OTHER_DISK, _TOO_EARLY = "a name that is in use another disk", "destroyed before the resume"
+_REPLACING, _SCHEDULING = f"{_RESTORES} create_from_class mount bring_back", "restores rough calm create schedule"
+_NO_PAUSE = SimpleNamespace(reason=_gives(""))
 PROTECTING = f"{_RESTORES} protect create_from_class deregister bring_back end_kept"
 FAULTS = {
     "a restore lifts a protection": Fault(
-        "a protected disk is deleted", PROTECTING, [(after_restore, "keep_safeguards", _gives(None))]
+        "a protected disk is deleted", PROTECTING, [(safeguards, "protect_again", _gives(None))]
     ),
     "a delete ignores claims": Fault(
         "a claimed disk is deleted", "calm create mount delete", [(deleting, "in_use", _gives(""))]
@@ -81,9 +89,25 @@ FAULTS = {
     ),
     "a backup brings deleted volumes back": Fault("what was deleted is listed again", _RESTORES, _BACKUP_AT_ITS_WORD),
     "a backup's row gets another disk": Fault(
-        "another volume's bytes", f"{_RESTORES} ids_are_names", _BACKUP_KEEPS_USED_IDS
+        "another volume's bytes",
+        f"{_RESTORES} ids_are_names",
+        [*_BACKUP_AT_ITS_WORD, (after_restore, "_may_have_disk", _gives(True))],
     ),
-    "a backup drops newer volumes": Fault("out of everybody's reach", _RESTORES, _BACKUP_AT_ITS_WORD),
+    "a backup drops newer volumes": Fault(
+        "out of everybody's reach", _RESTORES, [(after_restore, "drop", remove_volume)]
+    ),
+    "0.3.0 gives a mounted name its former disk": Fault(_OTHER_DISK, _REPLACING, _RESTORE_OF_0_3),
+    "0.3.0 prunes after a restore": Fault(_TOO_EARLY, _SCHEDULING, _RESTORE_OF_0_3),
+    "a name gets the backup's disk": Fault(
+        _OTHER_DISK,
+        _REPLACING,
+        [(after_restore, "_is_described_by", _gives(True)), (after_restore, "_define", _backups_disk)],
+    ),
+    "schedules ignore the pause": Fault(_TOO_EARLY, _SCHEDULING, [(running, "pause", _NO_PAUSE)]),
+    "the bin ignores the pause": Fault(_TOO_EARLY, f"{_RESTORES} create_from_class", [(bin, "pause", _NO_PAUSE)]),
+    "clean-ups ignore the pause": Fault(
+        _TOO_EARLY, "restores rough create_from_class cancel", [(pause, "holds", _gives(False))]
+    ),
     "a new volume inherits snapshots": Fault(
         "another disk's snapshot", "calm ids_are_names create take_snapshot delete", _BY_ID_ALONE
     ),

@@ -1,7 +1,8 @@
 """Users, agents and drivers act on the real state machine, with faults that are drawn from one seed.
 
 users.py has the users' acts, driver.py the drivers' quirks, and witness.py the promises. Here are the node agents,
-whose calls are lost, late or torn, and the hosts and servers, which fail, are purged, or get an older backup.
+whose calls are lost, late or torn, and the hosts and servers, which fail, are purged, or get a backup. A
+backup may be saved and restored between any two steps.
 
 `python -m tests.core.lifecycle.simulation 500` tries so many seeds.
 """
@@ -19,9 +20,12 @@ from tests.core.lifecycle.fleet import NODES, SECRETS, Fleet
 from tests.core.lifecycle.users import Users
 from tests.core.lifecycle.witness import Witness
 from tests.core.machine import SECOND, Machine
+from volstore.api.lifecycle.work import _lease as lease_of
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.rows import UnexpectedMount
+from volstore.core.backups import at_stake
 from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.failover.commands import PauseFailover
 from volstore.core.lifecycle.commands import RenewLease, ReportCall
 from volstore.core.lifecycle.rows import CLEAN_UP
 from volstore.core.namespaces.commands import PutNamespace
@@ -46,7 +50,7 @@ class World(Fleet):
         self.favoured = favoured
         self.draw = draw = Random(seed)
         self.twin = Machine()
-        self.local, self.restores = self._has("local", 0.4), self._has("restores", 0.35)
+        self.local, self.restores = self._has("local", 0.4), self._has("restores", 0.6)
         quirks = {name: self._has(name, 0.45) for name in _QUIRKS}
         super().__init__(local=self.local, calls=draw.choice((1, 4)), polls=draw.choice((0, 0, 2)), **quirks)
         self.done(PutNamespace("other"))
@@ -89,7 +93,7 @@ class World(Fleet):
         if operation.kind != CLEAN_UP and operation.call != "DeleteSnapshot":
             assert operation.secrets == SECRETS, "a call lacks its secrets"
         self.witness.check()  # an earlier call of this step may have ended an operation
-        return self.witness.watching(self.drivers[operation.executor], partial(super().call, operation))
+        return self.witness.watching(self.drivers[operation.executor], operation, partial(super().call, operation))
 
     def attempt(self):
         for _ in range(self.haste):
@@ -106,6 +110,9 @@ class World(Fleet):
         def fail(code, unanswered=False):
             self.do(ReportCall(operation.id, operation.attempt, code, "no", unanswered=unanswered))
 
+        if self.witness.is_paused and not lease_of(self.state, operation):
+            fail("NOT_SENT")
+            return
         match fate := draw.choice(self.fates):
             case "ok":
                 report = self.call(operation)
@@ -163,8 +170,8 @@ class World(Fleet):
     def harm(self):
         draw, id = self.draw, self.draw.choice(NODES)
         is_idle = self.state.node(id) is not None and not any(on == id for on, _, _ in self.witness.mounted.values())
-        events = ("down", "up", "up", "up", "up", "ill", "restart", "fence", "purge", "restore", "restore")
-        match draw.choice(events + ("restore",) * 8 * self.restores + ("purge",) * 2 * self.local):
+        events = ("down", "up", "up", "up", "up", "ill", "restart", "fence", "purge")
+        match draw.choice(events + ("purge",) * 2 * self.local):
             case "down":
                 self.do(SetNodeStatus(id, "down"))
             case "up":
@@ -181,12 +188,26 @@ class World(Fleet):
             case "purge" if is_idle:  # it is only switched off, and keeps its disks
                 self.do(SetNodeStatus(id, "down"))
                 self.seen["purged"] += self.do(DeleteNode(id)).status == 200
-            case "restore" if self.restores and self.saved and draw.random() < 0.5:
-                self.restore(draw.choice(self.saved))
-                self.witness.check(after_restore=True)
-                self.seen["restored"] += 1
-            case "restore" if self.restores:
-                self.saved.append(self.backup())
+
+    def go_back(self):
+        """An operator saves a backup, restores any earlier one, or resumes after a restore."""
+        draw = self.draw
+        if self.witness.is_paused and draw.random() < 0.4:
+            self.resume()
+        elif not self.saved or draw.random() < 0.5:
+            self.saved.append(self.backup())
+        else:
+            # The servers take a backup for another cluster's if they have been recovered since, for example.
+            restore = partial(self.restore, draw.choice(self.saved), foreign=draw.random() < 0.2)
+            self.witness.restoring(restore, calls_sent=set(self.tried))
+            self.seen["restored"] += 1
+            for id in NODES:
+                self._report_mounts(id)
+
+    def resume(self):
+        self.seen["at stake"] += len(at_stake.listed(self.state))
+        self.done(PauseFailover(False))
+        self.witness.is_paused = False
 
     # The promises.
 
@@ -205,9 +226,11 @@ class World(Fleet):
         self.witness.check_at_rest()
 
     def run(self, steps=250):
+        acts = self.users.act, self.attempt, self.harm, self.wait, self.go_back
         for _ in range(steps):
-            self.draw.choices((self.users.act, self.attempt, self.harm, self.wait), (38, 40, self.harms, 18))[0]()
+            self.draw.choices(acts, (38, 40, self.harms, 18, self.restores * (1 + self.harms)))[0]()
             self.check()
+        self.resume()
         for id in NODES:
             self.up(id)
             self._report_mounts(id)

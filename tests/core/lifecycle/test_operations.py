@@ -13,7 +13,7 @@ from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.classes.commands import PutClass
 from volstore.core.classes.rows import VolumeClass
-from volstore.core.legacy.fall_backs import DeleteVolumeV1
+from volstore.core.legacy.fall_backs import DeleteVolumeV1, RestoreBackupV2
 from volstore.core.lifecycle import expanding, operations, outcomes
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
@@ -279,6 +279,7 @@ def test_an_old_state_never_repeats_its_delete(fleet, recovered):
         fleet.done(NoteRecovery())
         fleet.done(ConfirmNodes())
     else:
+        fleet.restores_by = RestoreBackupV2
         fleet.restore(backup)
     assert fleet.operation(id).state == "failed"
     assert "hasn't said yet what it has" in refusal(fleet.do(DELETE))

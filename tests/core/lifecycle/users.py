@@ -40,7 +40,7 @@ class Users:
         self._ids, self._namespaces = "abcd"[: draw.choice((1, 2, 4))], ("default", "other")[: draw.choice((1, 2))]
         further = (self.create_from_class, self.copy, self.expand, self.register_again, self.take_snapshot)
         further += (self.delete_snapshot, self.schedule, self.cancel, self.mount, self.deregister, self.register_old)
-        further += (self.bring_back, self.end_kept, self.revert, self.forget_snapshot)
+        further += (self.bring_back, self.end_kept, self.revert, self.forget_snapshot, self.rename)
         self._acts = (self.create, self.delete, *further)
         self._weights = [3, draw.choice((1, 3)), *(draw.choice((0, 1, 1, 4)) for _ in further)]
         if favourites := [act for act in (*self._acts, self.protect) if act.__name__ in world.favoured]:
@@ -72,7 +72,9 @@ class Users:
         self._draw.choices(self._acts, self._weights)[0]()
 
     def _does(self, command):
-        is_accepted = self._world.do(command).status == 200
+        outcome = self._world.do(command)
+        if is_accepted := outcome.status == 200:
+            self._witness.asked_for.update(outcome.text.split())
         self._witness.seen[type(command).__name__] += is_accepted
         return is_accepted
 
@@ -131,6 +133,8 @@ class Users:
             state.volume(namespace, id)
             or state.lifecycle.disks.get(("p", disk.id))
             or state.first_on_disk("p", disk.id)
+            # Another host may have a disk of this ID, and its clean-up would take that for the registered one.
+            or state.lifecycle.naming("p", disk.id, state.log_time, snapshot=False)
         )
         given = wanted(id, namespace=namespace, external_id=disk.id, topologies=topologies)
         if is_free and self._witness.disk_of(given) is disk and self._does(RegisterVolumes((given,))):
@@ -189,8 +193,8 @@ class Users:
             self._witness.let_go.add(self._witness.snapshot_of(row))
 
     def schedule(self):
-        often = Schedule(5 * SECOND, 5 * SECOND)
-        self._does(SetSchedule(*key_of(self._volume()), self._draw.choice((often, often, often, OFF))))
+        often, lasting = Schedule(5 * SECOND, 5 * SECOND), Schedule(5 * SECOND, 3600 * SECOND)
+        self._does(SetSchedule(*key_of(self._volume()), self._draw.choice((often, often, often, lasting, OFF))))
 
     # Deleting, and the ways back.
 
@@ -223,6 +227,15 @@ class Users:
                 disk = self._witness.disk_of(row.volume)
                 self._witness.pardon(disk)
                 self._witness.give(disk, (row.namespace, new_id or row.volume.id))
+
+    def rename(self):
+        volume, new_id = self._volume(), self._key()[1]
+        if self._does(DeregisterVolume(*key_of(volume))) and self._does(
+            RestoreVolume(*key_of(volume), volume.external_id, new_id)
+        ):
+            disk = self._witness.disk_of(volume)
+            self._witness.pardon(disk)
+            self._witness.give(disk, (volume.namespace, new_id))
 
     def end_kept(self):
         if not (row := self._kept()):

@@ -33,6 +33,11 @@ class Witness:
         """The disks that a user has protected, and hasn't unprotected since."""
         self.mounted = {}
         """By allocation: its node, its volume, and its disk."""
+        self.is_paused = False
+        """Whether a backup was restored, and nobody has resumed since."""
+        self.asked_for = set()
+        """The IDs of the operations that users have begun since the last restore."""
+        self._calls_sent, self._replaced_by = set(), {}
         self._names = {}
         """By disk: the volumes that it has been, the latest last."""
         self._given, self._reverts = set(), {}
@@ -77,15 +82,34 @@ class Witness:
     def reverts(self, volume, snapshot):
         self._reverts[key_of(volume)] = self.disk_of(volume), snapshot
 
+    def restoring(self, restore, calls_sent):
+        """Restore a backup, and judge what that has done to the names. No restore can stop the `calls_sent`."""
+        had = {key_of(volume): self.disk_of(volume) for volume in self.volumes()}
+        holders = {key_of(volume): volume.write_claims for volume in self.volumes() if volume.write_claims}
+        restore()
+        has = {key_of(volume): self.disk_of(volume) for volume in self.volumes()}
+        for key in holders:
+            assert has.get(key, had[key]) is had[key], "a restore gives a name that is in use another disk"
+        assert all(has[key] is had[key] for key in had.keys() & has.keys()), "a restore gives a name another disk"
+        claims = {key_of(volume): volume.write_claims for volume in self.volumes() if volume.write_claims}
+        assert claims == holders, "a restore changes who holds a volume"
+        self.seen["held at a restore"] += len(holders)
+        self.is_paused, self.asked_for, self._calls_sent = True, set(), calls_sent
+        self.check(after_restore=True)
+
     # What drivers do.
 
-    def watching(self, driver, call):
-        """Make a call, and judge what it has done to the storage."""
+    def watching(self, driver, operation, call):
+        """Make the operation's call, and judge what it has done to the storage."""
         sizes, snapshots = {disk: disk.size for disk in driver.disks.values()}, list(driver.snapshots.values())
         directories = {disk.directory for disk in sizes if disk in self.condemned} - {""}
         try:
             return call()
         finally:
+            if self.is_paused and operation.id not in self.asked_for:
+                is_whole = {*sizes, *snapshots} <= {*driver.disks.values(), *driver.snapshots.values()}
+                is_older = (operation.id, operation.attempt) in self._calls_sent
+                assert is_whole or is_older, "something is destroyed before the resume"
             for disk, size in sizes.items():
                 assert disk.size >= size, "a disk has shrunk"
                 if driver.disks.get(disk.id) is not disk:
@@ -110,7 +134,10 @@ class Witness:
         if snapshot not in self._scheduled:
             return False
         self.seen["pruned"] += 1
-        siblings = [other for other in self._scheduled if other.origin is snapshot.origin and not other.torn]
+        disks = [snapshot.origin]
+        while disks[-1] in self._replaced_by:
+            disks.append(self._replaced_by[disks[-1]])
+        siblings = [other for other in self._scheduled if other.origin in disks and not other.torn]
         return sum(self._scheduled[other] > self._scheduled[snapshot] for other in siblings) >= NEWEST_KEPT
 
     # What the registry says.
@@ -168,6 +195,8 @@ class Witness:
         self.seen["copy" if disk.source else "volume"] += 1
         self._first_sizes[disk] = disk.size
         former, snapshot = self._reverts.pop(key_of(volume), (None, None))
+        if former is not None:
+            self._replaced_by[former] = disk
         if (
             former is not None
             and any(row.in_bin and self.disk_of(row.volume) is former for row in self._fleet.state.kept)

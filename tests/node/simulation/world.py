@@ -45,6 +45,7 @@ from volstore.core.legacy.fall_backs import (
     RegisterVolumesV2,
     ReportOutcomeV4,
     RestoreBackupV1,
+    RestoreBackupV2,
     RestoreForeignBackup,
 )
 from volstore.core.nodes.commands import ReportNode, SetNodeStatus
@@ -110,7 +111,7 @@ def _as_released(command: Command) -> Command | None:
             return ReportNodeV1(command.node, command.manages)
         case RestoreForeignBackup():
             return RestoreBackupV1(command.id, command.keep_access)
-        case RestoreBackupV1() | RestoreBackup():
+        case RestoreBackupV1() | RestoreBackupV2() | RestoreBackup():
             return ReplaceRegistry(command.id) if command.keep_access else ReplaceState(command.id)
     return fall_back_of(command)
 

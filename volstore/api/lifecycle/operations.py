@@ -20,6 +20,7 @@ from volstore.api.common.schemas import PLUGIN_ID
 from volstore.api.common.views import View
 from volstore.common.refusals import OPERATION_RUNS
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
+from volstore.core.backups import pause
 from volstore.core.lifecycle import rows
 from volstore.core.lifecycle.kinds import kind_of, node_choice
 from volstore.core.lifecycle.rows import (
@@ -122,6 +123,8 @@ def followed_by(operation: VolumeOperation) -> str:
 
 def named_view(state: State, operation: VolumeOperation) -> OperationView:
     view = operation_view(operation, node_name(state, operation.executor) if operation.executor else "")
+    if operation.state == QUEUED and pause.holds(state, operation):
+        return replace(view, step=f"{pause.reason(state)}, so {pause.WAITS}")
     if operation.state != QUEUED or operation.not_before or not operation.external_id:
         return view
     others = (

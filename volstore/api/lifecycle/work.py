@@ -24,6 +24,7 @@ from volstore.api.attachments.views import (
 )
 from volstore.api.common.views import encode
 from volstore.core.acl.callers import Rights
+from volstore.core.backups import pause
 from volstore.core.commands import Command
 from volstore.core.lifecycle import parameters, questions, rows, sizes
 from volstore.core.lifecycle.commands import AnswerQuestion, RenewLease, ReportCall, ReportExpansion
@@ -80,9 +81,12 @@ def _lease(state: State, operation: VolumeOperation) -> int:
     """For how many nanoseconds the node can rely on having the attempt.
 
     The next move of log time may count time that has already passed, so the largest such move is subtracted. A
-    cancelled attempt gets no time, so that a node which hasn't begun it makes no call.
+    cancelled attempt gets no time, so that a node which hasn't begun it makes no call. Neither does an attempt that
+    the pause after a restore holds.
     """
-    return 0 if operation.cancelled else max(0, operation.lease_until - MAX_STEP - state.log_time)
+    if operation.cancelled or pause.holds(state, operation):
+        return 0
+    return max(0, operation.lease_until - MAX_STEP - state.log_time)
 
 
 def root_view(disk: Disk | None) -> RootView | None:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from http import HTTPStatus
 from typing import Any
 
 import click
 
 from volstore.cli.common.arguments import Group, connected, output_options, reading
-from volstore.cli.common.output import Form, echo, failing, fields, table
+from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, table
 from volstore.cli.common.paging import Paging, choice_options
-from volstore.client import SyncClient
+from volstore.cli.common.questions import is_typed_by_hand
+from volstore.client import HttpError, SyncClient
 
 _PATH = "/v1/operator/failover"
 
@@ -30,15 +33,51 @@ def pause(client: SyncClient, reason: str) -> None:
 
 
 @failover.command(examples=["volstore operator failover resume"])
+@click.option("-y", "--yes", is_flag=True, help="Don't ask on a terminal.")
 @connected
-def resume(client: SyncClient) -> None:
+def resume(client: SyncClient, yes: bool) -> None:
     """Power hosts off again that are down while a standby waits.
+
+    After a restore, this also lets schedules prune, the bin expire and clean-ups run. The command first lists what they
+    will destroy, and asks if you have typed it by hand.
 
     This also lifts the limit on fences in a row for those so far, and ends the time to boot after a cold start.
     """
+    with failing("asking what would be destroyed"):
+        deletes = _deletes(client)
+    if deletes["Count"]:
+        complain("Once failover is resumed, these are destroyed:")
+        for entry in deletes["Listed"]:
+            complain(f"* {entry['Kind']} {entry['Name']} of volume {_volume(entry)}: {entry['Why']}")
+        if more := deletes["Count"] - len(deletes["Listed"]):
+            complain(f"* {more} disks or snapshots that aren't listed here")
+        if not yes and is_typed_by_hand():
+            _ask()
     with failing("resuming failover"):
         client.put(_PATH, {"Paused": False})
     echo("Failover is active")
+
+
+def _ask() -> None:
+    with suppress(click.Abort):  # The end of the input counts as "no".
+        if click.confirm("Resume, and let them be destroyed?", err=True):
+            return
+    raise Failed("Nothing was changed. To keep them, change their schedules, or run volstore volume restore")
+
+
+def _deletes(client: SyncClient) -> dict[str, Any]:
+    """Ask what waits for the resume. Nothing does on a server that is too old to know. Raises ClientError."""
+    try:
+        found: dict[str, Any] = client.get(f"{_PATH}/deletes")
+    except HttpError as error:
+        if error.status != HTTPStatus.NOT_FOUND:
+            raise
+        return {"Count": 0, "Listed": [], "Reason": ""}
+    return found
+
+
+def _volume(entry: dict[str, Any]) -> str:
+    return f"{entry['Namespace']}/{entry['VolumeID']}"
 
 
 @failover.command(examples=["volstore operator failover status"])
@@ -46,13 +85,21 @@ def resume(client: SyncClient) -> None:
 @output_options
 @reading
 def status(client: SyncClient, paging: Paging, form: Form) -> None:
-    """Show whether failover is paused or braked, and the last fences with their proofs."""
+    """Show whether failover is paused or braked, what a resume would destroy, and the last fences."""
     with failing("querying failover"):
-        found = {**client.get(_PATH), "Fences": paging.choose(client.get("/v1/fences"))}
+        found = {**client.get(_PATH), "Fences": paging.choose(client.get("/v1/fences")), "Deletes": _deletes(client)}
     if form.prints(found):
         return
     state = f"paused: {found['Reason']}" if found["Paused"] else "active"
-    fields([("Failover", state), ("Brake", found["Brake"] or "none")])
+    deletes = found["Deletes"]
+    waiting = f"paused: {deletes['Reason']}; a resume destroys {deletes['Count']} disks or snapshots"
+    fields(
+        [("Failover", state), ("Brake", found["Brake"] or "none"), *[("Deletes", waiting)] * bool(deletes["Reason"])]
+    )
+    if deletes["Listed"]:
+        echo()
+        listed = [[entry["Kind"], entry["Name"], _volume(entry), entry["Why"]] for entry in deletes["Listed"]]
+        table(["Kind", "Name", "Volume", "Why"], listed)
     if found["Fences"]:
         echo()
         rows = [

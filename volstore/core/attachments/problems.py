@@ -11,7 +11,16 @@ from typing import NamedTuple
 
 from volstore.common.text import command_line, shortened
 from volstore.core.attachments import unreachable
-from volstore.core.attachments.rows import ATTACH, ATTACHING, DETACHING, LEAVING, Attachment, HostClaim, Operation
+from volstore.core.attachments.rows import (
+    ATTACH,
+    ATTACHING,
+    DETACHING,
+    LEAVING,
+    Attachment,
+    HostClaim,
+    Operation,
+    UnexpectedMount,
+)
 from volstore.core.backups.restored import silence, unchecked, waits
 from volstore.core.claims.holders import claims_of
 from volstore.core.facts.values import advice
@@ -196,16 +205,29 @@ def _of_instances(state: State, plugin: Plugin) -> Iterator[Problem]:
             yield Problem(PLUGIN_UNHEALTHY, text, node_id, plugin.id)
 
 
+def _way_to_list(state: State, mount: UnexpectedMount) -> str:
+    """Say how the registry gets to list a mount. It can't if the mount's name has another disk by now."""
+    kept = state.kept.on_disk(mount.plugin_id, mount.external_id)
+    if not kept or state.first_on_disk(mount.plugin_id, mount.external_id) is not None:
+        return "run volstore node adopt there"
+    volume = kept[-1].volume
+    restore = advice("volume restore", volume)
+    if state.volume(volume.namespace, volume.id) is None:
+        return f"run {restore}, then volstore node adopt there"
+    beside = advice("volume restore --as NEW-ID", volume, disk=volume.external_id)
+    return (
+        f"volume {volume.id} has another disk than that mount: stop its users and run volstore unmount --force there, "
+        f"then get its data back with {beside}"
+    )
+
+
 def _of_hosts(state: State) -> Iterator[Problem]:
     """Yield the hosts that have mounts which they shouldn't have: unlisted ones, or those that a fence has taken."""
     for host in state.attachments.hosts:
         if host.unexpected:
             first = host.unexpected[0]
-            kept = state.kept.on_disk(first.plugin_id, first.external_id)
-            before = f"{advice('volume restore', kept[-1].volume)}, then " if kept else ""
             text = for_people(state, f"node {host.id} has {len(host.unexpected)} mounts") + (
-                f" that the registry doesn't list, as {first.external_id or first.path}: "
-                f"run {before}volstore node adopt there"
+                f" that the registry doesn't list, as {first.external_id or first.path}: {_way_to_list(state, first)}"
             )
             yield Problem(NODE_MOUNTS, text + fence_advice(state, host.id), host.id)
         if host.revoked and host.fenced and (node := state.node(host.id)) is not None and node.status == "down":

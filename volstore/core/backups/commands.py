@@ -5,18 +5,13 @@ from __future__ import annotations
 import contextlib
 
 from volstore.core.acl.callers import Rights
-from volstore.core.attachments import fences
-from volstore.core.backups import recovery, unlisted
+from volstore.core.backups import recovery, restoring
 from volstore.core.backups.upload import Rebuilding
 from volstore.core.commands import Command, Declaration, management_only
-from volstore.core.failover.hosts import keep_at_restore
-from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import restoring
-from volstore.core.nodes.commands import carry_over
+from volstore.core.history.changes import REQUEST, RESTORED
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import snapshot
-from volstore.core.turns.granting import tickets_of
 
 RESTORE_PIECE_BYTES = 128 * 1024
 """A backup goes through the log in pieces of this size. Applying one takes about 15 ms, because its rows are loaded at
@@ -122,15 +117,14 @@ Declaration(
 
 
 class Restoring(Command, frozen=True):
-    """The base of the commands that replace the state by the uploaded backup of `id`, or change nothing."""
+    """The base of the commands that restore the uploaded backup of `id`, or change nothing."""
 
     id: str
 
 
-class RestoreBackup(Restoring, frozen=True, tag="restore-state"):
-    """Replace the state by a backup. The present fences stay, and those in the backup are ignored. If a node has a
-    volume that the backup lacks, the node stays known, and the volume counts as unlisted there. The cluster keeps its
-    origin (store/logtime.py).
+class RestoreBackup(Restoring, frozen=True, tag="restore-declared"):
+    """Bring back what people had declared at the time of the backup, and leave alone what mirrors disks and machines
+    (restoring.py). Failover and all unasked destruction then pause (pause.py).
 
     With `keep_access`, the present policies, roles, tokens, auth methods and binding rules stay too. `foreign` says
     that the backup is from another cluster (recovery.py). The index then leaps, because clients may hold indexes of the
@@ -142,60 +136,34 @@ class RestoreBackup(Restoring, frozen=True, tag="restore-state"):
     hosts_checked: bool = False
 
 
-def replace_state(
-    state: State, id: str, *, keep_access: bool = False, keep_fences: bool = True, foreign: bool = False
-) -> Refusal | None:
-    """Make the uploaded backup the state's successor. The state machine switches to it after the present command."""
+def uploaded(state: State, id: str) -> State | Refusal:
+    """Return the state in the uploaded backup."""
     pieces = state.upload.whole(id)
     if isinstance(pieces, str):
         return Refusal(409, pieces)
     try:
         rebuilding = state.upload.rebuilding
-        backup = rebuilding.finish() if rebuilding is not None else State.restored(pieces)
+        return rebuilding.finish() if rebuilding is not None else State.restored(pieces)
     except ValueError as error:
         return Refusal(400, f"validation: the backup can't be restored: {error}")
-    loss = state.attachments.loss
-    knows_all = not foreign and backup.index < state.index and (loss is None or loss.index <= backup.index)
-    state.put_on(backup, foreign=foreign)
-    if (after := state.successor) is not None:
-        restoring.keep(state, after, knows_all=knows_all)
-        if keep_fences:
-            fences.keep(state, after)
-        if keep_access:
-            after.access.take_over(state.access, after.index, after.log_time - state.log_time)
+
+
+def _restore(state: State, command: RestoreBackup) -> Refusal | None:
+    backup = uploaded(state, command.id)
+    if isinstance(backup, Refusal):
+        return backup
+    restoring.restore(
+        state, backup, keep_access=command.keep_access, foreign=command.foreign, hosts_checked=command.hosts_checked
+    )
     return None
-
-
-def restore_backup(state: State, command: RestoreBackup, *, leaps: bool) -> Refusal | None:
-    refusal = replace_state(state, command.id, keep_access=command.keep_access, foreign=command.foreign)
-    if (after := state.successor) is not None:
-        for host in state.attachments.hosts:
-            if after.attachments.host(host.id) is None and (
-                unlisted.may_have_any(state, host) or tickets_of(state, host.id)
-            ):
-                carry_over(state, after, host.id)
-            unlisted.remember(state, after, host)
-        keep_at_restore(state, after)
-        recovery.keep(state, after)
-        if command.foreign:
-            recovery.begin(after, recovered=False, checked=command.hosts_checked, leaps=leaps)
-            state.index = after.index
-    return refusal
-
-
-def _restore_state(state: State, command: RestoreBackup) -> Refusal | None:
-    refusal = restore_backup(state, command, leaps=True)
-    if state.successor is not None:
-        state.successor.timers.keep_origin(state.timers)
-    return refusal
 
 
 Declaration(
     RestoreBackup,
-    apply=_restore_state,
-    level=9,
+    apply=_restore,
+    level=11,
     may=management_only,
-    cause=REQUEST,
+    cause=RESTORED,
     names=lambda command: [command.id],
 )
 

@@ -12,17 +12,24 @@ from msgspec.structs import replace
 
 from volstore.core.attachments import fences
 from volstore.core.attachments.rows import Loss
+from volstore.core.backups import pause
+from volstore.core.backups.rows import Ancestor
 from volstore.core.lifecycle import restoring
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store import levels
 
 LEAP = 10**9
 """More indexes than the lost part of a log can have had."""
 
 
 def note(state: State, *, leaps: bool) -> None:
+    ancestors = ancestors_of(state)
     begin(state, recovered=True, checked=False, leaps=leaps)
-    restoring.stop_all(state)
+    if state.has(levels.RESTORE_PAUSE) and state.attachments.used:
+        note_ancestors(state, ancestors)
+        pause.begin(state, pause.RECOVERED)
+    restoring.stop_all(state, pause.RECOVERED)
     for host in list(state.attachments.hosts):
         if host.fenced:  # The fence may have been lifted in the lost part of the log.
             fences.forget(state, host)
@@ -58,6 +65,25 @@ def confirm(state: State) -> Refusal | None:
         state.attachments.losses.put(replace(loss, checked_at=state.index))
         _wake_hosts(state)
     return None
+
+
+def ancestors_of(state: State) -> list[Ancestor]:
+    """Return the stretches of logs that the state knows: those that it has inherited, and its own since its last
+    loss."""
+    loss, origin = state.attachments.loss, state.timers.origin
+    own = [Ancestor(origin, loss.index if loss is not None else 0, state.index)] if origin else []
+    return [*state.ancestors, *own]
+
+
+def note_ancestors(state: State, ancestors: list[Ancestor]) -> None:
+    for row in ancestors:
+        if (known := state.ancestors.get(row.key)) is None or known.last < row.last:
+            state.ancestors.put(row)
+
+
+def is_ancestor(state: State, backup: State) -> bool:
+    """Whether the cluster has inherited all that the backup knows, although the backup is another cluster's."""
+    return any(row.origin == backup.timers.origin and row.first <= backup.index <= row.last for row in state.ancestors)
 
 
 def _wake_hosts(state: State) -> None:

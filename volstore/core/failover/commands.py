@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from volstore.common.fence_devices import device_error
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, is_node_of_all
 from volstore.core.attachments.fences import LONGEST_REASON
+from volstore.core.backups.at_stake import end_pause
 from volstore.core.backups.restored import unchecked
 from volstore.core.classes.rows import FAILOVERS
 from volstore.core.commands import Command, Declaration, in_namespace, management_only
@@ -246,7 +247,7 @@ Declaration(
 
 class PauseFailover(Command, frozen=True, tag="pause-failover"):
     """Begin no attempts from now on, or allow them again. A program that is already running goes on, and its proof
-    counts."""
+    counts. A resume also ends the pause of deletes that follows a restore (backups/pause.py)."""
 
     paused: bool
     reason: str = ""
@@ -259,6 +260,8 @@ def _pause(state: State, command: PauseFailover) -> Refusal | None:
     state.failover.pauses.put(FailoverPause(paused=command.paused, reason=reason, index=state.index))
     for fence in state.failover.present():
         state.attachments.touch(fence.executor, state.index)
+    if not command.paused:
+        end_pause(state)
     return None
 
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from volstore.common.text import command_line
 from volstore.core.attachments.operations import attaches
 from volstore.core.attachments.problems import Problem
+from volstore.core.backups import at_stake
 from volstore.core.failover import brakes, demand, devices, fencing
 from volstore.core.failover.brakes import paused
 from volstore.core.failover.rows import BROKEN, STALLED, STOPPED
@@ -21,12 +22,15 @@ from volstore.core.volumes.rows import Volume
 from volstore.core.wording import fence_advice, for_people
 
 FAILOVER_PAUSED, FAILOVER_BLOCKED, FENCE_DEVICE = "failover-paused", "failover-blocked", "fence-device"
+DELETES_PAUSED = "deletes-paused"
 
 
 def of_failover(state: State) -> Iterator[Problem]:
     """Yield all problems of failover."""
     if state.failover.devices and (why := paused(state)):
         yield Problem(FAILOVER_PAUSED, f"failover is paused ({why}): volstore operator failover resume")
+    if text := at_stake.problem(state):
+        yield Problem(DELETES_PAUSED, text)
     for id in counted_hosts(state):
         volumes = automatic_on(state, id)
         if volumes and _is_due(state, id) and (why := _why_not_fenced(state, id)):

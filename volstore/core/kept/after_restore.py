@@ -1,97 +1,195 @@
-"""Corrects a restored backup by what the cluster knows about the storage.
+"""Gives the volumes the definitions that a backup has, and leaves each name the disk that it has now.
 
-A backup says which volumes there were, but disks have been created and deleted since. If the backup were taken at its
-word, a deleted volume would come back and could reach another disk that now has its ID. And a volume that was created
-since would be forgotten. So from level 10 on, the state `before` the restore decides about disks and snapshots, and the
-backup, called `after`, decides about everything else:
+A backup says which disk a name had, but disks have been created, deleted, renamed and reverted since. If the backup
+were taken at its word, a service would start on old data, or two hosts would write to two disks under one name.
 
 | since the backup, the volume was | after the restore it is |
 |---|---|
+| changed, expanded or reverted | defined as in the backup, with the disk, size and claims that it has now |
+| deregistered | registered again, unless its disk has become another volume's |
 | deleted | gone, or still in the bin |
-| created, or restored from the bin | kept, and `volume restore` brings it back |
-| reverted or expanded | there, with the disk and the capacity that it has now |
-| protected | still protected |
-| deregistered | there, unless its disk has become another volume's |
+| replaced by another volume, or renamed | as it is now |
+| created | as it is now if it is in use, and otherwise kept, so that `volume restore` brings it back |
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from msgspec.structs import replace
 
-from volstore.common.volume_facts import PROTECTED, TRUE
 from volstore.core.belongings import remove_volume
-from volstore.core.classes.rows import GuardedClass, guarded
-from volstore.core.classes.use import volumes_of
-from volstore.core.facts.values import is_protected, protects, set_facts
+from volstore.core.facts.values import own_facts, set_facts
 from volstore.core.history.changes import DELETED
-from volstore.core.history.recorder import Recorder
 from volstore.core.kept import keeping
-from volstore.core.kept.rows import DROPPED, Deletion, KeptVolume, remember
-from volstore.core.lifecycle import lives
-from volstore.core.lifecycle.rows import DELETE, Disk, FullDisk, full_disk
-from volstore.core.schedules import giving
+from volstore.core.kept.rows import DROPPED, Deletion, KeptVolume
+from volstore.core.lifecycle import guards, lives
+from volstore.core.lifecycle.rows import DELETE, Disk, FullDisk
 from volstore.core.state import State
 from volstore.core.store.tables import Table
-from volstore.core.volumes.rows import Key, Volume, dates
+from volstore.core.volumes.rows import Capability, Key, StatedVolume, Volume, dates
 
 DiskKey = tuple[str, str]
 """A disk is identified by its plugin's ID and its external ID."""
 
+_OF_THE_DISK = ("plugin_id", "external_id", "capacity", "topologies", "provider", "provider_version")
+_OF_THE_ROW = ("create_index", "modify_index", "touch_index", "create_time", "modify_time")
+_MODES = ("access_mode", "attachment_mode")
+_CAPABILITIES = ("requested_capabilities", "top_level", "own_modes")
+_CLAIMS = ("read_claims", "write_claims", "past_claims")
 
-def _disk(volume: Volume) -> DiskKey:
+
+def disk_key(volume: Volume) -> DiskKey:
     return volume.plugin_id, volume.external_id
 
 
-def follow_storage(before: State, after: State, *, knows_all: bool) -> None:
-    """Correct the backup's volumes, and drop those of its disks and snapshots that have been deleted since.
+def bring_back(state: State, backup: State, gone: set[DiskKey]) -> None:
+    """Register, define and drop the volumes as the table above says. `gone` is the result of `deleted_disks`."""
+    newer = [volume for volume in state.oldest_volumes() if backup.volume(volume.namespace, volume.id) is None]
+    for volume in [row for row in newer if not is_needed(state, row) and not _is_renamed(state, backup, row, gone)]:
+        drop(state, volume)
+    for wanted in backup.oldest_volumes():
+        present = state.volume(wanted.namespace, wanted.id)
+        if present is None:
+            _register_again(state, backup, wanted, gone)
+        elif _is_described_by(present, wanted, gone):
+            _define(state, present, wanted)
+            set_facts(state, present, dict.fromkeys(own_facts(state, present), "") | own_facts(backup, wanted))
 
-    `knows_all` says that this cluster has seen everything that happened since the backup. A disk or snapshot that only
-    the backup knows must then have been deleted.
-    """
-    if not (keeping.manages_disks(before) or keeping.manages_disks(after)):
+
+def _is_held(state: State, volume: Volume) -> bool:
+    disk, hosts = disk_key(volume), state.attachments
+    return bool(volume.in_use or hosts.of_volume(*disk) or hosts.unlisted_on(*disk) or hosts.nameless_on(*disk))
+
+
+def is_needed(state: State, volume: Volume) -> bool:
+    """Whether a host has the volume, a service waits for it, or an operation is about to take its disk away."""
+    key: Key = volume.namespace, volume.id
+    return (
+        _is_held(state, volume)
+        or state.standbys.has_queue(key)
+        or bool(guards.revert_words(state, volume))
+        or any(operation.kind == DELETE for operation in state.lifecycle.on_disk(*disk_key(volume)))
+    )
+
+
+def _on_disk(state: State, disk: DiskKey) -> list[Volume]:
+    first = state.first_on_disk(*disk) if disk[1] else None
+    return [first, *state.sharing_disk(first, state.volume_count())] if first is not None else []
+
+
+def _has(state: State, volume: Volume) -> bool:
+    """Whether the state has a volume with this one's ID and disk."""
+    found = state.volume(volume.namespace, volume.id)
+    return found is not None and disk_key(found) == disk_key(volume)
+
+
+def _is_renamed(state: State, backup: State, volume: Volume, gone: set[DiskKey]) -> bool:
+    """Whether the backup has the volume's disk, but only under names that have lost it since."""
+    former = _on_disk(backup, disk_key(volume)) if disk_key(volume) not in gone else []
+    return bool(former) and not any(_has(state, row) for row in former)
+
+
+def drop(state: State, volume: Volume) -> None:
+    """Take a volume out of the registry, and keep it unless its namespace has the disk under another ID too."""
+    aliases = state.sharing_disk(volume, state.volume_count())
+    if keeping.is_tracked(state, volume) and all(other.namespace != volume.namespace for other in aliases):
+        keeping.store(state, keeping.as_kept(state, volume, DROPPED))
+    remove_volume(state, volume)
+
+
+def is_same_volume(volume: Volume, other: Volume) -> bool:
+    """Whether two rows with the same ID stem from the same register or create."""
+    return (volume.create_index, dates(volume)[0]) == (other.create_index, dates(other)[0])
+
+
+def _is_described_by(volume: Volume, wanted: Volume, gone: set[DiskKey]) -> bool:
+    """Whether the backup's definition fits the volume of its name. That is so for the same disk, and after a revert.
+    The file system, secrets and context of any other disk could make the volume unusable."""
+    return is_same_volume(volume, wanted) or (disk_key(volume) == disk_key(wanted) and disk_key(wanted) not in gone)
+
+
+def _defined(present: StatedVolume, wanted: Volume, *, is_held: bool) -> StatedVolume:
+    """Return the backup's definition for the present disk. As in a register, a volume that a host has keeps its mount
+    options and the capability in which it is used."""
+    row = keeping.without_claims(wanted)
+    names = [*_OF_THE_DISK, *_OF_THE_ROW]
+    if disk_key(present) != disk_key(wanted):
+        names.append("context")
+    if is_held:
+        names.append("mount_options")
+        if Capability(present.access_mode, present.attachment_mode) not in row.requested_capabilities:
+            names += _CAPABILITIES
+    if is_held or row.requested_capabilities == present.requested_capabilities:
+        names += _MODES
+    return replace(row, **{name: getattr(present, name) for name in names})
+
+
+def _define(state: State, present: Volume, wanted: Volume) -> None:
+    if present == wanted:
         return
-    # The histories already say what happened to these volumes, so the corrections go to a recorder that is thrown away.
-    recorder, after.recorder = after.recorder, Recorder()
-    deleted = _drop_deleted(before, after, knows_all=knows_all)
-    _merge_kept(before, after, deleted)
-    for volume in after.oldest_volumes():
-        if volume.external_id:
-            _correct(before, after, volume, is_deleted=_disk(volume) in deleted)
-    for volume in before.oldest_volumes():
-        there = after.volume(volume.namespace, volume.id)
-        if (there is None or _disk(there) != _disk(volume)) and keeping.is_tracked(before, volume):
-            _keep(after, keeping.as_kept(before, volume, DROPPED))
-    _keep_namespaces(before, after)
-    after.recorder = recorder
+    old = keeping.without_claims(present)
+    if (new := _defined(old, wanted, is_held=_is_held(state, present))) != old:
+        new = replace(new, **{name: getattr(present, name) for name in _CLAIMS})
+        state.put_volume(replace(new, modify_index=state.index, touch_index=state.index, modify_time=state.stamp), ())
 
 
-def _new_deletions(known: Table[DiskKey, Deletion], of_backup: Table[DiskKey, Deletion]) -> set[DiskKey]:
-    """Copy the deletions that the backup doesn't know into the backup, and return their keys."""
-    new = set()
-    for key, deletion in known.rows.items():
-        earlier = of_backup.get(key)
-        if earlier is None or earlier.index < deletion.index:
-            new.add(key)
-            remember(of_backup, deletion)
-    return new
+def _register_again(state: State, backup: State, wanted: Volume, gone: set[DiskKey]) -> None:
+    """Register a volume of the backup whose name is free, with the last disk that the name has had."""
+    row = _last_kept(state, wanted)
+    volume, facts = keeping.without_claims(wanted), own_facts(backup, wanted)
+    if row is None:
+        if disk_key(wanted) in gone:
+            return
+        if state.lifecycle.disk_of(wanted) is not None:
+            volume = replace(volume, capacity=volume.capacity and lives.known_size(state, wanted))
+    elif _is_described_by(row.volume, wanted, gone):
+        volume = _defined(row.volume, wanted, is_held=False)
+    else:
+        volume, facts = row.volume, row.facts
+    if guards.register_refusal(state, volume) is None and _may_have_disk(state, backup, volume):
+        if row is not None:
+            state.kept.delete(row.id, state.index)
+        keeping.register_again(state, volume, facts)
 
 
-def _drop_deleted(before: State, after: State, *, knows_all: bool) -> set[DiskKey]:
-    """Remove the deleted disks and snapshots from the backup, and return the keys of those disks. Another disk may have
-    such a key by now."""
-    deleted = _new_deletions(before.deletions.disks, after.deletions.disks)
-    deleted |= {_disk(volume) for volume in after.oldest_volumes() if _history_says_deleted(before, volume)}
-    for key, disk in list(after.lifecycle.disks.rows.items()):
-        if key in deleted or (knows_all and _row_is_gone(disk, before.lifecycle.disks.get(key))):
-            deleted.add(key)
-            after.lifecycle.remove_disk(disk)
-    deleted_snapshots = _new_deletions(before.deletions.snapshots, after.deletions.snapshots)
-    for snapshot in list(after.lifecycle.snapshots):
-        key = snapshot.plugin_id, snapshot.id
-        if key in deleted_snapshots or (knows_all and before.lifecycle.snapshot(*key) is None):
-            after.lifecycle.remove_snapshot(snapshot, after.index)
+def _last_kept(state: State, wanted: Volume) -> KeptVolume | None:
+    """Return the newest kept volume of the name. A volume that had left before the backup's volume came doesn't count,
+    and neither does the bin, whose volumes were deleted on purpose."""
+    for row in reversed(state.kept.named(wanted.namespace, wanted.id)):
+        if not row.in_bin and (row.disk == disk_key(wanted) or row.volume.create_index >= wanted.create_index):
+            return row
+    return None
+
+
+def _may_have_disk(state: State, backup: State, volume: Volume) -> bool:
+    """Whether the volume's disk is neither in the bin nor another volume's. It may be shared with a volume that shared
+    it in the backup too."""
+    disk, key = disk_key(volume), (volume.namespace, volume.id)
+    kept = state.kept.on_disk(*disk)
+    others = [row for row in (*_on_disk(state, disk), *(row.volume for row in kept)) if (row.namespace, row.id) != key]
+    if any(row.in_bin for row in kept):
+        return False
+    return not others or (_has(backup, volume) and any(_has(backup, other) for other in others))
+
+
+# Which of the backup's disks have been deleted.
+
+
+def new_deletions(known: Table[DiskKey, Deletion], of_backup: Table[DiskKey, Deletion]) -> list[Deletion]:
+    """Return the deletions that the backup doesn't know."""
+    return [row for key, row in known.rows.items() if (old := of_backup.get(key)) is None or old.index < row.index]
+
+
+def deleted_disks(state: State, backup: State, *, knows_all: bool) -> set[DiskKey]:
+    """Return the keys of the backup's disks that have been deleted since. Another disk may have such a key by now.
+
+    `knows_all` says that this cluster has seen everything that happened since the backup. A disk that only the backup
+    knows must then have been deleted.
+    """
+    deleted = {(row.plugin_id, row.id) for row in new_deletions(state.deletions.disks, backup.deletions.disks)}
+    deleted.update(disk_key(volume) for volume in backup.oldest_volumes() if _history_says_deleted(state, volume))
+    if knows_all:
+        disks = backup.lifecycle.disks.rows
+        deleted.update(key for key, disk in disks.items() if _row_is_gone(disk, state.lifecycle.disks.get(key)))
     return deleted
 
 
@@ -103,35 +201,14 @@ def _row_is_gone(of_backup: Disk, present: Disk | None) -> bool:
     return is_lasting and (present is None or present.namespace != of_backup.namespace)
 
 
-def _history_says_deleted(before: State, volume: Volume) -> bool:
+def _history_says_deleted(state: State, volume: Volume) -> bool:
     """Whether the history shows that this very volume was deleted with its disk. Release 0.2.0 recorded a delete
     nowhere else."""
     key: Key = volume.namespace, volume.id
-    if (present := before.volume(*key)) is not None and _is_same_volume(volume, present):
+    if (present := state.volume(*key)) is not None and is_same_volume(volume, present):
         return False
-    deleted = (change.row for change in before.recorder.table.changes(key) if change.gone and change.cause == DELETED)
-    return any(row is not None and _is_same_volume(volume, row) and _disk(row) == _disk(volume) for row in deleted)
-
-
-def _is_same_volume(volume: Volume, other: Volume) -> bool:
-    """Whether two rows with the same ID stem from the same register or create."""
-    return (volume.create_index, dates(volume)[0]) == (other.create_index, dates(other)[0])
-
-
-def _merge_kept(before: State, after: State, deleted: set[DiskKey]) -> None:
-    """Combine the kept volumes of both states. The present ones stay as they are. A volume that is in the bin only
-    according to the backup is taken out of the bin, because it may have been restored and used since."""
-    for row in list(after.kept):
-        is_known = before.first_on_disk(*row.disk) is not None or row.disk in before.lifecycle.disks.rows
-        if is_known or row.disk in deleted:
-            after.kept.delete(row.id, after.index)
-    stop_bin(after)
-    shift = after.log_time - before.log_time
-    for row in before.kept:
-        # The restore ends any operation that is destroying a disk in the bin, so that disk must become due again.
-        is_running = any(found.kind == DELETE and not found.cancelled for found in before.lifecycle.on_disk(*row.disk))
-        due = max(1, row.destroy_at + shift) if row.destroy_at or (row.in_bin and is_running) else 0
-        keeping.store(after, replace(row, destroy_at=due))
+    deleted = (change.row for change in state.recorder.table.changes(key) if change.gone and change.cause == DELETED)
+    return any(row is not None and is_same_volume(volume, row) and disk_key(row) == disk_key(volume) for row in deleted)
 
 
 def stop_bin(state: State) -> None:
@@ -140,132 +217,3 @@ def stop_bin(state: State) -> None:
     for row in list(state.kept):
         if row.in_bin:
             keeping.store(state, replace(row, why=DROPPED, destroy_at=0, destroy_date=0))
-
-
-def _correct(before: State, after: State, volume: Volume, *, is_deleted: bool) -> None:
-    """Bring one of the backup's volumes in line with what has happened to its disk since."""
-    key: Key = volume.namespace, volume.id
-    present = before.volume(*key)
-    kept = before.kept.on_disk(*_disk(volume))
-    if present is not None and _was_reverted(after, volume, present):
-        of_the_disk = {name: getattr(present, name) for name in ("external_id", "capacity", "context", "topologies")}
-        after.put_volume(replace(keeping.without_claims(volume), **of_the_disk, touch_index=after.index))
-        _drop_attachments(after, volume)
-    elif is_deleted or any(row.in_bin and row.namespace == volume.namespace for row in kept):
-        _remove(after, volume)
-    elif _is_anothers(before, after, volume, kept):
-        _keep(after, keeping.as_kept(after, volume, DROPPED))
-        _remove(after, volume)
-    else:
-        for row in kept:
-            if (row.namespace, row.volume.id) == key:
-                after.kept.delete(row.id, after.index)
-        now = before.first_on_disk(*_disk(volume)) or (kept[-1].volume if kept else volume)
-        if now.capacity > volume.capacity and before.lifecycle.disk_of(now) is not None:
-            after.put_volume(replace(volume, capacity=now.capacity, touch_index=after.index), ())
-
-
-def _was_reverted(after: State, old: Volume, present: Volume) -> bool:
-    """Whether the volume was reverted after the backup. Only a revert gives a volume another disk without a new
-    registration. But if the backup already knows the present disk, then the backup is newer than the present state."""
-    is_known = lives.born(after, *_disk(present)) or _disk(present) in after.deletions.disks.rows
-    return _is_same_volume(old, present) and _disk(present) != _disk(old) and not is_known
-
-
-def _is_anothers(before: State, after: State, volume: Volume, kept: list[KeptVolume]) -> bool:
-    """Whether the disk with the volume's external ID now belongs to other volumes. It doesn't if the same disk was
-    merely registered under another ID in the same namespace; the restore then gives it its old ID back."""
-    first = before.first_on_disk(*_disk(volume))
-    holders = [first, *before.sharing_disk(first, before.volume_count())] if first else [row.volume for row in kept]
-    if not holders or any((holder.namespace, holder.id) == (volume.namespace, volume.id) for holder in holders):
-        return False
-    is_same_life = lives.born(before, *_disk(volume)) == lives.born(after, *_disk(volume))
-    return not (is_same_life and any(holder.namespace == volume.namespace for holder in holders))
-
-
-def _keep(after: State, row: KeptVolume) -> None:
-    keeping.store(after, replace(row, create_index=after.index))
-
-
-def _remove(after: State, volume: Volume) -> None:
-    giving.drop(after, volume)
-    remove_volume(after, volume)
-    _drop_attachments(after, volume)
-
-
-def _drop_attachments(after: State, volume: Volume) -> None:
-    """Remove the backup's attachments of a disk that the volume no longer has. They ended before the disk left the
-    volume. If a host has that disk now, the restore records it as an unlisted mount."""
-    for row in after.attachments.of_volume(*_disk(volume)):
-        users = filter(None, (after.volume(*key) for key in row.volumes))
-        if not any(_disk(user) == _disk(volume) for user in users):
-            if after.attachments.call(row.operation_id) is not None:
-                after.attachments.remove_call(row.operation_id, after.index)
-            after.attachments.remove(row.key, after.index)
-
-
-def is_better_known(of_backup: Disk | None, present: Disk) -> bool:
-    """Whether the backup's row of a disk should win over the present row. A rebuilt cluster may know the disk only from
-    an even older backup, or from a register by hand, which doesn't say in which subdirectory the files are."""
-    if of_backup is None:
-        return False
-    return bool(of_backup.csi_name and not present.csi_name) or full_disk(of_backup).born > full_disk(present).born > 0
-
-
-def _keep_namespaces(before: State, after: State) -> None:
-    """Carry over the namespaces that were made since the backup and have kept volumes or snapshots. Nobody could reach
-    those without their namespace."""
-    names = {row.namespace for row in after.kept} | {snapshot.namespace for snapshot in before.lifecycle.snapshots}
-    for name in sorted(names):
-        if after.namespace(name) is None and (namespace := before.namespace(name)) is not None:
-            after.put_namespace(replace(namespace, modify_index=after.index))
-
-
-# Protection and the bin.
-
-
-def keep_safeguards(before: State, after: State) -> None:
-    """Keep each protection and each bin that was set since the backup. Nobody has lifted them, so a restore must not
-    make a delete possible, or final, that wasn't so before. Call this when the backup's volumes have been corrected."""
-    for present in before.classes:
-        restored = after.classes.get(present.name)
-        if isinstance(present, GuardedClass) and restored is not None and restored.plugin_id == present.plugin_id:
-            old = guarded(restored)
-            keep_deleted = max(old.keep_deleted, present.keep_deleted)
-            new = replace(old, protected=old.protected or present.protected, keep_deleted=keep_deleted)
-            if new != old:
-                after.classes.store(replace(new, modify_index=after.index))
-    # For the user no protection changes here, so nothing goes into the histories.
-    recorder, after.recorder = after.recorder, Recorder()
-    for volume in _protected_volumes(before):
-        _protect(before, after, volume)
-    after.recorder = recorder
-
-
-def _protected_volumes(state: State) -> Iterator[Volume]:
-    """The protected volumes, registered or kept. A volume may come twice."""
-    with_facts = filter(None, (state.volume(row.namespace, row.volume_id) for row in state.facts))
-    of_classes = (volume for row in state.classes if guarded(row).protected for volume in volumes_of(state, row.name))
-    yield from (volume for volume in (*with_facts, *of_classes) if is_protected(state, volume))
-    yield from (row.volume for row in state.kept if protects(state, row.volume, row.facts))
-
-
-def _protect(before: State, after: State, protected: Volume) -> None:
-    """Protect whatever stands for this volume after the restore. That may be a kept volume, or a volume of the backup
-    that has the same disk under an ID which it has lost since."""
-    key: Key = protected.namespace, protected.id
-    first = after.first_on_disk(*_disk(protected)) if protected.external_id else None
-    on_disk = [first, *after.sharing_disk(first, after.volume_count())] if first is not None else []
-    former_ids = (volume for volume in on_disk if not _has_volume(before, volume))
-    for volume in filter(None, (after.volume(*key), *former_ids)):
-        if (volume.namespace, _disk(volume)) == (key[0], _disk(protected)) and not is_protected(after, volume):
-            set_facts(after, volume, {PROTECTED.name: TRUE})
-    for row in after.kept.named(*key):
-        if row.disk == _disk(protected) and not protects(after, row.volume, row.facts):
-            keeping.store(after, replace(row, facts=row.facts | {PROTECTED.name: TRUE}))
-
-
-def _has_volume(state: State, volume: Volume) -> bool:
-    """Whether the state has a volume with this one's ID and disk."""
-    found = state.volume(volume.namespace, volume.id)
-    return found is not None and _disk(found) == _disk(volume)

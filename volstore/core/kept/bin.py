@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from volstore.common import refusals
+from volstore.core.backups import pause
 from volstore.core.belongings import remove_volume
 from volstore.core.classes.rows import keep_deleted_of
 from volstore.core.classes.use import class_of
@@ -35,7 +36,9 @@ AFTER_A_FAILURE = 3600 * SECOND
 """If the driver has failed to delete a disk, the bin tries again after this longer pause."""
 DUE_AT_ONCE = 32
 """One move of log time begins to destroy at most this many disks."""
+_PAUSED = Refusal(409, pause.WAITS, "paused")
 _WAITS_FOR = {
+    _PAUSED.reason: pause.WAITS,
     refusals.HAS_SNAPSHOTS: "it has snapshots, which its plugin may destroy with it",
     refusals.PROTECTED: "it is protected",
 }
@@ -153,7 +156,7 @@ def follow_time(state: State) -> None:
         row = state.kept.first_due(state.log_time)
         if row is None:
             return
-        if isinstance(refusal := destroy(state, row), Refusal):
+        if isinstance(refusal := _PAUSED if pause.reason(state) else destroy(state, row), Refusal):
             error = _WAITS_FOR.get(refusal.reason) or short(refusal.text.removeprefix("validation: "))
             is_failing = refusal.reason not in _WAITS_FOR
             later = replace(row, destroy_at=state.log_time + TRY_AGAIN, error=error, is_failing=is_failing)

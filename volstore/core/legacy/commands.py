@@ -16,7 +16,7 @@ from volstore.core.attachments import fences, operations, reports
 from volstore.core.attachments.commands import lags_a_second, may_report_attachments, may_report_outcome
 from volstore.core.attachments.rows import AttachmentsReport, AttemptResult
 from volstore.core.backups import recovery
-from volstore.core.backups.commands import Recovering, Restoring, may_upload, replace_state
+from volstore.core.backups.commands import Recovering, Restoring, may_upload
 from volstore.core.claims.allocation_commands import (
     allocation_refusal,
     contradiction_refusal,
@@ -30,6 +30,7 @@ from volstore.core.claims.rows import Allocation
 from volstore.core.claims.rules import ClaimRequest, check_claim
 from volstore.core.commands import C, Command, Declaration, management_only
 from volstore.core.history.changes import ALLOCATION_ENDED, NODE_DRAINED, NODE_FENCED, NODE_REPORTED, REQUEST
+from volstore.core.legacy.restore import replace_state
 from volstore.core.namespaces.commands import put_namespace
 from volstore.core.nodes.commands import manage, may_report_node, put_node, report_node
 from volstore.core.nodes.rows import Node, ReportedNode

@@ -18,7 +18,7 @@ from msgspec.structs import astuple, replace
 from volstore.core.attachments import operations
 from volstore.core.attachments.commands import FenceNode, ReportOutcome, set_fence
 from volstore.core.attachments.rows import AttemptResult
-from volstore.core.backups.commands import RestoreBackup, Restoring, restore_backup
+from volstore.core.backups.commands import RestoreBackup, Restoring
 from volstore.core.claims.changes import carry_out
 from volstore.core.claims.commands import ClaimVolume, taking, use_volume
 from volstore.core.claims.rows import RELEASE
@@ -28,6 +28,7 @@ from volstore.core.failover.commands import device_refusal, wake
 from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.rows import DeviceCheck, FenceDevice, Switch
 from volstore.core.history.changes import REQUEST
+from volstore.core.legacy.restore import restore_backup
 from volstore.core.lifecycle.commands import DeleteVolume, RegisterAndExpand, delete_volume
 from volstore.core.nodes.commands import UpdateDrain
 from volstore.core.nodes.rows import Drain
@@ -277,8 +278,17 @@ DECLARATIONS[UpdateDrain].fall_back = lambda command: UpdateDrainV1(*astuple(com
 # Restoring a backup.
 
 
+class RestoreBackupV2(Restoring, frozen=True, tag="restore-state"):
+    """Replace the state by a backup, and correct that by the rules of restore.py. The fields are those of
+    RestoreBackup. The cluster keeps its origin (store/logtime.py)."""
+
+    keep_access: bool = False
+    foreign: bool = False
+    hosts_checked: bool = False
+
+
 class RestoreBackupV1(Restoring, frozen=True, tag="restore-backup"):
-    """Restore a backup of this cluster as RestoreBackup does, but take the cluster's origin from the backup."""
+    """Restore a backup of this cluster as RestoreBackupV2 does, but take the cluster's origin from the backup."""
 
     keep_access: bool = False
 
@@ -290,6 +300,13 @@ class RestoreForeignBackup(Restoring, frozen=True, tag="restore-elsewhere"):
     hosts_checked: bool = False
 
 
+def _restore_state(state: State, command: RestoreBackupV2) -> Refusal | None:
+    refusal = restore_backup(state, RestoreBackup(*astuple(command)), leaps=True)
+    if state.successor is not None:
+        state.successor.timers.keep_origin(state.timers)
+    return refusal
+
+
 def _restore_own(state: State, command: RestoreBackupV1) -> Refusal | None:
     return restore_backup(state, RestoreBackup(command.id, command.keep_access), leaps=False)
 
@@ -299,12 +316,14 @@ def _restore_foreign(state: State, command: RestoreForeignBackup) -> Refusal | N
     return restore_backup(state, restore, leaps=False)
 
 
-def _restore_at_level_8(command: RestoreBackup) -> Command:
+def _restore_at_level_8(command: RestoreBackupV2) -> Command:
     if command.foreign:
         return RestoreForeignBackup(command.id, command.keep_access, command.hosts_checked)
     return RestoreBackupV1(command.id, command.keep_access)
 
 
-_declare(RestoreBackupV1, _restore_own, level=7, like=RestoreBackup)
-_declare(RestoreForeignBackup, _restore_foreign, level=8, like=RestoreBackup)
-DECLARATIONS[RestoreBackup].fall_back = _restore_at_level_8
+_declare(RestoreBackupV2, _restore_state, level=9, like=RestoreBackup, cause=REQUEST)
+_declare(RestoreBackupV1, _restore_own, level=7, like=RestoreBackupV2)
+_declare(RestoreForeignBackup, _restore_foreign, level=8, like=RestoreBackupV2)
+DECLARATIONS[RestoreBackup].fall_back = lambda command: RestoreBackupV2(*astuple(command))
+DECLARATIONS[RestoreBackupV2].fall_back = _restore_at_level_8

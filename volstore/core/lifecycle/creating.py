@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from volstore.common import refusals
 from volstore.core.attachments.claiming import reaches
+from volstore.core.backups import pause
 from volstore.core.classes.use import filled
 from volstore.core.facts.values import set_facts
 from volstore.core.failover.rules import set_failover
@@ -452,7 +453,9 @@ def begin_again(state: State, operation: VolumeOperation) -> None:
         doubt=False,
         late_until=0,
     )
-    operations.store(state, replace(again, state=QUEUED, not_before=NEVER, partner=partner))
+    # After a restore the clean-up waits for a person, and snapshots must still be taken meanwhile.
+    not_before = 0 if pause.reason(state) else NEVER
+    operations.store(state, replace(again, state=QUEUED, not_before=not_before, partner=partner))
 
 
 def _with_room_elsewhere(state: State, create: VolumeOperation) -> VolumeOperation | None:

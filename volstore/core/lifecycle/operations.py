@@ -12,6 +12,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from volstore.core.backups import pause
 from volstore.core.lifecycle import placement
 from volstore.core.lifecycle.kinds import kind_of, node_choice
 from volstore.core.lifecycle.rows import (
@@ -115,6 +116,8 @@ def assign(state: State, plugin_id: str) -> None:
         if operation.external_id and (
             operation.external_id in disks or lifecycle.running(plugin_id, operation.external_id)
         ):
+            continue
+        if pause.holds(state, operation):
             continue
         if kind_of(operation).goes_last and len(lifecycle.on_disk(plugin_id, operation.external_id)) > 1:
             continue

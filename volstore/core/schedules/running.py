@@ -11,9 +11,11 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
+from volstore.core.backups import pause
 from volstore.core.classes.rows import VolumeClass
 from volstore.core.classes.use import volumes_of
 from volstore.core.events import Event, VolumeChanged
+from volstore.core.kept.rows import REVERTED
 from volstore.core.lifecycle import lives, snapshots
 from volstore.core.lifecycle.problems import Found
 from volstore.core.lifecycle.rows import DONE, SECOND, VolumeOperation, VolumeSnapshot
@@ -40,7 +42,7 @@ def run(state: State, row: VolumeSchedule) -> None:
     if not row.taking and row.due <= state.log_time:
         row = _take(state, row, volume)
     if row.prunes:
-        row = _prune(state, row, volume)
+        row = replace(row, pruned_to=None) if pause.reason(state) else _prune(state, row, volume)
     store(state, row)
 
 
@@ -70,8 +72,23 @@ def _failed(state: State, row: VolumeSchedule, why: str) -> VolumeSchedule:
     return replace(row, taking="", error=short(why.removeprefix("validation: ")), due=due)
 
 
-def expired(state: State, volume: Volume, keep: int) -> list[VolumeSnapshot]:
-    """The scheduled snapshots of the volume's disk that are old enough to be deleted, oldest first."""
+def _of_former_disks(state: State, volume: Volume) -> list[VolumeSnapshot]:
+    """The scheduled snapshots of the disks that reverts have taken from the volume. A disk that somebody has brought
+    back since, as another volume, keeps its snapshots."""
+    born, found = lives.born(state, volume.plugin_id, volume.external_id), []
+    for snapshot in state.lifecycle.snapshots_of(volume.namespace, volume.id):
+        # Only a revert gives a volume another disk without a new registration.
+        if not (snapshot.scheduled and volume.create_index < snapshot.create_index < born):
+            continue
+        kept = state.kept.on_disk(snapshot.plugin_id, snapshot.external_id)
+        if not lives.has_source(state, snapshot) or (kept and all(row.why == REVERTED for row in kept)):
+            found.append(snapshot)
+    return found
+
+
+def expired(state: State, volume: Volume, keep: int, *, next_at: int | None = None) -> list[VolumeSnapshot]:
+    """The volume's scheduled snapshots that are old enough to be deleted, oldest first. With `next_at`, the result is
+    what will be old enough once a further snapshot has been taken at that log time."""
     own = [
         snapshot
         for snapshot in state.lifecycle.snapshots_of(volume.namespace, volume.id)
@@ -86,6 +103,10 @@ def expired(state: State, volume: Volume, keep: int) -> list[VolumeSnapshot]:
         for snapshot in own
         if snapshot.ready and not state.lifecycle.dropping(snapshot.plugin_id, snapshot.id, state.log_time)
     ]
+    if next_at is not None and good:
+        good.append(replace(good[-1], taken_at=next_at, create_index=state.index + 1))
+    if state.has(levels.FORMER_DISKS_PRUNED):
+        own = _of_former_disks(state, volume) + own
     if len(good) < NEWEST_KEPT:
         return []
     first_kept, oldest = good[-NEWEST_KEPT].create_index, good[-1].taken_at - keep

@@ -109,6 +109,10 @@ ROOM_FOR_VOLUMES = 11
 """A namespace that is full of kept volumes drops the oldest of those whose disks were made elsewhere."""
 SNAPSHOTS_BY_DISK = 11
 """In VOLUME/NAME, a first use accepts the ID of the volume that has the snapshot's disk now."""
+FORMER_DISKS_PRUNED = 11
+"""A schedule also prunes its snapshots of the disks that reverts have taken from its volume."""
+RESTORE_PAUSE = 11
+"""After a recovery, as after a restore, nothing is destroyed unasked until failover is resumed (backups/pause.py)."""
 
 
 @dataclass(frozen=True, slots=True)

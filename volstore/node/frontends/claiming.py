@@ -35,6 +35,7 @@ from volstore.common.text import command_line
 from volstore.common.volume_users import HOLD_SUFFIX, MOST_USERS, MOUNT, MOUNT_JOB, USED_BY, User, reported_users
 from volstore.node.frontends.awaited_failovers import AwaitedFailovers
 from volstore.node.frontends.used_names import UsedNames
+from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.registry import ANSWER_SECONDS, OperationRuns, Refused, Registry
 from volstore.node.work import READ, WRITE, Claim, RegistryUnavailable, is_hold
 
@@ -243,6 +244,10 @@ class NothingMade(RequestFailed):
     """The request failed before the servers could store anything, so there is nothing to undo."""
 
 
+class OtherDisk(RequestFailed):
+    """The volume has another disk than the one that is mounted under its name."""
+
+
 @dataclass(frozen=True, slots=True)
 class Update:
     """One line of progress for the client that made a request.
@@ -274,6 +279,11 @@ class Summary(msgspec.Struct, frozen=True, rename="pascal"):
     capacity_bytes: int
     holders: list[str]
     volume_class: str = msgspec.field(name="Class")
+
+
+class _Disk(msgspec.Struct, frozen=True):
+    plugin_id: str = msgspec.field(name="PluginID")
+    external_id: str = msgspec.field(name="ExternalID")
 
 
 class Claiming:
@@ -416,6 +426,22 @@ class Claiming:
             return msgspec.json.decode(answer.text, type=Summary)
         except msgspec.DecodeError as error:
             raise RegistryUnavailable(f"its answer can't be read: {error}") from None
+
+    async def check_disk(self, wanted: WantedMount, key: VolumeKey) -> None:
+        """Raise OtherDisk unless the volume has this disk. Raises RequestFailed if the servers don't say."""
+        path = f"/v1/volume/csi/{segment(wanted.volume)}"
+        try:
+            answer = await self._registry.done("GET", path, parameters={"namespace": wanted.namespace})
+            disk = msgspec.json.decode(answer.text, type=_Disk)
+        except Refused as error:
+            raise RequestFailed(self.lacks_policy(wanted) if error.status == 403 else str(error)) from None
+        except (RegistryUnavailable, msgspec.DecodeError) as error:
+            raise RequestFailed(f"the registry can't be asked: {error}") from None
+        if (disk.plugin_id, disk.external_id) != (key.plugin_id, key.external_id):
+            raise OtherDisk(
+                f'this mount shows the disk "{key.external_id}", but volume {wanted.volume} has the disk '
+                f'"{disk.external_id}"'
+            )
 
     async def is_lost(self, namespace: str, volume: str) -> bool:
         """Return whether this host has used a volume that the servers don't list, and whose disk may still exist.

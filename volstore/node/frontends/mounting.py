@@ -25,6 +25,7 @@ from volstore.node.frontends.claimed import Claimed, Claims
 from volstore.node.frontends.claiming import (
     Claiming,
     NothingMade,
+    OtherDisk,
     OwnAllocations,
     RequestFailed,
     Update,
@@ -510,7 +511,7 @@ class Mounting:
         # Writers come first, because a reader's claim could choose an access mode that allows no writer.
         for key, item, last in sorted(orphans.every(self._reconciler), key=lambda orphan: orphan.target.read_only):
             if item != STAGING:
-                yield await self._claim_again(last)
+                yield await self._claim_again(key, last)
             elif key in self._reconciler.wanted:
                 continue
             elif not last.allocation_id:
@@ -518,7 +519,7 @@ class Mounting:
                     "waits", f"an unknown volume is staged: {command_line('unmount --force', key.external_id)}"
                 )
             else:
-                yield (update := await self._claim_again(last))
+                yield (update := await self._claim_again(key, last))
                 if update.kind == "step":
                     async for update in self._end(
                         _adopted(last), last.allocation_id, _Reasons(self._reconciler), force=False
@@ -532,13 +533,20 @@ class Mounting:
                     "waits", f"{mount.path} is mounted, and nothing says which volume it shows: unmount it by hand"
                 )
 
-    async def _claim_again(self, target: Target) -> Update:
+    async def _claim_again(self, key: VolumeKey, target: Target) -> Update:
         name = f"{target.volume_id} at {target.path or target.allocation_id}"
         wanted = _adopted(target)
         self._own.pop(target.allocation_id, None)
         try:
+            await self._claiming.check_disk(wanted, key)
             async for _ in self._claiming.claim(wanted, target.allocation_id, asyncio.get_running_loop().time()):
                 pass
+            # The name may have got another disk just before the claim. From the claim on, it can't.
+            try:
+                await self._claiming.check_disk(wanted, key)
+            except OtherDisk:
+                await self._claiming.release(wanted, target.allocation_id, force=False)
+                raise
         except RequestFailed as error:
             return Update("waits", f"{name} can't be adopted: {error}; volstore unmount --force removes it here")
         self.unmounts.discard(target.allocation_id)

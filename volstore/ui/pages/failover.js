@@ -13,10 +13,11 @@ import { capital, short } from '../words.js'
 /** @typedef {import('../answers.js').Fence} Fence */
 /** @typedef {import('../answers.js').FenceDevice} FenceDevice */
 /** @typedef {import('../answers.js').Pause} Pause */
+/** @typedef {import('../answers.js').PausedDeletes} PausedDeletes */
 /** @typedef {import('../answers.js').Standby} Standby */
 /** @typedef {import('../answers.js').Volume} Volume */
 /** @typedef {import('../words.js').State} State */
-/** @typedef {{pause: Pause, fences: Fence[], devices: FenceDevice[], denied: string}} Data */
+/** @typedef {{pause: Pause, deletes: PausedDeletes, fences: Fence[], devices: FenceDevice[], denied: string}} Data */
 /** @typedef {{standbys: Standby[], setting?: {Failover: string, Own: string}, pause?: Pause}} OfVolume */
 
 const LATEST = 20
@@ -28,26 +29,32 @@ export const failover = { title: 'Failover', load, draw }
 
 /** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load(_, signal) {
-  const [pause, fences, devices, denied] = await Promise.all([
+  const [pause, deletes, fences, devices, denied] = await Promise.all([
     get('operator/failover', {}, signal),
+    get('operator/failover/deletes', {}, signal),
     get('fences', { reverse: true, per_page: LATEST }, signal),
     get('fence-devices', {}, signal),
     denial('operator:write'),
   ])
-  return { pause, fences, devices, denied }
+  return { pause, deletes, fences, devices, denied }
 }
 
 /** @param {Data} data @param {import('../address.js').Address} at */
-function draw({ pause, fences, devices, denied }, at) {
+function draw({ pause, deletes, fences, devices, denied }, at) {
   const sickFirst = devices.toSorted((first, other) => Number(!first.Problem) - Number(!other.Problem))
   const { rows, links } = paged(sickFirst, PAGE, at)
   return [
     head(
       'Failover',
       'If a host with an automatic volume is down and a standby waits, its fence device powers it off first.',
-      pause.Paused ? action('Resume failover', denied, resume, 'main') : action('Pause failover', denied, suspend),
+      pause.Paused
+        ? action('Resume failover', denied, () => resume(deletes), 'main')
+        : action('Pause failover', denied, suspend),
     ),
     pauseWarning(pause),
+    Boolean(deletes.Reason) &&
+      warning(`${capital(deletes.Reason)}. Until you resume, no snapshot is pruned, and the bin and clean-ups wait.`),
+    deletes.Count > 0 && section('Destroyed after the resume', deleteList(deletes)),
     fenceList(fences),
     rows.length
       ? section('Fence devices', h('ul', { class: 'claims calls' }, rows.map(device)), links)
@@ -76,10 +83,24 @@ const suspend = () =>
     act: ({ reason }) => ask('operator/failover', { method: 'PUT', body: { Paused: true, Reason: reason } }),
   })
 
-const resume = () =>
+/** @param {PausedDeletes} deletes */
+function deleteList({ Count: count, Listed: listed }) {
+  const lines = listed
+    .slice(0, PAGE)
+    .map((entry) => `${capital(entry.Kind)} ${entry.Name} of ${entry.Namespace}/${entry.VolumeID}: ${entry.Why}`)
+  if (count > lines.length) lines.push(`${count - lines.length} more: see volstore operator failover status`)
+  const items = lines.map((line) => h('li', {}, line))
+  return h('ul', {}, items)
+}
+
+/** @param {PausedDeletes} deletes */
+const resume = (deletes) =>
   confirm({
     title: 'Resume failover?',
-    consequence: ['A host that is down now, and has an automatic volume with a standby, is powered off at once.'],
+    consequence: [
+      'A host that is down now, and has an automatic volume with a standby, is powered off at once.',
+      ...(deletes.Count ? ['These disks and snapshots are destroyed:', deleteList(deletes)] : []),
+    ],
     does: 'Resume',
     act: () => ask('operator/failover', { method: 'PUT', body: { Paused: false } }),
   })

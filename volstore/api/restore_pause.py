@@ -1,0 +1,56 @@
+"""The endpoint that lists what waits for `operator failover resume` after a restore."""
+
+from __future__ import annotations
+
+from volstore.api.common.resource import immediate
+from volstore.api.common.views import View
+from volstore.core.acl.callers import Rights
+from volstore.core.backups import at_stake, pause
+from volstore.core.state import State
+from volstore.http.toolkit import READS, Call, Read
+
+_MOST_LISTED = 1000
+
+
+class AtStakeView(View):
+    """`Kind` is disk or snapshot. `Name` is the disk's external ID, or the snapshot's name."""
+
+    kind: str
+    name: str
+    namespace: str
+    volume_id: str
+    why: str
+
+
+class PausedDeletesView(View):
+    """`Reason`: why nothing is destroyed unasked; "" if there is no such pause. `Count` disks and snapshots would be
+    destroyed after the pause. `Listed` has the first 1,000 of those in the namespaces that the caller may list."""
+
+    count: int
+    listed: list[AtStakeView]
+    reason: str
+
+
+def _view(call: Call, state: State) -> PausedDeletesView:
+    found, acl = at_stake.listed(state), call.caller.rights(state).acl
+    visible = [entry for entry in found if acl.allows("csi-list-volume", entry.namespace)]
+    listed = [AtStakeView(**entry._asdict()) for entry in visible[:_MOST_LISTED]]
+    return PausedDeletesView(count=len(found), listed=listed, reason=pause.reason(state))
+
+
+def _may_read(call: Call, state: State, rights: Rights) -> bool:
+    """Whoever may see the pause or end it may see how much waits for that."""
+    return rights.acl.allows_area("node", "read") or rights.acl.allows_area("operator", "read")
+
+
+READ_PAUSED_DELETES = Read(
+    route="GET /v1/operator/failover/deletes",
+    name="readPausedDeletes",
+    need=_may_read,
+    denial='node { policy = "read" }',
+    summary="What is destroyed once failover is resumed after a restore",
+    answer=PausedDeletesView,
+    parameters=READS,
+    ask=lambda call: immediate(lambda state: _view(call, state)),
+    blocking=False,
+)

@@ -1,0 +1,92 @@
+"""Says what a restore would do, by carrying it out on a copy of the state. So the preview can't differ from the restore
+for any other reason than a change of the state in between."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from hashlib import sha256
+from typing import NamedTuple
+
+from volstore.core.backups import at_stake
+from volstore.core.backups.commands import RESTORE_PIECE_BYTES, BeginRestore, RestorePiece, Restoring
+from volstore.core.codec import Stamped
+from volstore.core.commands import Command
+from volstore.core.fsm import apply
+from volstore.core.kept.after_restore import disk_key, is_needed
+from volstore.core.rules import quoted
+from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
+
+
+class Trial(NamedTuple):
+    """The state before a restore, the backup, and the state after the restore."""
+
+    before: State
+    backup: State
+    after: State
+
+
+def tried(present: Sequence[bytes], backup: bytes, command: Restoring, date: int) -> Trial:
+    """Restore the backup in a copy of the `present` state. Raises ValueError."""
+    copy = State.restored(present)
+    starts = range(0, len(backup), RESTORE_PIECE_BYTES)
+    steps: tuple[Command, ...] = (
+        BeginRestore(command.id, len(backup), sha256(backup).digest()),
+        *(RestorePiece(command.id, n, backup[at : at + RESTORE_PIECE_BYTES]) for n, at in enumerate(starts, 1)),
+        command,
+    )
+    for step in steps:
+        if (outcome := apply(copy, Stamped(date, step))).status != 200:
+            raise ValueError(outcome.text)
+    if copy.successor is not None:
+        return Trial(copy, State.restored([backup]), copy.successor)
+    return Trial(State.restored(present), State.restored([backup]), copy)
+
+
+def _label(volume: Volume) -> str:
+    return f"volume {volume.namespace}/{volume.id}"
+
+
+def unlike_the_backup(trial: Trial) -> Iterator[str]:
+    """Yield a sentence for each volume that the restore leaves different from the backup, with the reason."""
+    _, backup, after = trial
+    for wanted in backup.oldest_volumes():
+        volume = after.volume(wanted.namespace, wanted.id)
+        if volume is None:
+            yield f"{_label(wanted)} doesn't come back: its disk {_fate(after, wanted)}"
+        elif disk_key(volume) != disk_key(wanted):
+            yield (
+                f"{_label(volume)} keeps the disk {quoted(volume.external_id)}; the backup's disk "
+                f"{quoted(wanted.external_id)} {_fate(after, wanted)}"
+            )
+        elif (volume.mount_options or wanted.mount_options) and volume.mount_options != wanted.mount_options:
+            yield f"{_label(volume)} keeps its mount options"
+    for volume in after.oldest_volumes():
+        if backup.volume(volume.namespace, volume.id) is None:
+            why = "it is in use" if is_needed(after, volume) else "the backup has its disk under a former name"
+            yield f"{_label(volume)} stays: {why}"
+
+
+def _fate(state: State, volume: Volume) -> str:
+    if (other := state.first_on_disk(*disk_key(volume))) is not None:
+        return f"belongs to {_label(other)}"
+    for row in reversed(state.kept.on_disk(*disk_key(volume))):
+        return "is in the bin" if row.in_bin else f"is kept as {_label(row.volume)}"
+    return "was deleted"
+
+
+def harm(trial: Trial) -> str:
+    """Say how the restore of an earlier release would give a name another disk, or prune snapshots that the present
+    schedules keep. The result is "" if it would do neither."""
+    before, _, after = trial
+    if not before.attachments.used:
+        return ""
+    for volume in before.oldest_volumes():
+        restored = after.volume(volume.namespace, volume.id)
+        if restored is not None and disk_key(restored) != disk_key(volume):
+            return f"give {_label(volume)} another disk"
+    anyway = {entry[:4] for entry in at_stake.of_schedules(before)}
+    for entry in at_stake.of_schedules(after):
+        if entry[:4] not in anyway:
+            return f"prune snapshots of volume {entry.namespace}/{entry.volume_id}"
+    return ""

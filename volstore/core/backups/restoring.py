@@ -1,0 +1,130 @@
+"""Restores a backup. What people declared comes back, and what mirrors the world stays as it is (belongings.py).
+
+A cluster with node agents or disks is changed in place (declared.py), so a table that nobody thought of is left alone.
+If the backup is another cluster's, the cluster first inherits what only the backup knows (inheriting.py).
+
+Any other cluster has no world to mirror: it is new, or only lists volumes that others manage. It becomes the backup.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.core.attachments import fences
+from volstore.core.backups import declared, inheriting, pause, recovery
+from volstore.core.backups.access import RestoredAccess
+from volstore.core.events import Restored
+from volstore.core.failover.hosts import keep_at_restore
+from volstore.core.failover.rows import FailoverPause
+from volstore.core.kept import after_restore, older_disks, safeguards
+from volstore.core.lifecycle import operations, outcomes, restoring
+from volstore.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, NEVER, QUEUED
+from volstore.core.state import State
+from volstore.core.turns.granting import cancel_refusal
+
+
+def knows_the_world(state: State) -> bool:
+    """Whether the cluster has node agents, or remembers what node agents have made or deleted."""
+    has_made = bool(state.lifecycle.snapshots) or any(disk.csi_name for disk in state.lifecycle.disks)
+    return state.attachments.used or has_made or bool(state.deletions.disks)
+
+
+def is_news(state: State, backup: State, *, foreign: bool) -> bool:
+    """Whether the backup tells of a time that this cluster has neither seen nor inherited."""
+    return (foreign or backup.index >= state.index) and not recovery.is_ancestor(state, backup)
+
+
+def restored_access(state: State, backup: State, *, foreign: bool) -> RestoredAccess:
+    news = is_news(state, backup, foreign=foreign)
+    return RestoredAccess(state, backup, is_news=news, removed=inheriting.removed_nodes(state))
+
+
+def restore(state: State, backup: State, *, keep_access: bool, foreign: bool, hosts_checked: bool) -> None:
+    """The arguments are those of RestoreBackup. If the cluster becomes the backup, that is `state.successor`."""
+    news, protected = is_news(state, backup, foreign=foreign), safeguards.protected_volumes(state)
+    access = None if keep_access else restored_access(state, backup, foreign=foreign)
+    ancestors = recovery.ancestors_of(backup) if news else []
+    if knows_the_world(state) or (knows_the_world(backup) and not news):
+        after = state
+        _change_in_place(state, backup, access, news=news, foreign=foreign, hosts_checked=hosts_checked)
+    else:
+        after = backup
+        _become(state, backup, access, foreign=foreign, hosts_checked=hosts_checked)
+    safeguards.protect_again(after, protected)
+    if after is state or knows_the_world(after):
+        recovery.note_ancestors(after, ancestors)
+        _pause(after)
+
+
+def _change_in_place(
+    state: State, backup: State, access: RestoredAccess | None, *, news: bool, foreign: bool, hosts_checked: bool
+) -> None:
+    loss = state.attachments.loss
+    knows_all = not news and (foreign or loss is None or loss.index <= backup.index)
+    gone = after_restore.deleted_disks(state, backup, knows_all=knows_all)
+    shift = state.log_time - backup.log_time if foreign and backup.timers.measured else 0
+    found = declared.Backup(backup, gone, access, shift)
+    state.upload.clear()
+    if news:
+        state.index = max(state.index, backup.index + 1)
+        recovery.begin(state, recovered=False, checked=hosts_checked, leaps=True)
+    # The pause comes first, because each of the following steps may hand waiting operations to nodes.
+    pause.begin(state, pause.RESTORED)
+    if news:
+        inheriting.inherit(state, found)
+    _cancel_deletes(state)
+    for step in declared.STEPS.values():
+        step(state, found)
+    if news:
+        older_disks.take_in(state)
+    state.note(Restored())
+
+
+def _cancel_deletes(state: State) -> None:
+    """Cancel the deletes of volumes and snapshots that people have asked for, since the restore may be meant to undo
+    them. The deletes of the bin and of schedules only wait for the end of the pause."""
+    for operation in state.lifecycle.unfinished():
+        if operation.kind == DELETE:
+            is_routine = any(row.in_bin for row in state.kept.on_disk(operation.plugin_id, operation.external_id))
+        elif operation.kind == DELETE_SNAPSHOT:
+            is_routine = any(row.dropping == operation.id for row in state.schedules)
+        else:
+            continue
+        if not is_routine and cancel_refusal(state, operation.id) is None:
+            outcomes.cancel(state, operation.id)
+
+
+def _become(state: State, backup: State, access: RestoredAccess | None, *, foreign: bool, hosts_checked: bool) -> None:
+    """Make the backup the state's successor. Its operations, its bin and its fences are outdated, and end."""
+    state.put_on(backup, foreign=foreign)
+    shift = backup.log_time - state.log_time
+    if access is None:
+        backup.access.take_over(state.access, backup.index, shift)
+    else:
+        access.put_into(backup, present_shift=shift, backup_shift=0)
+    restoring.stop_all(backup, pause.RESTORED)
+    older_disks.take_in(backup)
+    for row in list(backup.classes):
+        if (guarded := safeguards.with_safeguards(row, state.classes.get(row.name))) != row:
+            backup.classes.store(replace(guarded, modify_index=backup.index))
+    fences.keep(state, backup)
+    keep_at_restore(state, backup)
+    recovery.keep(state, backup)
+    if foreign:
+        recovery.begin(backup, recovered=False, checked=hosts_checked, leaps=True)
+        state.index = backup.index
+    backup.timers.keep_origin(state.timers)
+
+
+def _pause(state: State) -> None:
+    """Pause failover, because the backup's fence devices and settings may be outdated, and pause all destruction."""
+    pause.begin(state, pause.RESTORED)
+    state.failover.pauses.put(FailoverPause(paused=True, reason=pause.RESTORED, index=state.index))
+    for fence in state.failover.present():
+        state.attachments.touch(fence.executor, state.index)
+    for operation in state.lifecycle.unfinished():
+        if (operation.state, operation.not_before) == (QUEUED, NEVER):  # It waits for a clean-up, which is now held.
+            operations.requeue(state, operation)
+        state.attachments.touch(operation.executor, state.index)
+    for plugin_id in sorted({operation.plugin_id for operation in state.lifecycle.unfinished()}):
+        operations.assign(state, plugin_id)
