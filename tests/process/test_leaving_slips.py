@@ -114,7 +114,7 @@ def test_a_busy_node_and_a_dead_one_are_removed_only_without_volumes_and_the_sha
             site.kill("h1", "volstore-node")
             unmount_below(path, own / "csi")
         site.done("node", "fence", "--yes", "h1")
-        site.done("node", "remove", "h1")
+        assert "no other node reaches" in site.done("node", "remove", "h1")  # It was the folder's only node.
         assert site.client().get("/v1/nodes") == []
 
         code, said = remove(site, "h1", "--yes")

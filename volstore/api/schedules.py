@@ -110,7 +110,7 @@ def _writes(call: Call, state: State, rights: Rights) -> bool:
     return rights.acl.allows(WRITE_VOLUME, call.query.namespace)
 
 
-_DENIAL = 'csi-write-volume in namespace "{namespace}", and plugin read'
+_DENIAL = 'csi-write-volume in {namespace}, and plugin { policy = "read" }'
 
 LIST = Read(
     route="GET /v1/snapshots/schedules",

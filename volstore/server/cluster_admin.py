@@ -305,6 +305,8 @@ class LogAdmin:
             renews=self._renews,
             renewal_fault=self._renewal_fault,
             safeguards=safeguards_of(self._config, self.tls),
+            heartbeat_interval=self._config.heartbeat_interval,
+            election_timeout_min=self._config.election_timeout_min,
             revoked_callers=() if self.tls is None else self.tls.revocations.refused(),
             data_key=data_key,
             backup_key=backup_key,

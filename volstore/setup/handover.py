@@ -22,9 +22,8 @@ DATA_KEYS, BACKUP_KEYS, REVOKED, S3_VARIABLES = "data.keys", "backup.keys", "crl
 
 def take_over(machine: Machine, handover: Mapping[str, Any]) -> dict[str, object]:
     """Write the keys and the list of revoked certificates that a member has sent, and return the settings that the new
-    server needs. Raises Failed if the operator must first provide the place for backups or its credentials."""
+    server needs."""
     settings: dict[str, object] = dict(handover["Settings"])
-    _check_backup_place(machine, str(settings.get("backup_to", "")), handover["NeedsS3Credentials"])
     if "audit_file" in settings:
         settings["audit_file"] = machine.log / Path(str(settings["audit_file"])).name
     own_key = keys_text([new_key()]).decode() if handover["EncryptsData"] else ""
@@ -45,7 +44,9 @@ def _lines(file: Path) -> list[str]:
     return [line.strip() for line in file.read_text(errors="replace").splitlines()] if file.exists() else []
 
 
-def _check_backup_place(machine: Machine, place: str, needs_credentials: bool) -> None:
+def check_backup_place(machine: Machine, handover: Mapping[str, Any]) -> None:
+    """Raise Failed if the operator must first provide the place for backups or its credentials."""
+    place, needs_credentials = str(handover["Settings"].get("backup_to", "")), handover["NeedsS3Credentials"]
     if not place:
         return
     if not place.startswith(S3):

@@ -148,6 +148,35 @@ def server_leaving(machine: Machine, config: AgentConfig, own_node_id: str) -> t
     return step, _backup_key(config) in keys_of_others
 
 
+def unfinished_join_leaving(machine: Machine) -> Step | None:
+    """Return the step that ends the token of a server whose join stopped before it had settings, or None if there is no
+    such token. Raises CannotLeave."""
+    secret = _secret(machine.etc / "admin-token")
+    if not (servers := _remembered(machine, secret)):
+        return None
+    client = SyncClient(Connection(",".join(servers), secret, cacert=str(machine.ca)), _SECONDS)
+    try:
+        if not _accepts(client, "/v1/acl/token/self"):
+            return None
+        token, members = client.get("/v1/acl/token/self"), client.get("/v1/operator/raft/configuration")["Servers"]
+    except ClientError as error:
+        raise CannotLeave(f"no server answers, so the token that this machine got can't be ended: {error}") from None
+    if not token["Name"].startswith("server ") or any(token["Name"] == f"server {one['Name']}" for one in members):
+        return None
+
+    def leave() -> None:
+        with failing("ending this machine's token"):
+            end_token(client, token["AccessorID"])
+
+    return Step(f"end the token `{token['Name']}`, which an unfinished join has left", leave)
+
+
+def _remembered(machine: Machine, secret: str) -> list[str]:
+    """List the addresses in this machine's contexts with this secret. Each may name several servers."""
+    context_file(machine)
+    return [context["address"] for context in contexts.load().named.values() if context.get("token") == secret]
+
+
 def _backup_key(config: AgentConfig) -> str | None:
     """Return the name of the key with which the server encrypts backups, or None if it has no readable key."""
     try:
@@ -158,8 +187,7 @@ def _backup_key(config: AgentConfig) -> str | None:
 
 def _servers(machine: Machine, config: AgentConfig, secret: str) -> str:
     """List the addresses of all servers that this machine has heard of, from its settings and its contexts."""
-    context_file(machine)
-    remembered = [context["address"] for context in contexts.load().named.values() if context.get("token") == secret]
+    remembered = _remembered(machine, secret)
     return ",".join(dict.fromkeys(",".join([*urls([config.http_advertise, *config.join]), *remembered]).split(",")))
 
 

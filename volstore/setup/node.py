@@ -14,7 +14,7 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.node_socket import answer
+from volstore.cli.common.node_socket import NoAgent, answer
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.common.join_token import JoinToken
@@ -237,6 +237,8 @@ def _status(settings: NodeSettings) -> Any:
 def _why_unregistered(settings: NodeSettings) -> str:
     try:
         status = _status(settings)
+    except NoAgent:  # Its text advises to start the node agent, which setup has just done.
+        return f"it doesn't answer at {settings.socket} yet"
     except Failed as error:
         return error.message.removeprefix("Error: ")
     return "" if status["Registered"] else str(status["Problem"])

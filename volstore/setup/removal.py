@@ -26,7 +26,14 @@ from volstore.node import settings as node_settings
 from volstore.node.host import state_dir
 from volstore.setup.handover import BACKUP_KEYS, DATA_KEYS, REVOKED
 from volstore.setup.joining import context_file, is_of_setup
-from volstore.setup.leaving import CannotLeave, Step, node_leaving, server_config, server_leaving
+from volstore.setup.leaving import (
+    CannotLeave,
+    Step,
+    node_leaving,
+    server_config,
+    server_leaving,
+    unfinished_join_leaving,
+)
 from volstore.setup.machine import Machine
 from volstore.setup.services import is_marked, services_of
 from volstore.setup.storage import plugin_setups
@@ -122,6 +129,9 @@ class Removal:
         if self._server is not None and paths.exists(self._machine.ca):
             with self._unless_forced():
                 server_step, key_is_shared = server_leaving(self._machine, self._server, node_id)
+        elif self._admin_token.exists() and self._machine.ca.exists():
+            with self._unless_forced():
+                server_step = unfinished_join_leaving(self._machine)
         return [step for step in (node_step, server_step) if step is not None], key_is_shared
 
     @contextmanager

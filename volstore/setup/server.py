@@ -19,18 +19,19 @@ from typing import NoReturn
 
 from volstore.backup.destinations import S3
 from volstore.cli.common.output import Failed, complain, echo, failing
-from volstore.client import ClientError, Connection, HttpError, SyncClient, segment
+from volstore.client import ClientError, Connection, HttpError, SyncClient, Unreachable, segment
 from volstore.common import paths
 from volstore.common.join_token import TTLS, JoinToken
 from volstore.common.private_files import replace_private
 from volstore.common.quorum import majority
-from volstore.common.text import host_and_port, join_address
+from volstore.common.text import command_line, host_and_port, join_address
 from volstore.formats.toml import toml, toml_line
 from volstore.http.auth.caller import hash_secret
 from volstore.server.config.config import AgentConfig, ConfigError, load
 from volstore.server.config.safeguards import why_not_join
 from volstore.server.config.settings import is_loopback
-from volstore.setup.handover import BACKUP_KEYS, DATA_KEYS, REVOKED, take_over
+from volstore.server.offline import REMOVED_MARKER
+from volstore.setup.handover import BACKUP_KEYS, DATA_KEYS, REVOKED, check_backup_place, take_over
 from volstore.setup.joining import check_cluster, context_file, join, keep_context, urls
 from volstore.setup.machine import (
     Machine,
@@ -42,6 +43,7 @@ from volstore.setup.machine import (
     write_key,
     write_once,
 )
+from volstore.setup.members import end_token
 from volstore.setup.services import Service, services_of, wait_for
 from volstore.tls import certificates
 from volstore.tls.authority import Authority
@@ -51,6 +53,8 @@ PORT = 4646
 _HEADING = "A server of volstore; `volstore agent --help` lists all settings."
 _DIAGNOSIS_SECONDS = 3.0
 """While this server isn't ready, setup asks the other servers for the reason at this interval."""
+_STARTING_SECONDS = 30.0
+"""For so long, a server that doesn't answer counts as starting, and the other servers aren't asked why it is silent."""
 _BOOTSTRAP_HASH = re.compile(rb"^acl_bootstrap_hash = .*$", re.MULTILINE)
 
 
@@ -117,8 +121,10 @@ class ServerSetup:
         echo(f"{config.name} is a server of the cluster, at {url}")
         if is_moving:
             echo("A node that knows no other server needs `volstore setup node --join TOKEN` again, with a new token")
-        if self._wishes.token is None:
+        if self._wishes.token is None and _is_alone(client):
             _invite(client)
+        elif self._wishes.token is None:
+            echo("To add a server or a node: volstore setup token create --help")
 
     def _check(self) -> None:
         wishes, etc = self._wishes, self._machine.etc
@@ -157,6 +163,26 @@ class ServerSetup:
         ):
             if wish not in (None, present):
                 raise Failed(f"Error: this machine has a server already, whose {option} is {present}")
+        self._check_not_removed(config)
+
+    def _check_not_removed(self, config: AgentConfig) -> None:
+        """Refuse a server that the cluster has removed. It could never become ready, because its token has ended."""
+        again = "run `volstore setup remove` here first, and then join with a new token"
+        if (config.data_dir / REMOVED_MARKER).exists():
+            raise Failed(f"Error: {config.name} was removed from the cluster: {again}")
+        token = self._wishes.token
+        others = [*(token.servers if token is not None else ()), *config.join]
+        if not (servers := ",".join(urls(dict.fromkeys(one for one in others if one != config.http_advertise)))):
+            return
+        connection = Connection(servers, secret_in(self._secret), cacert=str(self._machine.ca))
+        try:
+            SyncClient(connection, _DIAGNOSIS_SECONDS).get("/v1/acl/token/self")
+        except ClientError as error:  # Any other failure must not stop setup, because the others may need this server.
+            if isinstance(error, HttpError) and error.status == 403:
+                raise Failed(
+                    f"Error: the cluster doesn't know the token in {self._secret}. If {config.name} was removed, "
+                    f"{again}. If it is still a member, write a management token into that file"
+                ) from None
 
     def _config(self) -> AgentConfig:
         try:
@@ -181,7 +207,13 @@ class ServerSetup:
         write_key(self._key)
         token = self._wishes.token
         cluster = self._found(secret) if token is None else self._join(token, secret)
-        self._certify(host, str(cluster["region"]))
+        try:
+            self._certify(host, str(cluster["region"]))
+        except Failed:
+            if token is not None:
+                # Without settings, only the context tells `volstore setup remove` where to end this server's token.
+                keep_context(self._machine, "server", urls(token.servers), secret)
+            raise
         settings = {
             "name": self._name,
             "data_dir": self._data,
@@ -213,13 +245,30 @@ class ServerSetup:
         """Join a running cluster, and store the authority and keys that it sends. Returns the settings that are
         specific to this cluster."""
         authorities, answer = join(token, {"Name": self._name, "SecretID": secret})
-        self._write_variables(secret)
         write_once(self._machine.ca, lambda: authorities)
+        if "Handover" in answer:
+            try:
+                check_backup_place(self._machine, answer["Handover"])
+            except Failed:
+                self._undo_join(token, secret)
+                raise
+        self._write_variables(secret)
         if answer["AuthorityKey"]:
             write_once(self._ca_key, answer["AuthorityKey"].encode)
         # A server before 0.3.0 doesn't send its safeguards. `_prepare_first_start` then tells the user what to set.
         rules = take_over(self._machine, answer["Handover"]) if "Handover" in answer else {}
         return {"region": answer["Region"], "join": answer["Servers"], **rules}
+
+    def _undo_join(self, token: JoinToken, secret: str) -> None:
+        """End the management token that the join has made. A repeated join makes it again."""
+        client = SyncClient(Connection(",".join(urls(token.servers)), secret, cacert=str(self._machine.ca)))
+        try:
+            own = client.get("/v1/acl/token/self")
+            if own["Name"] == f"server {self._name}":
+                end_token(client, own["AccessorID"])
+        except ClientError as error:
+            remove = command_line("server remove", self._name)
+            complain(f"Warning: this server's token stays valid until you run `{remove}` on a server: {error}")
 
     def _new_host(self, config: AgentConfig) -> str:
         """Return --host if it differs from the server's present address, and "" otherwise."""
@@ -329,17 +378,23 @@ class ServerSetup:
         raise Failed(f"Error: {lack} yet")
 
     def _start(self, config: AgentConfig, client: SyncClient, *, again: bool) -> None:
-        diagnosis, diagnosed_at = "", time.monotonic()
+        began = time.monotonic()
+        diagnosis, diagnosed_at = "", began
 
         def why_not() -> str:
             nonlocal diagnosis, diagnosed_at
             try:
                 client.transfer("GET", "/v1/agent/health/ready")
             except ClientError as error:
+                # The text of Unreachable asks whether the server runs, although setup has just started it.
+                is_silent = isinstance(error, Unreachable)
+                why = f"it doesn't answer at {config.http_advertise} yet" if is_silent else str(error)
+                if is_silent and time.monotonic() < began + _STARTING_SECONDS:
+                    return why
                 if set(config.join) - {config.http_advertise} and time.monotonic() > diagnosed_at + _DIAGNOSIS_SECONDS:
                     diagnosis = _problems_about(self._others(config, client.connection.token), config)
                     diagnosed_at = time.monotonic()
-                return diagnosis or str(error)
+                return diagnosis or why
             return ""
 
         if config.join and (again or why_not()):
@@ -389,6 +444,8 @@ def _problems_about(others: SyncClient, config: AgentConfig) -> str:
 def _why_not_moved(client: SyncClient, config: AgentConfig) -> str:
     try:
         members = client.get("/v1/operator/raft/configuration")["Servers"]
+    except Unreachable:
+        return f"it doesn't answer at {config.http_advertise} yet"
     except ClientError as error:
         return str(error)
     address = next((member["Address"] for member in members if member["Name"] == config.name), "")
@@ -406,6 +463,13 @@ def _check_own(host: str) -> None:
         socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
     except OSError:
         complain(f"Warning: {host} is no address of this machine. If it is mistyped, repeat this with the right one")
+
+
+def _is_alone(client: SyncClient) -> bool:
+    """Tell whether no other server and no node has joined yet. Only then does setup make join tokens unasked, because
+    such a token gives its holder every right, and a repeat of setup, as for an upgrade, must not print one."""
+    with failing("listing the cluster's machines"):
+        return len(client.get("/v1/status/peers")) == 1 and not client.get("/v1/nodes", per_page="1")
 
 
 def _invite(client: SyncClient) -> None:

@@ -34,8 +34,10 @@ from volstore.api.nodes.views import (
     storage_view,
 )
 from volstore.core.acl.callers import Rights, may_control, may_join, sees_allocation
+from volstore.core.attachments.claiming import reaches
 from volstore.core.claims.rows import Allocation
 from volstore.core.events import NodeChanged
+from volstore.core.lifecycle.placement import topology_of
 from volstore.core.nodes.commands import (
     DeleteNode,
     EndDrain,
@@ -52,6 +54,7 @@ from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.core.store.rows import RowChanged
+from volstore.core.volumes.rows import Volume
 from volstore.http.toolkit import (
     BLOCKING,
     BOOLEAN,
@@ -608,10 +611,16 @@ class NodeRemovedView(View):
     warnings: list[str]
 
 
-def _volumes_made_on(state: State, node_id: str) -> list[str]:
+def _volumes_only_on(state: State, node_id: str) -> list[str]:
+    """Name the volumes whose disks the node has made, or was found to have, and that no other node reaches."""
     disks = (disk for disk in state.lifecycle.disks if disk.home == node_id)
-    volumes = (state.first_on_disk(disk.plugin_id, disk.external_id) for disk in disks)
-    return sorted(f"{volume.namespace}/{volume.id}" for volume in volumes if volume is not None)
+    volumes = filter(None, (state.first_on_disk(disk.plugin_id, disk.external_id) for disk in disks))
+    return sorted(f"{volume.namespace}/{volume.id}" for volume in volumes if not _is_reached(state, volume))
+
+
+def _is_reached(state: State, volume: Volume) -> bool:
+    nodes = state.instances.node_ids(volume.plugin_id)[1]
+    return any(reaches(topology_of(state, id, volume.plugin_id), tuple(volume.topologies or ())) for id in nodes)
 
 
 async def _remove(call: Call) -> Reply:
@@ -621,7 +630,7 @@ async def _remove(call: Call) -> Reply:
     had_own_token = bool(tokens_of(call.service.registry.state, node_id))
     done = await commit(call, RemoveNode(node_id, by_itself=by_itself, shut_out=has_access_control))
     warnings = []
-    if volumes := _volumes_made_on(call.service.registry.state, node_id):
+    if volumes := _volumes_only_on(call.service.registry.state, node_id):
         # A node gets no names, because it may not see all namespaces.
         named = "" if by_itself else f": {', '.join(volumes[:_MOST_NAMED])}"
         warnings.append(

@@ -6,9 +6,10 @@ without encryption has all secrets in clear text, and one without an audit log t
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from volstore.api.operator.cluster_admin import ServerStatus
+from volstore.common.units import format_duration
 
 SET = "set"
 """This stands for the value of a safeguard that may differ between servers, such as the path of a key file."""
@@ -32,9 +33,24 @@ def states_of(servers: Iterable[ServerStatus]) -> dict[str, dict[str, list[str]]
     return found
 
 
-def differences(servers: Iterable[ServerStatus]) -> Iterator[str]:
-    """Describe each safeguard in which the servers differ, as a problem for the cluster's health."""
+def differences(servers: Collection[ServerStatus]) -> Iterator[str]:
+    """Describe each safeguard in which the servers differ, and time-outs that don't fit together, as problems for the
+    cluster's health."""
+    yield from _hasty(servers)
     for setting, states in states_of(servers).items():
         if len(states) > 1:
             sides = (f"{state or 'not set'} on {' and '.join(sorted(names))}" for state, names in states.items())
             yield f"the servers differ in {setting}, which protects only if all agree: {'; '.join(sorted(sides))}"
+
+
+def _hasty(servers: Collection[ServerStatus]) -> Iterator[str]:
+    """Name the servers that would start needless elections under the leader with the rarest heartbeats. Each server
+    checks the same rule for its own settings when it starts."""
+    slowest = max(servers, key=lambda server: server.heartbeat_interval, default=None)
+    for server in servers:
+        if slowest is not None and 0 < server.election_timeout_min <= 3 * slowest.heartbeat_interval:
+            yield (
+                f"{server.name} may unseat a healthy leader, as its election_timeout_min of "
+                f"{format_duration(server.election_timeout_min)} isn't above 3 heartbeats of {slowest.name}, whose "
+                f"heartbeat_interval is {format_duration(slowest.heartbeat_interval)}: give all servers the same values"
+            )

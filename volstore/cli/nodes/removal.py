@@ -6,6 +6,7 @@ the removal also revokes that token.
 
 from __future__ import annotations
 
+import re
 import time
 from typing import Any
 
@@ -14,12 +15,18 @@ import click
 from volstore.cli.common.arguments import Duration, SingleDash, connected
 from volstore.cli.common.output import Failed, complain, echo, failing, only_match
 from volstore.cli.common.short_ids import matching_nodes
-from volstore.client import HttpError, SyncClient, segment
+from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import command_line
 
 _LOOK_EVERY = 0.5
 _SHORT_ID = 8
 """Lists print so many characters of an ID."""
+_FIRST_VERSION = [0, 3]
+"""Servers can remove a node from this version on."""
+
+
+class _NotRemoved(Exception):
+    """The node can't be removed now, and the text says why."""
 
 
 @click.command("remove", cls=SingleDash, examples=["volstore node remove h3"])
@@ -40,13 +47,48 @@ def remove(client: SyncClient, node: str, timeout: float) -> None:
     first. Afterwards, `volstore setup remove` on the machine removes its files.
     """
     with failing("removing the node"):
-        node_id, name, is_listed = _find(client, node)
-        if is_listed:
-            client.put(f"/v1/node/{segment(node_id)}/drain", {"DrainSpec": {"Deadline": 0}})
-        warnings = _remove_when_empty(client, node_id, name, timeout, is_listed=is_listed)
+        try:
+            _check_servers(client)
+            node_id, name, is_listed = _find(client, node)
+            if is_listed:
+                warnings = _drain_and_remove(client, node_id, name, timeout)
+            else:
+                warnings = _remove_when_empty(client, node_id, name, timeout, is_listed=False)
+        except _NotRemoved as why:
+            raise Failed(f"Error: {why}. Nothing was changed") from None
     echo(f"Removed the node {name}. If the machine still runs, run `volstore setup remove` there")
     for warning in warnings:
         complain(f"Warning: {warning}")
+
+
+def _check_servers(client: SyncClient) -> None:
+    """Raise _NotRemoved if the servers would refuse any removal. A drain needs fewer rights than a removal, and older
+    servers know it, so it would succeed and take the node's volumes away for nothing."""
+    try:
+        tokens_of_machines(client)
+    except HttpError as error:
+        if error.status != 403:
+            raise
+        raise _NotRemoved(f"only a management token may remove a node: {error}") from None
+    for server in client.get("/v1/operator/health")["Nodes"]:
+        version = server["Node"]["version"] if server["Node"] else ""
+        if version and [int(number) for number in re.findall(r"\d+", version)[:2]] < _FIRST_VERSION:
+            raise _NotRemoved(f"server {server['Name']} has version {version}, which can't remove nodes: upgrade it")
+
+
+def _drain_and_remove(client: SyncClient, node_id: str, name: str, timeout: float) -> list[str]:
+    """Return the servers' warnings. Raises _NotRemoved before the drain, and after it Failed, which names the drain."""
+    path = f"/v1/node/{segment(node_id)}"
+    _volumes_left(client, path, name)  # This raises for a node whose volumes no drain can free.
+    client.put(f"{path}/drain", {"DrainSpec": {"Deadline": 0}})
+    remedy = f"Repeat this command, or end the drain: {command_line('node drain --disable', name)}"
+    try:
+        return _remove_when_empty(client, node_id, name, timeout, is_listed=True)
+    except (_NotRemoved, ClientError) as why:
+        raise Failed(f"Error: node {name} is drained, but not removed: {why}. {remedy}") from None
+    except KeyboardInterrupt:
+        complain(f"Node {name} is drained, but not removed. {remedy}")
+        raise
 
 
 def _find(client: SyncClient, given: str) -> tuple[str, str, bool]:
@@ -80,7 +122,7 @@ def tokens_of_machines(client: SyncClient) -> list[dict[str, Any]]:
 
 
 def _remove_when_empty(client: SyncClient, node_id: str, name: str, timeout: float, *, is_listed: bool) -> list[str]:
-    """Wait until the node has no volumes, remove it, and return the servers' warnings."""
+    """Wait until the node has no volumes, remove it, and return the servers' warnings. Raises _NotRemoved."""
     end, said, path = time.monotonic() + timeout, "", f"/v1/node/{segment(node_id)}"
     while True:
         why_not = _volumes_left(client, path, name) if is_listed else ""
@@ -92,10 +134,7 @@ def _remove_when_empty(client: SyncClient, node_id: str, name: str, timeout: flo
                     raise
                 why_not = error.text
         if time.monotonic() > end:
-            raise Failed(
-                f"Error: node {name} is drained, but not removed after {timeout:g} s: {why_not}. Repeat this command, "
-                f"or end the drain: {command_line('node drain --disable', name)}"
-            )
+            raise _NotRemoved(f"{why_not} (waited {timeout:g} s)")
         if why_not != said:
             complain(f"Waiting: {why_not}")
             said = why_not
@@ -103,8 +142,8 @@ def _remove_when_empty(client: SyncClient, node_id: str, name: str, timeout: flo
 
 
 def _volumes_left(client: SyncClient, path: str, name: str) -> str:
-    """Say which volumes the node must still give up, or return "" if it has none. Raises Failed if the node is down,
-    because waiting wouldn't help then."""
+    """Say which volumes the node must still give up, or return "" if it has none. Raises _NotRemoved if the node is
+    down, because waiting wouldn't help then."""
     node = client.get(path)
     claimed = client.get("/v1/volumes", type="csi", namespace="*", node_id=node["ID"])
     if not claimed:
@@ -120,7 +159,7 @@ def _volumes_left(client: SyncClient, path: str, name: str) -> str:
         if error.status != 404:
             raise
         remedy = "volstore volume release"  # The node has no agent, so it can't be fenced.
-    raise Failed(
-        f"Error: node {name} is down, and may still write to {volumes}. It is drained, but not removed. Make sure that "
-        f"its host is off, run `{remedy}`, and repeat this command"
+    raise _NotRemoved(
+        f"node {name} is down, and may still write to {volumes}: make sure that its host is off, and run "
+        f"`{remedy}` first"
     )

@@ -25,14 +25,34 @@ from volstore.server.config.settings import BY_NAME, KEYS_VARIABLE, TABLE
 from volstore.server.config.tls import Tls
 
 _SWITCHES = ("acl_enabled", "audit_enforce", "metrics_require_token", "tls_verify_https_client")
-_HANDED_ON = (
+
+# Each setting of a server is in exactly one of the next three lists, which a test checks.
+
+HANDED_ON = (
     *("audit_file", "audit_enforce", "metrics_require_token", "acl_readable_secrets", "tls_cert_lifetime", "ui"),
     *("backup_to", "backup_every", "backup_keep", "log_retention", "log_retention_bytes"),
     *("limits_requests_per_second", "limits_waiters_per_token", "limits_namespace_bytes", "strict_register"),
-    *("min_heartbeat_ttl", "heartbeat_grace", "node_gc_threshold", "node_gc_running_claims", "remove_dead_after"),
+    *("heartbeat_interval", "election_timeout_min", "election_timeout_max", "follow_moves", "remove_dead_after"),
+    *("snapshot_threshold", "snapshot_trailing_entries", "event_buffer_indexes", "event_buffer_bytes"),
+    *("max_body_bytes", "max_bodies_bytes", "max_url_bytes", "max_header_bytes"),
+    *("max_connections", "max_connections_per_client"),
+    *("http_head_timeout", "http_body_timeout", "http_send_timeout", "http_idle_timeout"),
+    *("min_heartbeat_ttl", "heartbeat_grace", "max_heartbeats_per_second"),
+    *("node_gc_threshold", "node_gc_running_claims"),
 )
 """A server that joins by token takes these settings over. They decide how the cluster behaves, which must not depend on
 which server leads or answers."""
+SET_BY_SETUP = (
+    *("region", "join", "acl_enabled", "tls_http", "tls_ca_file", "tls_cert_file", "tls_key_file", "tls_ca_key_file"),
+    *("tls_crl_file", "encryption_key_file", "backup_key_file"),
+)
+"""`volstore setup` gives a joining server these settings, and the files that they name, from the rest of the answer."""
+NOT_HANDED_ON = (
+    *("name", "data_dir", "datacenter", "http_addr", "http_advertise", "http_names", "raft_addr", "raft_advertise"),
+    *("log_level", "log_format", "insecure_bind", "join_unguarded", "servers", "cluster_id", "acl_bootstrap_hash"),
+    "tls_verify_https_client",  # Setup has no client certificate, so it could not reach its own server.
+)
+"""These settings describe one server, or matter only when a cluster is founded."""
 
 
 def safeguards_of(config: AgentConfig, tls: Tls | None) -> dict[str, str]:
@@ -50,7 +70,8 @@ def handover(config: AgentConfig) -> Handover:
     """Return the settings and keys that this server hands to a server that joins by token. Raises OSError if a file
     can't be read."""
     defaults = {setting: given.value for setting, given in TABLE.defaults().items()}
-    values = {setting: getattr(config, setting) for setting in _HANDED_ON}
+    defaults["follow_moves"] = True  # That is the default with TLS, which a server that joins by token always has.
+    values = {setting: getattr(config, setting) for setting in HANDED_ON}
     try:
         keys = backup_keys(config.backup_key_file)
     except KeysError as error:

@@ -1,0 +1,18 @@
+"""What the removal of a node warns of."""
+
+import pytest
+
+from tests.core.lifecycle.fleet import Fleet
+from volstore.api.nodes.endpoints import _volumes_only_on
+from volstore.core.nodes.commands import DeleteNode
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_only_volumes_that_no_other_node_reaches_are_named(is_shared):
+    fleet = Fleet(local=True)
+    if is_shared:
+        fleet.drivers["n2"] = fleet.drivers["n1"]
+        fleet.up("n2")
+    assert fleet.state.lifecycle.disk_of(fleet.create()).home == "n1"
+    fleet.done(DeleteNode("n1"))
+    assert _volumes_only_on(fleet.state, "n1") == ([] if is_shared else ["default/v"])

@@ -1,0 +1,53 @@
+"""Which settings a joining server gets from its cluster."""
+
+from types import SimpleNamespace
+
+from tests.server.config.test_config import configured
+from volstore.api.operator.safeguards import differences
+from volstore.formats.toml import toml
+from volstore.server.config.safeguards import HANDED_ON, NOT_HANDED_ON, SET_BY_SETUP, handover
+from volstore.server.config.settings import BY_NAME, TABLE
+
+_UNLIKE_ANY_DEFAULT = {
+    "audit_file": "audit.jsonl",
+    "backup_to": "/backups",
+    "follow_moves": "false",
+    "max_connections_per_client": "0",
+    "remove_dead_after": "72h",
+    "backup_keep": "0",
+}
+
+
+def test_every_setting_says_whether_it_is_handed_on():
+    """Add a new setting to one of these lists. It belongs in HANDED_ON unless servers may differ in it."""
+    assert sorted((*HANDED_ON, *SET_BY_SETUP, *NOT_HANDED_ON)) == sorted(BY_NAME)
+
+
+def changed(setting):
+    if setting in _UNLIKE_ANY_DEFAULT:
+        return _UNLIKE_ANY_DEFAULT[setting]
+    default = TABLE.defaults()[setting].value
+    if isinstance(default, bool):
+        return str(not default).lower()
+    return f"{round(default * 1500)}ms" if BY_NAME[setting].metavar == "DURATION" else str(default * 2)
+
+
+def test_a_joining_server_reads_back_every_value_that_is_handed_on(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    keys = {"VOLSTORE_ENCRYPTION_KEYS": "some"}
+    member = configured(environ=keys, **{setting: changed(setting) for setting in HANDED_ON})
+    sent = handover(member).settings
+    assert sorted(sent) == sorted(HANDED_ON)
+    joined = configured(environ=keys, file=toml("A new server", sent).decode())
+    assert [setting for setting in HANDED_ON if getattr(joined, setting) != getattr(member, setting)] == []
+
+
+def test_health_names_a_server_whose_election_time_out_is_too_short_for_another_servers_heartbeats():
+    def server(name, heartbeat, election):
+        keyless = {"data_key": "", "backup_key": "", "schedule": None, "safeguards": {}}
+        return SimpleNamespace(name=name, heartbeat_interval=heartbeat, election_timeout_min=election, **keyless)
+
+    usual, patient, older = server("s2", 0.05, 0.3), server("s3", 0.05, 3), server("s4", 0, 0)
+    assert list(differences([usual, patient, older])) == []
+    (problem,) = differences([server("s1", 0.5, 3), usual, patient, older])
+    assert problem.startswith("s2 may unseat a healthy leader, as its election_timeout_min of 300ms")
