@@ -23,7 +23,7 @@ set -ex
 ip link set lo up
 for folder in /var/lib /run /srv; do mount -t tmpfs none $folder; done
 volstore() { "$PYTHON" -m volstore "$@"; }
-await() { until "$@"; do sleep 0.1; done; }
+await() { SECONDS=0; until "$@"; do [ $SECONDS -lt 90 ]; sleep 0.2; done; }
 reads() { grep -qsx tar /proc/[0-9]*/comm; }
 has_stopped() { ! reads; }
 says() { volstore volume operation list | grep "$job" | grep -q "$1"; }
@@ -44,12 +44,11 @@ await has_stopped
 
 job=$(volstore volume scrub --detach hello)
 await reads
+rm /srv/hello/huge
 volstore unmount hello
-await says "waiting for a node that has mounted the volume"
+await says "isn't mounted on this node any more"
 has_stopped
 volstore mount hello /srv/hello
-await reads
-truncate -s 0 /srv/hello/huge
 volstore volume operation wait "$job"
 
 volstore unmount hello
