@@ -19,6 +19,7 @@ from volstore.api.lifecycle.operations import DETACH, Waiting
 from volstore.api.lifecycle.volumes import answer
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.core.acl.callers import MOUNT, Rights
+from volstore.core.claims.reasons import is_on_a_dead_host
 from volstore.core.history.changes import BINNED, DELETED
 from volstore.core.history.reading import end_of
 from volstore.core.kept.keeping import is_former_tenants
@@ -134,12 +135,14 @@ CREATE_AT_FIRST_USE = Write(
 
 class SummaryView(View):
     """`Holders`: the names of the nodes that claim the volume. If the volume doesn't exist, `DeletedIndex` is the index
-    at which it was deleted, also into the bin; it is 0 if the volume has gone in another way, or is unknown."""
+    at which it was deleted, also into the bin; it is 0 if the volume has gone in another way, or is unknown.
+    `HolderIsLost`: the volume is automatic, and a node that has it is down, so a claim would start a failover."""
 
     capacity_bytes: int
     class_: str
     deleted_index: int
     exists: bool
+    holder_is_lost: bool
     holders: list[str]
 
 
@@ -156,13 +159,14 @@ def _deleted_index(state: State, namespace: str, id: str) -> int:
 def _summary(namespace: str, id: str, state: State) -> SummaryView:
     volume = state.volume(namespace, id)
     if volume is None:
-        return SummaryView(0, "", _deleted_index(state, namespace, id), False, [])
+        return SummaryView(0, "", _deleted_index(state, namespace, id), exists=False, holder_is_lost=False, holders=[])
     disk = state.lifecycle.disk_of(volume)
     return SummaryView(
         capacity_bytes=volume.capacity or volume.requested_capacity_min,
         class_=disk.class_name if disk is not None else "",
         deleted_index=0,
         exists=True,
+        holder_is_lost=is_on_a_dead_host(state, volume),
         holders=sorted(node_name(state, node_id) for node_id in state.claimed_nodes(volume)),
     )
 

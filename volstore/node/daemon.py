@@ -176,8 +176,8 @@ async def _parts(node: _Node) -> list[Part]:
     mounting = Mounting(reconciler, claiming, unmounts, hold_table.wanted_by, expansions.is_growing)
     hold_store = HoldStore(settings.state_dir / "holds")
     holds = Holds(reconciler, mounting, claiming, hold_table, hold_store, HoldPaths(host), boot_id)
-    standbys = LocalStandbys(reconciler, registry, holds, mounting, boot_id)
     refused = RefusalKeeper(reconciler, registry, claiming, mounting, settings.state_dir, boot_id)
+    standbys = LocalStandbys(reconciler, registry, holds, mounting, refused, boot_id)
     stopping = Stopping(reconciler, holds)
     engines = None
     if node.engine_socket is not None:

@@ -1,4 +1,4 @@
-"""The permanent mounts that come back after a fence."""
+"""Refused uses that come back: permanent mounts after a fence, and containers that stand by."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from volstore.common.refusals import TAKEN
 from volstore.node.frontends.awaited_failovers import AwaitedFailovers
 from volstore.node.frontends.claiming import RequestFailed, Update
+from volstore.node.holds import hold_starters, refused
 from volstore.node.holds.refused import PERMANENT, RefusalKeeper, Use
 
 
@@ -42,3 +44,49 @@ async def test_a_failed_comeback_is_tried_again_unless_somebody_has_unmounted_it
     finally:
         running.cancel()
         await asyncio.wait((running,))
+
+
+async def test_a_container_stands_by_until_its_volume_stays_free_or_its_holder_is_lost(tmp_path, monkeypatch):
+    """Each item of `answers` is one look at the volume. The container is refused again whenever it is started."""
+    monkeypatch.setattr(refused, "WATCH_SECONDS", 0)
+    monkeypatch.setattr(refused, "LOOK_SECONDS", 0.001)
+    taken, free, lost = (["b"], False), ([], False), (["b"], True)
+    answers, started_at, done = [taken, free, taken, free, free, taken, lost, taken], [], asyncio.Event()
+    use, refusal = Use("docker", "db1", "default", "db1"), RequestFailed("b has it", TAKEN)
+
+    async def summary(namespace, volume):
+        if not answers:
+            done.set()
+            await asyncio.Event().wait()
+        holders, is_lost = answers.pop(0)
+        return SimpleNamespace(holders=holders, holder_is_lost=is_lost)
+
+    async def refused_containers(engine, name):
+        return ["db"]
+
+    async def start_containers(engine, names):
+        started_at.append(8 - len(answers))
+        keeper.note(use, refusal)
+        raise hold_starters.NotAnswered("it was refused")
+
+    async def send(method, path, body):
+        reports.append(body["Uses"])
+
+    monkeypatch.setattr(hold_starters, "refused_containers", refused_containers)
+    monkeypatch.setattr(hold_starters, "start_containers", start_containers)
+    reports, known = [], asyncio.Event()
+    known.set()
+    parts = (
+        SimpleNamespace(work=object(), news=asyncio.Event().wait),
+        SimpleNamespace(identity=SimpleNamespace(id="n1"), known=known, done=send),
+        SimpleNamespace(problem=lambda: "", failovers=AwaitedFailovers(), summary=summary),
+    )
+    RefusalKeeper(*parts, None, tmp_path, "boot").note(use, refusal)
+    keeper = RefusalKeeper(*parts, None, tmp_path, "boot")  # The node agent has restarted.
+    running = asyncio.create_task(keeper.run())
+    try:
+        await asyncio.wait_for(done.wait(), 60)
+    finally:
+        running.cancel()
+        await asyncio.wait((running,))
+    assert (started_at, reports[-1]) == ([5, 7], [{"Namespace": "default", "VolumeID": "db1"}])

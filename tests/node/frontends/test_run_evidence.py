@@ -87,3 +87,15 @@ def test_a_service_starts_again_where_its_volume_is_mounted_although_the_plugin_
         a.start_driver()
     assert service.volstore("volume", "move", service.volume, "b").returncode == 0
     assert service.log() == ["a starts", "a stops", "b starts"]
+
+
+def test_a_check_that_has_passed_only_once_does_not_end_the_count_of_failures(pair, service, tmp_path):
+    """Each turn outlasts WELL_SECONDS, which is shortened here, but the service hangs right after its start."""
+    hurried = "import sys; from volstore.run import turn; turn.WELL_SECONDS = 0.5; from volstore.cli import main; "
+    prefix = [sys.executable, "-c", f"{hurried}main(sys.argv[4:])"]
+    check = f"--health-cmd=[ -e {tmp_path}/mended ] || rm {tmp_path}/fresh || sleep 60"
+    times = ("--health-interval=0.1s", "--health-retries=2", "--health-timeout=0.5s")
+    service.start(pair[0], check, *times, f"--on-start=touch {tmp_path}/fresh", prefix=prefix)
+    until(lambda: "has failed 3 times in a row" in health(service), service.errors)
+    (tmp_path / "mended").touch()
+    until(lambda: "No problems" in health(service), lambda: health(service))

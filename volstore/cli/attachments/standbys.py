@@ -104,7 +104,8 @@ def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> N
         if mine["Obstacle"]:
             raise Failed(f"Error moving volume: the standby can't take it, as {mine['Obstacle']}; see {status}")
         if other := next((row["NodeName"] for row in rows if row["State"] == "holding" and row is not mine), None):
-            raise Failed(f"Error moving volume: node {other} has got it meanwhile; see the log of volstore run there")
+            logs = f"see the log of volstore run there, and on node {mine['NodeName']}"
+            raise Failed(f"Error moving volume: node {other} has got it meanwhile; {logs}")
         if time.monotonic() >= until:
             raise Failed(f"Error moving volume: the time is over, and the move goes on; see {status}")
         if time.monotonic() >= tells_at and (why := _why_waiting(client, volume_id, rows, mine)) != said:

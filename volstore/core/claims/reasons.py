@@ -14,6 +14,7 @@ from volstore.core.failover.rules import is_automatic
 from volstore.core.rules import Refusal
 from volstore.core.standbys import one_writer
 from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
 
 _ONE_WRITER = "multi-node-single-writer"
 
@@ -28,12 +29,19 @@ def reason_of_conflict(state: State, claim: ClaimVolume, reason: str) -> str:
         return LEAVING  # The holder has left between the refusal and its answer.
     # It is enough that one holder leaves. If another one stays, the repeated claim gets TAKEN afterwards.
     attachments = state.attachments.of_volume(volume.plugin_id, volume.external_id)
-    if is_automatic(state, volume) and any(_is_on_a_dead_host(state, attachment) for attachment in attachments):
+    if is_on_a_dead_host(state, volume):
         return FAILING_OVER
     return LEAVING if any(_is_leaving(state, attachment, claim) for attachment in attachments) else TAKEN
 
 
-def _is_on_a_dead_host(state: State, attachment: Attachment) -> bool:
+def is_on_a_dead_host(state: State, volume: Volume) -> bool:
+    """Whether the volume is automatic, and a host that has it must be fenced before another host can have it."""
+    if not is_automatic(state, volume):
+        return False
+    return any(_is_lost(state, row) for row in state.attachments.of_volume(volume.plugin_id, volume.external_id))
+
+
+def _is_lost(state: State, attachment: Attachment) -> bool:
     node = state.node(attachment.node_id)
     is_down = node is not None and node.status == "down"
     return not attachment.fenced and (is_down or bool(state.failover.under_way(attachment.node_id)))

@@ -279,6 +279,7 @@ class Summary(msgspec.Struct, frozen=True, rename="pascal"):
     capacity_bytes: int
     holders: list[str]
     volume_class: str = msgspec.field(name="Class")
+    holder_is_lost: bool = False
 
 
 class _Disk(msgspec.Struct, frozen=True):

@@ -18,8 +18,9 @@ import structlog
 from volstore.client import segment
 from volstore.common.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
 from volstore.common.retry import Backoff, Retry
-from volstore.common.service_events import AILING, STUCK
+from volstore.common.service_events import AILING, ENDED, FAILED, STUCK
 from volstore.common.tasks import Supervisor, wait_for
+from volstore.node.frontends import run_refusals
 from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.recovery import SicknessRecovery
@@ -29,6 +30,7 @@ from volstore.node.frontends.turns import NOT_ANSWERED, Run, ServiceTurns, run_o
 from volstore.node.holds import hold_users
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
+from volstore.node.holds.refused import RefusalKeeper
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable, Standby, Work
@@ -44,11 +46,18 @@ class LocalStandbys:
     """Serves the requests of `volstore run`, and keeps this host's rows in the queues up to date."""
 
     def __init__(
-        self, reconciler: Reconciler, registry: Registry, holds: Holds, mounting: Mounting, boot_id: str
+        self,
+        reconciler: Reconciler,
+        registry: Registry,
+        holds: Holds,
+        mounting: Mounting,
+        refused: RefusalKeeper,
+        boot_id: str,
     ) -> None:
         self._reconciler = reconciler
         self._registry = registry
         self._holds = holds
+        self._refused = refused
         self._boot_id = boot_id
         self._path = f"/v1/node/{segment(registry.identity.id)}/standby"
         self._connected: dict[tuple[str, str], Run] = {}
@@ -149,12 +158,14 @@ class LocalStandbys:
                 try:
                     joined = await self._join(run, may_create=may_create)
                     retry.succeeded()
+                    run_refusals.forget_refusals(self._refused, run)
                 except RegistryUnavailable as error:
                     run.problem = f"the registry can't be asked: {error}"
                     run.changed.set()
                     await retry.pause()
                     continue
                 except RequestFailed as error:
+                    await run_refusals.note_refusal(self._refused, run, error)
                     run.refusal = str(error)
                     run.changed.set()
                     return
@@ -179,6 +190,8 @@ class LocalStandbys:
         # Servers that list no `service` are too old to take reports about services.
         is_heard = row is not None and row.service is not None
         if asked["Do"] == "turn-over" and run is not None and run.owner == owner:
+            if event == ENDED and await run_refusals.is_restarted_after_success(run):
+                event, text = FAILED, f"{text}, although its unit expects it to stay in the foreground"
             await self._turns.end(run, asked, event if is_heard else "", text)
         elif "Standing" in asked:
             if run is not None and run.owner == owner:
@@ -209,6 +222,9 @@ class LocalStandbys:
         except Refused as error:
             if error.reason == NODE_UNREPORTED:
                 raise RegistryUnavailable(str(error)) from None
+            if error.reason == NO_VOLUME:
+                missing = next((volume for volume in others if str(error).endswith(f" {volume}")), wanted.volume)
+                raise run_refusals.VolumeMissing(run, missing, str(error)) from None
             if error.reason == UNKNOWN_FIELD:
                 raise RequestFailed("a service with several volumes needs servers of version 0.3.0 or later") from None
             raise RequestFailed(

@@ -35,10 +35,10 @@ log = structlog.get_logger()
 
 def user_of_process(kind: str, pid: int, path: str) -> User:
     """Describe the user behind a hold that mount(8) or `volstore run` has taken."""
-    return User(SERVICE, _unit_of(pid), path) if kind == RUN else User(FSTAB, path=path)
+    return User(SERVICE, unit_of(pid), path) if kind == RUN else User(FSTAB, path=path)
 
 
-def _unit_of(pid: int) -> str:
+def unit_of(pid: int) -> str:
     """Return the systemd service whose main process this is, or "" if there is none.
 
     The cgroup alone won't do: a command that somebody typed may run in the cgroup of sshd or cron, and no message must

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 import time
 from datetime import datetime
@@ -167,3 +168,14 @@ async def start_units(names: list[str]) -> None:
     await _output("systemctl", "start", "--", names[0], seconds=START_SECONDS)
     if names[1:]:
         await _output("systemctl", "start", "--no-block", "--", *names[1:])
+
+
+# These functions deal with the units of `volstore run`.
+
+
+async def restart_policy(unit: str) -> tuple[str, bool]:
+    """Return a service's setting Restart, and whether it restarts within a minute. Raises NotAnswered."""
+    shown = await _output("systemctl", "show", "--property", "Restart,RestartUSec", "--", unit, seconds=1)
+    facts = dict(line.partition("=")[::2] for line in shown.splitlines())
+    # systemctl writes a time span as "100ms", "2s" or "1min 30s", with the largest unit first.
+    return facts.get("Restart", "no"), bool(re.match(r"0$|[\d.]+[mu]?s", facts.get("RestartUSec", "")))

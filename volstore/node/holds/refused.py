@@ -2,7 +2,8 @@
 
 Engines and systemd take a failed mount for final. After a power cut, a host that boots before the servers would stay
 without its services until a person came. So the node agent notes each refusal that may be temporary, and later has the
-engine or systemd start what failed. If a living host has the volume, nothing is noted, because the service runs there.
+engine or systemd start what failed. If a living host has the volume, the service runs there. The refused use then
+*stands by*: it is no problem, and it is started when that host has given the volume up or has died.
 
 The servers need the list to report their health, and because they switch a dead host off only if somebody wants its
 volume.
@@ -33,9 +34,9 @@ from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import BLOCK_DEVICE, RegistryUnavailable
 
-SYSTEMD, PERMANENT, OTHER = "systemd", "permanent", "other"
-"""Besides the two engines, these can start a refused use again. PERMANENT stands for the node agent itself, and OTHER
-means that the node agent knows nobody who can."""
+SYSTEMD, RUN, PERMANENT, OTHER = "systemd", "run", "permanent", "other"
+"""Besides the two engines, these can start a refused use again. SYSTEMD stands for a mount unit, RUN for the unit of a
+`volstore run`, and PERMANENT for the node agent itself. OTHER means that the node agent knows nobody who can."""
 LOOK_SECONDS = 1.0
 KEPT_SECONDS = 60.0
 """How long a refusal is remembered while no failed container or unit is found for it. An engine may be slow to record
@@ -44,6 +45,12 @@ REPEAT_SECONDS = 60.0
 """How often a list that isn't empty is sent again, because the servers lose it when a backup is restored."""
 OFTEN = 3
 """After this many refusals in a row, a container counts as down even though its scheduler keeps replacing it."""
+WATCH_SECONDS = 3.0
+"""How often a use that stands by asks the servers who has its volume."""
+LIST_SECONDS = 15.0
+"""How often the engine or systemd is asked whether a use that stands by is still meant to run."""
+TRY_ANYWAY_SECONDS = 300.0
+"""How often a use that stands by is started although its volume has holders, who may be only readers by then."""
 MOST_REPORTED = 1000
 _LONGEST_ID = 256
 _START_AGAIN = Backoff(2, 60)
@@ -55,7 +62,7 @@ log = structlog.get_logger()
 
 class Use(NamedTuple):
     """A use of a volume, and who can start it again. `name` is the starter's own name for the use: the volume's name in
-    an engine, a mount unit, or the path of a permanent mount."""
+    an engine, a unit, or the path of a permanent mount."""
 
     starter: str
     name: str
@@ -68,12 +75,13 @@ class Use(NamedTuple):
 class _RefusalsFile(msgspec.Struct):
     boot_id: str
     uses: list[tuple[Use, str]]
+    standing_by: list[Use] = []
 
 
 @dataclass
 class _Refusal:
     """The state of a refused use. `down` names the containers or units that didn't start because of the refusal. Times
-    are on the event loop's clock."""
+    are on the event loop's clock. `was_free` says that the volume had no holder at the last look."""
 
     why: str
     last_at: float
@@ -82,6 +90,9 @@ class _Refusal:
     due: float = 0.0
     retry: Retry = field(default_factory=lambda: Retry(_START_AGAIN))
     is_starting: bool = False
+    stands_by: bool = False
+    was_free: bool = False
+    list_due: float = 0.0
 
 
 class RefusalKeeper:
@@ -103,27 +114,32 @@ class RefusalKeeper:
         self._file = state_dir / "refused.json"
         self._boot_id = boot_id
         self._clock = asyncio.get_running_loop().time
-        self._refusals = {use: _Refusal(why, self._clock()) for use, why in self._load()}
+        self._refusals = self._load()
         self._to_start = asyncio.Event()
         self._to_report = claiming.failovers.changed
         """The refusals and the awaited failovers are sent in one report, so one event stands for a change of either."""
 
-    def _load(self) -> list[tuple[Use, str]]:
+    def _load(self) -> dict[Use, _Refusal]:
         """Read the stored refusals. Of an earlier boot's, keep only the permanent mounts, because each boot tries its
         containers and mount units itself."""
         try:
             stored = msgspec.json.decode(self._file.read_bytes(), type=_RefusalsFile)
         except FileNotFoundError:
-            return []
+            return {}
         except (OSError, msgspec.DecodeError) as error:
             log.warning("refused_uses_unreadable", file=str(self._file), reason=str(error))
-            return []
-        return [(use, why) for use, why in stored.uses if stored.boot_id == self._boot_id or use.starter == PERMANENT]
+            return {}
+        return {
+            use: _Refusal(why, self._clock(), stands_by=use in stored.standing_by)
+            for use, why in stored.uses
+            if stored.boot_id == self._boot_id or use.starter == PERMANENT
+        }
 
     def _changed(self) -> None:
         self._to_start.set()
         self._to_report.set()
-        stored = _RefusalsFile(self._boot_id, [(use, refusal.why) for use, refusal in self._refusals.items()])
+        uses = [(use, refusal.why) for use, refusal in self._refusals.items()]
+        stored = _RefusalsFile(self._boot_id, uses, [use for use, _ in uses if self._refusals[use].stands_by])
         try:
             replace_private(self._file, msgspec.json.encode(stored))
         # The refusals are still in memory, so only a restart of the node agent would lose them.
@@ -133,24 +149,28 @@ class RefusalKeeper:
     # The front ends use these methods to say what has happened.
 
     def note(self, use: Use, failure: RequestFailed) -> None:
-        """Remember that a use was refused, unless the reason is that a living host has the volume."""
-        if failure.reason == TAKEN:
+        """Remember that a use was refused. A permanent mount doesn't stand by, because no service would start with
+        it."""
+        if failure.reason == TAKEN and use.starter == PERMANENT:
             self.forget(use)
             return
         if not all(name.isprintable() and len(name.encode()) <= _LONGEST_ID for name in (use.namespace, use.volume)):
             return  # No volume can have this name, and the servers would refuse the whole list because of it.
         why = str(failure).encode(errors="replace").decode()  # The message may quote a path that is not UTF-8.
         if (refusal := self._refusals.get(use)) is None:
-            self._refusals[use] = _Refusal(why, self._clock(), due=self._clock() + _START_AGAIN.first)
+            refusal = self._refusals[use] = _Refusal(why, self._clock(), due=self._clock() + _START_AGAIN.first)
         else:
             refusal.why, refusal.last_at, refusal.count = why, self._clock(), refusal.count + 1
+        refusal.stands_by, refusal.was_free = failure.reason == TAKEN, False
+        if refusal.stands_by:
+            refusal.due = min(refusal.due, self._clock() + WATCH_SECONDS)
         self._changed()
 
     def succeeded(self, use: Use) -> None:
         """Note that a use has got its volume. Other containers of the volume may still be down, so the refusal is kept
         until the engine has been asked about them."""
         if (refusal := self._refusals.get(use)) is not None:
-            refusal.count, refusal.down, refusal.due = 0, [], 0.0
+            refusal.count, refusal.down, refusal.due, refusal.stands_by = 0, [], 0.0, False
             self._changed()
 
     def forget(self, use: Use) -> None:
@@ -216,13 +236,16 @@ class RefusalKeeper:
 
     async def _start(self, use: Use, refusal: _Refusal) -> None:
         try:
-            refusal.down = await self._kept_down(use)
-            self._to_report.set()
-            if refusal.down:
+            may_start = not refusal.stands_by or await self._may_be_free(use, refusal)
+            if may_start or self._clock() >= refusal.list_due:
+                refusal.list_due = self._clock() + LIST_SECONDS
+                refusal.down = await self._kept_down(use)
+                self._to_report.set()
+            if refusal.down and may_start:
                 log.info("starting_again", volume=use.volume, starter=use.starter, names=refusal.down)
                 await self._start_again(use, refusal.down)
                 self.forget(use)
-            elif self._clock() - refusal.last_at >= KEPT_SECONDS or not refusal.count:
+            elif not refusal.down and (self._clock() - refusal.last_at >= KEPT_SECONDS or not refusal.count):
                 self.forget(use)
         except hold_starters.NotAnswered as error:
             log.warning("not_started_again", volume=use.volume, starter=use.starter, reason=str(error))
@@ -233,19 +256,31 @@ class RefusalKeeper:
             if use in self._refusals:  # Otherwise somebody has unmounted it meanwhile, and it must stay away.
                 self.note(use, failure)
         finally:
-            refusal.is_starting, refusal.due = False, self._clock() + refusal.retry.failed()
+            pause = WATCH_SECONDS if refusal.stands_by else refusal.retry.failed()
+            refusal.is_starting, refusal.due = False, self._clock() + pause
+
+    async def _may_be_free(self, use: Use, refusal: _Refusal) -> bool:
+        """Return whether a use that stands by should be started now. The volume must be free at two looks in a row, so
+        that a service which merely restarts keeps it."""
+        is_overdue = self._clock() - refusal.last_at >= TRY_ANYWAY_SECONDS
+        try:
+            summary = await self._claiming.summary(use.namespace, use.volume)
+        except (Refused, RegistryUnavailable):  # The next look follows in a few seconds.
+            return is_overdue
+        was_free, refusal.was_free = refusal.was_free, not summary.holders
+        return is_overdue or summary.holder_is_lost or (was_free and refusal.was_free)
 
     async def _kept_down(self, use: Use) -> list[str]:
         if use.starter in (DOCKER, PODMAN):
             return await hold_starters.refused_containers(use.starter, use.name)
-        if use.starter == SYSTEMD:
+        if use.starter in (SYSTEMD, RUN) and use.name:
             return await hold_starters.refused_units(use.name)
         return [use.name or use.volume] if use.starter == PERMANENT else []
 
     async def _start_again(self, use: Use, names: list[str]) -> None:
         """Start the named containers or units, or mount a permanent mount again. Raises NotAnswered and
         RequestFailed."""
-        if use.starter == SYSTEMD:
+        if use.starter in (SYSTEMD, RUN):
             await hold_starters.start_units(names)
         elif use.starter != PERMANENT:
             await hold_starters.start_containers(use.starter, names)
@@ -273,7 +308,11 @@ class RefusalKeeper:
             for namespace, volume in self._claiming.failovers.volumes()
         ]
         for use, refusal in self._refusals.items():
-            if user := shortened(_described(use, refusal), 200):
+            if refusal.stands_by:
+                # A single refusal of something that isn't meant to run, such as a `docker run` by hand, is no standby.
+                if refusal.down or refusal.count >= OFTEN:
+                    uses.append({"Namespace": use.namespace, "VolumeID": use.volume})
+            elif user := shortened(_described(use, refusal), 200):
                 why = shortened(refusal.why, 500)
                 uses.append({"Namespace": use.namespace, "VolumeID": use.volume, "User": user, "Why": why})
         return uses[:MOST_REPORTED]
@@ -303,6 +342,8 @@ class RefusalKeeper:
 
 def _described(use: Use, refusal: _Refusal) -> str:
     """Describe what didn't start because of the refusal. Return "" if nothing is known to be down."""
+    if use.starter == RUN and (refusal.down or refusal.count >= OFTEN):
+        return f"unit {use.name}" if use.name else "volstore run"
     if not refusal.down:
         return "a container" if refusal.count >= OFTEN and use.starter in (DOCKER, PODMAN, OTHER) else ""
     kind = {SYSTEMD: "unit", PERMANENT: "the permanent mount"}.get(use.starter, "container")
