@@ -10,7 +10,6 @@ from tests.hosts.test_node_agent_troubles import TIMES
 
 LIKE_A_QUADLET = f"""\
 [Service]
-ExecStartPre=podman volume create --ignore --driver volstore pod
 ExecStart=podman run --rm --replace --name pod {QUIET} -v pod:/data bb sleep infinity
 ExecStop=podman kill pod
 Restart=always
@@ -41,6 +40,9 @@ def says(lab, words):
 def test_containers_and_mounts_on_volumes_for_many_writers_stand_by(lab):
     lab.start_server(TIMES)
     a, b = hosts = lab.nodes("a", "b")
+    for name in ("db", "files", "pod"):
+        lab.register(name, "multi-node-multi-writer")
+        lab.api("PUT", f"/v1/volume/csi/{name}/failover", {"Failover": "automatic"})
     for host in hosts:
         host.write("/usr/sbin/fence_lab", FENCE, "755")
         host.write("/etc/systemd/system/pod.service", LIKE_A_QUADLET)
@@ -48,11 +50,9 @@ def test_containers_and_mounts_on_volumes_for_many_writers_stand_by(lab):
         host.sh("mkdir /srv/files; systemctl daemon-reload")
         set_up_docker(host)
         host.engine("podman")
+        host.sh("podman volume create --driver volstore pod")
     for host in hosts:
         lab.volstore("node", "fence-device", "set", host.name, "fence_lab", f"plug={host.name}")
-    for name in ("db", "files", "pod"):
-        lab.register(name, "multi-node-multi-writer")
-        lab.api("PUT", f"/v1/volume/csi/{name}/failover", {"Failover": "automatic"})
     start = f"docker run -d {QUIET} --restart always --name db --hostname $HOSTNAME --volume-driver volstore"
     start += f" -v db:/data bb {WRITER}"
 

@@ -50,8 +50,10 @@ def _second_writer_refusal(state: State, volume: Volume, node_id: str, mode: int
         return None
     if any(claim.node_id == node_id for claim in volume.write_claims.values()):
         return None
-    kind = "an automatic volume" if one_writer.has_automatic_disk(state, volume) else "a volume under volstore run"
-    text = f"volume max claim reached: {kind} takes writers on one node at a time"
+    if one_writer.has_automatic_disk(state, volume):
+        text = "volume max claim reached: an automatic volume takes writers on one node at a time"
+    else:
+        text = "volume max claim reached: a volume under volstore run takes writers on one node at a time"
     for attachment in state.attachments.of_volume(volume.plugin_id, volume.external_id):
         if attachment.node_id != node_id and one_writer.may_still_write(state, attachment):
             return Refusal(409, f"{text}, and {words(attachment)}", refusals.TAKEN)
