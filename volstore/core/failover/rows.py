@@ -7,6 +7,7 @@ from msgspec.structs import asdict
 
 from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.core.attachments.rows import Host
+from volstore.core.nodes.rows import LastDrain
 from volstore.core.store.frozen import Frozen
 
 FENCE, FENCE_DEVICE, VOLUME_FAILOVER = "fence", "fence_device", "volume_failover"
@@ -236,6 +237,17 @@ class HostNotes(Frozen, frozen=True, kw_only=True):
     deleted_as_wrong: str = ""
     """What had shown the host's fence device to be wrong when it was deleted, or "". A backup may still have that
     device without the mark."""
+
+
+class NotesWithDrain(HostNotes, frozen=True, kw_only=True):
+    """The notes of a host whose node was ineligible when its row was removed (nodes/kept_drains.py). These rows exist
+    from level 11 on."""
+
+    draining: bool = False
+    """Whether the node also refused claims, as it does after a drain."""
+    last_drain: LastDrain | None = None
+    kept_at: int = 0
+    """The index at which the node's row was removed."""
 
 
 class VolumeFailover(Frozen, frozen=True, kw_only=True):

@@ -19,6 +19,7 @@ from volstore.core.failover.rows import (
     FenceDevice,
     GroupedDevice,
     HostNotes,
+    NotesWithDrain,
     Switch,
     VolumeFailover,
     setting_id,
@@ -50,7 +51,9 @@ class Failover:
         self.fences = Rows(FENCE, "fences", Fence, lambda row: row.id, tombstones, note, grown(Fence, CausedFence))
         self.volumes = Rows(VOLUME_FAILOVER, "volume_failover", VolumeFailover, lambda row: row.id, tombstones, note)
         self.pauses: Table[str, FailoverPause] = Table("failover_pause", FailoverPause, lambda row: "")
-        self.notes: Table[str, HostNotes] = Table("host_notes", HostNotes, lambda row: row.node_id)
+        self.notes: Table[str, HostNotes] = Table(
+            "host_notes", HostNotes, lambda row: row.node_id, grown(HostNotes, NotesWithDrain)
+        )
         self._switched_by: dict[Target, set[str]] = {}
         """For each machine or outlet, the nodes whose devices switch it. More than one node is a mistake."""
         self._present: dict[str, Fence] = {}

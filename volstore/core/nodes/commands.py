@@ -23,10 +23,14 @@ from volstore.core.failover.hosts import agent_registered, keep_settings
 from volstore.core.history.changes import NODE_DRAINED, NODE_GONE, REQUEST, SWEPT
 from volstore.core.host_volumes import commands as host_volumes
 from volstore.core.lifecycle import outcomes
+from volstore.core.nodes import kept_drains
 from volstore.core.nodes.plugins import Agreed, follow_node
 from volstore.core.nodes.rows import (
     BUILT_IN_POOLS,
+    CANCELED,
+    COMPLETE,
     DEFAULT_POOL,
+    DRAINING,
     NODE_STATUSES,
     Drain,
     Fingerprint,
@@ -42,8 +46,6 @@ from volstore.core.quota import LEAST_REWRITTEN, LOOKED_AT
 from volstore.core.rules import Refusal, id_refusal, quoted
 from volstore.core.state import State
 
-DRAINING, COMPLETE, CANCELED = "draining", "complete", "canceled"
-"""The states of a node's last drain."""
 MOST_POOLS = 1000
 """The most node pools besides the built-in ones: each node could name a new one."""
 LONGEST_DESCRIPTION = 256
@@ -67,10 +69,12 @@ def report_node(
     state: State, node: ReportedNode, *, manages: bool, trusted: bool, weighs: bool = True
 ) -> Refusal | None:
     """Keep the fields set by operators: a report can't change them."""
-    old = state.node(node.id)
+    old, kept = state.node(node.id), kept_drains.kept_for(state, node.id)
     if old is not None:
         before = reported(old)
         node = replace(node, ineligible=before.ineligible, drain=before.drain, last_drain=before.last_drain)
+    elif kept is not None:
+        node = replace(node, ineligible=True, last_drain=kept.last_drain)
     agreed = None
     if weighs:
         node, agreed = weighed(state, node, trusted=trusted)
@@ -83,6 +87,10 @@ def report_node(
     if manages:
         manage(state, node.id)
         agent_registered(state, node.id)
+    if kept is not None:
+        kept_drains.drop(state, node.id)
+        if old is None and manages and kept.draining:
+            fences.drain(state, node.id, on=True)
     host_volumes.follow_node(state, node)
     return None
 
@@ -357,12 +365,16 @@ def removal_refusal(state: State, node_id: str) -> Refusal | None:
     return None
 
 
-def delete_node(state: State, command: DeleteNode) -> Refusal | None:
+def delete_node(state: State, command: DeleteNode, *, swept: bool = False) -> Refusal | None:
+    """Remove the node. `swept` says that the leader does so because the node has been down for long."""
     old = state.node(command.id)
     refusal = check_delete_node(state, command) or removal_refusal(state, command.id)
     if refusal is not None or old is None:
         return refusal
     keep_settings(state, command.id)
+    # A node without a node agent belongs to a scheduler, which expects a purge to forget all about it, as in Nomad.
+    if swept or state.attachments.host(command.id) is not None:
+        kept_drains.keep(state, old)
     state.attachments.remove_host(command.id)
     state.remove_node(command.id)
     follow_node(state, old, None)
@@ -417,7 +429,7 @@ def _sweep_node(state: State, command: SweepNode) -> Refusal | None:
     refusal = check_sweep_node(state, command)
     if refusal is not None:
         return refusal
-    return delete_node(state, DeleteNode(command.id))
+    return delete_node(state, DeleteNode(command.id), swept=True)
 
 
 Declaration(

@@ -162,6 +162,10 @@ class Drain(Frozen, frozen=True, kw_only=True):
     started_at: int = 0
 
 
+DRAINING, COMPLETE, CANCELED = "draining", "complete", "canceled"
+"""The states of a node's last drain."""
+
+
 class LastDrain(Frozen, frozen=True, kw_only=True):
     """`status` is Nomad's: draining, complete or canceled. Both times are dates, nanoseconds since 1970."""
 

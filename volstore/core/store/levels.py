@@ -97,6 +97,8 @@ BIN_HOLDS_NOTHING_UP = 11
 """A class or a namespace can be deleted while it has volumes in the bin. They stay there until their time is over."""
 DAMAGE_BY_DELETES = 11
 """A kept volume records that a driver was asked to delete its disk, which may lack files from then on."""
+DRAINS_OUTLAST_NODES = 11
+"""A node that is removed while it is drained or ineligible is still so when it registers again."""
 HARMLESS_FLAGS = 11
 """More mount flags are known as harmless, and a restore of a volume needs no right to mount for such flags."""
 NAMES_OF_NEW_NAMESPACES = 11
