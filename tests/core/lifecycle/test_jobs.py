@@ -97,19 +97,24 @@ def test_a_job_without_a_node_is_refused_or_waits_in_plain_sight(fleet):
     assert fleet.operation(id).executor == "n1"
 
 
-@pytest.mark.parametrize(("how", "state"), [("refusal", "failed"), ("cancel", "cancelled"), ("restore", "failed")])
+@pytest.mark.parametrize(("how", "state"), [("refusal", "failed"), ("cancel", "cancelled")])
 def test_a_job_ends_without_a_clean_up(fleet, how, state):
-    backup, id = fleet.backup(), fleet.begun(JOB)
+    id = fleet.begun(JOB)
     if how == "refusal":
         fleet.fail(id, "FAILED_PRECONDITION")
         assert fleet.operation(id).error == "count of volume v: no"
-    elif how == "cancel":
+    else:
         fleet.done(CancelVolumeOperation(id))
         assert fleet.do(RenewLease(id, 1)).status == 409
         fleet.fail(id, "CANCELLED", unanswered=True)
-    else:
-        fleet.restore(backup)
     assert (fleet.operation(id).state, fleet.state.lifecycle.unfinished()) == (state, [])
+
+
+def test_a_job_goes_on_through_a_restore(fleet):
+    backup, id = fleet.backup(), fleet.begun(JOB)
+    fleet.restore(backup)
+    fleet.done(ReportCall(id, 1, "OK"))
+    assert fleet.operation(id).state == "done"
 
 
 def test_a_job_needs_the_level_of_its_kind_and_no_other_operation_begins_as_one(fleet):
