@@ -1,8 +1,9 @@
-"""A registry that was restored from an old backup, and a host that has more than it lists."""
+"""A cluster that was rebuilt from an old backup, and a host that has more than it lists."""
 
 from __future__ import annotations
 
 import http.client
+import shutil
 from urllib.parse import urlsplit
 
 from tests.csi.fleet import Fleet
@@ -11,17 +12,54 @@ from tests.csi.world import needs_root, until
 pytestmark = needs_root
 
 
-def _snapshot(fleet: Fleet, method: str, body: bytes | None = None) -> bytes:
+def _snapshot(fleet: Fleet, method: str, body: bytes | None = None, query: str = "") -> bytes:
     at = urlsplit(fleet.servers[0].url)
     connection = http.client.HTTPConnection(at.hostname or "", at.port, timeout=60)
     try:
-        connection.request(method, "/v1/operator/snapshot", body)
+        connection.request(method, f"/v1/operator/snapshot{query}", body)
         answer = connection.getresponse()
         found = answer.read()
         assert answer.status == 200, found
         return found
     finally:
         connection.close()
+
+
+def rebuild(fleet: Fleet, backup: bytes) -> None:
+    """Lose the cluster, and restore the backup into a new one. A restore into the same cluster forgets no holder."""
+    (server,) = fleet.servers
+    server.kill()
+    shutil.rmtree(server.folder / server.name)
+    fleet.serve()
+
+    def restores() -> bool:
+        try:
+            _snapshot(fleet, "PUT", backup, "?hosts_checked=true")
+        except AssertionError as refusal:
+            if "hasn't said yet what it has" not in str(refusal):
+                raise
+            return False
+        return True
+
+    until(restores, "the backup is restored")
+
+
+def test_a_mount_of_another_disk_than_its_name_has_is_not_adopted(fleet: Fleet) -> None:
+    host = fleet.host("h1")
+    host.start()
+    host.ready()
+    fleet.volume("db1")
+    backup = _snapshot(fleet, "GET")
+    fleet.ask("DELETE", "/v1/volume/csi/db1")
+    (fleet.volume("newer") / "data").write_text("NEW")
+    fleet.ask("DELETE", "/v1/volume/csi/newer")
+    fleet.ask("PUT", "/v1/volume/csi/newer/restore", new_id="db1")
+    path = host.mount()
+    rebuild(fleet, backup)
+    until(lambda: (fleet.ask("GET", f"/v1/node/{host.id}/volumes") or {}).get("Unexpected"), "it is unexpected")
+    code, _, err = host.run("node", "adopt")
+    assert (code, 'shows the disk "newer", but volume db1 has the disk "db1"' in err) == (1, True), err
+    assert (fleet.shown()["WriteAllocs"], (path / "data").read_text()) == ({}, "NEW")
 
 
 def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_adopted(fleet: Fleet) -> None:
@@ -34,7 +72,8 @@ def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_ad
     backup = _snapshot(fleet, "GET")
     path = one.mount(volume="db1")
     one.mount(volume="db2")
-    _snapshot(fleet, "PUT", backup)
+    rebuild(fleet, backup)
+    until(lambda: "hasn't said" not in str(fleet.ask("GET", "/v1/operator/health")["Problems"]), two.text)
     unexpected = until(lambda: fleet.ask("GET", f"/v1/node/{one.id}/volumes")["Unexpected"], "it is unexpected")
     assert {item["ExternalID"] for item in unexpected} == {"db1", "db2"}
     problems = fleet.ask("GET", "/v1/operator/health")["Problems"]

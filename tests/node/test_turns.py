@@ -21,7 +21,8 @@ from tests.core.machine import Machine
 from tests.core.test_failover import backup, restore
 from volstore.api.turns import ticket_views
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
+from volstore.core.backups.commands import ConfirmNodes, NoteRecovery, RestoreBackup
+from volstore.core.legacy.fall_backs import RestoreBackupV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.turns import granting
 from volstore.core.turns.commands import DrawTicket, ReturnTicket
@@ -195,7 +196,7 @@ class World:
                 machine.do(self.late.pop(self.draw.randrange(len(self.late))))
             case "back":
                 now = backup(machine)
-                restore(machine, self.older)
+                restore(machine, self.older, (RestoreBackup, RestoreBackupV2)[machine.state.index % 2])
                 self.older = now
             case "loss":
                 self.lose_end_of_log()

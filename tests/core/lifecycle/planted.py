@@ -25,7 +25,7 @@ from volstore.core.schedules import running
 from volstore.core.volumes import commands as volumes
 
 _SEEDS = 150
-_generated = names.generated
+_generated, _deleted_disks = names.generated, after_restore.deleted_disks
 
 
 class Fault(NamedTuple):
@@ -57,12 +57,21 @@ def _plain_for_snapshots(state, operation):
     return operation.name if operation.of_snapshot and is_free else _generated(state, operation)
 
 
+def _deleted_and_unused(state, backup, **options):
+    return {disk for disk in _deleted_disks(state, backup, **options) if state.first_on_disk(*disk) is None}
+
+
 def _backups_disk(state, present, wanted):
     state.put_volume(replace(present, external_id=wanted.external_id, touch_index=state.index))
 
 
 _BY_ID_ALONE = [(lives, "has_source", _gives(True))]
 _BACKUP_AT_ITS_WORD = [(after_restore, "deleted_disks", _gives(set()))]
+_BACKUP_KEEPS_USED_IDS = [
+    (after_restore, "deleted_disks", _deleted_and_unused),
+    (after_restore, "_is_renamed", _gives(False)),
+    (after_restore, "_may_have_disk", _gives(True)),
+]
 _RESTORE_OF_0_3 = [(World, "restores_by", RestoreBackupV2)]
 _ANY_CONTROLLER = [(placement, "_is_served_from_afar", _gives(True))]
 _RESTORES = "restores rough calm create delete"
@@ -91,7 +100,7 @@ FAULTS = {
     "a backup's row gets another disk": Fault(
         "another volume's bytes",
         f"{_RESTORES} ids_are_names",
-        [*_BACKUP_AT_ITS_WORD, (after_restore, "_may_have_disk", _gives(True))],
+        _BACKUP_KEEPS_USED_IDS,
     ),
     "a backup drops newer volumes": Fault(
         "out of everybody's reach", _RESTORES, [(after_restore, "drop", remove_volume)]

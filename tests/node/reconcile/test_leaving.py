@@ -17,7 +17,7 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.fleet import Host, fleet_of
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, remove_sealed, until
-from tests.node.test_adoption import _snapshot
+from tests.node.test_adoption import _snapshot, rebuild
 from volstore.linux import mountinfo, syscalls
 from volstore.node.work import Revoked
 
@@ -276,7 +276,7 @@ def test_force_and_fences_free_a_volume_however_it_is_stuck(tmp_path: Path) -> N
         # The registry doesn't list it.
         for host in (one, two):
             done(host, Do="mount", Volume="db1")
-            _snapshot(fleet, "PUT", backup)
+            rebuild(fleet, backup)
             until(lambda id=host.id: fleet.ask("GET", f"/v1/node/{id}/volumes")["Unexpected"], host.text)  # type: ignore[misc]
             if host is one:
                 done(one, Do="unmount", What="db1", Force=True)

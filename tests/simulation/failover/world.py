@@ -22,7 +22,7 @@ from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.host_commands import RequestPowerOff
 from volstore.core.failover.rows import Switch
-from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.legacy.fall_backs import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.rows import Standing
 from volstore.core.standbys.standing import ReportStanding
@@ -335,7 +335,8 @@ class World:
         """The operator checks the devices afterwards, and resumes failover."""
         if (data := self._backup) is not None and self.operator(BeginRestore("r", len(data), sha256(data).digest())):
             self.apply(RestorePiece("r", 1, data))
-            if self.operator(RestoreBackup("r")):
+            # During an upgrade the servers restore as release 0.3.0 did.
+            if self.operator((RestoreBackup, RestoreBackupV2)[self.state.index % 2]("r")):
                 self._set_devices(*self.hosts)
                 self.later(10, self._insist, PauseFailover(False))
 

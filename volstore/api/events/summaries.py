@@ -217,7 +217,7 @@ def change_words(change: Change, state: State | None = None) -> str:
 
     Without `state`, the text names allocations in place of their users, as programs know it from earlier releases.
     """
-    if change.cause in _BESIDE:
+    if change.cause in _BESIDE and not (change.fields or change.came or change.gone):
         return _BESIDE[change.cause]
     if change.fields and change.fields[0].name == CONDITION and (said_of_it := values(change.fields[0])):
         return f"abnormal, says its plugin: {said_of_it[1]}" if said_of_it[1] else "normal again, says its plugin"

@@ -50,7 +50,6 @@ def inherit(state: State, backup: Backup) -> None:
     state.recorder = recorder
     recorder.table = theirs.recorder.table
     recorder.follow_bounds()
-    recorder.restored(state)
     state.restored_at = state.index
 
 

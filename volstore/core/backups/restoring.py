@@ -77,6 +77,7 @@ def _change_in_place(
         step(state, found)
     if news:
         older_disks.take_in(state)
+    state.recorder.restored(state)
     state.note(Restored())
 
 

@@ -169,7 +169,8 @@ def index_at(state: State, namespace: str, id: str, date: int) -> int:
     """An index at which the volume was as at `date` (nanoseconds since 1970). Raises Forgotten."""
     table = state.recorder.table
     own, restores = own_changes(state, (namespace, id)), table.changes(RESTORES)
-    if restores and date < restores[-1].date:
+    # A restore that has changed the state in place interrupts no history.
+    if any(date < restore.date for restore in restores if restore.index <= state.restored_at):
         raise Forgotten(state.restored_at)
     known = max((change.index for change in (*own, *restores) if change.date <= date), default=0)
     later = min((change.index for change in own if change.date > date), default=state.index + 1)
