@@ -100,7 +100,8 @@ def test_the_tables_that_mirror_the_world_keep_their_bytes(site):
         assert site.take(id, f"of-{id}").status == 200
     site.begun(CreateVolumes((wanted("coming"),)))
     # The restore itself is noted in these tables, and wakes the hosts.
-    own = {"failover_pause", "restore_pause", "hosts"} | {entry.table for entry in TABLES if entry.content is DECLARED}
+    own = {"failover_pause", "restore_pause", "history", "hosts"}
+    own |= {entry.table for entry in TABLES if entry.content is DECLARED}
 
     def world():
         return {row.table.name: dict(row.table.frames) for row in site.state._stored() if row.table.name not in own}

@@ -107,6 +107,7 @@ FAULTS = {
     ),
     "0.3.0 gives a mounted name its former disk": Fault(_OTHER_DISK, _REPLACING, _RESTORE_OF_0_3),
     "0.3.0 prunes after a restore": Fault(_TOO_EARLY, _SCHEDULING, _RESTORE_OF_0_3),
+    "0.3.0 forgets who holds a volume": Fault("changes who holds", "restores calm create mount", _RESTORE_OF_0_3),
     "a name gets the backup's disk": Fault(
         _OTHER_DISK,
         _REPLACING,

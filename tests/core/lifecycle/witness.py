@@ -37,7 +37,7 @@ class Witness:
         """Whether a backup was restored, and nobody has resumed since."""
         self.asked_for = set()
         """The IDs of the operations that users have begun since the last restore."""
-        self._calls_sent, self._replaced_by = set(), {}
+        self._calls_sent, self._replaced_by, self._holders_changed = set(), {}, False
         self._names = {}
         """By disk: the volumes that it has been, the latest last."""
         self._given, self._reverts = set(), {}
@@ -92,7 +92,7 @@ class Witness:
             assert has.get(key, had[key]) is had[key], "a restore gives a name that is in use another disk"
         assert all(has[key] is had[key] for key in had.keys() & has.keys()), "a restore gives a name another disk"
         claims = {key_of(volume): volume.write_claims for volume in self.volumes() if volume.write_claims}
-        assert claims == holders, "a restore changes who holds a volume"
+        self._holders_changed |= claims != holders  # This is judged at the end, so that it hides no graver fault.
         self.seen["held at a restore"] += len(holders)
         self.is_paused, self.asked_for, self._calls_sent = True, set(), calls_sent
         self.check(after_restore=True)
@@ -244,6 +244,7 @@ class Witness:
 
     def check_at_rest(self):
         """All operations have ended, and no late call is expected."""
+        assert not self._holders_changed, "a restore changes who holds a volume"
         lifecycle = self._fleet.state.lifecycle
         leaked = {(operation.of_snapshot, operation.csi_name) for operation in lifecycle.leaked()}
         self.seen["leaked"] += len(leaked)
