@@ -205,7 +205,7 @@ async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply
                     create_time=snapshot.creation_time.seconds,
                     external_source_volume_id=snapshot.source_volume_id,
                     id=snapshot.snapshot_id,
-                    inconsistent=row is not None and rows.is_inconsistent(row),
+                    inconsistent=snapshot.inconsistent,
                     is_ready=snapshot.ready_to_use,
                     modify_index=row.modify_index if row else 0,
                     name=row.name if row else "",

@@ -23,12 +23,14 @@ from volstore.api.attachments.views import (
     RootView,
 )
 from volstore.api.common.views import encode
+from volstore.common.plugin_properties import INCONSISTENT, ONLY_FIND
 from volstore.core.acl.callers import Rights
 from volstore.core.backups import pause
 from volstore.core.commands import Command
 from volstore.core.lifecycle import parameters, questions, rows, sizes
 from volstore.core.lifecycle.commands import AnswerQuestion, RenewLease, ReportCall, ReportExpansion
 from volstore.core.lifecycle.rows import CallResult, Disk, FullOperation, VolumeOperation
+from volstore.core.nodes.declared import declared_on
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.store.logtime import MAX_STEP
@@ -57,7 +59,7 @@ def assigned(state: State, node_id: str) -> list[AssignedView]:
             long=operation.is_job
             or operation.call == rows.CUT_SNAPSHOT
             or (operation.call == rows.CREATE_VOLUME and operation.copies and operation.with_source),
-            args=args_of(operation),
+            args=_without_copying(state, operation, args_of(operation)),
             secrets=operation.secrets,
         )
         for operation in state.lifecycle.assigned_to(node_id)
@@ -75,6 +77,16 @@ def assigned(state: State, node_id: str) -> list[AssignedView]:
         )
         for question in questions.open_for(state, node_id)
     ]
+
+
+def _without_copying(state: State, operation: VolumeOperation, args: dict[str, Any]) -> dict[str, Any]:
+    """A clean-up repeats a create or a snapshot only to learn its ID. If the plugin can look the name up, the call asks
+    for that. Otherwise the clean-up of a copy that has filled the storage would fill it again."""
+    if operation.kind != rows.CLEAN_UP or operation.call not in (rows.CREATE_VOLUME, rows.CUT_SNAPSHOT):
+        return args
+    if not declared_on(state, operation.executor, operation.plugin_id, "").finds_copies:
+        return args
+    return args | {"parameters": {**args["parameters"], ONLY_FIND: "true"}}
 
 
 def _lease(state: State, operation: VolumeOperation) -> int:
@@ -190,6 +202,7 @@ class CsiSnapshot(Struct):
     size_bytes: Number = 0
     creation_time: _Timestamp = msgspec.field(default_factory=_Timestamp)
     ready_to_use: bool = False
+    inconsistent: bool = False
 
 
 class _CsiAnswer(Struct):
@@ -219,7 +232,8 @@ def result_of(answer: dict[str, Any]) -> CallResult:
         return CallResult(id=made.volume_id, size=size, context=made.volume_context, topologies=topologies)
     if (cut := read.snapshot) is not None:
         size, created = max(0, cut.size_bytes), max(0, cut.creation_time.seconds)
-        return CallResult(id=cut.snapshot_id, size=size, created=created, ready=cut.ready_to_use)
+        marks = {INCONSISTENT: "true"} if cut.inconsistent else {}
+        return CallResult(id=cut.snapshot_id, size=size, created=created, ready=cut.ready_to_use, context=marks)
     return CallResult(size=read.capacity_bytes, needs_node=read.node_expansion_required)
 
 

@@ -18,7 +18,7 @@ from volstore.core.events import Event, VolumeChanged
 from volstore.core.kept.rows import REVERTED
 from volstore.core.lifecycle import lives, snapshots
 from volstore.core.lifecycle.problems import Found
-from volstore.core.lifecycle.rows import DONE, SECOND, VolumeOperation, VolumeSnapshot
+from volstore.core.lifecycle.rows import DONE, SECOND, VolumeOperation, VolumeSnapshot, is_inconsistent
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.rules import Refusal, short
 from volstore.core.schedules.giving import as_class, drop, own_schedule, store
@@ -97,20 +97,26 @@ def expired(state: State, volume: Volume, keep: int, *, next_at: int | None = No
     # Spare the snapshots of a deleted volume that had the same ID, because they are the only way back to its data.
     if state.has(levels.DISK_LIVES):
         own = [snapshot for snapshot in own if lives.has_source(state, snapshot)]
-    # A snapshot that is being deleted doesn't count as good, so it can't justify deleting an older snapshot.
-    good = [
-        snapshot
-        for snapshot in own
-        if snapshot.ready and not state.lifecycle.dropping(snapshot.plugin_id, snapshot.id, state.log_time)
-    ]
+    good = _usable(state, own)
     if next_at is not None and good:
         good.append(replace(good[-1], taken_at=next_at, create_index=state.index + 1))
-    if state.has(levels.FORMER_DISKS_PRUNED):
-        own = _of_former_disks(state, volume) + own
+    former = _of_former_disks(state, volume) if state.has(levels.FORMER_DISKS_PRUNED) else []
     if len(good) < NEWEST_KEPT:
         return []
     first_kept, oldest = good[-NEWEST_KEPT].create_index, good[-1].taken_at - keep
-    return [snapshot for snapshot in own if snapshot.create_index < first_kept and snapshot.taken_at < oldest]
+    # Inconsistent snapshots may be useless, so they never displace the last others. They expire among themselves, or
+    # those of a busy volume would fill the storage.
+    spared = [snapshot for snapshot in _usable(state, former) + good if not is_inconsistent(snapshot)][-NEWEST_KEPT:]
+    return [
+        snapshot
+        for snapshot in former + own
+        if snapshot.create_index < first_kept and snapshot.taken_at < oldest and snapshot not in spared
+    ]
+
+
+def _usable(state: State, found: list[VolumeSnapshot]) -> list[VolumeSnapshot]:
+    """A snapshot that is being deleted doesn't count as usable, so it can't justify deleting an older snapshot."""
+    return [row for row in found if row.ready and not state.lifecycle.dropping(row.plugin_id, row.id, state.log_time)]
 
 
 def _prune(state: State, row: VolumeSchedule, volume: Volume) -> VolumeSchedule:
