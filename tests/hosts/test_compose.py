@@ -39,7 +39,11 @@ def test_a_client_of_the_project_keeps_every_order_through_each_fault(lab):
         assert "10.0.0.1/24" in a.sh("ip -br addr")
         assert "database system is shut down" in a.sh("docker logs $(docker ps -aqf name=db) 2>&1")
 
+        # The service stays if Docker is back with its containers soon enough, and otherwise moves by itself.
         b.sh("systemctl restart docker")
+        before = len(app.orders())
+        until(lambda: len(app.orders()) > before + 5, "the service is back", 120)
+        lab.volstore("volume", "move", "app", "a")
         app.is_served_by(a)
 
         a.sh("systemctl kill --kill-whom=main -s KILL app")

@@ -152,9 +152,16 @@ def test_a_project_with_a_named_volume_outlasts_its_daemon_but_not_its_run(host,
     assert service.log() == ["starts", "starts", "stops"]
 
 
+def test_a_container_that_runs_on_the_bare_directory_is_replaced(host, service):
+    host.sh(service.container("docker", "-d --restart always", f"{service.path}:/volume --tmpfs /data"))
+    bare = host.sh("docker ps -q")
+    service.start(service.compose("up"))
+    assert bare not in host.sh("docker ps -q")
+
+
 def test_a_service_without_a_path_has_containers_too(host, service):
     host.write("/root/start", f"{service.container('docker', '', '$VOLSTORE_PATH/sub:/data')}\n")
-    service.start("sh /root/start docker run", path="-")
+    service.start("sh -c 'docker version >/dev/null; sh /root/start'", path="-")
     service.kill()
     service.has_left()
 

@@ -3,6 +3,7 @@
 import asyncio
 import shutil
 import subprocess
+import sys
 
 import pytest
 
@@ -13,7 +14,7 @@ pytestmark = [needs_root, pytest.mark.slow]
 
 _NETWORK = """
 echo 0 | tee /proc/sys/net/ipv4/conf/*/promote_secondaries >/dev/null
-ip link add eth0 type veth peer name eth1; ip link set eth0 up; ip link set eth1 up
+ip link set lo up; ip link add eth0 type veth peer name eth1; ip link set eth0 up; ip link set eth1 up
 ip address add 10.0.0.1/24 dev eth0; ip address add fd00::1/64 dev eth0 nodad
 echo; read never
 """
@@ -88,6 +89,24 @@ async def test_two_services_in_a_network_without_the_host_leave_one_by_one(run, 
     await addresses.remove(first, run)
     assert set(await listed(run)) == {"10.0.0.1/24", "fd00::1/64", pair[1]}
     assert "dev eth0" in await run(["ip", "route", "get", str(second.interface.network[9])])
+
+
+_CONNECTED = """
+import asyncio, socket, sys
+from volstore.linux import addresses
+from volstore.node.frontends.left_addresses import _run
+moving, own = addresses.parse(sys.argv[1]), sys.argv[2]
+server = socket.create_server((own, 80), family=socket.AF_INET6 if ":" in own else socket.AF_INET)
+clients = [socket.create_connection((own, 80), 5, (source, 0)) for source in (str(moving.interface.ip), own)]
+asyncio.run(addresses.remove_for_good(moving, _run))
+print([client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) != 0 for client in clients])
+"""
+
+
+@pytest.mark.parametrize(("moving", "own"), [("10.0.0.50/24@eth0", "10.0.0.1"), ("fd00::50/64@eth0", "fd00::1")])
+async def test_a_connection_from_a_removed_address_ends_instead_of_hanging(run, moving, own):
+    await addresses.add(addresses.parse(moving), run)
+    assert await run([sys.executable, "-c", _CONNECTED, moving, own]) == "[True, False]\n"
 
 
 async def test_a_pulled_cable_and_a_lost_device_are_named(run):

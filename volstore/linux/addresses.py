@@ -22,7 +22,7 @@ Run = Callable[[Sequence[str]], Awaitable[str]]
 """A function that runs a program and returns its output. It raises OSError if the program fails."""
 
 _FOR_EVER = 2**32 - 1
-_PACKAGES = {"ip": "iproute2", "arping": "iputils-arping", "ndptool": "libndp-tools"}
+_PACKAGES = {"ip": "iproute2", "ss": "iproute2", "arping": "iputils-arping", "ndptool": "libndp-tools"}
 _RTMGRP_LINK, _RTMGRP_IPV4_IFADDR, _RTMGRP_IPV6_IFADDR = 0x1, 0x10, 0x100
 
 
@@ -170,6 +170,19 @@ async def remove(address: Address, run: Run) -> None:
             if _secondaries(entry, entries):
                 raise
         await run([program("ip"), "address", "del", str(_interface(entry)), "dev", address.device])
+
+
+async def remove_for_good(address: Address, run: Run) -> None:
+    """Remove the address, and end the connections that it leaves behind. Raises OSError.
+
+    While the host's own address was away, its programs may have connected from the service's address. Such a connection
+    would hang from now on, and the node agent's heartbeats with it.
+    """
+    await remove(address, run)
+    ip = address.interface.ip
+    if not any(_interface(entry).ip == ip for device in (await _devices(run)).values() for entry in device.entries):
+        with contextlib.suppress(OSError):  # Not all kernels can do this. The connections then time out.
+            await run([program("ss"), "--kill", "--tcp", "--numeric", "src", f"[{ip}]"])
 
 
 @contextlib.contextmanager

@@ -105,7 +105,7 @@ class Network:
         for address in self.placed:
             while True:
                 try:
-                    await addresses.remove(address, self._run)
+                    await addresses.remove_for_good(address, self._run)
                     break
                 except OSError as error:
                     self._news.say(f"the address {address} can't be removed: {error}")

@@ -22,7 +22,8 @@ from volstore.run.checks import Health
 from volstore.run.standstills import Standstills
 
 T = TypeVar("T")
-_STARTS_CONTAINERS = re.compile(r"(?:^|[\s/;&|(])(?:docker|docker-compose|podman-compose|podman\s+compose)\s")
+_STARTS_CONTAINERS = re.compile(r"(?:^|[;&|(\n])\s*(?:exec\s+)?(?:\S*/)?(?:docker|(?:docker|podman)[-\s]compose)\s")
+"""Matches a shell command that runs Docker or Compose."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,7 +56,8 @@ class Service:
     def has_containers(self) -> bool:
         """Whether the command line shows that an engine runs containers for the service, so that its paths must be
         blocked even before its first turn. Containers that a script starts are found when they run."""
-        return bool(_STARTS_CONTAINERS.search(" ".join((*self.command, self.on_start, ""))))
+        scripts = (word for word in (*self.command, self.on_start) if " " in word)
+        return any(map(_STARTS_CONTAINERS.search, (" ".join(self.command), *scripts)))
 
 
 NOT_STARTED = "its command hasn't started yet"

@@ -48,7 +48,7 @@ class LeftAddresses:
         async def remove_all() -> None:
             try:
                 for text in hold.addresses:
-                    await addresses.remove(addresses.parse(text), _run)
+                    await addresses.remove_for_good(addresses.parse(text), _run)
             except OSError as error:
                 log.warning("address_not_removed", volume=hold.key.volume, reason=str(error))
                 raise
