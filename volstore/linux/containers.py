@@ -72,6 +72,10 @@ class Running:
         return self.container.id[:12]
 
     @property
+    def began(self) -> int:
+        return self.members[0][0]
+
+    @property
     def lives(self) -> bool:
         """Whether one of the processes that were found still runs."""
         return any(_started(pid) == began for began, pid in self.members)
@@ -159,7 +163,7 @@ def using(*places: Place) -> list[Running]:
     table, found = mountinfo.read(), []
     for container in running:
         sources, mounts = _sources(container.members[0][1]), _mounts(container)
-        if any(_uses(place, container.members[0][0], sources, mounts, table) for place in places):
+        if any(_uses(place, container.began, sources, mounts, table) for place in places):
             found.append(container)
     return found
 

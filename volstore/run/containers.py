@@ -24,10 +24,17 @@ RESTART_SECONDS = 3.0
 """The containers have ended once none has run for so many seconds. A restart policy brings one back sooner."""
 DAEMON_SECONDS = 2.0
 """If the command fails because Docker's daemon is stopping, the daemon is gone within so many seconds."""
+FRESH_SECONDS = 60.0
+"""A script is taken to have started a container if it ends within so many seconds of that container's start."""
 _GRACE_SECONDS = 10.0
 """A container that is stopped without its engine gets so many seconds, as both engines give it by default."""
 _LOOK_SECONDS = 0.25
 _LONGEST_PAUSE = 30.0
+
+
+def _ticks(seconds_ago: float = 0) -> int:
+    """Return the time in the unit in which /proc gives the start of a process."""
+    return int((time.clock_gettime(time.CLOCK_BOOTTIME) - seconds_ago) * os.sysconf("SC_CLK_TCK"))
 
 
 def places_of(service: Service, directories: Mapping[str, str]) -> list[Place]:
@@ -36,7 +43,7 @@ def places_of(service: Service, directories: Mapping[str, str]) -> list[Place]:
     A volume without a path is in the node agent's own directory, which containers that name the volume get too. Those
     can't be told from the service's, so such a place counts only if the command is known to start containers.
     """
-    table, now = mountinfo.read(), int(time.clock_gettime(time.CLOCK_BOOTTIME) * os.sysconf("SC_CLK_TCK"))
+    table, now = mountinfo.read(), _ticks()
     places = []
     for volume, directory in directories.items():
         is_shared = not service.paths[volume]
@@ -93,15 +100,19 @@ class ServiceContainers:
             pause = min(pause * 1.25, _LONGEST_PAUSE)
         await found()
 
-    async def outlast(self, status: int) -> bool:
+    async def outlast(self, status: int, *, are_expected: bool) -> bool:
         """Return whether the service goes on in its containers, although its command has ended with this status.
 
-        It does if the command has succeeded, or has lost its connection to a daemon that restarts with live-restore.
+        It does if the command has started them and succeeded, or has lost its connection to a daemon that restarts with
+        live-restore. Unless containers `are_expected` of the command, an old container proves nothing: it may be a mere
+        companion, such as a backup's, of a program that has just ended.
         """
-        if status < 0 or not self.find():
+        if status < 0 or not (found := self.find()):
             return False
+        if status == 0 and (are_expected or any(each.began >= _ticks(FRESH_SECONDS) for each in found)):
+            return True
         deadline = self._clock() + DAEMON_SECONDS
-        while status and containers.docker_daemon() == self._daemon:
+        while containers.docker_daemon() == self._daemon:
             if self._daemon is None or self._clock() >= deadline:
                 return False
             await asyncio.sleep(_LOOK_SECONDS)

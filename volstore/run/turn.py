@@ -304,7 +304,8 @@ class Turn:
     async def _until_ended(self, command: Child) -> None:
         """Wait until the service has ended by itself."""
         await command.ended.wait()
-        if self._news.ending is None and await self._containers.outlast(command.status or 0):
+        status, are_expected = command.status or 0, self._service.has_containers
+        if self._news.ending is None and await self._containers.outlast(status, are_expected=are_expected):
             self._is_detached = True
             self._news.say(f"{self._running}; the command has ended, and its containers go on")
             await self._containers.until_ended()
