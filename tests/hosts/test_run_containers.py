@@ -39,9 +39,9 @@ _NUMBERS = itertools.count()
 def host(module_lab):
     module_lab.start_server()
     (host,) = module_lab.nodes("a")
-    host.sh("""sed -i 's/^{/{"live-restore": true, /' /etc/docker/daemon.json""")
+    host.sh("""sed -i 's/^{/{"live-restore": true, /; s/=cgroupfs/=systemd/' /etc/docker/daemon.json""")
     host.write("/etc/systemd/system/docker.service.d/often.conf", "[Unit]\nStartLimitIntervalSec=0\n")
-    host.write("/etc/systemd/system/docker.service.d/z.conf", "[Service]\nStartLimitInterval=0\n")
+    host.sh("systemctl daemon-reload")
     for engine in ("docker", "podman"):
         host.engine(engine)
     install_compose(host)
@@ -69,7 +69,7 @@ class Service:
     def start(self, command, path=None):
         arguments = f"{self.name} {path or self.path} -- {command}"
         self.host.write(f"/etc/systemd/system/{self.name}.service", UNIT.format(arguments=arguments))
-        self.host.sh(f"systemctl start {self.name}")
+        self.host.sh(f"systemctl daemon-reload; systemctl start {self.name}")
         self.writes()
 
     def log(self):

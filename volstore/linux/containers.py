@@ -107,6 +107,7 @@ class Running:
             self._send(self.members, signal.SIGKILL)
         else:
             cgroups.kill(self.cgroup)
+            self.thaw()  # runc takes a frozen cgroup for a paused container, and would refuse to clean it up.
 
     def _send(self, members: Iterable[tuple[int, int]], number: int) -> None:
         for began, pid in members:
