@@ -10,6 +10,8 @@ import struct
 from pathlib import Path
 from typing import Final
 
+from volstore.linux import syscalls
+
 _FS_IOC_GETFLAGS: Final = 0x80086601
 _FS_IOC_SETFLAGS: Final = 0x40086602
 _IMMUTABLE_OR_APPEND_ONLY: Final = 0x30
@@ -46,7 +48,10 @@ def reflink(source: int, target: int) -> None:
 
 
 def refresh(name: str, directory: int | None) -> None:
-    """Replace the attributes that the kernel has cached of a file with those that its server has now."""
+    """Replace the attributes that the kernel has cached of a file with those that its server has now. This does
+    nothing if the C library lacks statx."""
+    if not syscalls.has_statx():
+        return
     flags, found = _AT_SYMLINK_NOFOLLOW | _AT_STATX_FORCE_SYNC, ctypes.create_string_buffer(_STATX_BYTES)
     start = _AT_FDCWD if directory is None else directory
     _check(_libc.statx(start, os.fsencode(name), flags, _STATX_BASIC_STATS, found), name)

@@ -32,6 +32,8 @@ from volstore.node.work import Operation, Outcome, RegistryUnavailable, Reports,
 Attempt = tuple[str, int]
 """An attempt is identified by its operation's ID and its number."""
 
+_ENDED = "the servers have ended the attempt"
+
 log = structlog.get_logger()
 
 
@@ -164,7 +166,7 @@ class VolumeOperations:
             if key not in self._running:
                 lease = _AttemptLease(leased_at + operation.lease_ns / 1e9)
                 self._running[key] = tasks.create_task(self._attempt(operation, lease, ended.get(key))), lease
-            elif not operation.lease_ns and self._can_be_stopped(operation):
+            elif not operation.lease_ns and (operation.kind in JOBS or self._stops_copy(operation)):
                 # A cancelled attempt has no lease left. Ask the servers at once, so that the work stops soon.
                 self._running[key][1].renew_now.set()
         for key in self._running.keys() - listed.keys():
@@ -173,12 +175,12 @@ class VolumeOperations:
             if task.done():
                 del self._running[key]
 
-    def _can_be_stopped(self, operation: Operation) -> bool:
-        """Whether ending the attempt stops its work. Most drivers go on copying after their call is cancelled, and it
-        is better to wait for their answer."""
+    def _stops_copy(self, operation: Operation) -> bool:
+        """Whether the attempt is a copy that stops when its call is cancelled. Most drivers go on copying, and it is
+        better to wait for their answer."""
         plugin = self._plugin(operation.plugin_id)
         seen = plugin.fingerprint if plugin is not None else None
-        return operation.kind in JOBS or (operation.long and seen is not None and seen.properties.finds_copies)
+        return operation.long and seen is not None and seen.properties.finds_copies
 
     async def _attempt(self, operation: Operation, lease: _AttemptLease, outcome: Outcome | None) -> None:
         if outcome is None:
@@ -186,7 +188,10 @@ class VolumeOperations:
             renewing = asyncio.create_task(self._keep_lease(operation, lease))
             try:
                 await asyncio.wait((calling, renewing), return_when=asyncio.FIRST_COMPLETED)
-                outcome = calling.result() if calling.done() else _given_up(operation, lease, renewing.result())
+                if calling.done():
+                    outcome = calling.result()
+                else:
+                    outcome = _given_up(operation, lease, renewing.result(), stops=self._stops_copy(operation))
             finally:
                 calling.cancel()
                 renewing.cancel()
@@ -213,7 +218,7 @@ class VolumeOperations:
                 pause = retry.failed()
                 continue
             if seconds is None:
-                return "the servers have ended the attempt"
+                return _ENDED
             lease.until, pause = asked_at + seconds, None
             retry.succeeded()
         return "no server has renewed its lease"
@@ -257,9 +262,13 @@ def _not_sent(operation: Operation, why: str) -> Outcome:
     return Outcome(attempt=operation.attempt, code=NOT_SENT, message=why)
 
 
-def _given_up(operation: Operation, lease: _AttemptLease, why: str) -> Outcome:
+def _given_up(operation: Operation, lease: _AttemptLease, why: str, *, stops: bool) -> Outcome:
     if not lease.called:
         return _not_sent(operation, why)
+    if stops and why == _ENDED:
+        # The copy may have been complete, but it can't appear later. So a single round of clean-up is enough, and a
+        # delete of the volume needn't wait for eleven minutes.
+        return Outcome(attempt=operation.attempt, code="UNKNOWN", message=why)
     return Outcome(attempt=operation.attempt, code="CANCELLED", message=why, unanswered=True)
 
 

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from volstore.linux import files as kernel
-from volstore.linux import mountinfo
+from volstore.linux import mountinfo, syscalls
 from volstore.plugins.dir import trees
 from volstore.plugins.dir.room import Amount
 from volstore.plugins.dir.threads import Stopped
@@ -57,11 +57,12 @@ class Watch:
         holder = mountinfo.read().holding(str(folder))
         kind = holder.fs_type if holder is not None else ""
         self._is_local, self._is_nfs = kind in _LOCAL, kind in mountinfo.NFS_TYPES
+        self._trusts_timestamps = self._is_local or (self._is_nfs and syscalls.has_statx())
         self._timeless_inode = _BTRFS_STUB if kind == "btrfs" else None
 
     def survey(self) -> Survey:
         digest = size = inodes = fractions = 0
-        reads, is_stopped = not (self._is_local or self._is_nfs), self._stop.is_set
+        reads, is_stopped = not self._trusts_timestamps, self._stop.is_set
         for directory, name, found in trees.once_each(trees.walk(self._top, fresh=not self._is_local)):
             if is_stopped():
                 raise Stopped

@@ -51,7 +51,7 @@ def found_at(path: Path) -> os.stat_result | None:
     """
     try:
         return path.lstat()
-    except FileNotFoundError:
+    except (FileNotFoundError, NotADirectoryError):
         return None
 
 
@@ -68,8 +68,7 @@ async def making(place: Path) -> AsyncIterator[Path]:
         yield new
         _publish(new, place)
     finally:
-        await asyncio.wrap_future(threads.start(lambda: _clear_away(new)))
-        await trash.empty(workshop)
+        await _clear_away(new)
 
 
 def must_be_free(place: Path) -> None:
@@ -102,8 +101,10 @@ def _workshop_of(place: Path) -> Path:
     return place.with_name(PARTIAL + place.name)
 
 
-def _clear_away(new: Path) -> None:
-    trash.throw(new, new.parent)
+async def _clear_away(new: Path) -> None:
+    if found_at(new):
+        await asyncio.wrap_future(threads.start(lambda: trash.throw(new, new.parent)))
+        await trash.empty(new.parent)
     with contextlib.suppress(OSError):  # another host works in it, or has removed it
         new.parent.rmdir()
 
@@ -113,7 +114,7 @@ async def discard_unfinished(place: Path) -> None:
     workshop = _workshop_of(place)
     if found_at(workshop):
         await asyncio.wrap_future(threads.start(lambda: throw_workshop(workshop)))
-    await trash.empty(workshop)
+        await trash.empty(workshop)
 
 
 def throw_workshop(workshop: Path) -> None:

@@ -140,9 +140,11 @@ class DirPlugin:
     async def _report(self, with_contents: bool) -> StorageReport:
         try:
             await self._reach_folder(fresh=False)
-        except RootIsDenied:
+            report = await self._reporter.report(with_contents)
+        except (RootIsDenied, PermissionError):
+            if self.shared is None:
+                raise
             return self._reporter.bare(ROOT_IS_DENIED)
-        report = await self._reporter.report(with_contents)
         await self._reach_folder(fresh=False)  # If the folder was unmounted meanwhile, all volumes would seem gone.
         return report
 

@@ -76,7 +76,7 @@ class Reporter:
 
     async def _contents(self) -> Contents:
         disks, snapshots, names = await asyncio.to_thread(self._listed)
-        self._usage.keep_only({*disks.values(), *snapshots.values()})
+        self._usage.follow(disks.values(), snapshots.values())
         self._clear_leftovers(names)
 
         def items(paths: dict[str, Path], fresh_for: float) -> tuple[Item, ...]:

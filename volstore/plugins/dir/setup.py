@@ -6,7 +6,6 @@ have.
 
 from __future__ import annotations
 
-import os
 import re
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
@@ -62,7 +61,7 @@ def left_behind(machine: Machine) -> list[Path]:
 
 
 def holds_volumes(directory: Path) -> bool:
-    return any(os.path.lexists(directory / sign) for sign in (shared_folder.MARKER, identity.FILE))
+    return any(files.found_at(directory / sign) for sign in (shared_folder.MARKER, identity.FILE))
 
 
 def _split(option: str, given: str, default_id: str) -> tuple[str, str]:

@@ -99,8 +99,9 @@ class SharedFolder:
             why = self._why_wrong()
             if not why:
                 os.statvfs(self.path)  # no client answers this from its cache
-        except PermissionError:
-            raise RootIsDenied("UNAVAILABLE", f"{self.export or self.path} can't be used: {ROOT_IS_DENIED}") from None
+        except PermissionError as error:
+            why = f"{self.export or self.path} can't be used: {error.strerror}: {ROOT_IS_DENIED}"
+            raise RootIsDenied("UNAVAILABLE", why) from None
         except OSError as error:
             why = f"{self.export or self.path} can't be used: {error.strerror}"
         if why:

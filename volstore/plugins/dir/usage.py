@@ -13,7 +13,7 @@ import stat
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Container
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,6 +24,9 @@ QUICK_SECONDS = 0.25
 """A walk that takes longer than this is left to the thread for large trees."""
 REST_FACTOR = 50
 """A large tree rests for this many times the duration of its walk, before it is walked again."""
+_SHARED_REST_FACTOR = 10
+"""For the reports, every tree also rests for this many times the duration of all walks together. Otherwise a folder
+with hundreds of small volumes would be walked without a pause."""
 _LONGEST_REST = 24 * 3600.0
 
 log = logging.getLogger(__name__)
@@ -77,12 +80,13 @@ class Usage:
 
     def __init__(self) -> None:
         self._trees: dict[Path, _Tree] = {}
+        self._shared_rest = 0.0
         self._small, self._large = _Lane(self._try_quickly), _Lane(self._measure)
 
     def last(self, path: Path, *, fresh_for: float) -> Amount | None:
         """Return the last result at once, or None if there is none. If that result is older than `fresh_for` seconds,
         the tree is walked again in the background."""
-        return self._ask(path, fresh_for, first=False).used
+        return self._ask(path, max(fresh_for, self._shared_rest), first=False).used
 
     async def current(self, path: Path, *, wait_seconds: float) -> Amount | None:
         """Measure a small tree now. For a large tree, or if the time runs out, return the last result or None."""
@@ -95,8 +99,11 @@ class Usage:
         """Drop the result of a deleted volume, because a new volume may get its ID."""
         self._trees = {path: tree for path, tree in self._trees.items() if path.name != volume_id}
 
-    def keep_only(self, paths: Container[Path]) -> None:
-        self._trees = {path: tree for path, tree in self._trees.items() if path in paths}
+    def follow(self, volumes: Collection[Path], snapshots: Collection[Path]) -> None:
+        """Take note of the trees that the folder has now."""
+        self._trees = {path: self._trees[path] for path in (*volumes, *snapshots) if path in self._trees}
+        walking = sum(self._trees[path].took for path in volumes if path in self._trees)
+        self._shared_rest = min(walking * _SHARED_REST_FACTOR, _LONGEST_REST)
 
     def _ask(self, path: Path, fresh_for: float, *, first: bool) -> _Tree:
         tree = self._trees.setdefault(path, _Tree(path))

@@ -188,7 +188,9 @@ function use({ Overview: overview }) {
 
 /** @param {FoundVolume} volume */
 const lastSnapshot = ({ Overview: overview }) =>
-  overview?.LastSnapshot ? ago(overview.LastSnapshot.CreateTime) : dash()
+  overview?.LastSnapshot
+    ? [ago(overview.LastSnapshot.CreateTime), overview.LastSnapshot.Inconsistent && h('small', {}, 'inconsistent')]
+    : dash()
 
 /**
  * The key includes the disk, so that a new volume with the name of a deleted volume isn't selected in its place.
