@@ -121,3 +121,10 @@ def test_a_job_needs_the_level_of_its_kind_and_no_other_operation_begins_as_one(
     KINDS["count"].level = LEVEL + 1
     assert level_of(JOB) == LEVEL + 1
     assert fleet.do(BeginJob("delete", "default", "v")).status == 400
+
+
+def test_a_kind_of_job_that_no_release_has_is_of_the_open_level(fleet):
+    """With a closed level, the job could begin during an upgrade, and would stop the servers of the last release."""
+    released = {}  # When a release closes its level, enter its kinds of jobs here, each with that level.
+    levels = {name: kind.level for name, kind in KINDS.items() if isinstance(kind, JobKind)}
+    assert levels == {name: released.get(name, LEVEL) for name in {"count", *levels, *released}}

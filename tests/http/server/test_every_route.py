@@ -14,6 +14,7 @@ from tests.http.conftest import Api, serve, stub, volume
 from tests.http.routes import API, ENDLESS
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.rows import HostVolume
+from volstore.core.lifecycle.kinds import KINDS, JobKind
 from volstore.http.auth.rights import nothing
 from volstore.http.json.replies import Reply
 from volstore.http.server import openapi
@@ -105,8 +106,9 @@ REFUSED = {
     "putSnapshotSchedule": 501,
     **dict.fromkeys(("createVolume", "expandVolume", "deleteVolume"), 501),
     **dict.fromkeys(("createSnapshot", "listSnapshots", "deleteSnapshot"), 501),
+    **{f"{name}Volume": 409 for name, kind in KINDS.items() if isinstance(kind, JobKind)},
 }
-"""There is no operation that these could be of, and the plugin has no controller."""
+"""There is no operation that these could be of, the plugin has no controller, and no node can run a job."""
 
 
 async def prepare(api: Api) -> None:
