@@ -239,13 +239,13 @@ def inspect(file: str, as_json: bool) -> None:
 @click.option("--replace-tokens", is_flag=True, help="Take the backup's, though it has no management token.")
 @click.option("--allow-unsealed", is_flag=True, help="Take a backup that isn't encrypted where backups are.")
 @click.option("--hosts-checked", is_flag=True, help="In a new cluster: each node that the backup lacks is off or here.")
-@click.option("-y", "--yes", is_flag=True, help="Don't ask on a terminal.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask. A script is never asked.")
 @connected
 def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     """Bring back the settings and volumes of the backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
 
     Each volume keeps the disk, the snapshots and the holders that it has now, and servers and nodes keep their tokens.
-    The command first lists what it will change, and asks if it runs on a terminal. To undo one deregistration, use
+    The command first lists what it will change, and asks if you have typed it. To undo one deregistration, use
     `volstore volume restore` instead.
 
     The restore is atomic: clients see the old state until it completes. For an encrypted backup the server needs its

@@ -328,6 +328,7 @@ export interface Snapshot {
   PluginID: string
   SourceVolumeID: string
   SourceDeleted: boolean
+  OfFormerDisk: boolean
   SizeBytes: number
   /** Seconds since 1970. */
   CreateTime: number
@@ -380,6 +381,8 @@ export interface KeptVolume {
   Protected: boolean
   Time: number
   DestroyTime: number
+  Damaged: boolean
+  UsedBytes: number | null
   Error: string
   OperationID: string
 }

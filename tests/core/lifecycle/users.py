@@ -9,6 +9,7 @@ from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.classes.rows import GuardedClass, Schedule
 from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
+from volstore.core.kept.making_room import MakeRoom
 from volstore.core.lifecycle import guards
 from volstore.core.lifecycle.commands import (
     CancelVolumeOperation,
@@ -242,11 +243,23 @@ class Users:
             return
         which, disk = (*key_of(row.volume), row.volume.external_id), self._witness.disk_of(row.volume)
         despite = self._despite_snapshots()
-        if self._draw.random() < 0.2:
+        if (chance := self._draw.random()) < 0.1:
+            self._make_room(row.namespace)
+        elif chance < 0.25:
             if self._does(ForgetKept(*which)):
                 self._witness.let_go.add(disk)
         elif self._does((EmptyBin if row.in_bin else DeleteKept)(*which, despite_snapshots=despite)):
             self._witness.condemn(disk, with_snapshots=despite)
+
+    def _make_room(self, namespace):
+        """A full namespace may let go only of its own deregistered volumes."""
+        kept = self._world.state.kept
+        before = {row.id: (row, self._witness.disk_of(row.volume)) for row in kept}
+        self._does(MakeRoom(namespace, 0))
+        for row, disk in (before[id] for id in before.keys() - kept.rows.keys()):
+            assert (row.namespace, row.why) == (namespace, "deregistered"), "room was made of another kind of volume"
+            self._witness.let_go.add(disk)
+            self._witness.seen["dropped for room"] += 1
 
     def revert(self):
         """The former disk is condemned once the volume has left it."""
