@@ -217,6 +217,7 @@ class Snapshot(Row, frozen=True, kw_only=True):
     source_capacity: int = 0
     source_deleted: bool = False
     of_former_disk: bool = False
+    volume_id: str = ""
 
 
 class KeptVolume(Row, frozen=True, kw_only=True):

@@ -326,7 +326,7 @@ export interface Snapshot {
   Name: string
   Namespace: string
   PluginID: string
-  SourceVolumeID: string
+  VolumeID: string
   SourceDeleted: boolean
   OfFormerDisk: boolean
   SizeBytes: number

@@ -1,10 +1,12 @@
 """A name that has had several disks is never resolved in silence."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
-from tests.http.conftest import quiet_log
+from tests.cli.volumes.test_way_back import WRITABLE
+from tests.http.conftest import SETTINGS, quiet_log
 
 __all__ = ["quiet_log"]
 
@@ -130,3 +132,26 @@ async def test_a_failed_delete_may_have_taken_files(run, cli, cluster):
     await run("bin empty", code=1)
     assert "files may be missing" in await run("bin list")
     assert "files may be missing" in (await cli("volume", "restore", "db")).stderr
+
+
+@pytest.fixture
+def small_quota(monkeypatch):
+    monkeypatch.setattr("tests.cli.volumes.conftest.SETTINGS", replace(SETTINGS, namespace_bytes=10_000))
+
+
+async def test_a_full_namespace_says_what_it_forgets_and_what_fills_it(small_quota, cluster):
+    rules = 'namespace "default" { policy = "write" }\nplugin { policy = "read" }'
+    await cluster.admin("PUT", "/v1/acl/policy/ci", {"Name": "ci", "Rules": rules})
+    secret = (await cluster.admin("PUT", "/v1/acl/token", {"Type": "client", "Policies": ["ci"]}))[1]["SecretID"]
+
+    async def job(id, verb):
+        volume = {"ID": id, "Name": id, "PluginID": "p", "Secrets": {"key": "x" * 4000}, **WRITABLE}
+        body = volume | {"ExternalID": id} if not verb else volume
+        status, answer = await cluster.admin("PUT", f"/v1/volume/csi/{id}{verb}", {"Volumes": [body]}, secret)
+        await cluster.admin("DELETE", f"/v1/volume/csi/{id}", secret=secret)
+        return status, str(answer)
+
+    registers = [await job(f"r{number}", "") for number in range(6)]
+    assert [(status, "were forgotten" in text) for status, text in registers] == [(200, n > 2) for n in range(6)]
+    creates = [await job(f"c{number}", "/create") for number in range(4)]
+    assert [(status, "volume bin list" in text) for status, text in creates] == [(200, False)] * 3 + [(413, True)]

@@ -63,9 +63,9 @@ class SnapshotView(View):
     `Inconsistent` says that files changed while the plugin copied them, so a database in the snapshot may be damaged.
 
     `Class` and `SourceCapacity` describe the source when the snapshot was taken. `SourceDeleted` says that the source's
-    disk is gone, even if another disk has its name now. `SourceVolumeID` is the volume that has that disk now,
-    or else had it last; `OfFormerDisk` says that the disk exists, but has left that volume.
-    `Parameters` and `Secrets` are always null, as in Nomad.
+    disk is gone, even if another disk has its name now. `SourceVolumeID` is the ID that its volume had then.
+    `VolumeID` is the volume that has that disk now, or else had it last. `OfFormerDisk` says that the disk exists, but
+    has left that volume. `Parameters` and `Secrets` are always null, as in Nomad.
     """
 
     class_: str
@@ -87,6 +87,7 @@ class SnapshotView(View):
     source_capacity: int
     source_deleted: bool
     source_volume_id: str
+    volume_id: str
 
 
 class SnapshotsView(View):
@@ -123,7 +124,8 @@ def snapshot_view(state: State, row: VolumeSnapshot) -> SnapshotView:
         size_bytes=row.size,
         source_capacity=sizes.of_source(state, row),
         source_deleted=not lives.has_source(state, row),
-        source_volume_id=snapshot_sources.volume_id(state, row),
+        source_volume_id=row.volume_id,
+        volume_id=snapshot_sources.volume_id(state, row),
     )
 
 
@@ -218,7 +220,8 @@ async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply
                     size_bytes=snapshot.size_bytes,
                     source_capacity=sizes.of_source(state, row) if row else 0,
                     source_deleted=row is not None and not lives.has_source(state, row),
-                    source_volume_id=snapshot_sources.volume_id(state, row) if row else "",
+                    source_volume_id=row.volume_id if row else "",
+                    volume_id=snapshot_sources.volume_id(state, row) if row else "",
                 )
             )
     return Reply(json=Json(encode(SnapshotsView(listed.next_token, views))))

@@ -18,7 +18,7 @@ from volstore.cli.volumes.inconsistent import warn_of_volume
 from volstore.cli.volumes.kept import asks, confirm, despite_snapshots_option, tell_of_bin, yes_option
 from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option, wait_for
 from volstore.cli.volumes.overview import read_overview
-from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table
+from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table, volume_of
 from volstore.cli.volumes.views import show_volume
 from volstore.cli.volumes.waits import once_unmounted, read_disk, why_not_grown
 from volstore.client import ClientError, HttpError, OperationFailed, SyncClient, segment
@@ -116,7 +116,7 @@ def _source(client: SyncClient, class_name: str, snapshot: str, clone: str) -> d
     named, origin = {}, clone
     if snapshot:
         found = find_snapshot(client, snapshot)
-        named, origin = {"SnapshotID": found["ID"]}, found["SourceVolumeID"]
+        named, origin = {"SnapshotID": found["ID"]}, volume_of(found)
         class_name = class_name or found.get("Class", "")
         origin = "" if found.get("SourceDeleted") else origin
     with failing("querying the source"):

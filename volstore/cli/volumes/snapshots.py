@@ -55,7 +55,7 @@ def snapshot_table(snapshots: Sequence[dict[str, Any]]) -> None:
     disk, and the column Inconsistent only if some snapshot is marked so."""
     heads = ["Name", "Volume ID", "Size", "Create Time", "Ready?", "Scheduled", "Snapshot ID"]
     rows = [
-        [snapshot["Name"], snapshot["SourceVolumeID"], *_facts(snapshot), snapshot["Scheduled"], snapshot["ID"]]
+        [snapshot["Name"], volume_of(snapshot), *_facts(snapshot), snapshot["Scheduled"], snapshot["ID"]]
         for snapshot in snapshots
     ]
     sources = [_source(listed) for listed in snapshots]
@@ -76,7 +76,13 @@ def _source(snapshot: dict[str, Any]) -> str:
 
 
 def _names(snapshot: dict[str, Any]) -> tuple[str, ...]:
-    return snapshot["ID"], snapshot["Name"], f"{snapshot['SourceVolumeID']}/{snapshot['Name']}"
+    name = snapshot["Name"]
+    return snapshot["ID"], name, f"{snapshot['SourceVolumeID']}/{name}", f"{volume_of(snapshot)}/{name}"
+
+
+def volume_of(snapshot: dict[str, Any]) -> str:
+    """The ID of the volume that has the snapshot's disk now. Servers up to 0.3.0 tell only the ID that it had then."""
+    return str(snapshot.get("VolumeID") or snapshot["SourceVolumeID"])
 
 
 def find_snapshot(client: SyncClient, given: str) -> dict[str, Any]:

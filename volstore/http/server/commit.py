@@ -14,12 +14,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from volstore.common.refusals import KEY_NEEDS_TOKEN
+from volstore.core import room
 from volstore.core.commands import Command, cost_of, may, named_in, quota_refusal
-from volstore.core.kept.making_room import MakeRoom, can_make_room
 from volstore.core.quota import REWRITTEN_BYTES
 from volstore.core.rules import Refusal
 from volstore.core.state import State
-from volstore.core.store import levels
 from volstore.core.store.errors import ApiError, NoLeader, Overloaded
 from volstore.core.store.outcomes import TOO_MANY_OF_ONE, Idempotency, Outcome
 from volstore.core.wording import for_people
@@ -35,8 +34,6 @@ C = TypeVar("C", bound=Command)
 T = TypeVar("T")
 
 _WRITTEN = Contact(last_contact=0, known_leader=True)
-_ROOM_SHARE = 16
-"""A namespace that is full of kept volumes gets one part in so many free, so that not every register needs room."""
 
 
 class Committed(Struct, Generic[C], frozen=True, gc=False):
@@ -101,30 +98,20 @@ def unless(check: Callable[[State, C], Refusal | None]) -> Prepare[C]:
 
 
 async def _all_within_quota(call: Call, command: C) -> C | Unchanged:
-    prepare: Prepare[C] = unless(partial(quota_refusal, call.service.settings.namespace_bytes))
+    limit = call.service.settings.namespace_bytes
+    prepare: Prepare[C] = unless(partial(quota_refusal, limit))
     while True:
         try:
             return await prepare(call, command)
         except Refused as refused:
-            if not await _made_room(call, command, refused):
+            state = call.service.registry.state
+            if (way := room.way_to_make_room(state, command, limit)) is None:
+                refused.text += room.further_advice(state, command, limit)
                 raise
-
-
-async def _made_room(call: Call, command: Command, refused: Refused) -> bool:
-    """Drop old kept volumes if they are what fills a namespace of the command, and tell whether that was done. If kept
-    volumes stay in a full namespace, the refusal says so, because `volume status` doesn't show them."""
-    state, limit = call.service.registry.state, call.service.settings.namespace_bytes
-    for namespace in sorted({name.partition("/")[0] for name in named_in(command)}):
-        if state.has(levels.ROOM_FOR_VOLUMES) and can_make_room(state, namespace, limit):
-            await commit(as_cluster(further(call)), MakeRoom(namespace, limit - limit // _ROOM_SHARE))
-            call.remarks.append(
-                f"namespace {namespace} was full, so its oldest deregistered volumes were forgotten; their disks "
-                "weren't made here, and stay at their plugins"
-            )
-            return True
-        if state.volume_sizes.of(namespace) >= limit and any(state.kept.in_namespace(namespace)):
-            refused.text += f". Volumes in the bin count too: see volstore volume bin list --namespace={namespace}"
-    return False
+        making_room, warning = way
+        await commit(as_cluster(further(call)), making_room)
+        if warning not in call.remarks:
+            call.remarks.append(warning)
 
 
 async def commit(

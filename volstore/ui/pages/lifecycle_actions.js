@@ -27,7 +27,7 @@ export async function create({ namespace = 'default', volumeClass, snapshot }) {
   const [listed, namespaces, source] = await Promise.all([
     attempt(get('classes', where)),
     attempt(get('namespaces')),
-    snapshot && attempt(get(`${pathOf(snapshot.SourceVolumeID)}/disk`, where)),
+    snapshot && attempt(get(`${pathOf(snapshot.VolumeID)}/disk`, where)),
   ])
   if (listed.error) return tell(title, listed.error.message)
   /** @type {VolumeClass[]} */
@@ -44,7 +44,7 @@ export async function create({ namespace = 'default', volumeClass, snapshot }) {
     title,
     consequence: [
       snapshot
-        ? ['The new disk gets the snapshot’s content. Volume ', b(snapshot.SourceVolumeID), ' isn’t changed.']
+        ? ['The new disk gets the snapshot’s content. Volume ', b(snapshot.VolumeID), ' isn’t changed.']
         : 'The class’s plugin makes an empty disk.',
     ],
     fields: [
@@ -157,7 +157,7 @@ export function deleteSnapshot(snapshot) {
     title: `Delete snapshot ${name}?`,
     consequence: [
       b('Its content is destroyed at the provider. This can’t be undone.'),
-      ['Volume ', b(snapshot.SourceVolumeID), ' isn’t changed.'],
+      ['Volume ', b(snapshot.VolumeID), ' isn’t changed.'],
     ],
     does: 'Delete snapshot',
     typed: name,
@@ -170,7 +170,7 @@ export function deleteSnapshot(snapshot) {
 }
 
 /** @param {Snapshot} snapshot */
-export function revert({ SourceVolumeID: id, ...snapshot }) {
+export function revert({ VolumeID: id, ...snapshot }) {
   confirm({
     title: `Revert ${id} to ${snapshot.Name}?`,
     consequence: [

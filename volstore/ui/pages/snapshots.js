@@ -31,7 +31,7 @@ function actions(snapshot, reverts) {
 }
 
 /** @param {Row} row */
-const source = ({ Namespace: namespace, SourceVolumeID: id }) =>
+const source = ({ Namespace: namespace, VolumeID: id }) =>
   h('a', { href: volumeAddress({ Namespace: namespace, ID: id }) }, id)
 
 /** @param {Row} snapshot */
@@ -49,7 +49,7 @@ export const snapshots = listing({
   title: 'Snapshots',
   path: 'snapshots',
   query: { namespace: '*', reverse: true },
-  search: ['Name', 'SourceVolumeID', 'ID'],
+  search: ['Name', 'VolumeID', 'ID'],
   completed: withDenials,
   key: (/** @type {Row} */ snapshot) => `${snapshot.PluginID} ${snapshot.ID}`,
   answer: (rows, more) => `${counted(rows.length, 'snapshot')}${more ? ' on this page' : ''}, the newest first.`,
@@ -118,7 +118,7 @@ export function snapshotsCard({ rows, more, schedule }, volume, denied) {
         { class: 'entries' },
         rows.map((snapshot) => entry(snapshot, exists)),
       ),
-    more && h('p', {}, h('a', { href: to(['snapshots'], { search: rows[0]?.SourceVolumeID }) }, 'All its snapshots')),
+    more && h('p', {}, h('a', { href: to(['snapshots'], { search: rows[0]?.VolumeID }) }, 'All its snapshots')),
   )
 }
 
