@@ -271,7 +271,7 @@ class RunningServer:
             *operator_routes(
                 self.admin,
                 sealing,
-                lambda: [*health.details(self.state, self._flapping, self.storage), *renewal_problems(self.state)],
+                lambda: [*health.details(self.state, self._flapping), *renewal_problems(self.state)],
             ),
             *joining_routes(
                 lambda: authority_of(self._reloaded) if config.tls_http else None,

@@ -1,11 +1,13 @@
 """The usage and condition of mounted volumes, from a real node agent to every server."""
 
 import os
+import time
 
 from tests.csi.driver import Fault
 from tests.csi.fleet import fleet_of
 from tests.csi.world import needs_root, until
 from volstore.client import Connection, SyncClient
+from volstore.node.lifecycle.usage import LOOK_SECONDS
 
 pytestmark = needs_root
 MIB = 1 << 20
@@ -53,3 +55,35 @@ def test_the_file_system_is_asked_if_the_plugin_does_not_say(fleet):
     usage = until(lambda: usage_at(fleet.servers[0])["Usage"], "it is measured")
     assert (usage["TotalBytes"], usage["TotalInodes"]) == (expected.f_blocks * expected.f_frsize, expected.f_files)
     assert fleet.calls("NodeGetVolumeStats") == []
+
+
+def test_a_plugin_gets_few_measurements_at_a_time_and_mounts_pass_them(tmp_path):
+    with fleet_of(tmp_path, whole_life=True) as fleet:
+        host = fleet.host("a")
+        host.start()
+        host.ready()
+        fleet.faults(*[Fault(call="NodeGetVolumeStats", kind="hang")] * 6)
+        for number in range(6):
+            fleet.volume(f"large{number}")
+            host.mount(volume=f"large{number}")
+        until(lambda: len(fleet.calls("NodeGetVolumeStats")) >= 2, "it is asked")
+        time.sleep(3 * LOOK_SECONDS)  # Nothing shows that a call was not made.
+        fleet.volume()
+        host.mount()
+        assert len(fleet.calls("NodeGetVolumeStats")) == 2
+
+
+def test_a_directory_whose_plugin_gives_no_figures_does_not_show_those_of_the_whole_disk(tmp_path):
+    with fleet_of(tmp_path, whole_life=True) as fleet:
+        host = fleet.host("a")
+        host.start()
+        host.ready()
+        fleet.faults(Fault(call="NodeGetVolumeStats", kind="fails", code="DEADLINE_EXCEEDED"))
+        fleet.volume("slow")
+        host.mount(volume="slow")
+        until(lambda: "usage_not_given" in host.text(), "its measurement has failed")
+        fleet.volume()
+        host.mount()
+        until(lambda: usage_at(fleet.servers[0])["Usage"], "a later volume is measured")
+        usage = usage_at(fleet.servers[0], "slow")["Usage"]
+        assert usage is None or usage["UsedBytes"] < MIB  # The next round may have measured it.

@@ -17,6 +17,7 @@ from prometheus_client.core import Metric
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
 from volstore.api.operator.metrics import counter, gauge, gauges
+from volstore.core.acl.rights import Acl
 from volstore.core.attachments.problems import (
     FAILURES,
     HOST_VOLUME_UNAVAILABLE,
@@ -122,13 +123,22 @@ def _lost(old: Mapping[str, Fingerprint], new: Mapping[str, Fingerprint]) -> set
     return {id for id, seen in new.items() if not seen.healthy and id in old and old[id].healthy}
 
 
-def details(state: State, flapping: Flapping, board: StorageBoard | None = None) -> list[Problem]:
-    """List the problems for the operator. The limit applies to each kind separately, so that many problems of one kind
-    don't hide those of another."""
+def details(state: State, flapping: Flapping) -> list[Problem]:
+    """List the problems for the operator, apart from those of storage."""
     flaps = (problem._replace(text=for_people(state, problem.text)) for problem in flapping.problems())
+    return _limited((*of_registry(state, time.time_ns()), *of_failover(state), *of_refused_uses(state), *flaps))
+
+
+def storage_details(state: State, board: StorageBoard, acl: Acl) -> list[Problem]:
+    """List the problems of storage. They name only the volumes that `acl` may read."""
+    found = storages(board, state, time.monotonic())
+    return _limited(of_storages(state, found, partial(acl.allows_one, READ_VOLUME)))
+
+
+def _limited(found: Iterable[Problem]) -> list[Problem]:
+    """The limit applies to each kind separately, so that many problems of one kind don't hide those of another."""
     counts, shown = Counter[str](), []
-    stored = of_storages(state, storages(board, state, time.monotonic())) if board is not None else ()
-    for problem in (*stored, *of_registry(state, time.time_ns()), *of_failover(state), *of_refused_uses(state), *flaps):
+    for problem in found:
         counts[problem.kind] += 1
         if counts[problem.kind] <= MOST_SHOWN:
             shown.append(problem)

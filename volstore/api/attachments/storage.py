@@ -242,7 +242,7 @@ LIST = Read(
 def families(board: StorageBoard, state: State, *, named: bool) -> Iterator[Metric]:
     """Yield the metrics of storage. Only if storages may be `named`, each that has current figures gets its series."""
     found = storages(board, state, time.monotonic())
-    counts = Counter(problem.kind for problem in of_storages(state, found))
+    counts = Counter(problem.kind for problem in of_storages(state, found, lambda namespace: False))
     full = sum(map(_is_nearly_full, found))
     yield gauge("storage_nearly_full", "Storages with 80% of their space, inodes or metadata used", full)
     yield gauge(

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from volstore.api.attachments.health import WARNINGS, problem_view
+from volstore.api.attachments.health import WARNINGS, problem_view, storage_details
 from volstore.api.backups import backup_endpoints
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import ZERO_TIME, View, encode
@@ -394,7 +394,9 @@ class _On:
     async def _health(self, call: Call) -> Reply:
         asked = self._admin.status()
         reports = await asyncio.gather(*(self._ask(call, asked, peer.server) for peer in asked.peers))
-        found, more = judge(asked, reports), self._more_problems()
+        found, registry = judge(asked, reports), call.service.registry
+        stored = storage_details(registry.state, registry.storage, call.caller.rights(registry.state).acl)
+        more = (*stored, *self._more_problems())
         problems = [
             Problem(SERVER, problem) if isinstance(problem, str) else problem for problem in (*found.problems, *more)
         ]

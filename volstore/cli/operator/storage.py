@@ -57,6 +57,8 @@ def _fullness(storage: dict[str, Any]) -> tuple[str, str]:
 def _taken(taken: dict[str, int]) -> str:
     if not taken["Count"]:
         return "-"
+    if taken["Unmeasured"] and not taken["Bytes"]:
+        return f"not measured ({taken['Count']})"
     return f"{'at least ' if taken['Unmeasured'] else ''}{bytes_text(taken['Bytes'])} ({taken['Count']})"
 
 

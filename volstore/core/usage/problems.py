@@ -29,14 +29,19 @@ _NAMED = 3
 _LIMITS = {INODES: "inodes", POOL_METADATA: "thin pool's metadata", GROUP_METADATA: "metadata area"}
 
 
-def of_storages(state: State, found: Sequence[Storage]) -> Iterator[Problem]:
-    """Yield the problems of all storages. Outdated reports are ignored, because a dead node is a problem of its own."""
+def of_storages(state: State, found: Sequence[Storage], may_read: Callable[[str], bool]) -> Iterator[Problem]:
+    """Yield the problems of all storages. They name only the volumes of namespaces for which `may_read` is true.
+    Outdated reports are ignored, because a dead node is a problem of its own."""
     for storage in found:
         yield from _faults(state, storage)
-        yield from _fullness(state, storage, lambda namespace: True)
+        yield from _fullness(state, storage, may_read)
     if any(storage.contents is not None for storage in found):
         for volume, storage in without_disks(state, Homes(state, found), state.volumes(VolumeQuery())):
-            yield _disk_gone(state, volume, storage)
+            if may_read(volume.namespace):
+                yield _disk_gone(state, volume, storage)
+            else:
+                text = f"{_title(state, storage)} has lost the data of a volume that your token may not read"
+                yield Problem(DISK_GONE, text, storage.node_id, storage.plugin_id)
 
 
 def of_volumes_storage(state: State, found: Sequence[Storage], volume: Volume) -> Iterator[Problem]:
@@ -93,7 +98,8 @@ def _disk_gone(state: State, volume: Volume, storage: Storage) -> Problem:
     return Problem(DISK_GONE, text, storage.node_id, storage.plugin_id, volume.namespace, volume.id)
 
 
-def _fullness(state: State, storage: Storage, is_visible: Callable[[str], bool]) -> Iterator[Problem]:
+def _fullness(state: State, storage: Storage, may_read: Callable[[str], bool]) -> Iterator[Problem]:
+    """Yield a problem for each limit that is nearly used up."""
     said = storage.measured
     for limit in said.report.limits if said.is_current else ():
         if limit.fullness < NEARLY_FULL:
@@ -102,7 +108,8 @@ def _fullness(state: State, storage: Storage, is_visible: Callable[[str], bool])
         percent = f"{limit.used * 100 // (limit.used + limit.available)}%"
         how = f"is {percent} full" if limit.kind == SPACE else f"has used {percent} of its "
         what = "" if limit.kind == SPACE else _LIMITS.get(limit.kind, limit.kind)
-        ways = _Ways(state, limit, takers(state, storage, is_visible)).all() if storage.contents is not None else []
+        found = takers(state, storage, lambda namespace: True)
+        ways = _Ways(state, limit, found).all(may_read) if storage.contents is not None else []
         enlarge = f"To enlarge it, {limit.cure}" if limit.cure else ""
         text = ". ".join(filter(None, (f"{_title(state, storage)} {how}{what}, with {free} free", *ways, enlarge)))
         kind = STORAGE_FULL if limit.fullness >= FULL else STORAGE_NEARLY_FULL
@@ -116,14 +123,23 @@ class _Ways:
         self._state, self._limit = state, limit
         self._found = sorted(found, key=self._weight, reverse=True)
 
-    def all(self) -> list[str]:
-        def of(use: str) -> list[Taker]:
-            return [taker for taker in self._found if taker.use == use]
+    def all(self, may_read: Callable[[str], bool]) -> list[str]:
+        """The other namespaces get one sentence together, which names nothing of theirs."""
+        readable = set(filter(may_read, {taker.row.namespace for taker in self._found}))
+        others = [taker for taker in self._found if taker.row.namespace not in readable]
 
-        ways = [self._bin(of(BIN))]
+        def of(use: str) -> list[Taker]:
+            return [taker for taker in self._found if taker.use == use and taker.row.namespace in readable]
+
+        ways = [self._bin(of(BIN)) if of(BIN) or not others else ""]
         for use, words in ((SNAPSHOTS, self._snapshots), (KEPT, self._kept), (VOLUMES, self._volumes)):
             if some := of(use):
                 ways.append(words(some))
+        if others:
+            ways.append(
+                f"Other namespaces hold {self._amount(others)}: their owners can free room with `volstore volume bin "
+                "empty` and `volstore volume snapshot delete SNAPSHOT`"
+            )
         return [*ways, self._rest()]
 
     def _weight(self, taker: Taker) -> int:
@@ -171,7 +187,7 @@ class _Ways:
     def _kept(self, some: list[Taker]) -> str:
         row = some[0].row
         delete = command_line("volume bin empty --kept", row.id, **_in(row.namespace), disk=row.external_id)
-        return f"Deregistered volumes hold {self._amount(some)}: destroy the largest with `{delete}`"
+        return f"Deregistered volumes hold {self._amount(some)}: destroy the largest for good with `{delete}`"
 
     def _volumes(self, some: list[Taker]) -> str:
         """Only a directory gives room back when its files are deleted, and only a directory has inodes of the
@@ -180,7 +196,8 @@ class _Ways:
         files = "delete files in volumes, or " if largest.inodes > 1 else ""
         most = f", and {_label(largest.row)} holds most, {self._amount([largest])}"
         named = most if self._limit.kind != GROUP_METADATA and self._weight(largest) else ""
-        return f"Volumes hold {self._amount(some)}{named}: {files}delete a volume and then empty the bin"
+        delete = "`volstore volume delete ID` and then `volstore volume bin empty ID`"
+        return f"Volumes hold {self._amount(some)}{named}: {files}give a volume up with {delete}"
 
     def _rest(self) -> str:
         """Say so if the figures don't add up to what is used, by more than a tenth."""
@@ -191,4 +208,4 @@ class _Ways:
             return "These figures count shared blocks more than once, so a delete may free less"
         if any(taker.bytes is None for taker in self._found):
             return ""
-        return f"Other data takes {self._text(used - total)}"
+        return f"Other data, and what was written since the volumes were measured, takes {self._text(used - total)}"

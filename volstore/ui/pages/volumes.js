@@ -180,8 +180,7 @@ function use({ Overview: overview }) {
   return h(
     'div',
     { class: isFull ? 'use full' : 'use', title: `${bytes(used)} of ${bytes(total)}` },
-    overview.Size ? `${percent}%` : bytes(used),
-    isFull && ' full',
+    overview.Size ? `${percent}%${isFull ? ' full' : ''}` : `${bytes(used)}, full`,
     meter(percent / 100),
   )
 }

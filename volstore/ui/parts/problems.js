@@ -75,7 +75,8 @@ function sentence(problem, linkedNode) {
   ].filter(Boolean)
   // A server's problem may begin with the server's name, whose case must stay.
   const words = kind === 'server' ? text : capital(text)
-  return h('p', {}, h('span', {}, words), links.length > 0 && h('small', {}, links))
+  const parts = words.split(/`([^`]+)`/).map((part, place) => (place % 2 ? h('code', {}, part) : part))
+  return h('p', {}, h('span', {}, parts), links.length > 0 && h('small', {}, links))
 }
 
 const NEARLY_FULL = 'nearly-full'

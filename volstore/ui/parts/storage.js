@@ -30,6 +30,10 @@ export function storageCard(all) {
   )
 }
 
+/** @param {Storage['Bin']} taken */
+const amount = ({ Bytes: size, Unmeasured: more }) =>
+  !more ? bytes(size) : size ? `at least ${bytes(size)}` : 'not measured'
+
 /** @param {Storage} storage */
 function row(storage) {
   const { Name: name, PluginID: plugin, NodeName: node, Limits: limits, Stale: stale } = storage
@@ -37,7 +41,7 @@ function row(storage) {
   const others = limits.filter((limit) => limit !== space)
   const taken = /** @type {const} */ (['Volumes', 'Snapshots', 'Bin', 'Kept'])
     .filter((use) => use !== 'Kept' || storage.Kept.Count)
-    .map((use) => `${use} ${storage[use].Unmeasured ? 'at least ' : ''}${bytes(storage[use].Bytes)}`)
+    .map((use) => `${use} ${amount(storage[use])}`)
   const trouble = stale ? capital(stale) : storage.HasFault ? 'Has a fault' : storage.NearlyFull && 'Nearly full'
   return h(
     'li',
