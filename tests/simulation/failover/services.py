@@ -6,13 +6,14 @@ look at the storage with the node agent's own `Witness`.
 
 from __future__ import annotations
 
+from collections import Counter
 from types import SimpleNamespace
 
 from tests.simulation.failover.hosts import WORKS
 from tests.simulation.failover.rules import Rules
 from tests.simulation.failover.world import FAULTY, PLAIN, SETTLING, World
 from volstore.api.standbys import service_work
-from volstore.common.service_events import AILING, FAILED, KEPT, RECOVERED, STUCK, WELL
+from volstore.common.service_events import AILING, ENDED, FAILED, KEPT, RECOVERED, STUCK, WELL
 from volstore.core.standbys.services import ReportService
 from volstore.node.frontends.service_reports import Witness
 
@@ -23,6 +24,23 @@ FAULTS = ("path", "path", "outage", "outage", "checks", "server")
 
 
 class SickRules(Rules):
+    def __init__(self, world):
+        super().__init__(world)
+        self._failures = Counter()
+
+    def applied(self, command, had):
+        """An exit that nobody asked for is a failure while a standby waits, and only WELL ends the count."""
+        super().applied(command, had)
+        if not isinstance(command, ReportService) or command.event not in (FAILED, ENDED, WELL):
+            return
+        standbys, volume = self.world.state.standbys, command.volume_id
+        nodes, counted = {row.node_id for row in standbys.of_volume("default", volume)}, self._failures
+        failures = service.failures if (service := standbys.service(("default", volume))) else 0
+        if command.node_id in nodes and len(nodes) > 1:
+            expected = 0 if command.event == WELL else counted[volume] + 1
+            self._demand(failures == expected, f"count: {volume} has {failures} failures instead of {expected}")
+        counted[volume] = failures
+
     def _begun(self, host):
         """Of the other rules, those for an operator's request apply: the host may well be heard."""
         world = self.world
@@ -87,7 +105,7 @@ class SickWorld(World):
         elif kind == "server" and self.leader is not None:
             self.pause_server(self.leader.host, 3)
         for volume in host.wants if kind == "checks" else ():
-            for event in self.random.choices((FAILED, FAILED, KEPT, WELL), k=5):
+            for event in self.random.choices((FAILED, ENDED, KEPT, WELL), k=5):
                 self.operator(ReportService("default", volume, host.name, event, "its check failed"))
         if self.now < SETTLING + FAULTY - 100:
             self.later(2 * seconds + self.random.uniform(5, 20), self._draw_fault)

@@ -8,7 +8,7 @@ import pytest
 
 from tests.simulation.failover.rules import Broken
 from tests.simulation.failover.services import SickWorld
-from volstore.core.standbys import sickness
+from volstore.core.standbys import services, sickness
 from volstore.node.frontends import service_reports
 
 pytestmark = pytest.mark.slow
@@ -29,6 +29,11 @@ def test_a_breach_is_found(name):
     with mock.patch.object(*BREACHES[name]), pytest.raises(Broken, match=r"^well"):  # noqa: PT012
         for seed in range(20):
             SickWorld(seed, hosts=3, faults=("outage",)).run()
+
+
+def test_an_exit_that_ends_the_count_of_failures_is_found():
+    with mock.patch.object(services, "_must_run", return_value=False), pytest.raises(Broken, match=r"^count"):
+        SickWorld(0, hosts=3, faults=("checks",)).run()
 
 
 @pytest.mark.parametrize("seed", range(3))
