@@ -42,7 +42,8 @@ from volstore.core.nodes.rows import Fingerprint, Node
 from volstore.core.refused.reading import START_REFUSED, of_refused_uses
 from volstore.core.schedules.consistency import SNAPSHOTS_INCONSISTENT
 from volstore.core.schedules.running import SCHEDULE_FAILS
-from volstore.core.standbys.problems import NO_STANDBY, SERVICE_DOWN, SERVICE_FAILING
+from volstore.core.standbys.automatic import SEVERAL_WRITERS
+from volstore.core.standbys.problems import ADDRESS_SHARED, NO_STANDBY, SERVICE_DOWN, SERVICE_FAILING, STANDBY_UNFIT
 from volstore.core.state import State
 from volstore.core.usage.problems import STORAGE_NEARLY_FULL, STORAGE_UNMEASURED, of_storages, of_volumes_storage
 from volstore.core.usage.storage_board import StorageBoard
@@ -188,7 +189,7 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     ):
         yield gauge(name, help, value)
     yield counter("host_plugin_losses", "Times that a plugin on a node became unhealthy", flapping.losses)
-    yield from _failover_families(state)
+    yield from _failover_families(state, counts[SEVERAL_WRITERS] + counts[ADDRESS_SHARED] + counts[STANDBY_UNFIT])
 
 
 # The part below shows problems in the API, and serves the problems of a single volume.
@@ -247,8 +248,9 @@ _FAILOVER_PROBLEMS = (
 )
 
 
-def _failover_families(state: State) -> Iterator[Metric]:
+def _failover_families(state: State, also_unfit: int) -> Iterator[Metric]:
     problems = Counter(problem.kind for problem in of_failover(state))
+    problems[FENCE_DEVICE] += also_unfit
     for kind, name, help in _FAILOVER_PROBLEMS:
         yield gauge(name, help, problems[kind])
     present = Counter(fence.state for fence in state.failover.present())
