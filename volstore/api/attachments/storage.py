@@ -53,7 +53,7 @@ MOST_PLUGINS = 64
 _Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 _Name = Annotated[str, Meta(max_length=512)]
 _Sentence = Annotated[str, Meta(max_length=2048)]
-_Items = dict[str, tuple[_Count | None, _Count]]
+_Items = dict[str, Annotated[list[_Count | None], Meta(min_length=2, max_length=2)]]
 
 
 class LimitBody(View, forbid_unknown_fields=True):
@@ -100,6 +100,13 @@ def _read_report(text: bytes) -> Generator[None, None, ReportBody]:
     return _REPORT.in_steps(text, BODY_WEIGHT)
 
 
+def _contents(body: ContentsBody) -> Contents:
+    disks, snapshots = (
+        {id: (size, inodes or 0) for id, (size, inodes) in items.items()} for items in (body.disks, body.snapshots)
+    )
+    return Contents(disks, snapshots, body.listed_after)
+
+
 async def _report(call: Call) -> Reply:
     node_id, registry, now = call.path_id("missing node ID"), call.service.registry, time.monotonic()
     body: ReportBody = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
@@ -108,7 +115,7 @@ async def _report(call: Call) -> Reply:
         raise NotFound("node not found")
     if board.get(key, now) is not None or sum(known[1] == node_id for known, _ in board.all(now)) < MOST_PLUGINS:
         limits = tuple(Limit(limit.kind, limit.used, limit.available, limit.cure) for limit in body.limits)
-        contents = None if listed is None else Contents(listed.disks, listed.snapshots, listed.listed_after)
+        contents = None if listed is None else _contents(listed)
         board.tell(key, Report(body.name, body.shared_id, limits, body.faults, contents, body.error), now)
     wanted = is_to_list(board, registry.state, *key, now)
     return Reply(json=Json(encode(ReportTakenView(index=registry.state.index, wants_contents=wanted))))
