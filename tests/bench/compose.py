@@ -80,5 +80,8 @@ def rows(options: Options) -> Iterator[Row]:
                         old, new = new, old
                     figure, outage = map(statistics.median, zip(*results, strict=True))
                     yield Row(case, figure, " s", most=most, note=f"its client gets no answer for {short(outage)} s")
+        except AssertionError as error:
+            journals = (f"journal of {host.name}:\n{host.journal()}" for host in lab.hosts if host.is_on)
+            raise RuntimeError("\n".join((str(error), *journals))) from error
         finally:
             lab.close()
