@@ -126,7 +126,7 @@ class Paths(HostSide):
     async def give_back(self, path: str, *, made: bool) -> None:
         """Mount points aren't simulated."""
 
-    async def is_blocked(self, path: str) -> bool:
+    async def is_path_blocked(self, path: str) -> bool:
         return False
 
     async def kill_containers(self, hold: Hold) -> bool:

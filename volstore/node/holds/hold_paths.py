@@ -84,7 +84,7 @@ class HoldPaths:
         if not self._host.table().at(path):
             await user_path.give_back(path, made=made)
 
-    async def is_blocked(self, path: str) -> bool:
+    async def is_path_blocked(self, path: str) -> bool:
         return await user_path.is_blocked(path)
 
     async def block(self, path: str, *, checked: bool = False) -> None:

@@ -205,7 +205,7 @@ class Holds:
                 made = await self._check_path(key, wanted)
                 if key.kind == RUN and wanted.path and not has_containers:
                     old = self.get(key)
-                    has_containers = old.has_containers if old else await self._paths.is_blocked(wanted.path)
+                    has_containers = old.has_containers if old else await self._paths.is_path_blocked(wanted.path)
                 # An engine binds the target itself, so a container that only reads can't share the target of a writer.
                 exact = key.kind == CONTAINER
                 await self._take_back_releases(wanted, exact=exact)
