@@ -79,7 +79,7 @@ def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_ad
     problems = fleet.ask("GET", "/v1/operator/health")["Problems"]
     assert any("volstore node adopt" in problem for problem in problems), problems
     assert (path / "data").read_text() == "precious"
-    assert one.run("mounts")[1].count("unlisted") == 2
+    until(lambda: one.run("mounts")[1].count("unlisted") == 2, one.text)
     assert "volstore node adopt" in one.run("unmount", "db1")[2]
     for _ in range(2):
         code, _, err = two.run("mount", "--wait", "0s", "db1", str(two.user / "db1"))

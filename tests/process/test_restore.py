@@ -20,7 +20,7 @@ def site():
         (site.folder / "shared").mkdir()
         for name in "ab":
             site.done(*site.node(name, "--join", site.token("node"), "--shared-dir", site.folder / "shared"))
-        (plugin,) = site.client().get("/v1/plugins")
+        (plugin,) = until(lambda: site.client().request("GET", "/v1/plugins", {"type": "csi"}), "the plugin runs")
         site.client().put("/v1/class/binned", {"Name": "binned", "PluginID": plugin["ID"], "KeepDeleted": 3600 * 10**9})
         yield site
 

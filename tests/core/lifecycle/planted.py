@@ -77,7 +77,10 @@ _ANY_CONTROLLER = [(placement, "_is_served_from_afar", _gives(True))]
 _RESTORES = "restores rough calm create delete"
 _LOST_DISK, _LOST_SNAPSHOT = "a disk is gone that nobody deleted", "a snapshot is gone that nobody deleted"
 _OTHER_DISK, _TOO_EARLY = "a name that is in use another disk", "destroyed before the resume"
-_REPLACING, _SCHEDULING = f"{_RESTORES} create_from_class mount bring_back", "restores rough calm create schedule"
+_REPLACING, _SCHEDULING = (
+    "restores rough calm create_from_class replace mount mount",
+    "restores rough calm create schedule",
+)
 _NO_PAUSE = SimpleNamespace(reason=_gives(""))
 PROTECTING = f"{_RESTORES} protect create_from_class deregister bring_back end_kept"
 FAULTS = {

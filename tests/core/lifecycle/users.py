@@ -41,7 +41,7 @@ class Users:
         self._ids, self._namespaces = "abcd"[: draw.choice((1, 2, 4))], ("default", "other")[: draw.choice((1, 2))]
         further = (self.create_from_class, self.copy, self.expand, self.register_again, self.take_snapshot)
         further += (self.delete_snapshot, self.schedule, self.cancel, self.mount, self.deregister, self.register_old)
-        further += (self.bring_back, self.end_kept, self.revert, self.forget_snapshot, self.rename)
+        further += (self.bring_back, self.end_kept, self.revert, self.forget_snapshot, self.rename, self.replace)
         self._acts = (self.create, self.delete, *further)
         self._weights = [3, draw.choice((1, 3)), *(draw.choice((0, 1, 1, 4)) for _ in further)]
         if favourites := [act for act in (*self._acts, self.protect) if act.__name__ in world.favoured]:
@@ -237,6 +237,18 @@ class Users:
             disk = self._witness.disk_of(volume)
             self._witness.pardon(disk)
             self._witness.give(disk, (volume.namespace, new_id))
+
+    def replace(self):
+        """A volume is deleted, its service makes a new one, and the former comes back under another ID."""
+        volume, despite = self._volume(), self._despite_snapshots()
+        key, disk = key_of(volume), self._witness.disk_of(volume)
+        if not self._does(DeleteVolume(*key, despite_snapshots=despite)):
+            return
+        self._witness.condemn(disk, with_snapshots=despite)
+        self._does(CreateVolumes((Volume(volume.id, namespace=key[0]),), classes={key: "fast"}, if_missing=True))
+        if self._does(RestoreVolume(*key, volume.external_id, new_id := f"old-{self._world.state.index}")):
+            self._witness.pardon(disk)
+            self._witness.give(disk, (key[0], new_id))
 
     def end_kept(self):
         if not (row := self._kept()):
