@@ -27,6 +27,7 @@ from volstore.core.backups import at_stake
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.failover.commands import PauseFailover
 from volstore.core.lifecycle.commands import RenewLease, ReportCall
+from volstore.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.core.lifecycle.rows import CLEAN_UP
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
@@ -71,6 +72,10 @@ class World(Fleet):
         return outcome
 
     # Agents and drivers.
+
+    def up(self, id, **how):
+        """An agent that doesn't know subdirectories could mount no volume of a class."""
+        super().up(id, attributes={KNOWS_ROOTS: "1"}, **how)
 
     def unmount(self, id):
         node_id, volume, _ = self.witness.mounted.pop(id)

@@ -36,9 +36,8 @@ AFTER_A_FAILURE = 3600 * SECOND
 """If the driver has failed to delete a disk, the bin tries again after this longer pause."""
 DUE_AT_ONCE = 32
 """One move of log time begins to destroy at most this many disks."""
-_PAUSED = Refusal(409, pause.WAITS, "paused")
+_PAUSED = Refusal(409, pause.WAITS)
 _WAITS_FOR = {
-    _PAUSED.reason: pause.WAITS,
     refusals.HAS_SNAPSHOTS: "it has snapshots, which its plugin may destroy with it",
     refusals.PROTECTED: "it is protected",
 }
@@ -158,7 +157,7 @@ def follow_time(state: State) -> None:
             return
         if isinstance(refusal := _PAUSED if pause.reason(state) else destroy(state, row), Refusal):
             error = _WAITS_FOR.get(refusal.reason) or short(refusal.text.removeprefix("validation: "))
-            is_failing = refusal.reason not in _WAITS_FOR
+            is_failing = refusal is not _PAUSED and refusal.reason not in _WAITS_FOR
             later = replace(row, destroy_at=state.log_time + TRY_AGAIN, error=error, is_failing=is_failing)
             if error == row.error:
                 # Only the time of the next try has changed, so blocking queries aren't woken.
