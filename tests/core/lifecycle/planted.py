@@ -78,7 +78,7 @@ _RESTORES = "restores rough calm create delete"
 _LOST_DISK, _LOST_SNAPSHOT = "a disk is gone that nobody deleted", "a snapshot is gone that nobody deleted"
 _OTHER_DISK, _TOO_EARLY = "a name that is in use another disk", "destroyed before the resume"
 _REPLACING, _SCHEDULING = (
-    "restores rough calm create_from_class replace mount mount",
+    "restores rough calm create_from_class replace replace mount",
     "restores rough calm create schedule",
 )
 _NO_PAUSE = SimpleNamespace(reason=_gives(""))

@@ -37,7 +37,9 @@ class Witness:
         """Whether a backup was restored, and nobody has resumed since."""
         self.asked_for = set()
         """The IDs of the operations that users have begun since the last restore."""
-        self._calls_sent, self._replaced_by, self._holders_changed = set(), {}, False
+        self._lesser_faults = set()
+        """These are judged at the end, so that they hide no graver fault."""
+        self._calls_sent, self._replaced_by = set(), {}
         self._names = {}
         """By disk: the volumes that it has been, the latest last."""
         self._given, self._reverts = set(), {}
@@ -90,9 +92,11 @@ class Witness:
         has = {key_of(volume): self.disk_of(volume) for volume in self.volumes()}
         for key in holders:
             assert has.get(key, had[key]) is had[key], "a restore gives a name that is in use another disk"
-        assert all(has[key] is had[key] for key in had.keys() & has.keys()), "a restore gives a name another disk"
+        if any(has[key] is not had[key] for key in had.keys() & has.keys()):
+            self._lesser_faults.add("a restore gives an unused name another disk")
         claims = {key_of(volume): volume.write_claims for volume in self.volumes() if volume.write_claims}
-        self._holders_changed |= claims != holders  # This is judged at the end, so that it hides no graver fault.
+        if claims != holders:
+            self._lesser_faults.add("a restore changes who holds a volume")
         self.seen["held at a restore"] += len(holders)
         self.is_paused, self.asked_for, self._calls_sent = True, set(), calls_sent
         self.check(after_restore=True)
@@ -244,7 +248,7 @@ class Witness:
 
     def check_at_rest(self):
         """All operations have ended, and no late call is expected."""
-        assert not self._holders_changed, "a restore changes who holds a volume"
+        assert not self._lesser_faults, "; ".join(sorted(self._lesser_faults))
         lifecycle = self._fleet.state.lifecycle
         leaked = {(operation.of_snapshot, operation.csi_name) for operation in lifecycle.leaked()}
         self.seen["leaked"] += len(leaked)
