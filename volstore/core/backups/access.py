@@ -73,7 +73,7 @@ class RestoredAccess:
         if first is not None and first.accessor_id == token.accessor_id and self._has_servers and not self._is_news:
             # The first server has this token, and release 0.2.0 didn't name it after that server.
             return token.accessor_id in self._present.tokens.rows
-        return not _is_a_machines(self._backup, token)
+        return self._is_news or not _is_a_machines(self._backup, token)
 
     def _policies(self, staying: list[AclToken]) -> dict[str, AclPolicy]:
         """The backup's policies without those of removed nodes, and the newer policies that machines rely on."""
