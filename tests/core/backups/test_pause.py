@@ -8,7 +8,8 @@ from volstore.api.lifecycle.operations import named_view
 from volstore.backup.preview import harm, tried
 from volstore.core.backups import at_stake
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
-from volstore.core.classes.rows import Schedule
+from volstore.core.classes.commands import PutClass
+from volstore.core.classes.rows import Schedule, VolumeClass
 from volstore.core.failover.commands import PauseFailover
 from volstore.core.failover.problems import of_failover
 from volstore.core.kept.commands import EmptyBin, RestoreVolume, RevertVolume
@@ -102,6 +103,18 @@ def test_a_clean_up_waits(site):
     assert (len(site.driver.disks), len(at_stake.listed(site.state))) == (1, 1)
     site.resume()
     assert not site.driver.disks
+
+
+def test_no_held_clean_up_takes_the_directory_of_a_later_volume(site):
+    site.done(PutClass(VolumeClass(name="fixed", plugin_id="p", default_size=10, parameters={"subDir": "shared"})))
+    site.fail(site.begun(CreateVolumes((Volume("db"),), classes={DB: "fixed"})), "DEADLINE_EXCEEDED", unanswered=True)
+    site.wait(60)
+    site.back_to(site.backup())
+    site.ask(DeleteVolume(*DB))
+    site.made("rows", "later", "fixed")
+    site.resume()
+    site.wait(HOUR)
+    assert (site.read("later"), len(site.state.lifecycle.leaked())) == ("rows", 1)
 
 
 def test_a_torn_snapshot_is_taken_again_while_its_clean_up_waits(site):

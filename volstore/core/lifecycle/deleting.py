@@ -195,7 +195,11 @@ def _watch(state: State, delete: VolumeOperation, volume: Volume, disk: Disk) ->
     )
     topologies = volume.requested_topologies or TopologyRequest(volume.topologies)
     create = replace(delete, call=CREATE_VOLUME, external_id="", volume=asked, topologies=topologies)
-    clean_ups.begin(state, replace(create, late_until=disk.late_until))
+    id = clean_ups.begin(state, replace(create, late_until=disk.late_until))
+    # A new volume may get the same directory before the clean-up has run, above all while a restore holds it up.
+    if state.has(levels.CLEAN_UPS_SPARE_PLACES) and (key := parameters.choosing_the_place(volume.parameters)):
+        why = f"the parameter {key} chose its place, which another volume may get"
+        clean_ups.leak(state, state.lifecycle.operations.rows[id], why)
 
 
 # A delete goes last, because a snapshot's clean-up can find its snapshot only while the source disk exists.

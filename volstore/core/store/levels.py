@@ -111,6 +111,8 @@ ROOM_FOR_VOLUMES = 11
 """A namespace that is full of kept volumes drops the oldest of those whose disks were made elsewhere."""
 SNAPSHOTS_BY_DISK = 11
 """In VOLUME/NAME, a first use accepts the ID of the volume that has the snapshot's disk now."""
+CLEAN_UPS_SPARE_PLACES = 11
+"""No clean-up follows the delete of a disk whose directory a parameter chose, as another volume may get that."""
 FORMER_DISKS_PRUNED = 11
 """A schedule also prunes its snapshots of the disks that reverts have taken from its volume."""
 RESTORE_PAUSE = 11
