@@ -39,7 +39,8 @@ export interface FoundVolume extends Health {
 export interface Overview {
   Class: string
   Holder: string
-  LastSnapshot: { CreateTime: number; Name: string } | null
+  Inconsistent: boolean
+  LastSnapshot: { CreateTime: number; Name: string; Inconsistent: boolean } | null
   LocalTo: string
   Size: number
   Stuck: string
@@ -329,6 +330,8 @@ export interface Snapshot {
   VolumeID: string
   SourceDeleted: boolean
   OfFormerDisk: boolean
+  Inconsistent: boolean
+  ExternalSourceVolumeID: string
   SizeBytes: number
   /** Seconds since 1970. */
   CreateTime: number
