@@ -12,7 +12,7 @@ import pytest
 
 from tests.plugins.dir import bank
 from tests.plugins.dir.small import KINDS, Folder, file_system, refusal_of, sh
-from volstore.plugins.dir import copying
+from volstore.plugins.dir import copying, loop_devices
 
 ROUNDS = int(os.environ.get("VOLSTORE_TEST_COPIES", "1"))
 
@@ -69,6 +69,22 @@ async def test_each_copy_of_a_running_database_is_sound_or_marked(tmp_path, reco
         copy, is_marked = await folder.clone()
         assert not is_marked
         assert bank.is_sound(copy / "db")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+async def test_a_write_to_a_block_volume_is_noticed(tmp_path, monkeypatch, kind):
+    with file_system(tmp_path, kind) as point:
+        folder, image = Folder(point), point / "disk.img"
+        image.write_bytes(bytes(2**20))
+        device = os.open(await loop_devices.attach(image), os.O_WRONLY | os.O_SYNC)
+        try:
+            os.pwrite(device, b"old", 0)
+            assert not (await folder.snapshot("idle", source_volume_id="disk.img"))[1]
+            during_copies(monkeypatch, lambda: os.pwrite(device, b"new", 0))
+            assert (await folder.snapshot(source_volume_id="disk.img"))[1]
+        finally:
+            os.close(device)
+            await loop_devices.detach(image)
 
 
 @pytest.mark.parametrize("kind", [*KINDS, "tmpfs"])
