@@ -58,7 +58,7 @@ import time, urllib.request
 with open("orders", "a", buffering=1) as orders:
     while True:
         try:
-            with urllib.request.urlopen("http://{ADDRESS}/order", timeout=1) as answer:
+            with urllib.request.urlopen("http://{ADDRESS}/order", timeout=5) as answer:
                 if len(words := answer.read().decode().split()) == 2:
                     print(*words, time.monotonic(), file=orders)
         except Exception:
