@@ -74,7 +74,7 @@ def test_an_old_schedule_prunes_nothing_before_the_resume(site):
         site.client().put("/v1/volume/csi/logs/facts", {"SnapshotSchedule": words})
 
     def snapshots():
-        return set(re.findall(r"logs-auto-\S+", site.done("volume", "snapshot", "list", "logs")))
+        return set(re.findall(r"logs-auto-\d{8}-\d{6}\S*", site.done("volume", "snapshot", "list", "logs")))
 
     write(site, "logs", "lines")
     schedule("every 1s, kept for 1s")
