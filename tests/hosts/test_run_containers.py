@@ -145,7 +145,8 @@ def test_a_project_with_a_named_volume_outlasts_its_daemon_but_not_its_run(host,
     service.has_left()
     host.sh("systemctl start docker")
     assert host.sh("docker ps -q") == ""
-    host.sh("systemctl restart docker")  # After live-restore, Docker 20.10 would never unmount the named volume again.
+    # Docker 20.10 has now miscounted the named volume's users, and would never unmount it again.
+    host.sh(f"{service.compose('down')}; systemctl restart docker")
 
     service.start(service.compose("up -d"))
     host.sh(f"systemctl stop {service.name}")
