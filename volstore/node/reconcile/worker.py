@@ -292,6 +292,9 @@ class StepWorker:
             record.key, item, path, idle=idle, last=last, subdirectory=subdirectory
         ):
             remedy = "unmount or close that first" if record.block else "stop that container, or unmount it there"
+            if "/docker/volumes/" in other and other.endswith("for this host"):
+                # After an unmount by hand, Docker would take the bare directory for its named volume.
+                remedy = "stop the container of that named volume, or restart Docker if none runs"
             raise HostRefused(f"{other}: {remedy}")
 
     def _is_with_another_agent(self, record: Record) -> bool:
