@@ -45,7 +45,7 @@ def leftovers(nas):
 
 @pytest.mark.parametrize("mode", ["journal", "mmap"])
 def test_a_copy_of_a_database_that_another_host_writes_is_sound_or_marked(cluster, small, mode):
-    nas, _, b = small
+    _, _, b = small
     disk, _ = create(cluster, mode)
     service = f"sleep 3000 | python3 {BANK} /mnt/small/{disk}/db {mode} 0.01 >/run/{mode}"
     b.sh(f"systemd-run -q --collect -u bank sh -c '{service}'")
@@ -59,7 +59,7 @@ def test_a_copy_of_a_database_that_another_host_writes_is_sound_or_marked(cluste
     assert f'snapshot "{mode}-busy" is inconsistent' in said
 
     copy, is_marked = create(cluster, f"{mode}-quiet", f"--clone {mode}")
-    assert (is_marked, nas.sh(f"{SOUND} {EXPORT}/{copy}/db")) == (False, "True\n")
+    assert (is_marked, b.sh(f"{SOUND} /mnt/small/{copy}/db")) == (False, "True\n")
     cluster.sh(
         f"volstore volume snapshot delete {mode}-busy; volstore volume delete {mode}; "
         f"volstore volume delete {mode}-quiet; volstore volume bin empty {mode} {mode}-quiet"
