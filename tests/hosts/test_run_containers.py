@@ -64,7 +64,7 @@ class Service:
 
     def compose(self, up):
         self.host.write(f"/root/{self.name}.yaml", COMPOSE.format(writer=WRITER, path=f"{self.path}/sub"))
-        return f"docker compose -p {self.name} -f {self.name}.yaml {up}"
+        return f"docker compose -p {self.name} -f /root/{self.name}.yaml {up}"
 
     def start(self, command, path=None):
         arguments = f"{self.name} {path or self.path} -- {command}"
