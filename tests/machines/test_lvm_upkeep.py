@@ -81,3 +81,26 @@ def test_a_volume_on_a_multipath_disk_outlasts_the_loss_of_a_path(cluster, hosts
         b.sh("volstore unmount u2")
     finally:
         b.sh("systemctl stop multipathd.socket multipathd; multipath -F; multipath -W; rm /etc/multipath.conf")
+
+
+def test_health_names_a_cure_that_works_when_the_metadata_of_a_thin_pool_is_full(cluster):
+    b = cluster.guest("b")
+    disk = new_disk(cluster, [b], "thin")
+    pool = "--type thin-pool --size 100m --poolmetadatasize 2m --zero y --addtag volstore --name volstore-pool"
+    b.sh(f"vgcreate --physicalextentsize 1m thin {disk}; lvcreate {pool} thin")
+    cluster.node("b", "--lvm thin")
+    cluster.sh("volstore volume create u3 --class lvm-thin --size 32MiB")
+    b.sh("volstore mount u3 /srv/u3; echo first >/srv/u3/f; sync")
+    # Each thin volume takes a block of the metadata.
+    b.sh("for n in $(seq 1000 2000); do dmsetup message thin-volstore--pool-tpool 0 create_thin $n || break; done")
+    (fault,) = until(lambda: [text for text in lvm.problems(cluster, "storage-fault") if "thin/" in text], "a fault")
+    assert b.run("dd if=/dev/zero of=/srv/u3/lost bs=1M count=4 conv=fsync").returncode != 0
+    assert "thin pool" in cluster.run("volstore volume snapshot create u3 u3-monday").stdout
+
+    b.sh("volstore unmount u3; systemctl stop volstore-lvm@thin")
+    b.sh("; ".join(re.findall("`(.*?)`", fault)).replace("SIZE", "4m") + "; systemctl start volstore-lvm@thin")
+    assert b.sh("volstore mount u3 /srv/u3 >/dev/null 2>&1; echo second >>/srv/u3/f; sync; cat /srv/u3/f") == (
+        "first\nsecond\n"
+    )
+    b.sh("volstore unmount u3")
+    cluster.sh("volstore volume snapshot create u3 u3-tuesday")
