@@ -65,8 +65,8 @@ def pool_fault(group: Group) -> str:
             f"the thin pool {path} is full, so writes to its volumes fail: {_growing(group, '--size')}, or {_FREEING}"
         )
     return (
-        f"the thin pool {path} is {health.replace('_', ' ')}, so writes to its volumes fail: unmount them, stop "
-        f"volstore-lvm@{group.name}, run `vgchange -an {group.name}` and `lvconvert --repair {path}`, and if its "
+        f"the thin pool {path} has the state {health}, so writes to its volumes fail: unmount them, stop "
+        f"volstore-lvm@{group.name}, run `lvchange -an {path}` and `lvconvert --yes --repair {path}`, and if its "
         f"metadata is full, {_growing(group, '--poolmetadatasize')}"
     )
 
