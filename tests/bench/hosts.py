@@ -17,7 +17,7 @@ from volstore.drill.hosts.scenarios import SCENARIOS
 
 _CASES = {
     "host-failover": ("from a host's power cut to the first write on the next host", 15),
-    "host-failover-leader": ("a power cut of the host that also runs the leading server", 25),
+    "host-failover-leader": ("a power cut of the host that also runs the leading server", 15),
     "host-storage": ("from storage that hangs on the holder to the first write on the next host", 60),
 }
 """By drill: what its outage is called, and the budget in seconds."""

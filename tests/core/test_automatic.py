@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.attachments.test_attachments import report
+from tests.core.backups.test_restore import backup_of, restore
 from tests.core.machine import allocation, volume
 from tests.core.test_one_writer import MANY, takes
 from tests.core.test_services import SECOND, problems
@@ -17,6 +18,8 @@ from volstore.core.classes.rows import VolumeClass
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.facts.commands import SetFacts
 from volstore.core.failover.commands import SetFailover
+from volstore.core.failover.fencing import is_spared
+from volstore.core.failover.host_commands import ReportAgent
 from volstore.core.failover.rules import is_automatic
 from volstore.core.legacy.fall_backs import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
@@ -108,3 +111,15 @@ def test_a_container_of_swarm_needs_only_another_host(name, found):
     users = {"UsedBy": [{"Kind": "container", "Name": name, "Path": ""}]}
     machine.done(PutAllocationsAnywhere((replace(allocation("a", node_id="a"), stub=users),)))
     assert kinds(machine) == found
+
+
+def test_a_restore_names_the_writers_of_a_volume_that_it_makes_automatic_and_keeps_a_stop():
+    machine = shared()
+    machine.done(WAYS["setting"])
+    backup = backup_of(machine)
+    machine.done(SetFailover(*KEY, "manual"))
+    takes(machine, "b")
+    machine.done(ReportAgent("a", "stopped"))
+    restore(machine, backup)
+    assert "several-writers" in problems(machine)
+    assert is_spared(machine.state, "a")

@@ -3,7 +3,8 @@
 import pytest
 
 from tests.core.attachments.test_attachments import report
-from tests.core.backups.test_restore import backup_of, restore
+from tests.core.attachments.test_sharing import restored
+from tests.core.backups.test_restore import backup_of
 from tests.core.machine import volume
 from tests.core.test_standbys import KEY, claim, fleet, join, states
 from volstore.core.backups.restored import waits
@@ -75,7 +76,7 @@ def test_a_restore_from_before_a_move_starts_nothing_on_the_old_host(mode):
     machine.done(ReleaseClaim(*KEY, "a", 3))
     report(machine, "a")
     takes(machine, "b")
-    restore(machine, backup)
+    restored(machine, backup)
     assert "node b has it" in waits(machine.state, machine.state.attachments.get(("p", "ext-v", "a")))
 
 
@@ -84,7 +85,7 @@ def test_a_restore_from_before_the_queue_lets_no_standby_in_beside_the_holder():
     backup = backup_of(machine)
     machine.done(join("a"))
     takes(machine, "a")
-    restore(machine, backup)
+    restored(machine, backup)
     machine.done(join("b"))
     assert "node a has it, though the registry doesn't list that" in machine.do(claim("b")).text
 
@@ -101,7 +102,7 @@ def test_a_plain_mount_from_before_the_queue_does_not_come_back_beside_the_servi
     machine.done(join("a"))
     takes(machine, "a")
     for _ in range(2):
-        restore(machine, backup)
+        restored(machine, backup)
         machine = machine.restored()
         report(machine, "c")
         assert "node a has it" in waits(machine.state, machine.state.attachments.get(("p", "ext-v", "c")))
@@ -117,5 +118,5 @@ def test_plain_mounts_without_a_queue_come_back_side_by_side():
     takes(machine, "c")
     backup = backup_of(machine)
     takes(machine, "a")
-    restore(machine, backup)
+    restored(machine, backup)
     assert waits(machine.state, machine.state.attachments.get(("p", "ext-v", "c"))) == ""

@@ -7,6 +7,7 @@ import random
 import pytest
 
 from tests.core.attachments.test_attachments import managed, report
+from tests.core.attachments.test_sharing import restored
 from tests.core.backups.test_restore import backup_of, restore
 from tests.core.machine import Machine, allocation, drain_node, fingerprint, node, put_managed_node, volume
 from volstore.backup.differences import differences
@@ -195,7 +196,7 @@ def test_a_restored_queue_follows_the_present_fences():
     backup = backup_of(machine)
     machine.done(LeaveQueue(*KEY, "c", "run"))
     machine.done(FenceNode("a", True, force=True))
-    restore(machine, backup)
+    restored(machine, backup)
     assert states(machine) == "b:called c:waiting a:waiting"
     assert machine.restored().state.digest() == machine.state.digest()
 
