@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.attachments.test_attachments import managed, report
+from tests.core.attachments.test_sharing import restored
 from tests.core.test_failover import answer, backup, begin, begun, fence, fleet, holder, problems, restore
 from volstore.api.failover.work import fencing_view
 from volstore.backup.differences import differences
@@ -194,7 +195,8 @@ def test_a_restore_keeps_the_present_devices_and_brings_back_a_deleted_one(machi
 
 @pytest.mark.parametrize("wrong", ["it hit another machine", ""])
 @pytest.mark.parametrize("removed", ["never", "before the delete", "after the delete"])
-def test_a_wrong_device_that_was_deleted_is_not_trusted_when_a_backup_brings_it_back(machine, wrong, removed):
+@pytest.mark.parametrize("in_place", [False, True])
+def test_a_wrong_device_that_was_deleted_is_not_trusted_when_a_backup_brings_it_back(machine, wrong, removed, in_place):
     """It would switch another machine off, and its "off" would free the volumes of a host that still writes."""
     data = backup(machine)
     machine.done(DistrustDevice("b", machine.state.failover.devices.get("b").revision, wrong))
@@ -203,7 +205,9 @@ def test_a_wrong_device_that_was_deleted_is_not_trusted_when_a_backup_brings_it_
     machine.done(DeleteFenceDevice("b"))
     if removed == "after the delete":
         machine.done(DeleteNode("b"))
-    restore(machine, data)
+    if in_place:
+        register(machine, "b")  # This restore gives devices only to the nodes that exist.
+    (restore if in_place else restored)(machine, data)
     machine = machine.restored()
     assert "fence-device set" in devices.unusable(machine.state, machine.state.failover.devices.get("b"))
     machine.done(SetFenceDevice("b", switch(plug="7")))
@@ -211,12 +215,18 @@ def test_a_wrong_device_that_was_deleted_is_not_trusted_when_a_backup_brings_it_
     assert not devices.unusable(machine.state, machine.state.failover.devices.get("b"))
 
 
-def test_a_purged_node_that_a_backup_brings_back_is_fenced_before_it_registers(machine):
+@pytest.mark.parametrize("in_place", [False, True])
+def test_a_purged_node_that_comes_back_after_a_restore_is_fenced(machine, in_place):
+    """The released restore brings the node's row back itself, before the node registers."""
     data = backup(machine)
     machine.done(SetFenceDevice("a", switch(plug="1")))
     machine.done(FenceNode("a", True, "by hand", force=True))
     machine.done(DeleteNode("a"))
-    restore(machine, data)
+    if in_place:
+        restore(machine, data)
+        register(machine, "a")
+    else:
+        restored(machine, data)
     assert (machine.state.attachments.host("a").fenced, holder(machine)) == (True, "")
     assert machine.state.failover.devices.get("a").program == "fence_apc"
 
