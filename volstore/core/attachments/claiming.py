@@ -132,6 +132,8 @@ def needs_no_plugin(state: State, volume: Volume, node_id: str, allocation_id: s
     row = state.attachments.get((volume.plugin_id, volume.external_id, node_id))
     if row is None or not state.has(levels.MOUNTED_NEEDS_NO_PLUGIN):
         return False
+    if node_id in state.attachments.unheard():  # The row may be a backup's, and outdated.
+        return False
     # A node calls a released claim "unpublishing" even if its plugin can't be asked to begin with that.
     mounted = (claim for claim in row.claims if claim.target_state in ("published", "unpublishing"))
     return any(claim.allocation_id == allocation_id if allocation_id else claim.mode == WRITE for claim in mounted)
