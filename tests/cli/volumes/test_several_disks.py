@@ -155,3 +155,13 @@ async def test_a_full_namespace_says_what_it_forgets_and_what_fills_it(small_quo
     assert [(status, "were forgotten" in text) for status, text in registers] == [(200, n > 2) for n in range(6)]
     creates = [await job(f"c{number}", "/create") for number in range(4)]
     assert [(status, "volume bin list" in text) for status, text in creates] == [(200, False)] * 3 + [(413, True)]
+
+
+async def test_a_volume_goes_forward_again_after_its_former_disk_was_looked_at(run, cli):
+    await run("create db --class fast")
+    for name in ("monday", "tuesday"):
+        await run(f"snapshot create db {name}")
+    await run("revert db monday")
+    await run("restore db --as old")
+    forward = await cli("volume", "revert", "db", "tuesday")
+    assert (forward.code, "earlier disk" in forward.stderr) == (0, True)

@@ -199,11 +199,11 @@ _REVERT: Object[_Revert] = Object(_Revert, {"Snapshot": ("snapshot", NAME)}, pas
 
 
 def _check_source(call: Call, volume: Volume, snapshot: VolumeSnapshot, *, by_id: bool) -> None:
-    """Warn if the snapshot is of another disk than the volume has now. If that disk has become another volume, the
-    snapshot's name isn't enough, and ApiError is raised."""
+    """Warn if the snapshot is of another disk than the volume has now. If the snapshot is of an earlier volume of this
+    ID, whose disk has become another volume, the snapshot's name isn't enough, and ApiError is raised."""
     state = call.service.registry.state
     now = snapshot_sources.volume_id(state, snapshot)
-    if now != volume.id and not by_id:
+    if now != volume.id and not by_id and snapshot.create_index < volume.create_index:
         raise ApiError(
             409,
             f"validation: snapshot {quoted(snapshot.name)} is of the disk {quoted(snapshot.external_id)}, which is "
