@@ -3,6 +3,7 @@ needn't know what fills namespaces."""
 
 from __future__ import annotations
 
+from volstore.core.backups import pause
 from volstore.core.commands import Command, named_in
 from volstore.core.kept.making_room import MakeRoom, can_make_room
 from volstore.core.state import State
@@ -31,5 +32,8 @@ def further_advice(state: State, refused: Command, limit: int) -> str:
     """The end of the refusal if the bin helps to fill the namespace, because `volume status` doesn't show the bin."""
     for namespace in _namespaces(refused):
         if state.volume_sizes.of(namespace) >= limit and any(state.kept.in_namespace(namespace)):
-            return f". Volumes in the bin count too: see volstore volume bin list --namespace={namespace}"
+            advice = f". Volumes in the bin count too: see volstore volume bin list --namespace={namespace}"
+            if why := pause.reason(state):
+                advice += f". None of them is forgotten unasked before volstore operator failover resume, as {why}"
+            return advice
     return ""

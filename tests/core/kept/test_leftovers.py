@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from tests.core.kept.conftest import HOUR, WITH_BIN, Site
 from tests.core.lifecycle.fleet import wanted
+from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.classes.commands import DeleteClass, PutGuardedClass
 from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import DeleteKept, EmptyBin, RestoreVolume, RevertVolume
@@ -12,6 +13,7 @@ from volstore.core.kept.making_room import MakeRoom, can_make_room
 from volstore.core.kept.rows import DamagedVolume
 from volstore.core.lifecycle.commands import CancelVolumeOperation, DeleteVolume
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.core.room import further_advice
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import MountOptions
 
@@ -109,3 +111,38 @@ def test_room_is_made_only_of_the_oldest_disks_that_were_made_elsewhere(site):
     site.done(MakeRoom("default", 0))
     assert ([id for id, _ in site.kept()], len(site.state.lifecycle.disks)) == (["binned", "db"], 2)
     assert site.restored().fsm.digest() == site.fsm.digest()
+
+
+def came_and_went(site, id, meanwhile=lambda: None):
+    site.done(RegisterVolumes((wanted(id, external_id=f"disk-of-{id}"),)))
+    meanwhile()
+    site.done(DeregisterVolume("default", id))
+
+
+def test_the_volumes_of_services_hold_their_names_in_a_full_namespace(site):
+    def use():
+        assert site.take("used").status == 200
+        site.done(ReleaseClaim("default", "used", "a1", 3))
+        site.hosts_report()
+
+    def wait_for_a_day():
+        site.clock += 24 * HOUR * 10**9
+
+    came_and_went(site, "old", wait_for_a_day)
+    came_and_went(site, "used", use)
+    came_and_went(site, "ci")
+    site.done(MakeRoom("default", site.state.volume_sizes.of("default") - 1))
+    assert [site.first_use(id).status for id in ("old", "used", "ci")] == [409, 409, 200]
+    site.done(MakeRoom("default", 0))
+    assert site.kept() == [("old", "deregistered")]
+
+
+def test_no_room_is_made_between_a_restore_and_the_resume(site):
+    came_and_went(site, "ci")
+    site.back_to(site.backup())
+    full = site.state.volume_sizes.of("default")
+    site.done(MakeRoom("default", 0))
+    assert (can_make_room(site.state, "default", full), len(site.kept())) == (False, 1)
+    assert "failover resume" in further_advice(site.state, DeregisterVolume(*DB), full)
+    site.resume()
+    assert can_make_room(site.state, "default", full)

@@ -3,6 +3,9 @@
 A program that registers and deregisters one disk after another, and removes each disk itself, leaves a kept volume
 behind each time. These would fill its namespace, although it has no volumes. Only volumes whose disks were made
 elsewhere are dropped, because whoever registered such a disk knows of it without this registry.
+
+A dropped volume no longer holds its name, so a service that still asks for the name would get an empty disk. That is
+why a volume that was registered for long is never dropped, and why a volume that was used is dropped last.
 """
 
 from __future__ import annotations
@@ -10,16 +13,23 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import accumulate, islice
 
+from volstore.core.backups import pause
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.facts.values import protects
 from volstore.core.history.changes import REQUEST
 from volstore.core.kept import bin
 from volstore.core.kept.rows import DEREGISTERED, KeptVolume
 from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.rows import SECOND
 from volstore.core.state import State
+from volstore.core.volumes.rows import dates
 
 AT_ONCE = 256
 """One command drops at most this many volumes, so that applying it stays quick."""
+_LOOKED_AT = 4 * AT_ONCE
+"""One command chooses among this many of the oldest volumes that may be dropped."""
+_LONG = 24 * 3600 * SECOND
+"""A volume that was registered for this long is taken for a service's, and not for one of a program's loop."""
 
 
 class MakeRoom(Command, frozen=True, tag="make-room"):
@@ -38,13 +48,16 @@ def can_make_room(state: State, namespace: str, limit: int) -> bool:
 
 
 def _dispensable(state: State, namespace: str) -> Iterator[KeptVolume]:
-    """The kept volumes of the namespace that may be dropped, oldest first."""
-    return (row for row in state.kept.in_namespace(namespace) if _is_dispensable(state, row))
+    """The kept volumes of the namespace that may be dropped, oldest first. None may during the pause after a
+    restore."""
+    rows = () if pause.reason(state) else state.kept.in_namespace(namespace)
+    return (row for row in rows if _is_dispensable(state, row))
 
 
 def _is_dispensable(state: State, row: KeptVolume) -> bool:
     return row.why == DEREGISTERED and not (
         lives.was_made_here(state, row.volume)
+        or row.date - dates(row.volume)[0] >= _LONG
         or protects(state, row.volume, row.facts)
         or state.lifecycle.snapshots_on(*row.disk)
         or bin.destruction_of(state, *row.disk)
@@ -52,8 +65,14 @@ def _is_dispensable(state: State, row: KeptVolume) -> bool:
     )
 
 
+def _was_used(row: KeptVolume) -> bool:
+    """Whether the volume was claimed or changed after its register."""
+    return row.volume.modify_index != row.volume.create_index
+
+
 def _make_room(state: State, command: MakeRoom) -> None:
-    for row in list(islice(_dispensable(state, command.namespace), AT_ONCE)):
+    oldest = islice(_dispensable(state, command.namespace), _LOOKED_AT)
+    for row in sorted(oldest, key=_was_used)[:AT_ONCE]:
         if state.volume_sizes.of(command.namespace) <= command.most_bytes:
             break
         state.kept.delete(row.id, state.index)
