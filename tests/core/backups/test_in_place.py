@@ -18,7 +18,7 @@ from volstore.core.facts.commands import SetFacts
 from volstore.core.facts.values import own_facts
 from volstore.core.kept.commands import RestoreVolume, RevertVolume
 from volstore.core.legacy.fall_backs import RestoreBackupV2
-from volstore.core.lifecycle.commands import CreateVolumes, DeleteVolume
+from volstore.core.lifecycle.commands import CreateVolumes, DeleteVolume, ExpandVolume
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import ReportNode
 from volstore.core.nodes.removal import RemoveNode
@@ -237,3 +237,36 @@ def test_the_harm_of_a_restore_during_an_upgrade_is_foreseen(site):
     backup = replaced(site)
     assert harm(trial(site, backup, RestoreBackupV2)) == "give volume default/db another disk"
     assert harm(trial(site, site.backup(), RestoreBackupV2)) == ""
+
+
+def test_inherited_volumes_hold_their_names_in_a_namespace_that_was_made_before_the_restore(site):
+    site.done(PutNamespace("prod"))
+    for id in ("kept", "live"):
+        site.made("rows", id, namespace="prod")
+    site.done(DeregisterVolume("prod", "kept"))
+    other = site.rebuilt()
+    while other.state.index <= site.state.index:
+        other.pass_(1)
+    other.done(PutNamespace("prod"))
+    other.back_to(site.backup(), foreign=True)
+    other.done(DeregisterVolume("prod", "live"))
+    assert [other.first_use(id, namespace="prod").status for id in ("kept", "live")] == [409, 409]
+
+
+def test_a_class_that_has_got_another_plugin_keeps_its_prefix(site):
+    site.done(PutGuardedClass(replace(WITH_BIN, name="ssd", plugin_id="former", prefix="ssd-")))
+    backup = site.backup()
+    site.done(DeleteClass("ssd"))
+    site.done(PutGuardedClass(replace(WITH_BIN, name="ssd", prefix="ssd-")))
+    site.made("rows", "ssd-db", "ssd")
+    site.back_to(backup)
+    assert site.state.classes.get("ssd").prefix == "ssd-"
+
+
+def test_a_newer_volume_that_is_growing_stays_and_gets_its_size(site):
+    backup = site.backup()
+    site.made("rows")
+    site.done(ExpandVolume(*DB, 50))
+    site.back_to(backup)
+    site.work()
+    assert site.volume("db").capacity == 50

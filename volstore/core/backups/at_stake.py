@@ -48,7 +48,7 @@ def _of_operations(state: State) -> Iterator[AtStake]:
             yield AtStake(*about, operation.csi_name, f"operation {operation.id} removes what a failed call has left")
         elif not operation.cancelled:
             name = operation.external_id if operation.kind == DELETE else operation.name or operation.snapshot_id
-            yield AtStake(*about, name, f"operation {operation.id} had begun to delete it")
+            yield AtStake(*about, name, f"operation {operation.id} deletes it, unless you cancel that operation")
 
 
 def _of_the_bin(state: State) -> Iterator[AtStake]:

@@ -33,17 +33,23 @@ class Backup(NamedTuple):
     """It is None if the present access control stays."""
     shift: int
     """Adding this to one of the backup's log times gives the present state's log time."""
+    is_news: bool
+    """Whether the cluster inherits what only the backup knows (inheriting.py)."""
 
 
 def _classes(state: State, backup: Backup) -> None:
     """A class stays as it is if it has disks that the backup's class, or the lack of one, wouldn't fit."""
     wanted = {row.name: with_safeguards(row, state.classes.get(row.name)) for row in backup.state.classes}
-    prefixes = [row.prefix for row in wanted.values() if row.prefix]
-    for row in state.classes:
-        if (row.name not in wanted or wanted[row.name].plugin_id != row.plugin_id) and _has_disks(state, row):
-            # A name must not fit the prefixes of two classes.
-            clashes = any(other.startswith(row.prefix) or row.prefix.startswith(other) for other in prefixes)
-            wanted[row.name] = replace(row, prefix="") if clashes else row
+    staying = {
+        row.name: row
+        for row in state.classes
+        if (row.name not in wanted or wanted[row.name].plugin_id != row.plugin_id) and _has_disks(state, row)
+    }
+    prefixes = [row.prefix for row in wanted.values() if row.prefix and row.name not in staying]
+    for row in staying.values():
+        # A name must not fit the prefixes of two classes.
+        clashes = any(other.startswith(row.prefix) or row.prefix.startswith(other) for other in prefixes)
+        wanted[row.name] = replace(row, prefix="") if clashes else row
 
     def put(row: VolumeClass) -> None:
         if (old := state.classes.store(row)) is not None:
@@ -68,7 +74,10 @@ def _namespaces(state: State, backup: Backup) -> None:
     for row in state.namespaces():
         if row.name in wanted:
             # The index tells a namespace from an earlier one of its name, whose kept volumes belong to other people.
-            wanted[row.name] = replace(wanted[row.name], create_index=row.create_index)
+            # Inherited volumes have the indexes of another cluster, and must not be taken for those.
+            theirs = wanted[row.name]
+            index = min(row.create_index, theirs.create_index) if backup.is_news else row.create_index
+            wanted[row.name] = replace(theirs, create_index=index)
         elif row.name in with_kept or namespace_obstacle(state, row.name):
             wanted[row.name] = row
     make_equal(state.namespace_rows.rows, wanted, state.index, state.put_namespace, state.namespace_rows.delete)

@@ -63,7 +63,7 @@ def _change_in_place(
     knows_all = not news and (foreign or loss is None or loss.index <= backup.index)
     gone = after_restore.deleted_disks(state, backup, knows_all=knows_all)
     shift = state.log_time - backup.log_time if foreign and backup.timers.measured else 0
-    found = declared.Backup(backup, gone, access, shift)
+    found = declared.Backup(backup, gone, access, shift, news)
     state.upload.clear()
     if news:
         state.index = max(state.index, backup.index + 1)

@@ -22,7 +22,7 @@ from volstore.core.history.changes import DELETED
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import DROPPED, Deletion, KeptVolume
 from volstore.core.lifecycle import guards, lives
-from volstore.core.lifecycle.rows import DELETE, Disk, FullDisk
+from volstore.core.lifecycle.rows import DELETE, EXPAND, Disk, FullDisk
 from volstore.core.state import State
 from volstore.core.store.tables import Table
 from volstore.core.volumes.rows import Capability, Key, StatedVolume, Volume, dates
@@ -61,13 +61,13 @@ def _is_held(state: State, volume: Volume) -> bool:
 
 
 def is_needed(state: State, volume: Volume) -> bool:
-    """Whether a host has the volume, a service waits for it, or an operation is about to take its disk away."""
+    """Whether a host has the volume, a service waits for it, or an operation is about to change its disk."""
     key: Key = volume.namespace, volume.id
     return (
         _is_held(state, volume)
         or state.standbys.has_queue(key)
         or bool(guards.revert_words(state, volume))
-        or any(operation.kind == DELETE for operation in state.lifecycle.on_disk(*disk_key(volume)))
+        or any(operation.kind in (DELETE, EXPAND) for operation in state.lifecycle.on_disk(*disk_key(volume)))
     )
 
 
