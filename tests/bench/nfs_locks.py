@@ -45,10 +45,12 @@ def mount(guest):
     sections = (f'[ MountPoint "/run/volstore-exports/{name}" ]\n{lines}\n' for name, lines in MOUNTS.items())
     guest.write("/etc/nfsmount.conf", "".join(sections))
     guest.write("/root/write.py", _WRITE)
+    guest.sh("systemctl start rpcbind.socket rpc-statd")  # NFS 3 needs these for its locks.
     for name in MOUNTS:
         point = f"/run/volstore-exports/{name}"
         guest.sh(f"mkdir -p {point}; mount.nfs nas:{EXPORT}-{name} {point} -o hard,retry=0")
-    print(guest.sh("findmnt -rno TARGET,OPTIONS -t nfs,nfs4"))
+        options = guest.sh(f"findmnt -no OPTIONS {point}")
+        assert f"vers={name[1]}" in options, f"{point} has another version than was asked for: {options}"
 
 
 def _write(guest, how):

@@ -101,6 +101,6 @@ def _why_not_in_pool(group: Group, size: int) -> str:
         return why
     for limit in _pool_limits(group):
         if limit.used * 100 >= (limit.used + limit.available) * FULL_PERCENT:
-            part = "the thin pool" if limit.kind == SPACE else "the metadata of the thin pool"
-            return f"{part} is nearly full: {_FREEING}, or {limit.cure}"
+            part = "" if limit.kind == SPACE else "the metadata of "
+            return f"{part}the thin pool is nearly full: {_FREEING}, or {limit.cure}"
     return ""
