@@ -58,8 +58,11 @@ async def test_a_holder_of_several_volumes_names_only_the_ways_of_the_one_that_h
     reports = asyncio.Queue()
     agent = SimpleNamespace(done=lambda do, asked: reports.put(asked))
     news = SimpleNamespace(agent_takes_reports=True)
-    service = SimpleNamespace(volume="db", storage_seconds=0)
-    turn = Turn(service, news, agent, None, holds={}, directories={"db": "/", "wal": "/"}, cgroup=None, placed=())
+    service = SimpleNamespace(volume="db", storage_seconds=0, paths={"db": "", "wal": ""}, has_containers=False)
+    children = SimpleNamespace(output_of=None)
+    turn = Turn(
+        service, news, agent, children, holds={}, directories={"db": "/", "wal": "/"}, cgroup=None, network=None
+    )
     turn._storage = [
         SimpleNamespace(ways=["tcp:127.0.0.1:1"], doubt="", is_hung=False),
         SimpleNamespace(ways=["tcp:127.0.0.2:1"], doubt="the storage of wal doesn't answer", is_hung=True),
