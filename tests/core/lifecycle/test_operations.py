@@ -372,3 +372,20 @@ def test_an_answer_without_an_id_is_an_error(fleet):
     id = fleet.begun(CREATE)
     fleet.done(ReportCall(id, 1, "OK"))
     assert (fleet.operation(id).state, fleet.operation(id).code) == ("queued", "INTERNAL")
+
+
+@pytest.mark.parametrize(("level", "leaks"), [(10, 0), (11, 1)])
+def test_a_clean_up_takes_no_disk_of_another_host_for_its_own(level, leaks):
+    fleet = Fleet(local=True, ids_are_names=True, level=level)
+    id = fleet.begun(CreateVolumes((wanted(),), node_id="n1"))
+    fleet.fail(id, "DEADLINE_EXCEEDED", unanswered=True)
+    fleet.pass_(60)
+    fleet.done(fleet.call(fleet.operation(id)))
+    delete = fleet.begun(DELETE)
+    fleet.done(fleet.call(fleet.operation(delete)))
+    there = fleet.drivers["n2"]
+    there._new(there.disks, "v", 10, data="rows")
+    fleet.done(RegisterVolumes((wanted(external_id="v", topologies=(Topology(there.topology),)),)))
+    fleet.work(3000)
+    assert (fleet.drivers["n1"].names(), there.disks["v"].data) == (["v"], "rows")
+    assert len(fleet.state.lifecycle.leaked()) == leaks

@@ -134,8 +134,6 @@ class Users:
             state.volume(namespace, id)
             or state.lifecycle.disks.get(("p", disk.id))
             or state.first_on_disk("p", disk.id)
-            # Another host may have a disk of this ID, and its clean-up would take that for the registered one.
-            or state.lifecycle.naming("p", disk.id, state.log_time, snapshot=False)
         )
         given = wanted(id, namespace=namespace, external_id=disk.id, topologies=topologies)
         if is_free and self._witness.disk_of(given) is disk and self._does(RegisterVolumes((given,))):

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.lifecycle import names, operations
+from volstore.core.lifecycle import names, operations, placement
 from volstore.core.lifecycle.kinds import Kind
 from volstore.core.lifecycle.rows import (
     CANCELLED,
@@ -117,7 +117,11 @@ def _removing(clean_up: VolumeOperation, id: str) -> VolumeOperation:
 
 
 def succeeded(state: State, clean_up: VolumeOperation, result: CallResult) -> None:
-    if clean_up.call in (DELETE_VOLUME, REMOVE_SNAPSHOT) or is_listed(state, clean_up, result.id):
+    tells_hosts_apart = clean_up.call == CREATE_VOLUME and state.has(levels.CLEAN_UPS_TELL_HOSTS_APART)
+    if tells_hosts_apart and placement.is_a_second_disk(state, clean_up, result):
+        # It isn't deleted, because a delete of that ID would keep everybody from using the listed disk meanwhile.
+        leak(state, clean_up, f"it has the ID {quoted(result.id)} of a disk in another place")
+    elif clean_up.call in (DELETE_VOLUME, REMOVE_SNAPSHOT) or is_listed(state, clean_up, result.id):
         _end_round(state, clean_up)
     else:
         operations.requeue(state, _removing(clean_up, result.id))

@@ -230,7 +230,7 @@ def _at_its_namesake(state: State, create: VolumeOperation) -> VolumeOperation |
     Many drivers use the name as the ID. Another host would make a second disk with the same ID, and the registry
     couldn't tell the two apart. None means that the create can't go there, and needs a generated name instead.
     """
-    place = _place_of(state, create.plugin_id, create.name) if state.has(levels.DISK_PLACES) else ()
+    place = placement.place_of(state, create.plugin_id, create.name) if state.has(levels.DISK_PLACES) else ()
     if not place:
         return create
     is_within = not create.place or any(reaches(topology, create.place) for topology in place)
@@ -238,28 +238,6 @@ def _at_its_namesake(state: State, create: VolumeOperation) -> VolumeOperation |
         return None
     disk = state.lifecycle.disks.get((create.plugin_id, create.name))
     return replace(create, place=place, home=disk.home if disk is not None else "")
-
-
-def _place_of(state: State, plugin_id: str, external_id: str) -> tuple[Topology, ...]:
-    """The topologies of a disk whose volume is registered or kept. The result is empty if the disk can be reached from
-    everywhere, or if nobody knows where it lies."""
-    kept = (row.volume for row in state.kept.on_disk(plugin_id, external_id))
-    volume = state.first_on_disk(plugin_id, external_id) or next(kept, None)
-    disk = state.lifecycle.disks.get((plugin_id, external_id))
-    at_home = placement.topology_of(state, disk.home, plugin_id) if disk is not None else None
-    return (volume.topologies if volume is not None else ()) or ((at_home,) if at_home else ())
-
-
-def _is_a_second_disk(state: State, create: VolumeOperation, result: CallResult) -> bool:
-    """Whether the driver answered with the ID of a known disk, but for a disk in another place."""
-    known = _place_of(state, create.plugin_id, result.id) if state.has(levels.DISK_PLACES) and result.topologies else ()
-    return bool(known) and not _overlap(known, result.topologies)
-
-
-def _overlap(some: tuple[Topology, ...], others: tuple[Topology, ...]) -> bool:
-    """Whether two lists of topologies have a place in common. Both directions are tried, because either list may
-    describe that place with more segments than the other."""
-    return any(reaches(topology, others) for topology in some) or any(reaches(topology, some) for topology in others)
 
 
 def _given_up(state: State, create: VolumeOperation) -> list[VolumeOperation]:
@@ -314,7 +292,7 @@ def succeeded(state: State, create: VolumeOperation, result: CallResult) -> None
     # Only the host that made a local disk can find or remove it, so any further call must go there.
     if state.has(levels.DISK_PLACES) and _is_local(create, result):
         create = replace(create, home=create.executor, place=result.topologies)
-    if _is_a_second_disk(state, create, result):
+    if placement.is_a_second_disk(state, create, result):
         clean_ups.leak(
             state, create, f"it has the ID {quoted(result.id)} of a disk in another place: choose another name"
         )
@@ -355,7 +333,7 @@ def _is_local(create: VolumeOperation, result: CallResult) -> bool:
 
 def _is_outside(create: VolumeOperation, result: CallResult) -> bool:
     required = create.topologies.required if create.topologies is not None else ()
-    return bool(required and result.topologies) and not _overlap(required, result.topologies)
+    return bool(required and result.topologies) and not placement.overlap(required, result.topologies)
 
 
 def _register(state: State, create: VolumeOperation, given: Volume, result: CallResult, known: Disk | None) -> None:

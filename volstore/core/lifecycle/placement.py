@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from volstore.core.attachments.claiming import reaches
-from volstore.core.lifecycle.rows import CREATE, EXPAND_VOLUME, FullOperation, VolumeOperation
+from volstore.core.lifecycle.rows import CREATE, EXPAND_VOLUME, CallResult, FullOperation, VolumeOperation
 from volstore.core.nodes import executors as able
 from volstore.core.nodes.executors import Executor
 from volstore.core.nodes.rows import shows_controller
@@ -84,6 +84,28 @@ def topology_of(state: State, node_id: str, plugin_id: str) -> Topology | None:
     seen = node and node.node_plugins.get(plugin_id)
     found = seen.node_info.accessible_topology if seen and seen.node_info else None
     return found if found is not None and found.segments else None
+
+
+def place_of(state: State, plugin_id: str, external_id: str) -> tuple[Topology, ...]:
+    """The topologies of a disk whose volume is registered or kept. The result is empty if the disk can be reached from
+    everywhere, or if nobody knows where it lies."""
+    kept = (row.volume for row in state.kept.on_disk(plugin_id, external_id))
+    volume = state.first_on_disk(plugin_id, external_id) or next(kept, None)
+    disk = state.lifecycle.disks.get((plugin_id, external_id))
+    at_home = topology_of(state, disk.home, plugin_id) if disk is not None else None
+    return (volume.topologies if volume is not None else ()) or ((at_home,) if at_home else ())
+
+
+def is_a_second_disk(state: State, create: VolumeOperation, result: CallResult) -> bool:
+    """Whether the driver answered with the ID of a known disk, but for a disk in another place."""
+    known = place_of(state, create.plugin_id, result.id) if state.has(levels.DISK_PLACES) and result.topologies else ()
+    return bool(known) and not overlap(known, result.topologies)
+
+
+def overlap(some: tuple[Topology, ...], others: tuple[Topology, ...]) -> bool:
+    """Whether two lists of topologies have a place in common. Both directions are tried, because either list may
+    describe that place with more segments than the other."""
+    return any(reaches(topology, others) for topology in some) or any(reaches(topology, some) for topology in others)
 
 
 def _others_may_call(state: State, operation: VolumeOperation) -> bool:

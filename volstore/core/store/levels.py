@@ -113,6 +113,8 @@ SNAPSHOTS_BY_DISK = 11
 """In VOLUME/NAME, a first use accepts the ID of the volume that has the snapshot's disk now."""
 CLEAN_UPS_SPARE_PLACES = 11
 """No clean-up follows the delete of a disk whose directory a parameter chose, as another volume may get that."""
+CLEAN_UPS_TELL_HOSTS_APART = 11
+"""A clean-up reports the disk that it finds as leaked if a listed disk on another host has the same ID."""
 FORMER_DISKS_PRUNED = 11
 """A schedule also prunes its snapshots of the disks that reverts have taken from its volume."""
 RESTORE_PAUSE = 11
