@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import http.client
+import json
 import shutil
+import socket
 from urllib.parse import urlsplit
+
+import pytest
 
 from tests.csi.fleet import Fleet
 from tests.csi.world import needs_root, until
@@ -93,3 +97,29 @@ def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_ad
         one.unmount(volume=name)
     assert not one.holds("db1")
     two.mount()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("force", [False, True])
+def test_an_unmount_whose_claim_the_servers_lose_meanwhile_does_not_end_with_the_volume_mounted(
+    fleet: Fleet, force: bool
+) -> None:
+    host = fleet.host("h1")
+    host.start()
+    host.ready()
+    fleet.volume("db1")
+    host.mount()
+    (server,) = fleet.servers
+    server.kill()
+    shutil.rmtree(server.folder / server.name)
+    with socket.socket(socket.AF_UNIX) as line:
+        line.connect(str(host.socket))
+        line.sendall(json.dumps({"Do": "unmount", "What": "db1", "Force": force, "Wait": 60}).encode() + b"\n")
+        fleet.serve()
+        with line.makefile() as answers:
+            *_, last = map(json.loads, answers)
+    if force:
+        assert ("Done" in last, host.holds()) == (True, False), last
+    else:
+        assert "volstore unmount --force removes it" in str(last.get("Failed")), last
+        assert host.holds()

@@ -279,6 +279,7 @@ def test_force_and_fences_free_a_volume_however_it_is_stuck(tmp_path: Path) -> N
             rebuild(fleet, backup)
             until(lambda id=host.id: fleet.ask("GET", f"/v1/node/{id}/volumes")["Unexpected"], host.text)  # type: ignore[misc]
             if host is one:
+                until(lambda: "unlisted" in str(done(one, Do="mounts")), one.text)
                 done(one, Do="unmount", What="db1", Force=True)
                 assert not one.holds()
         two.kill_agent()

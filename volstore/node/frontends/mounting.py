@@ -696,7 +696,11 @@ class Mounting:
         # If a request is running, it is about to claim with this allocation again, so the allocation must stay.
         if allocation_id not in self._asking:
             await asyncio.shield(self._complete(allocation_id, wanted))
-        async for update in self._remove(key, STAGING, reasons, force=force):
+        # A claim also leaves the work if the servers lose it, as in a restore. Its target is then still mounted.
+        lost = orphans.left_by(self._reconciler, key, allocation_id)
+        if lost is not None and not force:
+            raise RequestFailed(f"{wanted.volume}: {orphans.why(self._reconciler, lost)}")
+        async for update in self._remove(key, STAGING if lost is None else lost.item, reasons, force=force):
             yield update
 
 

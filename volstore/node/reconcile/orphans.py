@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
-from volstore.node.reconcile.record import ABSENT, UNDOING, Record, Target
+from volstore.node.reconcile.record import ABSENT, DONE, UNDOING, Record, Target
 from volstore.node.reconcile.steps import STAGING
 
 
@@ -51,6 +51,15 @@ def named(reconciler: Reconciler, what: str, namespace: str) -> list[Orphan]:
         or (what == orphan.target.volume_id and orphan.target.namespace in ("", namespace))
         or (what == orphan.key.external_id and not orphan.target.allocation_id)
     ]
+
+
+def left_by(reconciler: Reconciler, key: VolumeKey | None, allocation_id: str) -> Orphan | None:
+    """Return the allocation's target if that is published without a claim, and the node agent isn't removing it."""
+    record = reconciler.records.get(key) if key is not None else None
+    for orphan in _of(reconciler, record) if record is not None else ():
+        if orphan.item == allocation_id and orphan.target.progress.phase == DONE and not goes(reconciler, orphan):
+            return orphan
+    return None
 
 
 def goes(reconciler: Reconciler, orphan: Orphan) -> bool:
