@@ -17,17 +17,16 @@ import pytest
 from tests.deploy.machines import ROOT, Machines, NoMachines
 from volstore.drill.targets.namespaces import missing
 
-DOCS = ROOT / "docs"
 WALKED = [
-    ("install", "The Debian package"),
-    ("cluster", "Write the servers' files"),
-    ("cluster", "Set up the backup timer"),
-    ("backups", "Check the last backup"),
-    ("cluster", "Renew the servers' certificates"),
-    ("cluster", "Add and replace a server by hand"),
+    ("docs/install", "The Debian package"),
+    ("deploy/init", "Write the servers' files"),
+    ("deploy/init", "Set up the backup timer"),
+    ("docs/backups", "Check the last backup"),
+    ("deploy/init", "Renew the servers' certificates"),
+    ("deploy/init", "Add and replace a server by hand"),
 ]
 if os.environ.get("WHOLE_GUIDE"):  # `make try-guide`: each start of a server costs seconds of the processor
-    WALKED[2:2] = [("cluster", "Restart all servers"), ("backups", "A lost disk")]
+    WALKED[2:2] = [("docs/cluster", "Restart all servers"), ("docs/backups", "A lost disk")]
 _BLOCK = re.compile(r"^```(sh)?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "-- done\n"
 _HOME = "/home/you"
@@ -37,7 +36,7 @@ _SERVED = "import ssl; print(ssl.get_server_certificate(('10.0.0.1', 4646)))"
 def blocks(*sections: tuple[str, str]) -> Iterator[tuple[bool, str]]:
     """The blocks of these pages' sections: whether each one is commands, and its text."""
     for page, section in sections:
-        _, found, rest = (DOCS / f"{page}.md").read_text().partition(f"## {section}\n")
+        _, found, rest = (ROOT / f"{page}.md").read_text().partition(f"## {section}\n")
         assert found, f"{page}.md has no section {section!r}"
         for kind, text in _BLOCK.findall(rest.partition("\n##")[0]):
             yield kind == "sh", text
