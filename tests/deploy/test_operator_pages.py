@@ -19,7 +19,7 @@ from volstore.cli import volstore
 ROOT = Path(__file__).parents[2]
 PAGES = (
     *(f"docs/{page.name}" for page in sorted((ROOT / "docs").glob("*.md"))),
-    *("README.md", "CHANGELOG.md", "volstore/drill/README.md"),
+    *("README.md", "CHANGELOG.md", "volstore/drill/README.md", "deploy/init.md", "deploy/drivers.md"),
 )
 _COMMAND = re.compile(r"(?:`|^ *|^\$ |\| |-- )volstore ([a-z][^`|#;\n]*)", re.MULTILINE)
 _CODE = re.compile(r"^ *```.*?^ *```$|`[^`]*`", re.MULTILINE | re.DOTALL)
