@@ -1,0 +1,193 @@
+"""What the servers and a node agent tell each other about the jobs that back up and restore volumes with restic.
+
+A namespace has one *target*. It holds restic repositories that all have the same password:
+
+    TARGET/volstore        The *catalogue*. It marks the place as a target, and names every other repository, because
+                           a REST server can't list folders.
+    TARGET/db1-3f9a1c2e    A volume's repository. The servers choose the folder, and never give it to a second volume,
+                           so namespaces, clusters and later volumes of the same name can share a target.
+
+A good backup is two restic snapshots: the data, and then a tiny *record* with its `Backup`, the volume's definition,
+and the owner and mode of the top directory. Data without a record is no backup.
+
+    kind              is given     reports
+    backup-setup      Setup        Catalogue
+    backup            Save         Report, with `made`
+    backup-restore    Restore      Report
+    backup-prune      Prune        Report
+    backup-check      Check        Report
+
+A job finds what it is given in its operation's `args[GIVEN]`, and restic's environment in the operation's secrets. It
+returns `reported(...)`. The servers run one job at a time in each repository, and one at a time on each node. A job
+fails with the code FAILED_PRECONDITION if repeating it soon is pointless, and with ABORTED if it gave way to a service.
+While it runs, it may send `DoneBytes` and `TotalBytes` with a renewal of its lease, every PROGRESS_SECONDS at most.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import Meta, Struct
+
+SETUP, SAVE, RESTORE, PRUNE, CHECK = "backup-setup", "backup", "backup-restore", "backup-prune", "backup-check"
+KINDS = (SETUP, SAVE, RESTORE, PRUNE, CHECK)
+GIVEN, REPORT = "job", "report"
+CATALOGUE = "volstore"
+PROGRESS_SECONDS = 2
+
+RESTIC_ATTRIBUTE, NO_RESTIC = "volstore.restic", "none"
+"""A node agent that knows these jobs has this attribute. Its value is restic's version, or NO_RESTIC if the host has no
+restic that is new enough. Such a node gets a job only if no other node can do it, and says how to get restic."""
+JOB_ID = "volstore-backup"
+"""The allocation with which a job claims a volume has this job ID."""
+
+PASSWORD = "RESTIC_PASSWORD"
+VARIABLES = (
+    PASSWORD,
+    "RESTIC_REST_USERNAME",
+    "RESTIC_REST_PASSWORD",
+    "RESTIC_CACERT",
+    "AWS_ACCESS_KEY_ID",
+    "AWS_SECRET_ACCESS_KEY",
+    "AWS_SESSION_TOKEN",
+    "AWS_DEFAULT_REGION",
+)
+"""A target's secrets may set only these variables, because some others make restic run a command."""
+
+LONGEST_PAUSE = 60
+"""A volume or class may allow a pause of at most this many seconds."""
+MOST_BACKUPS = 2000
+"""A report names at most this many backups of one repository, the newest."""
+PAGE = 500
+"""A `Catalogue` takes no further repository once its repositories and their backups number this many."""
+
+SnapshotId = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
+Folder = Annotated[str, Meta(pattern=r"\A[0-9A-Za-z][-_0-9A-Za-z]{0,99}\Z")]
+_Name = Annotated[str, Meta(max_length=512)]
+_Count = Annotated[int, Meta(ge=0, lt=2**63)]
+
+
+class Source(Struct, frozen=True, kw_only=True):
+    """The volume of a backup, with the settings that a restore takes over. `capacity` is 0 if it is unknown."""
+
+    volume: _Name
+    volume_class: _Name = ""
+    capacity: _Count = 0
+    backup_pause: _Name = ""
+
+
+class Backup(Struct, frozen=True, kw_only=True):
+    """A good backup. Records store this as JSON, so a field is never renamed, and a new field needs a default."""
+
+    id: SnapshotId
+    """restic's ID of the snapshot with the data."""
+    time: Annotated[int, Meta(ge=0, lt=2**33)]
+    """When the data was read, in seconds since 1970."""
+    source: Source
+    size: _Count
+    """The bytes of all files."""
+    files: _Count
+    consistent: bool
+    """Whether the backup shows a single moment."""
+
+
+class Setup(Struct, frozen=True, kw_only=True):
+    """Test that the target can be read and written, and read one page of its catalogue."""
+
+    target: str
+    namespace: str
+    may_create: bool
+    """Whether to make the catalogue if there is none. Otherwise a missing catalogue fails the job."""
+    after: str = ""
+    """Only folders that sort after this one are reported."""
+
+
+class Found(Struct, frozen=True, kw_only=True):
+    """A repository that the catalogue names. `damage` says why it can't be read."""
+
+    folder: Folder
+    volume: _Name
+    backups: tuple[Backup, ...] = ()
+    damage: str = ""
+
+
+class Catalogue(Struct, frozen=True, kw_only=True):
+    created: bool = False
+    """Whether this attempt has made the catalogue."""
+    repositories: tuple[Found, ...] = ()
+    """The repositories of the job's namespace, sorted by folder."""
+    more: bool = False
+    other_namespaces: tuple[_Name, ...] = ()
+    """The other namespaces that have repositories in the target."""
+
+
+class InRepository(Struct, frozen=True, kw_only=True):
+    """What every job in the repository `target`/`folder` is given. Without the catalogue, the job fails."""
+
+    target: str
+    namespace: str
+    folder: str
+    known: tuple[str, ...] = ()
+    """The IDs of the backups that the servers list in this repository."""
+
+
+class Save(InRepository, frozen=True, kw_only=True):
+    """Back a volume up, and then write the record."""
+
+    source: Source
+    definition: dict[str, Any]
+    """The volume's definition without secrets. It goes into the record, for people who have only restic."""
+    mount: str
+    """The ID of the volume to read. The node uses its mount of that volume, or else claims the volume itself."""
+    is_clone: bool = False
+    """`mount` is a temporary clone that nothing else uses. So it shows one moment, and needs no pause."""
+    may_create: bool = False
+    """The repository has had no backup yet. The job makes it if it is missing, and enters it in the catalogue."""
+    parent: str = ""
+    """The ID of the last backup. If the repository has lost that snapshot, the job goes on without a parent."""
+    parent_is_consistent: bool = True
+    force: bool = False
+    """Read every file, even if it seems unchanged."""
+    pause_seconds: float = 0
+    """For how long the volume's users may be frozen. 0 allows no pause."""
+
+
+class Restore(InRepository, frozen=True, kw_only=True):
+    """Write a backup into the temporary volume `mount`, verify it, and sync it. The node claims that volume itself. It
+    is new, but an earlier attempt may have written into it."""
+
+    id: str
+    mount: str
+
+
+class Prune(InRepository, frozen=True, kw_only=True):
+    """Forget these backups, each record before its data, and all data that has no record. Then free the space."""
+
+    forget: tuple[str, ...]
+
+
+class Check(InRepository, frozen=True, kw_only=True):
+    """Check the repository, and read the part `subset` of its data, such as "3/8". An empty text means all data."""
+
+    subset: str = ""
+
+
+class Report(Struct, frozen=True, kw_only=True):
+    """The result of a job in a repository. `gone` and `unknown` come from a list of the snapshots at the job's end, and
+    a restore may leave them out. So a backup that a prune has neither removed nor named as gone is still there, as on
+    an append-only target."""
+
+    made: Backup | None = None
+    gone: tuple[SnapshotId, ...] = ()
+    """The backups among `known` whose data or record the repository lacks."""
+    unknown: tuple[Backup, ...] = ()
+    """The other backups that have both, as when the report of an earlier attempt was lost."""
+    damage: str = ""
+    """restic's words if the repository is damaged, or is missing although the catalogue is there. The job hasn't done
+    its work then. A target that is away, full or locked is no damage, and fails the job."""
+
+
+def reported(result: Catalogue | Report) -> dict[str, str]:
+    """Convert a result into what a job's function returns."""
+    return {REPORT: msgspec.json.encode(result).decode()}
