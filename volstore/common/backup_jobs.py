@@ -39,8 +39,6 @@ PROGRESS_SECONDS = 2
 RESTIC_ATTRIBUTE, NO_RESTIC = "volstore.restic", "none"
 """A node agent that knows these jobs has this attribute. Its value is restic's version, or NO_RESTIC if the host has no
 restic that is new enough. Such a node gets a job only if no other node can do it, and says how to get restic."""
-JOB_ID = "volstore-backup"
-"""The allocation with which a job claims a volume has this job ID."""
 
 PASSWORD = "RESTIC_PASSWORD"
 VARIABLES = (
@@ -133,20 +131,16 @@ class InRepository(Struct, frozen=True, kw_only=True):
 
 
 class Save(InRepository, frozen=True, kw_only=True):
-    """Back a volume up, and then write the record."""
+    """Back up the volume that `source` names, and then write the record. The node uses its mount of the volume, or else
+    claims the volume with an allocation that is stopping. The servers take the attempt back if another host asks."""
 
     source: Source
     definition: dict[str, Any]
     """The volume's definition without secrets. It goes into the record, for people who have only restic."""
-    mount: str
-    """The ID of the volume to read. The node uses its mount of that volume, or else claims the volume itself."""
-    is_clone: bool = False
-    """`mount` is a temporary clone that nothing else uses. So it shows one moment, and needs no pause."""
     may_create: bool = False
     """The repository has had no backup yet. The job makes it if it is missing, and enters it in the catalogue."""
     parent: str = ""
-    """The ID of the last backup. If the repository has lost that snapshot, the job goes on without a parent."""
-    parent_is_consistent: bool = True
+    """The ID of the last backup. If it is empty, or the repository has lost that snapshot, every file is read."""
     force: bool = False
     """Read every file, even if it seems unchanged."""
     pause_seconds: float = 0
@@ -179,6 +173,10 @@ class Report(Struct, frozen=True, kw_only=True):
     an append-only target."""
 
     made: Backup | None = None
+    why_inconsistent: str = ""
+    """A sentence for users if the new backup doesn't show a single moment."""
+    may_be_parent: bool = True
+    """Whether the next backup may rely on the new backup for the files that seem unchanged."""
     gone: tuple[SnapshotId, ...] = ()
     """The backups among `known` whose data or record the repository lacks."""
     unknown: tuple[Backup, ...] = ()

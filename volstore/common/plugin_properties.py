@@ -33,8 +33,6 @@ class Properties:
     finds_copies: bool = False
     """The plugin stops a copy whose call is cancelled, and knows the parameter `ONLY_FIND`. So a cancelled operation
     ends its call at once, and its clean-up copies nothing."""
-    instant_clones: bool = False
-    """A clone takes no time, and shows one moment of a volume that is in use. A backup then reads a temporary clone."""
     default_size: int | None = None
     """The default size in the class that `volstore setup node` makes; 0 if volumes need no size. With None, setup can't
     make a class for the plugin."""
@@ -74,7 +72,6 @@ def read(texts: Mapping[str, str], prefix: str, provider: str) -> Properties:
         never_shrinks=texts.get(f"{prefix}never_shrinks") == "true",
         reports_storage=texts.get(f"{prefix}reports_storage") == "true",
         finds_copies=texts.get(f"{prefix}finds_copies") == "true",
-        instant_clones=texts.get(f"{prefix}instant_clones") == "true",
         default_size=int(size) if size.isascii() and size.isdecimal() and len(size) <= 18 else None,
         host_key=key if len(key) <= _LONGEST_KEY and key.isprintable() else "",
     )
