@@ -218,6 +218,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("deleted_snaps", WORLD),
     OfCluster("departures", WORLD),
     OfCluster("fences", WORLD),
+    OfCluster("held_names", WORLD),
     OfCluster("host_notes", WORLD),
     OfCluster("hosts", WORLD),
     OfCluster("losses", WORLD),

@@ -109,7 +109,7 @@ def apply(state: State, stamped: Stamped) -> Outcome:
     else:
         if state.tickets.rows:
             granting.follow(state)
-        if state.kept.rows:
+        if state.kept.rows or state.held_names.rows:
             keeping.follow_registers(state, state.events_from(earlier_events))
             bin.follow_deletes(state, state.events_from(earlier_events))
         if state.standbys.rows.rows or state.standbys.services.rows:

@@ -32,7 +32,11 @@ def further_advice(state: State, refused: Command, limit: int) -> str:
     """The end of the refusal if the bin helps to fill the namespace, because `volume status` doesn't show the bin."""
     for namespace in _namespaces(refused):
         if state.volume_sizes.of(namespace) >= limit and any(state.kept.in_namespace(namespace)):
-            advice = f". Volumes in the bin count too: see volstore volume bin list --namespace={namespace}"
+            advice = (
+                f". Deleted and deregistered volumes count too: see volstore volume bin list --namespace={namespace}. "
+                "Destroy their disks with volstore volume bin empty --kept ID, or leave the disks at their plugins "
+                "with volstore volume bin forget ID"
+            )
             if why := pause.reason(state):
                 advice += f". None of them is forgotten unasked before volstore operator failover resume, as {why}"
             return advice

@@ -24,7 +24,7 @@ from volstore.core.facts.rows import VOLUME_FACTS, VolumeFacts
 from volstore.core.failover.tables import Failover
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
-from volstore.core.kept.rows import Deletions, KeptVolumes
+from volstore.core.kept.rows import Deletions, HeldName, KeptVolumes
 from volstore.core.lifecycle.tables import Lifecycle
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Namespace
 from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, NodePool, Plugin
@@ -112,6 +112,7 @@ class State:
             sizes=self.volume_sizes,
         )
         self.kept = KeptVolumes(self.tombstones, self.note, self.volume_sizes)
+        self.held_names: Table[tuple[str, str], HeldName] = Table("held_names", HeldName, lambda row: row.key)
         self.deletions = Deletions()
         self.failover = Failover(self.tombstones, self.note)
         self.lifecycle = Lifecycle(self.tombstones, self.note)
@@ -154,6 +155,7 @@ class State:
         yield self.standbys.stored_services()
         yield Stored(self.restore_pauses, self.restore_pauses.load, bool(self.restore_pauses))
         yield Stored(self.ancestors, self.ancestors.load, bool(self.ancestors))
+        yield Stored(self.held_names, self.held_names.load, bool(self.held_names))
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

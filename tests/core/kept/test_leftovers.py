@@ -1,18 +1,23 @@
 """What a removed volume leaves behind stands in nobody's way, and says if it is damaged."""
 
+from functools import partial
+from itertools import product
+
 import pytest
 from msgspec.structs import replace
 
 from tests.core.kept.conftest import HOUR, WITH_BIN, Site
-from tests.core.lifecycle.fleet import wanted
+from tests.core.lifecycle.fleet import NODES, wanted
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.classes.commands import DeleteClass, PutGuardedClass
 from volstore.core.facts.commands import SetFacts
-from volstore.core.kept.commands import DeleteKept, EmptyBin, RestoreVolume, RevertVolume
+from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
 from volstore.core.kept.making_room import MakeRoom, can_make_room
 from volstore.core.kept.rows import DamagedVolume
 from volstore.core.lifecycle.commands import CancelVolumeOperation, DeleteVolume
+from volstore.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.room import further_advice
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import MountOptions
@@ -119,22 +124,82 @@ def came_and_went(site, id, meanwhile=lambda: None):
     site.done(DeregisterVolume("default", id))
 
 
-def test_the_volumes_of_services_hold_their_names_in_a_full_namespace(site):
-    def use():
-        assert site.take("used").status == 200
-        site.done(ReleaseClaim("default", "used", "a1", 3))
-        site.hosts_report()
+def use(site, id, namespace="default"):
+    assert site.take(id, f"a-{id}", namespace=namespace).status == 200
+    site.done(ReleaseClaim(namespace, id, f"a-{id}", 3))
+    site.hosts_report()
 
+
+def test_the_volumes_of_services_hold_their_names_in_a_full_namespace(site):
     def wait_for_a_day():
         site.clock += 24 * HOUR * 10**9
 
     came_and_went(site, "old", wait_for_a_day)
-    came_and_went(site, "used", use)
+    came_and_went(site, "used", lambda: use(site, "used"))
     came_and_went(site, "ci")
     site.done(MakeRoom("default", site.state.volume_sizes.of("default") - 1))
     assert [site.first_use(id).status for id in ("old", "used", "ci")] == [409, 409, 200]
     site.done(MakeRoom("default", 0))
     assert site.kept() == [("old", "deregistered")]
+
+
+def test_a_mounted_volume_holds_its_name_without_filling_its_namespace(site):
+    for id in ("freed", "again", "restored"):
+        came_and_went(site, id, partial(use, site, id))
+    site.done(RestoreVolume("default", "restored"))
+    site.done(DeregisterVolume("default", "restored"))
+    site.done(MakeRoom("default", 0))
+    assert site.state.volume_sizes.of("default") == 0
+    assert site.restored().fsm.digest() == site.fsm.digest()
+    rebuilt = site.rebuilt()
+    rebuilt.back_to(site.backup(), foreign=True)
+    for cluster, id in product((site, rebuilt), ("freed", "again", "restored")):
+        refused = cluster.first_use(id)
+        assert (refused.status, f"disk-of-{id}" in refused.text, "bin forget" in refused.text) == (409, True, True)
+    assert site.do(ForgetKept("default", "freed", "another-disk")).status == 404
+    site.done(ForgetKept("default", "freed"))
+    assert site.first_use("freed").status == 200
+    site.done(RegisterVolumes((wanted("again", external_id="disk-of-again"),)))
+    assert list(site.state.held_names.rows) == [("default", "restored")]
+
+
+def test_a_new_namespace_has_the_names_that_its_predecessor_held(site):
+    site.done(PutNamespace("lab"))
+    site.done(RegisterVolumes((wanted("db", namespace="lab", external_id="disk"),)))
+    for command in (DeregisterVolume("lab", "db"), RestoreVolume("lab", "db"), DeregisterVolume("lab", "db")):
+        site.done(command)
+    site.done(MakeRoom("lab", 0))
+    assert site.first_use(namespace="lab").status == 409
+    site.done(DeleteNamespace("lab"))
+    site.done(PutNamespace("lab"))
+    assert site.first_use(namespace="lab").status == 200
+
+
+@pytest.mark.parametrize("foreign", [False, True])
+def test_a_restore_keeps_the_disks_of_a_cluster_whose_nodes_were_removed(site, foreign):
+    def remove_nodes(cluster):
+        for id in NODES:
+            cluster.done(SetNodeStatus(id, "down"))
+            cluster.done(DeleteNode(id))
+
+    def add_nodes():
+        for id in NODES:
+            site.up(id, attributes={KNOWS_ROOTS: "1"})
+        site.hosts_report()
+
+    source = Site() if foreign else site
+    remove_nodes(source)
+    backup = source.backup()
+    add_nodes()
+    came_and_went(site, "kept")
+    site.done(RegisterVolumes((wanted("registered", external_id="disk"),)))
+    remove_nodes(site)
+    site.restore(backup, foreign=foreign)
+    assert site.restored().fsm.digest() == site.fsm.digest()
+    assert site.kept() == [("kept", "dropped"), ("registered", "dropped")]
+    add_nodes()
+    assert [site.first_use(id).status for id in ("kept", "registered", "new")] == [409, 409, 200]
+    site.done(RestoreVolume("default", "kept"))
 
 
 def test_no_room_is_made_between_a_restore_and_the_resume(site):

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from tests.core.lifecycle.simulation import World
 from volstore.core.backups import pause
 from volstore.core.belongings import remove_volume
-from volstore.core.kept import after_restore, bin, safeguards, taken_names
+from volstore.core.kept import after_restore, bin, making_room, safeguards, taken_names
 from volstore.core.legacy.fall_backs import RestoreBackupV2
 from volstore.core.lifecycle import creating, deleting, lives, names, operations, outcomes, parameters, placement, sizes
 from volstore.core.lifecycle.kinds import KINDS
@@ -133,6 +133,11 @@ FAULTS = {
     ),
     "a kept name gets an empty disk": Fault(
         "an empty disk stands in", "create_from_class deregister", [(taken_names, "create_refusal", _gives(None))]
+    ),
+    "a full namespace frees a mounted volume's name": Fault(
+        "one that was mounted",
+        "calm create_from_class delete" + " register_old mount deregister make_room" * 3,
+        [(making_room, "_hold_name", _gives(None))],
     ),
     "another host deletes for a purged one": Fault(
         "a disk is left that nothing shows", "local rough calm create delete", _ANY_CONTROLLER

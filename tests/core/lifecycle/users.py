@@ -44,7 +44,7 @@ class Users:
         further += (self.bring_back, self.end_kept, self.revert, self.forget_snapshot, self.rename, self.replace)
         self._acts = (self.create, self.delete, *further)
         self._weights = [3, draw.choice((1, 3)), *(draw.choice((0, 1, 1, 4)) for _ in further)]
-        if favourites := [act for act in (*self._acts, self.protect) if act.__name__ in world.favoured]:
+        if favourites := [act for act in (*self._acts, self.protect, self.make_room) if act.__name__ in world.favoured]:
             self._acts, self._weights = favourites, [world.favoured.count(act.__name__) for act in favourites]
             self._ids = self._ids[:2]
         sub_dir = draw.choice([sub_dir for sub_dir in _SUB_DIRS if sub_dir in world.favoured] or _SUB_DIRS)
@@ -161,6 +161,7 @@ class Users:
         if world.state.node(node_id) and world.take(volume.id, id, node_id, volume.namespace).status == 200:
             disk = self._witness.disk_of(volume)
             mounted[id] = node_id, volume, disk
+            self._witness.once_mounted.add(disk)
             self._witness.pardon(disk)
 
     def cancel(self):
@@ -261,6 +262,9 @@ class Users:
         elif self._does((EmptyBin if row.in_bin else DeleteKept)(*which, despite_snapshots=despite)):
             self._witness.condemn(disk, with_snapshots=despite)
 
+    def make_room(self):
+        self._make_room(self._key()[0])
+
     def _make_room(self, namespace):
         """A full namespace may let go only of its own deregistered volumes."""
         kept = self._world.state.kept
@@ -269,6 +273,8 @@ class Users:
         for row, disk in (before[id] for id in before.keys() - kept.rows.keys()):
             assert (row.namespace, row.why) == (namespace, "deregistered"), "room was made of another kind of volume"
             self._witness.let_go.add(disk)
+            if disk is not None and disk in self._witness.once_mounted:
+                self._witness.held_names.add(key_of(row.volume))
             self._witness.seen["dropped for room"] += 1
 
     def revert(self):

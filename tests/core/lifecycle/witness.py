@@ -29,6 +29,10 @@ class Witness:
         """The disks whose snapshots the user has given up, too."""
         self.let_go = set()
         """Those that the registry needn't list: a user has told it to forget them, or it never knew them."""
+        self.once_mounted = set()
+        """The disks that a node has mounted."""
+        self.held_names = set()
+        """The names whose mounted disks a full namespace has let go, and which no volume has had since."""
         self.protected = set()
         """The disks that a user has protected, and hasn't unprotected since."""
         self.mounted = {}
@@ -192,6 +196,7 @@ class Witness:
             names.append(key)
         self.precious.add(disk)
         self.let_go.discard(disk)
+        self.held_names.discard(key)
 
     def _check_new(self, volume, disk, registered):
         assert not disk.torn, "a torn copy is trusted"
@@ -214,6 +219,7 @@ class Witness:
             assert disk.size >= self._first_sizes.get(first, 0), "a copy is smaller than its source"
             return
         assert volume.snapshot_id + volume.clone_id == "", "a copy has other bytes"
+        assert key_of(volume) not in self.held_names, "an empty disk stands in for one that was mounted"
         for other, names in self._names.items():
             is_left = other not in registered and other not in self.condemned and other not in self.let_go
             assert not is_left or names[-1:] != [key_of(volume)], "an empty disk stands in for one with data"

@@ -102,6 +102,7 @@ def _volumes(state: State, backup: Backup) -> list[Volume]:
         registered.append(volume)
     for row in kept:
         keeping.store(state, replace(row, why=DROPPED, destroy_at=0, destroy_date=0) if row.in_bin else row)
+    keeping.take_held_names(state, theirs)
     return registered
 
 

@@ -16,8 +16,9 @@ from volstore.core.backups.access import RestoredAccess
 from volstore.core.events import Restored
 from volstore.core.failover.hosts import keep_at_restore
 from volstore.core.failover.rows import FailoverPause
-from volstore.core.kept import after_restore, older_disks, safeguards
-from volstore.core.lifecycle import operations, outcomes, restoring
+from volstore.core.kept import after_restore, keeping, older_disks, safeguards
+from volstore.core.kept.rows import DROPPED
+from volstore.core.lifecycle import lives, operations, outcomes, restoring
 from volstore.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, NEVER, QUEUED
 from volstore.core.state import State
 from volstore.core.turns.granting import cancel_refusal
@@ -98,6 +99,7 @@ def _cancel_deletes(state: State) -> None:
 def _become(state: State, backup: State, access: RestoredAccess | None, *, foreign: bool, hosts_checked: bool) -> None:
     """Make the backup the state's successor. Its operations, its bin and its fences are outdated, and end."""
     state.put_on(backup, foreign=foreign)
+    _keep_unknown_disks(state, backup)
     shift = backup.log_time - state.log_time
     if access is None:
         backup.access.take_over(state.access, backup.index, shift)
@@ -115,6 +117,21 @@ def _become(state: State, backup: State, access: RestoredAccess | None, *, forei
         recovery.begin(backup, recovered=False, checked=hosts_checked, leaps=True)
         state.index = backup.index
     backup.timers.keep_origin(state.timers)
+
+
+def _keep_unknown_disks(state: State, backup: State) -> None:
+    """Keep the volumes whose disks the backup doesn't know, so that no empty disks take their names. A cluster has such
+    disks although it has no node agent if its nodes were removed."""
+    if not keeping.manages_disks(state):
+        return
+    tracked = [volume for volume in state.oldest_volumes() if keeping.is_tracked(state, volume)]
+    rows = [row for row in state.kept if not keeping.is_former_tenants(state, row)]
+    rows += [keeping.as_kept(state, volume, DROPPED) for volume in tracked]
+    for row in [row for row in rows if not lives.born(backup, *row.disk)]:
+        keeping.store(backup, replace(row, why=DROPPED, destroy_at=0, destroy_date=0))
+        if (disk := state.lifecycle.disks.get(row.disk)) is not None:
+            backup.lifecycle.put_disk(disk)
+    keeping.take_held_names(backup, state)
 
 
 def _pause(state: State) -> None:

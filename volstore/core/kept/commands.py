@@ -73,7 +73,8 @@ class EmptyBin(DeletingKept, frozen=True, tag="empty-bin"):
 
 
 class ForgetKept(AboutKept, frozen=True, tag="forget-kept"):
-    """Remove the row of a volume that is kept or in the bin, and leave its disk at the plugin."""
+    """Remove the row of a volume that is kept or in the bin, and leave its disk at the plugin. If there is no such
+    volume, free its held name."""
 
 
 def fitting(state: State, command: AboutKept) -> list[KeptVolume]:
@@ -183,7 +184,11 @@ def _delete_kept(state: State, command: DeletingKept) -> Refusal | Result | None
 def _forget(state: State, command: ForgetKept) -> Refusal | None:
     row = meant_by(state, command)
     if isinstance(row, Refusal):
-        return row
+        held = state.held_names.get((command.namespace, command.id))
+        if held is None or fitting(state, command) or command.external_id not in ("", held.external_id):
+            return row
+        state.held_names.remove(held.key)
+        return None
     if refusal := bin.kept_protection_refusal(state, row):
         return refusal
     if (running := bin.destruction_of(state, *row.disk)) is not None:

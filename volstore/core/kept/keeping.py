@@ -122,17 +122,26 @@ def follow_registers(state: State, events: Iterable[Event]) -> None:
     """Drop the kept row of a disk that its namespace has registered again, by whatever command.
 
     Under its old ID the disk is the same volume, and gets back each fact that the register didn't state. Under another
-    ID it gets back only its protection.
+    ID it gets back only its protection. A held name that is registered again needs its row no longer.
     """
     for event in events:
         if not isinstance(event, VolumeChanged) or event.old is not None or (volume := event.new) is None:
             continue
+        if (volume.namespace, volume.id) in state.held_names.rows:
+            state.held_names.remove((volume.namespace, volume.id))
         for row in state.kept.on_disk(volume.plugin_id, volume.external_id):
             if row.namespace == volume.namespace:
                 state.kept.delete(row.id, state.index)
                 is_same = row.volume.id == volume.id and not in_remade_namespace(state, row)
                 facts = {name: value for name, value in row.facts.items() if is_same or name == PROTECTED.name}
                 set_facts(state, volume, facts | own_facts(state, volume))
+
+
+def take_held_names(state: State, other: State) -> None:
+    """Hold the names that another state holds, unless they are in use. That state's indexes mean nothing here."""
+    for row in other.held_names:
+        if state.volume(*row.key) is None:
+            state.held_names.put(replace(row, registered_at=state.index))
 
 
 def in_remade_namespace(state: State, row: KeptVolume) -> bool:

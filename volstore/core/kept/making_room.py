@@ -4,25 +4,27 @@ A program that registers and deregisters one disk after another, and removes eac
 behind each time. These would fill its namespace, although it has no volumes. Only volumes whose disks were made
 elsewhere are dropped, because whoever registered such a disk knows of it without this registry.
 
-A dropped volume no longer holds its name, so a service that still asks for the name would get an empty disk. That is
-why a volume that was registered for long is never dropped, and why a volume that was used is dropped last.
+A service that still asks for a dropped volume must not get an empty disk. So a volume that may have been mounted is
+dropped last, and leaves a `HeldName` behind. That row is outside the quota, like the row of the disk, which it replaces
+and which `volume bin forget` would leave. A volume that was registered for long is never dropped.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import accumulate, islice
 
 from volstore.core.backups import pause
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.facts.values import protects
 from volstore.core.history.changes import REQUEST
-from volstore.core.kept import bin
-from volstore.core.kept.rows import DEREGISTERED, KeptVolume
+from volstore.core.kept import bin, keeping
+from volstore.core.kept.rows import DEREGISTERED, HeldName, KeptVolume
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.state import State
-from volstore.core.volumes.rows import dates
+from volstore.core.volumes.rows import Volume, dates
 
 AT_ONCE = 256
 """One command drops at most this many volumes, so that applying it stays quick."""
@@ -65,20 +67,35 @@ def _is_dispensable(state: State, row: KeptVolume) -> bool:
     )
 
 
-def _was_used(row: KeptVolume) -> bool:
-    """Whether the volume was claimed or changed after its register."""
-    return row.volume.modify_index != row.volume.create_index
+def _may_have_been_mounted(state: State, row: KeptVolume) -> bool:
+    """Each claim changes a volume's row. So a disk was never mounted if it was registered just once, and its volume
+    hasn't changed since."""
+    return not row.is_whole or lives.born(state, *row.disk) != row.volume.modify_index
 
 
 def _make_room(state: State, command: MakeRoom) -> None:
     oldest = islice(_dispensable(state, command.namespace), _LOOKED_AT)
-    for row in sorted(oldest, key=_was_used)[:AT_ONCE]:
+    for row in sorted(oldest, key=partial(_may_have_been_mounted, state))[:AT_ONCE]:
         if state.volume_sizes.of(command.namespace) <= command.most_bytes:
             break
+        if _may_have_been_mounted(state, row) and not keeping.is_former_tenants(state, row):
+            _hold_name(state, row.volume)
         state.kept.delete(row.id, state.index)
         disk = state.lifecycle.disks.get(row.disk)
         if disk is not None and lives.volume_on(state, *row.disk) is None:
             state.lifecycle.remove_disk(disk)
+
+
+def _hold_name(state: State, volume: Volume) -> None:
+    """A name that a registered volume has taken by now needs no row."""
+    if state.volume(volume.namespace, volume.id) is None:
+        row = HeldName(
+            namespace=volume.namespace,
+            volume_id=volume.id,
+            external_id=volume.external_id,
+            registered_at=volume.create_index,
+        )
+        state.held_names.put(row)
 
 
 Declaration(

@@ -151,6 +151,21 @@ class KeptVolumes(Rows[KeptVolume]):
             self._due.remove((row.destroy_at, row.id))
 
 
+class HeldName(Frozen, frozen=True, kw_only=True):
+    """The name of a kept volume that a full namespace has dropped although the volume may have been mounted
+    (making_room.py). No empty disk is made under this name."""
+
+    namespace: str
+    volume_id: str
+    external_id: str
+    registered_at: int
+    """The volume's `create_index`, which tells its namespace from a later namespace of the same name."""
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.namespace, self.volume_id
+
+
 class Deletion(Frozen, frozen=True):
     """Records when a plugin last deleted the disk or snapshot with this ID, so that a restore can tell that it is
     gone."""

@@ -11,18 +11,26 @@ from volstore.common import refusals
 from volstore.core.backups.restored import cause, silence, silent_host, unchecked
 from volstore.core.facts.values import advice
 from volstore.core.kept.keeping import is_former_tenants
-from volstore.core.kept.rows import DROPPED, KeptVolume
+from volstore.core.kept.rows import DROPPED, HeldName, KeptVolume
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
+from volstore.core.volumes.rows import Volume
 
 
 def kept_under(state: State, namespace: str, volume_id: str) -> KeptVolume | None:
     """The newest kept volume that reserves this name. Volumes in the bin or of a deleted namespace reserve none."""
     rows = reversed(state.kept.named(namespace, volume_id))
     return next((row for row in rows if not row.in_bin and not is_former_tenants(state, row)), None)
+
+
+def held_name(state: State, namespace: str, volume_id: str) -> HeldName | None:
+    """The row that holds this name for a volume which a full namespace has dropped. A namespace that was made again has
+    all its names."""
+    held, present = state.held_names.get((namespace, volume_id)), state.namespace(namespace)
+    return held if held is not None and present is not None and present.create_index <= held.registered_at else None
 
 
 def create_refusal(state: State, create: VolumeOperation, *, at_first_use: bool, keeps_name: bool) -> Refusal | None:
@@ -35,6 +43,8 @@ def create_refusal(state: State, create: VolumeOperation, *, at_first_use: bool,
         return None
     row = kept_under(state, create.namespace, create.volume_id)
     if row is None:
+        if (held := held_name(state, create.namespace, create.volume_id)) is not None:
+            return _held_refusal(held)
         if state.attachments.loss is None or keeps_name:
             return None
         return (_unheard_refusal(state, create) if at_first_use else None) or _unknown_disk_refusal(state, create)
@@ -65,6 +75,17 @@ def kept_refusal(state: State, row: KeptVolume) -> Refusal:
         f"validation: volume {volume.id} {how}, and its disk {quoted(volume.external_id)} still has its data, so no "
         f"empty disk is made in its place. To get it back, run {advice('volume restore', volume, **which)} (to begin "
         "afresh, see volstore volume kept --help)",
+        refusals.DISK_KEPT,
+    )
+
+
+def _held_refusal(held: HeldName) -> Refusal:
+    forget = advice("volume bin forget", Volume(held.volume_id, namespace=held.namespace))
+    return Refusal(
+        409,
+        f"validation: volume {held.volume_id} was deregistered, and its full namespace has dropped its definition. Its "
+        f"disk {quoted(held.external_id)} may still have its data, so no empty disk is made in its place. Register "
+        f"that disk again, or free the name with {forget}",
         refusals.DISK_KEPT,
     )
 
