@@ -13,9 +13,9 @@ from typing import NamedTuple, Protocol
 
 
 class Applied(NamedTuple):
-    """The command is on the disks of a majority and was applied, once.
+    """The outcome of a command that is on the disks of a majority and was applied exactly once.
 
-    `log_index` is Raft's position, and `result` is the value that `StateMachine.apply` returned for it, the first time.
+    `log_index` is the index of its entry in the Raft log. `result` is what `StateMachine.apply` returned for it.
     """
 
     log_index: int
@@ -24,7 +24,7 @@ class Applied(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class NotApplied:
-    """The command was not applied and never will be; `why` says so in words a client may read."""
+    """The outcome of a command that was not applied and never will be. `why` may be shown to a client."""
 
     why: str
     overloaded: bool = False
@@ -32,7 +32,7 @@ class NotApplied:
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """The deadline passed (or the member stopped) first: the command may or may not be applied, now or later."""
+    """The outcome of a command whose deadline passed, or whose member stopped. It may still be applied, or never."""
 
     why: str
 
@@ -41,18 +41,22 @@ Outcome = Applied | NotApplied | Unknown
 
 
 class ReadMode(enum.Enum):
-    """How fresh a read must be: LINEARIZABLE (ReadIndex, Raft dissertation §6.4) or STALE (what this member has)."""
+    """How fresh a read must be.
+
+    A LINEARIZABLE read sees every write that was acknowledged before the read began (Raft dissertation §6.4). A STALE
+    read sees whatever this member has applied.
+    """
 
     LINEARIZABLE = "linearizable"
     STALE = "stale"
 
 
 class Barrier(NamedTuple):
-    """A read may be answered from this member's state now.
+    """Permission to answer a read from this member's state now, with the age of that state.
 
-    `last_contact`: seconds since this member's state matched the leader's commit index (0.0 on the leader and for
-    linearizable reads). `known_leader`: the member knows a leader and has caught up with one since it started.
-    Otherwise it can't tell how old its state is.
+    `last_contact` is the number of seconds since the state matched the leader's commit index. It is 0.0 on the leader
+    and for linearizable reads. `known_leader` is true if the member knows a leader and has caught up with a leader
+    since it started. Otherwise the member can't tell how old its state is.
     """
 
     last_contact: float
@@ -73,11 +77,12 @@ class Role(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One member as the configuration in the log names it.
+    """A server of the cluster, as the configuration in the log names it.
 
-    `address` is its advertised raft "HOST:PORT"; `incarnation` is drawn when its data directory is made, so that a
-    wiped disk under an old name is another member. It is empty until the member first connects. A learner has no vote.
-    `meta` comes from the member's handshake (for volstore: its HTTP address and version).
+    `address` is the "HOST:PORT" at which the other members reach it. `incarnation` is a random ID of its data
+    directory, so that a wiped disk under an old name counts as another member. The incarnation is empty until the
+    member first connects. A member that isn't a `voter` is a learner: it gets the log, but has no vote. `meta` comes
+    from the member's handshake. volstore puts the HTTP address and the version there.
     """
 
     name: str
@@ -89,9 +94,10 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """A member as this member sees it. The next four fields are known on the leader only (None elsewhere).
+    """What this member knows about one member of the cluster.
 
-    `last_contact` is in seconds; `lag` counts the log entries that the member has not confirmed.
+    Only the leader knows `match_index`, `lag`, `last_contact` and `snapshot_progress`. They are None elsewhere.
+    `last_contact` is in seconds, and `lag` counts the log entries that the member has not confirmed.
     """
 
     member: Member
@@ -101,12 +107,14 @@ class MemberStatus:
     last_contact: float | None = None
     snapshot_progress: float | None = None
     last_meta: Mapping[str, str] = field(default_factory=dict)
-    """Its `meta` from its last connection since this member started. Stays while the member is away; empty if it never
-    came."""
+    """The `meta` from the member's last connection.
+
+    It stays while the member is away, and is empty if the member hasn't connected since this process started.
+    """
     refused: str = ""
-    """Why this member refuses the member's connections: its disk went back in time."""
+    """Why this member refuses the other member's connections, if the other member's disk went back in time."""
     moves_to: str = ""
-    """The address at which the member says that it has started, if the log has another one. It isn't validated."""
+    """The member's new address, if it says that it has started at another one than the log has. It isn't validated."""
     obstacle: str = ""
     """Why this member can't connect to the member, or can't send it the snapshot that it needs."""
 
@@ -129,7 +137,7 @@ class Status:
     last_contact: float
     members: tuple[MemberStatus, ...]
     fault: str | None = None
-    """Why this member acknowledges nothing at present (disk full, I/O error, slow disk); None if it does."""
+    """Why this member can't acknowledge entries at present, such as a full, failing or slow disk. None if it can."""
     last_sync_seconds: float = 0.0
     last_sync_age: float = 0.0
     """Seconds since the latest sync ended; 0 while one runs, and before the first."""
@@ -138,14 +146,17 @@ class Status:
     caught_up: bool = True
     """Whether this member has caught up with the leader since it started, and isn't receiving a snapshot."""
     snapshot_fault: str = ""
-    """Why the disk didn't take this member's last snapshot, its own or the leader's."""
+    """Why this member couldn't store its last snapshot, whether its own or one from the leader. Empty if it could."""
 
 
 class Captured(Protocol):
     """One consistent view of a state machine, cheap to take and safe to encode in another thread."""
 
     def chunks(self) -> Iterable[bytes]:
-        """The state, in pieces of bounded size. Called in an executor: reads only what was frozen at capture."""
+        """Return the encoded state in pieces of bounded size.
+
+        This runs in another thread, so it may read only what was frozen by `capture`.
+        """
         ...
 
 
@@ -173,13 +184,18 @@ class StateMachine(Protocol):
         ...
 
     def digest(self) -> bytes:
-        """16 bytes that differ when states differ. O(1): running members compare it."""
+        """Return 16 bytes that differ when states differ.
+
+        This must take constant time, as running members compare it.
+        """
         ...
 
 
 class Log(Protocol):
-    """The log as its application uses it; `cluster.log.ReplicatedLog` is one, and describes the methods. They belong to
-    one event loop, and deadlines are in its time."""
+    """The log as its application uses it. `cluster.log.ReplicatedLog` implements and describes the methods.
+
+    All methods belong to one event loop, and deadlines are in that loop's time.
+    """
 
     async def start(self) -> None: ...
 

@@ -1,4 +1,4 @@
-"""The real disk, which an application gives to its `ReplicatedLog`."""
+"""Exports the real disk, which an application passes to its `ReplicatedLog`."""
 
 from cluster.storage.disk import RealDisk, RealFile
 

@@ -1,4 +1,4 @@
-"""Raft's times, for `Options.timing`."""
+"""Exports `Timing`, the heartbeat interval and election time-outs that an application sets in `Options.timing`."""
 
 from cluster.raft.engine import Timing
 

@@ -51,7 +51,7 @@ class ReplicatedLog:
 
     @property
     def incarnation(self) -> bytes:
-        """Drawn when this member's data directory was made; known after `start`."""
+        """The random ID that this member's data directory got when it was made. It is known after `start`."""
         return self._local.incarnation
 
     @property
@@ -63,8 +63,11 @@ class ReplicatedLog:
         self._local.fail(error)
 
     async def start(self) -> None:
-        """Read the disk, restore the state machine, listen, and join the others. Raises LogError if the disk can't be
-        used and OSError if the address can't. Lock and sockets are free again then."""
+        """Read the disk, restore the state machine, listen, and join the other members.
+
+        Raises LogError if the disk can't be used, and OSError if the address can't. The directory's lock and the
+        sockets are released in both cases.
+        """
         await self._local.start()
         self._started = True
 
@@ -92,10 +95,11 @@ class ReplicatedLog:
         await local.stop()
 
     async def propose(self, command: bytes, deadline: float) -> Outcome:
-        """Have `command` applied once, from any member; `deadline` in the loop's time.
+        """Have `command` applied exactly once. Any member takes proposals. `deadline` is in the loop's time.
 
-        The request id is drawn once per call. All copies that a change of leader makes necessary carry it. To retry
-        after an `Unknown`, a caller needs an id of its own inside the command.
+        Each call gets its own request ID. If a change of leader forces this member to send the command again, the copy
+        carries the same ID and isn't applied twice. A caller that retries after `Unknown` makes a new request, so it
+        needs an ID of its own inside the command.
         """
         if self._stopping:
             return NotApplied("this node stops")
@@ -110,8 +114,11 @@ class ReplicatedLog:
             raise
 
     async def read_barrier(self, mode: ReadMode, deadline: float, began: float = math.inf) -> Barrier:
-        """Wait until a read of the state fits `mode`. Raises NoLeader past the deadline. `began`: the loop's time at
-        which a read began that has waited since. It needs no round if a later read had one."""
+        """Wait until the state is as fresh as `mode` demands. Raises NoLeader after the deadline.
+
+        A read that has been waiting, such as a blocking query, passes the loop's time of its start as `began`. If the
+        leader has confirmed a later read since then, it needn't be asked again.
+        """
         local = self._local
         if mode is ReadMode.STALE:
             return Barrier(local.last_contact(), local.knows_its_age)
@@ -137,8 +144,10 @@ class ReplicatedLog:
         return await self._local.leader_questions.ask(question, deadline)
 
     def on_ask(self, answer: Answer) -> None:
-        """Set the callback that answers all members' questions while this member leads. Call this before `start`. The
-        callback gets any bytes; an exception in it ends this member."""
+        """Set the callback that answers all members' questions while this member leads.
+
+        Call this before `start`. The callback must cope with any bytes, because an exception in it stops this member.
+        """
         self._local.answer = answer
 
     def status(self) -> Status:
@@ -148,9 +157,12 @@ class ReplicatedLog:
         return await self._local.changes.transfer(to, deadline)
 
     def introduce(self, members: Mapping[str, bytes]) -> None:
-        """Name the other members to a started member without a log (name → incarnation, b"" for any). It listens to
-        these alone until its log names members. Otherwise any member could lead it, and use it against the cluster that
-        adds it."""
+        """Tell a started member that has no log yet who the other members are.
+
+        `members` maps each name to its incarnation, or to b"" for any disk. This member listens only to them until its
+        log names members. Otherwise any peer with a certificate could become its leader, and use it against the cluster
+        that is adding it.
+        """
         self._local.peers.outside.vouched.introduce(dict(members))
 
     async def add_member(self, member: Member, deadline: float) -> None:
@@ -170,14 +182,17 @@ class ReplicatedLog:
         return await self._local.snapshotting.write()
 
     async def compact(self, *, trailing: bool = True) -> int:
-        """Write a new snapshot, write the rest of the log again, and remove older files. Without `trailing`, only
-        entries that a connected member lacks stay behind the snapshot; a member that is away will need the snapshot.
-        Returns the snapshot's log index. Raises LogError."""
+        """Write a new snapshot, write the rest of the log again, and remove older files.
+
+        Normally some entries that the snapshot covers are kept, for members that are briefly away. With
+        `trailing=False`, only those stay that a connected member lacks. Returns the snapshot's log index. Raises
+        LogError.
+        """
         return await self._local.snapshotting.compact(trailing=trailing)
 
     @property
     def older_snapshots(self) -> int:
-        """The number of snapshots besides the newest. One that is being sent to a member outlasts `compact`."""
+        """The number of snapshots besides the newest. `compact` keeps an older snapshot while it is being sent."""
         return self._local.snapshotting.older_snapshots
 
     def on_leadership(

@@ -1,4 +1,4 @@
-"""The real network, which an application gives to its `ReplicatedLog`."""
+"""Exports the real network, which an application passes to its `ReplicatedLog`."""
 
 from cluster.net.tcp import TcpListener, TcpNetwork, TlsContexts, split_address
 

@@ -13,14 +13,18 @@ from cluster.storage.sealing import Keyring
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """`members` are the first members, including this one. Only a member without a log reads them.
+    """The settings of one member. Times are in seconds, and sizes in bytes.
 
-    Times in seconds, sizes in bytes. `bind` and `advertise` are "HOST:PORT"; the members know the advertised one. A
-    snapshot is written after `snapshot_entries` log entries, or after `snapshot_bytes` of them, but at least the last
-    snapshot's size: so snapshots cost no more than the log itself. At most `trailing_entries` and `trailing_bytes` of
-    the log stay behind a snapshot, so that a member that was briefly away needs none. While a connected member still
-    needs more, up to `snapshot_bytes` stay. Entries and snapshots are encrypted on this disk if `keys` has a current
-    key. `refuses` gets a peer's name and `meta` in each handshake, and returns the reason to refuse it, or None.
+    `members` lists the first members, including this one. Only a member without a log reads the list. `bind` and
+    `advertise` are "HOST:PORT", and the other members dial `advertise`.
+
+    A snapshot is written after `snapshot_entries` log entries, or after `snapshot_bytes` of entries. The second limit
+    rises to the size of the last snapshot, so that snapshots cost no more than the log itself. Up to `trailing_entries`
+    and `trailing_bytes` of the log before a snapshot are kept, so that a member that was briefly away needs no
+    snapshot. While a connected member needs more, up to `snapshot_bytes` are kept.
+
+    Entries and snapshots are encrypted on this disk if `keys` has a current key. `refuses` gets a peer's name and
+    `meta` in each handshake, and returns the reason to refuse the peer, or None.
     """
 
     cluster_id: str

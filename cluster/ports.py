@@ -27,7 +27,7 @@ class File(Protocol):
     def size(self) -> int: ...
 
     def sync(self) -> None:
-        """fdatasync. Raises OSError: then anything written since the last sync may be lost."""
+        """Call fdatasync. After an OSError, anything written since the last sync may be lost."""
         ...
 
     def truncate(self, size: int) -> None: ...
@@ -47,7 +47,7 @@ class Disk(Protocol):
     def make_folder(self, name: str) -> None: ...
 
     def rename(self, old: str, new: str) -> None:
-        """Atomic; durable only after `sync_folder`."""
+        """Rename a file atomically. The new name is durable only after `sync_folder`."""
         ...
 
     def remove(self, name: str) -> None: ...
@@ -67,8 +67,10 @@ class Disk(Protocol):
         ...
 
     def begin(self, work: Callable[[], object], done: Callable[[BaseException | None], None]) -> None:
-        """As `run`, with a callback instead of an awaitable: `done` gets the exception of `work` or None, in a later
-        turn of the loop."""
+        """Like `run`, but with a callback.
+
+        `done` gets the exception of `work`, or None, in a later pass of the event loop.
+        """
         ...
 
 
@@ -135,4 +137,4 @@ class Random(Protocol):
 
 
 Loop = asyncio.AbstractEventLoop
-"""The port for time and tasks is the running event loop."""
+"""Time and tasks need no interface of their own: they come from the running event loop."""

@@ -1,4 +1,4 @@
-"""A member's snapshots, for applications that use them alone."""
+"""Exports the store of snapshots, for applications that use it without a `ReplicatedLog`."""
 
 from cluster.storage.snapshots import Found, Incoming, SnapshotDamaged, SnapshotMeta, SnapshotStore
 

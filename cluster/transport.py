@@ -16,13 +16,16 @@ from cluster.net.transport import Frame, FrameError, Identity, PeerInfo, Transpo
 __all__ = ["Frame", "FrameError", "Identity", "PeerInfo", "PeerStats", "Transport", "TransportLimits"]
 
 _LOOK_AGAIN = 0.001
-"""Seconds between two looks at a queue that is too long."""
+"""Seconds between two checks of whether a full queue has room again."""
 
 
 @dataclass(slots=True)
 class PeerStats:
-    """One peer's counters. `dropped`: frames that `send` didn't take. `connects` and `refused`: our calls that it
-    accepted, and that it refused."""
+    """The counters of one peer.
+
+    `dropped` counts the frames that `send` didn't take. `connects` and `refused` count this member's calls that the
+    peer accepted and refused.
+    """
 
     frames_out: int = 0
     bytes_out: int = 0
@@ -44,8 +47,10 @@ class Transport(transport.Transport):
         on_refused: Callable[[str, str], None] | None = None,
         **others: Any,
     ) -> None:
-        """`admit(name, incarnation, meta)` returns the reason to refuse a peer, or None. `on_refused(peer, reason)`: it
-        refused our call. `others`: the remaining arguments of the base class."""
+        """`admit(name, incarnation, meta)` returns the reason to refuse a peer, or None.
+
+        `on_refused(peer, reason)` is called when a peer refuses this member. The other arguments go to the base class.
+        """
         self.stats: dict[str, PeerStats] = {}
 
         def received(peer: str, frame: Frame) -> None:
@@ -93,5 +98,5 @@ class Transport(transport.Transport):
         await super()._use_outgoing(name, link)
 
     def _stats_of(self, peer: str) -> PeerStats:
-        """The counters of a name that is no peer's aren't kept."""
+        """Return the counters of `peer`. A name that isn't a peer gets new counters, which aren't kept."""
         return self.stats.get(peer) or PeerStats()

@@ -13,14 +13,18 @@ from cluster.raft.storage import SafetyViolation
 from cluster.storage.journal import Journal
 
 MARK_EVERY = 1024
-"""Log entries between two digests that members compare (a digest costs little, but not nothing)."""
+"""Members compare the digests of their states at every so many log entries, because a digest takes some time."""
 _MARKS_KEPT = 16
 _STEP_BYTES = 256 << 10
-"""Entry data that one step applies before the loop gets its turn (hole "long log")."""
+"""The most bytes of entries that one step applies before it yields to the event loop (see INTERNALS.md, hole "long
+log").
+"""
 _STEP_COMMANDS = 256
-"""Commands that one step applies before the loop gets its turn. The entry that crosses the bound is applied whole: it
-has at most `MAX_ENTRY_ITEMS` commands, so a step stays under 20 ms. Entries of older versions may hold more and take
-longer: every member must apply an entry in one piece."""
+"""The most commands that one step applies before it yields to the event loop.
+
+The entry that crosses the limit is applied whole. It has at most `MAX_ENTRY_ITEMS` commands, so a step stays under 20
+ms. Entries of older versions may hold more and take longer, as every member must apply an entry in one piece.
+"""
 
 Mark = tuple[int, bytes]
 
@@ -51,7 +55,8 @@ class Applier:
             data = journal.data(index)
             answers = self._apply(index, data)
             commands += len(answers)
-            # Move the position before the callbacks: a callback may lead back here (hole "callback before position").
+            # Move the position before the callbacks: a callback may lead back here (see INTERNALS.md, hole "callback
+            # before position").
             self.index = index
             if index % MARK_EVERY == 0:
                 self._mark()
@@ -70,7 +75,7 @@ class Applier:
             self._answered(answer)
 
     def installed(self, index: int) -> None:
-        """A snapshot of log index `index` replaced the state."""
+        """Continue after log index `index`, because a snapshot of that index has replaced the state."""
         self.index = index
         self._wake()
 
@@ -89,7 +94,7 @@ class Applier:
                 future.set_result(None)
 
     def mark(self) -> Mark | None:
-        """The newest state digest and its log index, for the followers."""
+        """Return the log index and the digest of the newest checkpoint, which a leader sends to its followers."""
         return self._newest
 
     def expect(self, mark: Mark) -> None:

@@ -20,8 +20,11 @@ from cluster.storage.snapshots import Found, SnapshotMeta, SnapshotStore
 
 @dataclass(frozen=True, slots=True)
 class Booted:
-    """`applied`: the log index of the state, from the snapshot. `refusal`: a member refused this disk in an earlier
-    run."""
+    """What a starting member found on its disk.
+
+    `applied` is the log index of the snapshot that the state was restored from. `refusal` is set if another member
+    refused this disk in an earlier run, because the disk went back in time.
+    """
 
     identity: DataIdentity
     refusal: Refusal | None
@@ -32,7 +35,7 @@ class Booted:
 
 
 async def boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_disk: Disk, random: Random) -> Booted:
-    """Raises LogError, and then releases the directory's lock."""
+    """Lock the data directory and restore `state` from it. Raises LogError, and releases the lock in that case."""
     try:
         disk.lock()
     except BlockingIOError as error:
@@ -40,7 +43,7 @@ async def boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_di
     try:
         return await _boot(options, state, disk, snapshot_disk, random)
     except (JournalError, OSError, ValueError) as error:
-        # ValueError: a newer version wrote something that this one can't read.
+        # A ValueError means that a newer version wrote something that this version can't read.
         disk.unlock()
         raise LogError(f"the data directory can't be used: {error}") from error
     except BaseException:
@@ -61,7 +64,7 @@ async def _boot(options: Options, state: ReplicatedState, disk: Disk, snapshot_d
     )
     try:
         return await _restore_from(options, state, snapshot_disk, who, identity.refusal(disk), journal)
-    except (Exception, asyncio.CancelledError):  # not GeneratorExit: nothing may be awaited in that case
+    except (Exception, asyncio.CancelledError):  # GeneratorExit is left out, because nothing may be awaited after it.
         with suppress(JournalFailed):  # Everything acknowledged was synced before.
             await journal.close()
         raise
@@ -84,17 +87,19 @@ async def _restore_from(
         await _restore(state, store, snapshot)
         configuration = Configuration.decode(snapshot.membership, snapshot.index, snapshot.extra)
         if journal.term_at(snapshot.index) != snapshot.term:
-            # A crash came between a received snapshot and the log's switch to it.
+            # The member crashed after it had stored a received snapshot, and before it reset its log to that snapshot.
             journal.reset(snapshot.index, snapshot.term)
-            if journal.failed is None:  # otherwise this is done again once there is room
+            if journal.failed is None:  # On a full disk, the reset is repeated once there is room.
                 await journal.sync()
     applied = snapshot.index if snapshot is not None else 0
     return Booted(who, refusal, journal, store, Configurations(configuration), applied)
 
 
 def _choose(journal: Journal, found: Found) -> SnapshotMeta | None:
-    """The snapshot to start from. Raises LogError if the log builds on one that can't be read (hole "unreadable
-    snapshot")."""
+    """Return the snapshot to start from.
+
+    Raises LogError if the log builds on a snapshot that can't be read (see INTERNALS.md, hole "unreadable snapshot").
+    """
     snapshot = found.intact[0] if found.intact else None
     if journal.base_index > (snapshot.index if snapshot is not None else 0):
         reason = str(found.damaged[0]) if found.damaged else "there is none"

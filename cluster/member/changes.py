@@ -14,12 +14,17 @@ from cluster.raft.membership import Configuration
 from cluster.storage.journal import Journal
 
 CAUGHT_UP = 64
-"""Entries that a learner may lack when it gets its vote, or a member when it takes over leadership: less than one
-message holds."""
+"""How many entries a member may lack and still count as caught up, to get its vote or to take over leadership.
+
+One message holds more than that.
+"""
 
 
 class Changes:
-    """All methods raise LogError with the reason; `deadline` is in the loop's time."""
+    """Adds, moves and removes members, and hands over leadership.
+
+    All methods raise LogError with the reason. Deadlines are in the loop's time.
+    """
 
     def __init__(
         self,
@@ -44,8 +49,11 @@ class Changes:
             raise LogError(f"this node doesn't lead; ask {leader!r}" if leader else "No cluster leader")
 
     async def transfer(self, to: str | None, deadline: float) -> str:
-        """Hand leadership to `to`. By default: to the voter connected for longest among those that lack hardly any
-        entries, as one that has just started may not be connected to the others yet. Returns the new leader's name."""
+        """Hand leadership to `to`, and return the new leader's name.
+
+        By default, choose among the voters that are caught up the one that has been connected for longest. A voter that
+        has just started may not be connected to the others yet.
+        """
         self._must_lead()
         host, engine = self._host, self._host.engine
         others = [v for v in engine.configuration.voters if v != host.options.name and v in engine.connected]
@@ -63,7 +71,7 @@ class Changes:
         target = to
         host.step(lambda: engine.transfer(host.loop.time(), target))
         await self._until(
-            # For a moment there is no leader.
+            # The transfer is over when it is given up or a new leader is known. In between, nobody leads.
             lambda: host.engine.transfer_to is None if host.engine.leads else host.engine.leader is not None,
             deadline,
             f"{target!r} did not take over",
@@ -74,7 +82,10 @@ class Changes:
         return leader
 
     def _answering(self, names: list[str]) -> list[str]:
-        """The members that answered this leader lately. A machine without power stays connected for seconds."""
+        """Keep the members that answered lately.
+
+        Being connected isn't enough: a machine without power looks connected for seconds.
+        """
         engine = self._host.engine
         heard = [name for name in names if engine.match_index(name) > 0] or names
         since = max(engine.progress[name].contact for name in heard) - self._host.options.timing.election_min
@@ -103,7 +114,10 @@ class Changes:
         await self._change(lambda configuration: self._peers.moves.made(configuration, name, address), deadline)
 
     async def _change(self, make: Callable[[Configuration], Configuration], deadline: float) -> None:
-        """Append a configuration and wait for its commit. The one before must be committed (dissertation §4.1)."""
+        """Append a new configuration and wait for its commit.
+
+        The previous configuration must be committed first (Raft dissertation §4.1).
+        """
         self._must_lead()
         host, intake, applier = self._host, self._intake, self._applier
         await self._until(lambda: not host.engine.leads or intake.takes, deadline, "the last change was not committed")
@@ -112,7 +126,8 @@ class Changes:
         term = host.engine.term
         host.step(self._append, changed)
         if not host.running:
-            raise LogError("this node stops")  # It took no step: the index below would be that of an earlier change.
+            # Nothing was appended, so the index below would be that of an earlier change.
+            raise LogError("this node stops")
         index = host.engine.configuration.index
         # Leadership may end meanwhile. The next leader then keeps this entry or replaces it.
         await self._until(lambda: applier.index >= index, deadline, "the change was not committed (it may still be)")
@@ -125,8 +140,10 @@ class Changes:
         host.engine.append(host.loop.time(), bytes([CONFIGURATION]) + configuration.encode())
 
     async def _caught_up(self, name: str, deadline: float) -> bytes:
-        """Wait until learner `name` has caught up. Returns the incarnation of its disk (hole "vote before catching
-        up")."""
+        """Wait until learner `name` has caught up.
+
+        Returns the incarnation of its disk (see INTERNALS.md, hole "vote before catching up").
+        """
         await self._until(
             lambda: not self._host.engine.leads or self._has_caught_up(name),
             deadline,
@@ -135,8 +152,10 @@ class Changes:
         return self._peers.incarnation_of(name)
 
     def _has_caught_up(self, name: str) -> bool:
-        """Whether `name` is connected and has confirmed nearly all entries; at least one, as the log may be shorter
-        than the tolerance."""
+        """Whether `name` is connected and has confirmed nearly all entries.
+
+        It must have confirmed at least one entry, because the whole log may be shorter than `CAUGHT_UP`.
+        """
         engine = self._host.engine
         match = engine.match_index(name)
         return name in engine.connected and match > 0 and self._journal.last_index - match <= CAUGHT_UP

@@ -14,8 +14,11 @@ from cluster.raft.messages import Frame
 
 
 class MemberContext(Protocol):
-    """Don't store `engine`: after a disk failure the member replaces it. `running` is false once the member has
-    stopped."""
+    """The member, as its parts see it.
+
+    Don't store `engine`, because the member replaces it after a disk failure. `running` is false once the member has
+    stopped.
+    """
 
     options: Options
     engine: Engine
@@ -25,27 +28,30 @@ class MemberContext(Protocol):
     limited: RateLimitedLog
 
     def send(self, peer: str, frame: Frame) -> bool:
-        """Queue a message; False when it was dropped: not connected, or its queue is full."""
+        """Queue a message. Returns False if it was dropped, because the peer isn't connected or its queue is full."""
         ...
 
     def step(self, work: Callable[..., None], *arguments: Any) -> None:
-        """Run `work` on the engine, then all phases of `FollowUp`."""
+        """Run `work`, which changes the Raft engine. Then send and apply whatever follows from it (`FollowUp`)."""
         ...
 
     def soon(self, work: Callable[[], None]) -> None:
-        """Run `work` in the next turn of the loop; an exception in it ends the member."""
+        """Run `work` in the next pass of the event loop. An exception in it stops the member."""
         ...
 
     def fail(self, error: BaseException) -> None:
-        """End the member."""
+        """Stop the member because of `error`."""
         ...
 
 
-# Conditions that change in a member's steps.
+# Waiting for conditions that a step of the member may make true.
 
 
 class Conditions:
-    """Call `look` after each step while this is true, and `end` once when the member stops."""
+    """Lets coroutines wait until a condition holds. The object is true while any coroutine waits.
+
+    The member calls `look` after each step in that case, and calls `end` once when it stops.
+    """
 
     def __init__(self) -> None:
         self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []

@@ -20,8 +20,11 @@ from cluster.raft.engine import BATCH
 
 @dataclass(slots=True)
 class Pending:
-    """One pending proposal. `exposed`: a copy may be in the log, now or later. `sent`: the leader has it, as far as
-    this member knows. `queued_in`: the last term in which this member led and queued it itself; 0 for none."""
+    """A proposal of this member that has no outcome yet.
+
+    `exposed` means that a copy may be in the log, now or later. `sent` means that the leader has the proposal, as far
+    as this member knows. `queued_in` is the last term in which this member led and queued the proposal itself, or 0.
+    """
 
     number: int
     command: bytes
@@ -74,7 +77,7 @@ class Proposals:
         self._expires_at = math.inf
 
     def _expire(self) -> None:
-        # A timer may fire a little early, so compare with its own time, not the clock.
+        # A timer may fire a little early. Count its due time as reached even if the clock isn't there yet.
         now, self._expiry = max(self._loop.time(), self._expires_at), None
         for pending in [pending for pending in self._pending.values() if pending.deadline <= now]:
             if pending.exposed:
@@ -86,7 +89,7 @@ class Proposals:
             self._set_expiry(min(pending.deadline for pending in self._pending.values()))
 
     def below(self) -> int:
-        """All proposals with lower numbers are answered."""
+        """Return the lowest number that may still be unanswered. All proposals with lower numbers are answered."""
         while self._below < self._next and self._below not in self._pending:
             self._below += 1
         return self._below
@@ -96,7 +99,7 @@ class Proposals:
         return pending.number in self._pending
 
     def item(self, pending: Pending, below: int) -> Item:
-        """`pending` as an item of an entry, with the value of `below()`. It counts as sent from now on."""
+        """Return `pending` as an item for a log entry, and count it as sent. `below` is the result of `below()`."""
         pending.sent = True
         pending.exposed = True
         pending.copies += 1
@@ -116,7 +119,10 @@ class Proposals:
             pending.sent = False
 
     def unsent(self) -> list[Pending]:
-        """Proposals to send now. Nothing is resent because of time alone: a slow leader would get everything twice."""
+        """Return the proposals to send now.
+
+        No time-out causes a resend, because a slow leader would get everything twice.
+        """
         return [pending for pending in self._pending.values() if not pending.sent]
 
     def unresolved(self) -> list[int]:
@@ -138,16 +144,22 @@ class Proposals:
         self._cancel_expiry()
 
 
-# The leader's queue of commands for the next entry: commands that arrive together share one (hole "slow batching").
+# The leader's queue of commands for the next entry: commands that arrive together share one (see INTERNALS.md, hole
+# "slow batching").
 
 
 MAX_ENTRY_BYTES = 1 << 20
 MAX_ENTRY_ITEMS = 512
-"""Commands in one entry. An entry is applied in one piece: 512 of the dearest small commands take about 10 ms."""
+"""The most commands in one entry.
+
+An entry is applied in one piece, and 512 of the slowest small commands take about 10 ms.
+"""
 
 
 Waiting = tuple[int, Pending | None, str, Item | None]
-"""Size in bytes, and either a proposal of this member, or a member's name and the item that it sent."""
+"""A command in the leader's queue: its size in bytes, then either the leader's own proposal, or the name of another
+member and the item that this member sent.
+"""
 
 
 class Batching:
@@ -155,7 +167,7 @@ class Batching:
 
     def __init__(self, limit_bytes: int) -> None:
         self.queue: deque[Waiting] = deque()
-        """Commands that wait, in order. Read-only for others."""
+        """The commands that wait, in order. Other classes only read this."""
         self._limit = limit_bytes
         self._bytes = 0
 
@@ -192,25 +204,31 @@ class Batching:
 
 _RESEND_EVERY = 0.25
 _OPEN_AGAIN = 2.0
-"""Seconds after which a member asks again to open its session: a leader of an older version may drop the request
-without a reply. A leader of this version writes a repeated one only once."""
+"""Seconds after which a member asks again to open its session.
+
+A leader of an older version may drop the request without a reply. A leader of this version writes a repeated request to
+the log only once.
+"""
 _OPENING = 0
 """The number that stands for a session's opening in refusals. Proposals are numbered from 1."""
 _MOST_ITEMS = 1024
-"""Items in one message."""
+"""The most items in one message."""
 _NOT_YET = "this member doesn't take proposals now"
 _ITEM_OVERHEAD = 64
-"""Bytes that an item adds to its command, about."""
-_TURNS = 40
-"""The most turns of the loop that an entry waits for clients that were just answered: about 0.1 ms on an idle loop."""
+"""Roughly how many bytes an item takes besides its command."""
+_MOST_PASSES = 40
+"""The most passes of the event loop that a new entry waits for the next requests of clients that were just answered.
+
+On an idle loop that is about 0.1 ms.
+"""
 _MOST_COME_BACK = 0.9
 _ENOUGH = 64
-"""Commands in an entry beyond which more of them hardly make each cheaper."""
+"""An entry with this many commands waits for no more: a larger entry would hardly lower the cost per command."""
 
 
 class Intake:
     def __init__(self, host: MemberContext, state: ReplicatedState, applied: Callable[[], int], session: bytes) -> None:
-        """`applied` returns the log index of `state`. `session`: the id of this run's session, never used before."""
+        """`applied` returns the log index of `state`. `session` is a new, unique ID for this run's session."""
         self.proposals = Proposals(host.loop, session)
         self._host = host
         self._state = state
@@ -220,18 +238,19 @@ class Intake:
         self._items_under_way = 0
         """Commands in the entry in flight; 0 once it is known to be committed."""
         self._expected = 0.0
-        self._turns = 0
+        self._passes = 0
         self._members_in_it: set[str] = set()
         self._outgoing: dict[int, Pending] = {}
         self._flush_planned = False
         self._next_resend = self._open_again_at = 0.0
         self._replaces = b""
-        """The session that our last opening named as the one to replace."""
+        """The earlier session of this member that its last request to open a session asked to replace."""
         self._held: set[tuple[bytes, int]] = set()
-        """Session and number of other members' proposals that are queued, or in an entry of this leadership, and not
-        applied yet."""
+        """The (session, number) of other members' proposals that this leader has accepted and not yet applied."""
         self._openings: dict[str, tuple[bytes, bytes]] = {}
-        """By member, the last opening accepted in this leadership: the new session, and the one that it replaces."""
+        """For each member, the last request to open a session that this leader accepted: (new session, replaced
+        session).
+        """
         self._unsaid: list[tuple[str, list[list[Any]], str]] = []
         self._caught_up = False
 
@@ -263,7 +282,10 @@ class Intake:
         return self._caught_up
 
     def take_waiting_members(self) -> set[str]:
-        """Members with proposals in the last committed entry, waiting for its commit index."""
+        """Return and forget the members that have proposals in the last entry, once that entry is committed.
+
+        They need the commit index to answer their clients.
+        """
         if not self._members_in_it or self._host.engine.commit_index < self._entry_under_way:
             return set()
         members, self._members_in_it = self._members_in_it, set()
@@ -297,8 +319,10 @@ class Intake:
             self.proposals.resolve(pending.number, full)
 
     def _forward_own(self) -> None:
-        """Forward all proposals of one turn of the loop, in as few messages as possible: each costs both members a
-        step."""
+        """Forward the proposals of one pass of the event loop in few messages.
+
+        Each message costs both members a step.
+        """
         outgoing, self._outgoing = self._outgoing, {}
         engine = self._host.engine
         items: list[Item] = []
@@ -306,7 +330,7 @@ class Intake:
         for pending in outgoing.values():
             if not self.proposals.waits(pending):
                 continue
-            if engine.leads or engine.leader is None:  # this changed during the turn
+            if engine.leads or engine.leader is None:  # The leader changed since the proposal was routed.
                 pending.sent = False
                 self.route(pending)
                 continue
@@ -340,7 +364,7 @@ class Intake:
             for peer, pairs, why in unsaid:
                 self._refuse(peer, pairs, why)
         if self._open_again_at and not self.open and self._state.session_of(self._host.options.name) != self._replaces:
-            # This member was behind when it asked, so that opening has no effect.
+            # The request named the wrong session to replace, because this member was behind. So it has no effect.
             self._open_again_at = self._next_resend = 0.0
         if now < self._next_resend or self._host.engine.leader is None:
             return
@@ -371,7 +395,7 @@ class Intake:
             self._held.discard((session, number))
 
     def snapshot_installed(self) -> None:
-        """A snapshot skipped some entries. Outcomes of our proposals in them are in the snapshot's sessions."""
+        """Answer this member's proposals whose entries a received snapshot skipped. The snapshot has their outcomes."""
         for number in self.proposals.unresolved():
             outcome = self._state.outcome(self.proposals.session, number)
             if outcome is not None:
@@ -387,8 +411,7 @@ class Intake:
             else:
                 self.proposals.refused(number)
         if why == _NOT_YET:
-            # It was probably elected a moment ago: the next tick tries again. A member whose queue is full gets more
-            # time.
+            # The leader was probably elected a moment ago, so retry at the next tick. A full queue needs longer.
             self._next_resend = 0.0
 
     # On the leader.
@@ -418,7 +441,8 @@ class Intake:
             else:
                 held.add(key)
         if forged:
-            # Otherwise the other member's next write would get the outcome of a command that it never sent.
+            # Such items are dropped. Otherwise the session's owner would get the outcome of a command that it never
+            # sent.
             host, reason = self._host, "it proposes in another member's session"
             host.limited.warning(host.loop.time(), (peer, reason), "message_refused", peer=peer, reason=reason)
         if refused:
@@ -447,11 +471,11 @@ class Intake:
         self.plan_flush()
 
     def _refuse(self, peer: str, pairs: list[list[Any]], why: str) -> None:
-        """Tell `peer` which items were refused: it resends nothing without a refusal."""
+        """Tell `peer` which of its items were refused, because it doesn't resend them otherwise."""
         for start in range(0, len(pairs), _MOST_ITEMS):
             some = pairs[start : start + _MOST_ITEMS]
             if not self._host.send(peer, ["no", some, why]) and peer in self._host.engine.connected:
-                # Our queue to it is full. (If the connection is lost, the sender knows.)
+                # The queue to the peer is full, so try again later. A peer that lost the connection resends anyway.
                 self._unsaid.append((peer, some, why))
 
     def leadership_ended(self) -> None:
@@ -471,24 +495,26 @@ class Intake:
             self._refuse(peer, pairs, "leadership ended")
 
     def plan_flush(self) -> None:
-        """Plan one flush for all proposals of the same turn of the loop. If no entry can be made yet, the next step
-        tries again."""
+        """Schedule one flush for all proposals of this pass of the event loop.
+
+        If no entry can be made yet, the next step tries again.
+        """
         if not self._flush_planned and self.ready:
             self._flush_planned = True
             self._host.soon(self._flush)
 
     def _flush(self) -> None:
         self._flush_planned = False
-        self._turns += 1
+        self._passes += 1
         if self.due():
             self._host.step(self.make_entry)
 
     def due(self) -> bool:
-        """Whether to make an entry of the queue now. If not, each turn of the loop asks again, once the previous entry
-        is applied here: its clients were not answered before.
+        """Whether to make an entry of the queued commands now.
 
-        Clients usually send their next request as soon as they're answered. Without waiting for them, they split into
-        two groups that alternate, and each entry carries half as many commands.
+        Clients usually send their next request as soon as they are answered, so the leader waits briefly for them.
+        Otherwise they would split into two groups that alternate, and each entry would carry half as many commands.
+        Once the previous entry is applied and its clients are answered, each pass of the event loop checks again.
         """
         waiting = len(self._batching.queue)
         if self._items_under_way and self._host.engine.commit_index >= self._entry_under_way:
@@ -496,7 +522,7 @@ class Intake:
             self._items_under_way = 0
         if not waiting or not self.ready:
             return False
-        if waiting >= self._expected or self._turns >= _TURNS:
+        if waiting >= self._expected or self._passes >= _MOST_PASSES:
             return True
         if self._applied() >= self._entry_under_way:
             self.plan_flush()
@@ -517,7 +543,7 @@ class Intake:
                 self._members_in_it.add(peer)
             elif own is not None and proposals.waits(own):
                 items.append(proposals.item(own, below))
-        self._turns = 0
+        self._passes = 0
         if items:
             self._items_under_way = len(items)
             self._entry_under_way = host.engine.append(host.loop.time(), bytes([BATCH]) + sessions.encode_batch(items))

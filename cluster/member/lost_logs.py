@@ -1,23 +1,23 @@
 """Finds members whose disks went back in time: a virtual machine's snapshot, a restored volume, a journal cut short.
 
 Such a disk lacks entries that it acknowledged, and votes that it gave. If it voted now, a leader could be elected that
-lacks committed entries. So it is refused. Until it has a leader, it doesn't stand for election, and votes only for the
-member that refused it. Entries committed since the refusal didn't count on this disk. While there is no leader, that
-member lets it in, for it may need this vote.
+lacks committed entries. So it is refused. Until the refused member has a leader, it doesn't stand for election, and
+votes only for the member that refused it. Entries committed since the refusal didn't count on this disk. While there is
+no leader, the refusing member lets it connect, because an election may need its vote.
 
 Each member says in its handshakes how far its log goes. Two things prove that a disk went back:
 
 - Its log ends before an entry that it acknowledged while this member led. A committed entry counts for ever. Any other
   counts until a later term, in which another leader may have replaced it.
 - So many voters lacked a committed entry after it was committed that the others are no majority. A committed entry is
-  on the disks of a majority and stays there, so at least one of those disks lost it. The last one to come is refused.
-  If a disk admits an earlier refusal, that explains the loss: the others only lag.
+  on the disks of a majority and stays there, so at least one of those disks lost it. The voter that connects last is
+  refused. If a disk admits an earlier refusal, that explains the loss: the others only lag.
 
 A handshake may take seconds to arrive, and the member's log grows meanwhile. So the proof uses only this member's
 knowledge from before the handshake (`Known`).
 
-A member knows only the acknowledgements that it received since its start, and the commit index on its disk.
-So a new leader may take such a disk back. It then sends the missing entries.
+A member knows only the acknowledgements that it received since its start, and the commit index on its disk. So a new
+leader may take such a disk back. It then sends the missing entries.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from cluster.raft.engine import Engine
 from cluster.raft.membership import Configuration, majority
 
 WENT_BACK = "this disk went back in time"
-"""In the reason of such a refusal."""
+"""The reason of such a refusal contains these words. The refused member recognises the refusal by them."""
 VOTES_ONLY_FOR = "votes_only_for"
 """Key in the handshakes of a member that was refused for this reason. The value is the name of the member that refused
 it."""
@@ -37,7 +37,7 @@ _KEY = "log"
 
 
 class HandshakeMeta(Mapping[str, str]):
-    """This member's `meta` in a handshake: `card`, and how far its log goes at that moment."""
+    """The `meta` that this member sends in a handshake: the fixed `card`, and how far its log goes at that moment."""
 
     def __init__(self, card: Mapping[str, str], extent: Callable[[], Extent]) -> None:
         self._card = card
@@ -64,7 +64,7 @@ class Extent(NamedTuple):
 
 
 class _Lack(NamedTuple):
-    """A voter's log ended at `last_index` when this member knew that `committed` was committed."""
+    """Evidence that a voter's log ended at `last_index` when entry `committed` was already committed."""
 
     last_index: int
     committed: int
@@ -79,9 +79,10 @@ def read(meta: Mapping[str, str]) -> Extent | None:
 
 
 class Known(NamedTuple):
-    """This member's knowledge at the start of a handshake.
+    """What this member knew when a handshake began.
 
-    `acknowledged`: up to where each member's log goes, if this member led, in `term`; `held`: as LostLogs has it.
+    `acknowledged` has the last entry that each member acknowledged in `term`, and is empty unless this member led.
+    `held` is a copy of `LostLogs._held`.
     """
 
     term: int
@@ -100,7 +101,10 @@ class LostLogs:
         self._configuration = 0
 
     def note(self, engine: Engine) -> None:
-        """Remember acknowledgements. Call this between two leaderships."""
+        """Remember what the members acknowledged during this member's last leadership.
+
+        Call this when the leader changes.
+        """
         for name, (disk, index) in engine.acknowledged.items():
             known, before = self._held.get(name, (b"", 0))
             self._held[name] = (disk, max(index, before if disk == known else 0))
@@ -114,8 +118,11 @@ class LostLogs:
     def judge(
         self, name: str, incarnation: bytes, extent: Extent, engine: Engine, known: Known, *, admitted: bool = False
     ) -> str | None:
-        """The reason why the member `name`, whose log goes as far as `extent`, has lost a part of it. None if nothing
-        proves that. `admitted`: it says itself that it did, so it can't lead, and others lack nothing because of it."""
+        """Return the proof that the member `name` has lost a part of its log, or None if there is no proof.
+
+        `extent` is how far its log goes. `admitted` means that the member itself says that its disk went back. It can't
+        lead then, and it doesn't count as evidence against other members.
+        """
         acknowledged = known.acknowledged.get(name, 0) if extent.term <= known.term else 0
         disk, held = known.held.get(name, (b"", 0))
         if disk == incarnation:
@@ -138,8 +145,10 @@ class LostLogs:
         )
 
     def _lacking(self, name: str, extent: Extent, configuration: Configuration, committed: int) -> list[str]:
-        """Other voters that lacked an entry that `name` lacks, too. Empty unless they are so many that the entry can't
-        be on a majority's disks."""
+        """Return the other voters that also lack a committed entry that `name` lacks.
+
+        If they are too few to prove that a disk lost the entry, return none.
+        """
         if self._configuration != configuration.index:
             self._configuration = configuration.index
             self._lacks.clear()

@@ -1,7 +1,8 @@
 """One running member: wires Raft's engine to the journal, the transport and the state machine.
 
 Everything happens in steps on one event loop: a message, a tick or a sync moves the engine, and `FollowUp` does what
-follows from it. An exception in any step is a defect and ends the member (`fail`): acting on would risk the data.
+follows from it. An exception in any step is a defect and stops the member (`fail`), because going on would risk the
+data.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class Inbox:
         freshness: Freshness,
         has_this_term: Callable[[], bool],
     ) -> None:
-        """`has_this_term`: whether an entry of the present term is applied here."""
+        """`has_this_term` returns whether this member has applied an entry of the current term."""
         self._host = host
         self._peers = peers
         self._applier = applier
@@ -83,8 +84,10 @@ class Inbox:
         }
 
     def take(self, peer: str, frame: Frame) -> None:
-        """Handle a frame that `messages.flaw` accepts. Call this in a step. LogError ends the member: it was
-        removed."""
+        """Handle a frame that `messages.flaw` accepts.
+
+        Call this in a step. Raises Removed if this member was removed.
+        """
         self._handlers[frame[0]](peer, frame)
 
     def _on_raft(self, peer: str, frame: Frame) -> None:
@@ -103,8 +106,11 @@ class Inbox:
         self._heard(peer, frame[1], frame[2])
 
     def _heard(self, peer: str, term: int, commit_index: int) -> None:
-        """The leader of `term` has committed the log up to `commit_index`. If its version is older, only the arrival of
-        this message shows when that was."""
+        """Note that the leader of `term` has committed the log up to `commit_index`.
+
+        This matters only for a leader of an older version. It sends no "seen" messages, so the time of arrival is the
+        only measure of the state's age.
+        """
         if term == self._host.engine.term and ECHOES not in self._peers.last_meta(peer):
             now, applied = self._host.loop.time(), self._applier.index
             self._freshness.heard(now, commit_index, applied, self._has_this_term())
@@ -146,8 +152,11 @@ class Inbox:
 
 
 _TELL_AFTER = 0.005
-"""Seconds after which members learn of a commit if no entry has carried it. Only their clients with blocking queries
-can notice the delay. Sending it at once would cost as much as the write itself."""
+"""Seconds after which the leader sends the commit index, if no new entry has carried it.
+
+Only clients with blocking queries on a follower can notice the delay. Sending the index at once would cost as much as
+the write itself.
+"""
 
 
 class FollowUp:
@@ -168,8 +177,10 @@ class FollowUp:
         has_this_term: Callable[[], bool],
         leadership_changed: Callable[[], None],
     ) -> None:
-        """`has_this_term`: whether an entry of the present term is applied here. `leadership_changed` is called at each
-        change of term, leader or this member's role."""
+        """`has_this_term` returns whether this member has applied an entry of the current term.
+
+        `leadership_changed` is called at each change of term, leader or this member's role.
+        """
         self._host = host
         self._journal = journal
         self._applier = applier
@@ -186,13 +197,15 @@ class FollowUp:
         self._seen: tuple[Any, ...] = ()
         self._glance: tuple[Any, ...] = ()
         self._open, self._looked_at = False, -1
-        """Whether this run's session was open, and the applied index at that time: only applied entries can change
-        it."""
+        """Whether this run's session was open at the last check, and the applied index at that check.
+
+        Only a newly applied entry can change the answer.
+        """
         self._sent_commit = 0
         self._commit_timer: asyncio.TimerHandle | None = None
         self._more_planned = False
         self.put_off = False
-        """Whether applying waits for the next step."""
+        """Whether this step postponed applying entries to the next step."""
 
     def run(self) -> None:
         """Do, in this order:
@@ -214,13 +227,13 @@ class FollowUp:
         leads, commit = engine.leads, engine.commit_index
         if leads and not self._make_entry() and commit > self._sent_commit:
             self._tell_waiting_members(commit)
-        # Applying would keep the interpreter lock from the disk's thread. The next step applies: at the latest, the end
-        # of the sync is one.
+        # A follower that has just begun a sync applies later, as applying would keep the GIL from the disk's thread.
+        # Another step is sure to come: the end of the sync is a step.
         self.put_off = began_sync and not leads and not self.put_off
         # Apply nothing that isn't on this disk: after a failed sync the journal is read again, and must contain all
         # that the state contains.
         safe = min(commit, self._journal.durable_index)
-        # A backlog gets one slice in each turn of the loop, not one for each of the messages that a turn reads.
+        # Apply one slice of a backlog in each pass of the event loop, however many messages arrive in that pass.
         if safe > self._applier.index and not self.put_off and not self._more_planned:
             self._apply(safe, leads)
         self._wake_waiting()
@@ -315,8 +328,10 @@ class FollowUp:
 
 
 _AT_ONCE = frozenset(messages.RAFT) | {"read?", "read"}
-"""Kinds of messages that somebody waits for and that arrive one at a time. Many messages of the other kinds may arrive
-in one turn of the loop."""
+"""Kinds of messages that are sent at once, because they come singly and somebody waits for them.
+
+The other kinds may come in bursts, and those of one pass of the event loop share a write.
+"""
 
 
 class LocalMember:
@@ -387,7 +402,7 @@ class LocalMember:
         self.peers = Peers(self, booted.refusal)
         try:
             self.engine = self._make_engine(booted.configurations)
-        except ValueError as error:  # An entry of the log that this version can't read.
+        except ValueError as error:  # The log has an entry that this version can't read.
             raise LogError(f"the data directory can't be used: {error}") from error
         self.reads = LinearizableReads(self)
         self.leader_questions = LeaderQuestions(self, self.answer)
@@ -445,7 +460,7 @@ class LocalMember:
             on_absent=lambda peer: self.step(lambda: self.engine.process_ended(self.loop.time(), peer)),
             limits=self.options.limits,
         )
-        for member in self.options.members:  # if all members have moved, only the settings have their addresses
+        for member in self.options.members:  # If all members have moved, only the settings have their new addresses.
             if member.name != self.options.name:
                 self.transport.also_at(member.name, (member.address,))
         self.address = await self.transport.start()
@@ -486,7 +501,7 @@ class LocalMember:
         async def write() -> None:
             try:
                 await self._disk.run(lambda: note_refusal(self._disk, refusal))
-            except OSError as error:  # The member still knows it until it stops.
+            except OSError as error:  # The member still remembers the refusal until it stops.
                 self.log.error("refusal_not_written", reason=str(error))
 
         self.spawn(write)
@@ -499,11 +514,12 @@ class LocalMember:
         self.running = False
         self.conditions.end()
         self.failed.set_exception(error)
-        said_all = isinstance(error, LogError) and error.__cause__ is None  # a removal, for example, is no defect
+        # An expected error, such as this member's removal, needs no traceback.
+        said_all = isinstance(error, LogError) and error.__cause__ is None
         self.log.error("node_failed", reason=str(error), **({} if said_all else {"exc_info": error}))
 
     def soon(self, work: Callable[[], None]) -> None:
-        """Run `work` in the next turn of the loop, outside of a step. An exception in it ends the member, too."""
+        """Run `work` in the next pass of the event loop, outside of a step. An exception in it stops the member."""
         self.loop.call_soon(self._guarded, work)
 
     def later(self, seconds: float, work: Callable[[], None]) -> None:
@@ -517,7 +533,7 @@ class LocalMember:
             self.fail(error)
 
     def step(self, work: Callable[..., None], *arguments: Any) -> None:
-        """Run `work` on the engine, then all phases of `FollowUp`."""
+        """Run `work`, which changes the Raft engine. Then send and apply whatever follows from it (`FollowUp`)."""
         if not self.running:
             return
         outermost, self._stepping = not self._stepping, True
@@ -533,7 +549,11 @@ class LocalMember:
                 self._stepping = False
 
     def _step_failed(self, error: Exception) -> None:
-        """A defect: acting on would risk the data (hole "swallowed exceptions")."""
+        """Stop the member.
+
+        An exception in a step is a defect, and going on would risk the data (see INTERNALS.md, hole "swallowed
+        exceptions").
+        """
         self.fail(error)
 
     def _make_engine(self, configurations: Configurations) -> Engine:
@@ -544,7 +564,7 @@ class LocalMember:
             configurations=configurations,
             applied=self.applier.index,
             timing=self.options.timing,
-            # Not the random source of nonces: it costs a system call, and each append_entries draws a time-out.
+            # Time-outs get a cheap generator. Each append_entries draws one, and `self.random` costs a system call.
             draw=PseudoRandom(self.random.randbytes(16)).random,
         )
         engine.mark = self.applier.mark
@@ -579,7 +599,7 @@ class LocalMember:
             self.intake.end_removed_sessions()
         self.snapshotting.consider()
 
-    # Callbacks of its parts.
+    # Callbacks for the member's parts.
 
     def _leadership_changed(self) -> None:
         for notify in self.leadership_listeners:
@@ -616,7 +636,8 @@ class LocalMember:
         now = self.loop.time()
         if not self.has_all:
             return self.freshness.age(now)
-        # If this process was paused, the others may have elected a new leader. The next tick finds that out.
+        # A leader's state is current, unless this process was paused: the others may have elected a new leader
+        # meanwhile. A late tick shows such a pause.
         late = now - self._timer.when() if self._timer is not None else 0.0
         return late if late > self.options.timing.election_min else 0.0
 
@@ -627,12 +648,15 @@ class LocalMember:
 
     @property
     def _has_this_term(self) -> bool:
-        """Whether an entry of the current term is applied. Then all entries that earlier leaders committed are, too."""
+        """Whether an entry of the current term is applied.
+
+        If so, all that earlier leaders committed is applied, too.
+        """
         return self.journal.term_at(self.applier.index) == self.engine.term
 
     @property
     def fault(self) -> str | None:
-        """Why this member acknowledges nothing at present."""
+        """Why this member can't acknowledge entries at present, or None if it can."""
         return self.persistence.fault or (self.peers.lost_log[1] if self.peers.lost_log is not None else None)
 
     @property

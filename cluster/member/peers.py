@@ -24,22 +24,26 @@ from cluster.storage.identity import Refusal
 
 
 MOVES_TO = "moves_to"
-"""Key of a handshake's meta: the address that the log should have for its sender."""
+"""The key in a handshake's `meta` under which a member that has moved announces its new address."""
 
 
 def second_copy(name: str, meta: Mapping[str, str], connected: Mapping[str, str]) -> str | None:
-    """The reason to refuse a caller with `meta` while its member is connected, with the meta `connected`. A cloned
-    machine has the right disk and certificate, and would take the place of the member that runs."""
+    """Return a reason to refuse the caller if it looks like a clone of a member that is still connected.
+
+    `meta` is from the caller's handshake, and `connected` is the `meta` of the existing connection. A cloned machine
+    has the right disk and certificate, and would otherwise take the place of the running member.
+    """
     if meta.get(MOVES_TO) in (None, connected.get(MOVES_TO)):
         return None
     return f"{name!r} is still connected from another address: if this node runs on a copy of its disk, stop it"
 
 
 class Moves:
-    """The moves that members ask for, this member included. `card` is its meta for handshakes; it is changed in place.
+    """Tracks which members, including this one, ask for a new address in the log.
 
-    A member asks only until the log has named its address once since its start. A later change must not be undone: an
-    operator made it, and is about to restart the member there.
+    `card` is this member's `meta` for handshakes, and is changed in place. A member stops asking once the log has named
+    its address. If the address in the log changes after that, an operator changed it and is about to restart the member
+    there, so the member must not undo the change.
     """
 
     def __init__(self, name: str, advertised: str, card: dict[str, str]) -> None:
@@ -54,12 +58,15 @@ class Moves:
         return self._card.get(MOVES_TO, "") if name == self._name else self._asked.get(name, "")
 
     def heard(self, name: str, meta: Mapping[str, str]) -> None:
-        """A member with the right disk has passed a handshake."""
+        """Note the address that a member asks for in its handshake. The caller has checked the member's disk."""
         self._asked[name] = meta.get(MOVES_TO, "")
 
     def made(self, configuration: Configuration, name: str, address: str) -> Configuration:
-        """The configuration with `name` at `address`. Members that have traded their addresses move in one change:
-        each would wait for the next one otherwise. Raises LogError."""
+        """Return the configuration with `name` at `address`. Raises LogError.
+
+        Members that have swapped their addresses move in one change. Otherwise each would wait for the other to free
+        the address.
+        """
         holders = {member.address: member.name for member in configuration.members}
         ring, wanted = {name: address}, address
         while (holder := holders.get(wanted)) is not None and holder not in ring:
@@ -82,11 +89,12 @@ class Moves:
             self._card[MOVES_TO] = self._advertised
 
 
-# The outsiders that this member has admitted. `cluster.net.outsiders` has the rules, and the reasons for them.
+# Outsiders are peers that this member's configuration doesn't name. `cluster.net.outsiders` explains which of them are
+# admitted, and why.
 
 
 _COMES_WITHIN = 4
-"""Election time-outs within which an accepted outsider must be connected in both directions."""
+"""An admitted outsider is dropped unless it is connected in both directions within so many election time-outs."""
 
 
 class TransportHost(MemberContext, Protocol):
@@ -106,9 +114,13 @@ class OutsidePeers:
         self._changed = changed
 
     def admit(self, name: str, incarnation: bytes, meta: Mapping[str, str], inside: frozenset[str]) -> str | None:
-        """The reason to refuse an outsider; None to accept it. `inside`: the members that may vouch for it."""
+        """Admit an outsider and return None, or return the reason to refuse it.
+
+        `inside` names the members that may vouch for it.
+        """
         host = self._host
-        # No reason here may contain OTHER_DISK: it would stop members of older versions, which may be right.
+        # No reason here may contain OTHER_DISK. A refused member of an older version would stop because of it, although
+        # that member may be the one that is up to date.
         if (name, incarnation) in host.engine.configuration.removed:
             return f"{name!r} was removed from this cluster: empty its data directory, and add it again"
         if not self._has_no_leader() and name not in self.admitted:
@@ -149,14 +161,17 @@ class OutsidePeers:
         host.later(_COMES_WITHIN * host.options.timing.election_max, let_go)
 
     def asked_about(self, peer: str, name: str, incarnation: bytes) -> None:
-        """A lagging member asks whether a peer of it is a member. Answer if it is one."""
+        """Answer a lagging member that asks whether the peer `name` is a member. Stay silent if it isn't."""
         configuration = self._host.engine.configuration
         member = configuration.member(name)
         if member is not None and member.incarnation == incarnation:
             self._host.send(peer, ["known", configuration.index, name, incarnation])
 
     def told_of(self, index: int, name: str, incarnation: bytes) -> None:
-        """A member says that configuration `index` names this disk: accept it when it connects again."""
+        """Note that a member vouches for the disk of `name`, by its configuration `index`.
+
+        That peer is admitted when it connects again.
+        """
         if index > self._host.engine.configuration.index:
             self.vouched.add(index, name, incarnation)
 
@@ -166,7 +181,7 @@ class OutsidePeers:
         if engine.leader is not None or engine.leads:
             return False
         if not engine.configuration.members:
-            return True  # It waits to be added and knows no members.
+            return True  # This member waits to be added, and knows no members yet.
         return host.loop.time() >= engine.last_contact + host.options.timing.election_max
 
     def listens(self, peer: str, kind: str) -> bool:
@@ -176,7 +191,10 @@ class OutsidePeers:
         return kind in outsiders.HEARD and self._has_no_leader()
 
     def follow(self, configuration: Configuration) -> dict[str, Outsider]:
-        """Remove and return the outsiders that a new configuration names. Drop those without a later one."""
+        """Remove and return the outsiders that a new configuration names as members.
+
+        Other outsiders are dropped, unless they claim a still later configuration.
+        """
         self.vouched.follow(configuration.index)
         members = {}
         for name, outsider in list(self.admitted.items()):
@@ -191,14 +209,17 @@ class OutsidePeers:
 
 
 OTHER_DISK = "comes with another disk than the one that this cluster knows"
-"""Part of a reason for refusal. A member stops if peers with a later configuration refuse it with this."""
+"""These words in a refusal tell a member that another disk has its name.
+
+The member stops if it believes the refusal (`outsiders.refusal_counts`).
+"""
 
 ECHOES = "echoes"
-"""Announced by members that send and accept "seen" (`reads.py`). Older versions do neither."""
+"""A key in the handshake of members that send and accept "seen" messages (`reads.py`). Older versions do neither."""
 
 
 class PeersHost(TransportHost, Protocol):
-    """`incarnation`: of this member's own disk."""
+    """What `Peers` needs from its member. `incarnation` is the ID of the member's own disk."""
 
     incarnation: bytes
 
@@ -207,7 +228,7 @@ class PeersHost(TransportHost, Protocol):
         ...
 
     def connection_lost(self, peer: str) -> None:
-        """Messages in flight to `peer` are lost."""
+        """Called when the connection to `peer` ends. Messages in flight to it are lost."""
         ...
 
     def leader_reconnected(self) -> None:
@@ -216,8 +237,11 @@ class PeersHost(TransportHost, Protocol):
 
 
 class Peers:
-    """`card` describes this member in handshakes. `adopted` is the last configuration passed to `adopt`.
-    `leaving` are members whose removal isn't known to be committed. `recognised`: see `Engine.recognised`."""
+    """Keeps the transport's peers in line with the log's configuration, and decides which peers may connect.
+
+    `card` describes this member in handshakes. `adopted` is the last configuration passed to `adopt`. `leaving` has the
+    members whose removal isn't known to be committed. For `recognised`, see `Engine.recognised`.
+    """
 
     def __init__(self, host: PeersHost, lost_log: Refusal | None) -> None:
         self.card = {
@@ -236,15 +260,18 @@ class Peers:
         self.outside = OutsidePeers(host, self._set_peers)
         self._lost_logs = lost_logs.LostLogs()
         self.refused: dict[str, str] = {}
-        """Members whose disks went back in time, with the proof, until they are accepted again."""
+        """The members that are refused because their disks went back in time, each with the proof."""
         self.wiped: dict[str, str] = {}
-        """The refusals of absent members that last came with another disk. Their processes end, and can't be asked."""
+        """The absent members that last connected with a wiped disk, each with the reason for its refusal.
+
+        Such a member's process ends, so the status can't get the reason from there.
+        """
         self.lost_log = lost_log
         """The proof that this member's own disk went back in time, until a leader accepts it again."""
         if lost_log is not None:
             self.card[lost_logs.VOTES_ONLY_FOR] = lost_log.by
         self.inside: frozenset[str] = frozenset()
-        """Names of members of the latest configuration, without those whose name an outsider uses."""
+        """The names of the members in the latest configuration, except names that an admitted outsider uses."""
 
     # Configurations of the log.
 
@@ -253,7 +280,7 @@ class Peers:
         host = self._host
         before, self.adopted = self.adopted, configuration
         leaving = (*self.leaving, *before.members) if before is not None and host.engine.leads else self.leaving
-        # A removal that was lost with its leadership doesn't count: the member stays one.
+        # A new leader may have overwritten the entry of a removal. That member isn't leaving after all.
         self.leaving = tuple(m for m in leaving if configuration.member(m.name) is None)
         self.card["configuration"] = str(configuration.index)
         if (own := configuration.member(host.options.name)) is not None:
@@ -267,13 +294,13 @@ class Peers:
             # The log learns the disks of the first members only when they connect.
             disk = member.incarnation or self._incarnations.get(member.name, b"")
             if not is_disk_of(configuration.member(member.name), disk):
-                # The next peer of this name is another member.
+                # This member is gone or was replaced. Forget it, as the next peer of this name is another member.
                 self._metas.pop(member.name, None)
                 self.refused.pop(member.name, None)
                 self.wiped.pop(member.name, None)
                 self._incarnations.pop(member.name, None)
         self._recheck_outsiders(configuration)
-        self.leader_changed()  # the followed leader may be a member now
+        self.leader_changed()  # A leader that was an outsider may be a member now.
         if configuration.members:
             self._set_peers()
         for member in configuration.members:
@@ -314,25 +341,30 @@ class Peers:
         host.transport.set_peers(peers)
 
     def _keep_pinned(self, name: str) -> None:
-        """A peer connected before its incarnation was in our log may have a different disk: recheck (hole "wiped
-        disk")."""
+        """Disconnect `name` if its disk isn't the one in the log.
+
+        It may have connected before the log named its disk (see INTERNALS.md, hole "wiped disk").
+        """
         host = self._host
         member = host.engine.configuration.member(name)
         if name in self.outside.admitted:
-            return  # It has a later configuration: this one can't tell its disk.
+            return  # An outsider has a later configuration, so this configuration can't judge its disk.
         if member is not None and member.incarnation:
             host.transport.keep_only(name, member.incarnation)
 
     # Facts about members.
 
     def incarnation_of(self, name: str) -> bytes:
-        """The disk with which a member last connected since this member started. Raises LogError if it never did."""
+        """Return the incarnation with which a member last connected.
+
+        Raises LogError if it hasn't connected in this run.
+        """
         if name not in self._incarnations:
             raise LogError(f"{name!r} was not connected to this node yet")
         return self._incarnations[name]
 
     def connected_since(self, name: str) -> float:
-        """Loop time at which this connected member came."""
+        """Return the loop's time at which this member connected."""
         return self._connected_at[name]
 
     def last_meta(self, name: str) -> Mapping[str, str]:
@@ -342,13 +374,13 @@ class Peers:
     # Callbacks of the transport.
 
     def admission(self) -> Admit:
-        """The check for a handshake that begins now; see `Transport`."""
+        """Return the function that admits or refuses the peer of a handshake that begins now (see `Transport`)."""
         return partial(self._admit, self._lost_logs.known(self._host.engine))
 
     def _admit(self, known: Known, name: str, incarnation: bytes, meta: Mapping[str, str]) -> str | None:
         """The reason to refuse a peer that dials or answers under this name; None to accept it.
 
-        It may be the member that the log names (hole "wiped disk"), or an outsider (`outsiders.py`).
+        It may be the member that the log names (see INTERNALS.md, hole "wiped disk"), or an outsider (`outsiders.py`).
         """
         refuses = self._host.options.refuses
         if refuses is not None and (unfit := refuses(name, meta)):
@@ -356,8 +388,8 @@ class Peers:
         engine = self._host.engine
         configuration = engine.configuration
         member = configuration.member(name)
-        # A member whose removal isn't committed may lead without having that entry, and undo it (Raft dissertation
-        # §4.1).
+        # A member whose removal isn't committed still counts. It may be elected without that entry, which undoes the
+        # removal (Raft dissertation §4.1).
         staying = member or engine.configurations.staying(name, engine.commit_index)
         if staying is not None and self._is_its_disk(staying, incarnation):
             there = self._host.transport.peer_info(name)
@@ -372,7 +404,8 @@ class Peers:
             needed = engine.leader is None and votes_only_for == self._host.options.name
             if lost is not None and not needed:
                 self.refused[name], self._metas[name] = lost, meta
-                # It may have dialled before this was known. Only the answer to its own call tells it.
+                # The peer may have connected before the loss was known. Make it dial again, because a peer learns of a
+                # refusal only from the answer to its own call.
                 self._host.transport.disconnect(name)
                 return lost
             self._let_in(name, incarnation, meta)
@@ -411,7 +444,10 @@ class Peers:
             self._metas[name] = outsider.meta
 
     def leader_changed(self) -> None:
-        """Once a member leads, drop all outsiders. A leader that accepts this disk completes its log."""
+        """Drop all outsiders once a member leads.
+
+        Any leader also ends a refusal of this member's disk, because it sends the missing entries.
+        """
         engine = self._host.engine
         self._lost_logs.note(engine)
         if engine.leader is not None and self.lost_log is not None:
@@ -432,7 +468,7 @@ class Peers:
         engine = self._host.engine
         if peer in self.outside.admitted:
             return self.outside.listens(peer, kind)
-        # Until its removal is committed, it is a member.
+        # A removed peer counts as a member until its removal is committed.
         return engine.configurations.at(engine.commit_index).member(peer) is not None
 
     def believes_removal(self, peer: str, term: int, index: int) -> bool:
@@ -468,7 +504,7 @@ class Peers:
         host.step(lambda: host.engine.peers_changed(host.loop.time(), host.transport.connected()))
 
     def on_refused(self, peer: str, reason: str, refuser: Identity | None) -> None:
-        """`refuser` is the identity that the peer sent before it refused this member."""
+        """Handle a peer's refusal of this member. `refuser` is the identity that the peer sent before it refused."""
         host = self._host
         if refuser is None:
             return

@@ -20,11 +20,14 @@ from cluster.storage.segments import FULL
 
 _REOPEN_EVERY = 1.0
 _LONGEST_WAIT = 8.0
-"""Backoff in seconds between recoveries of a disk that fails again soon. Each recovery leaves a file."""
+"""The longest backoff, in seconds, between recoveries of a disk that keeps failing.
+
+Each recovery starts a new segment file, so recoveries must not follow each other quickly.
+"""
 _NOTED_EVERY = 1.0
-"""Seconds between two notes of the commit index on the disk."""
+"""Seconds between two writes of the commit index to the disk."""
 _RESERVE_EVERY = 30.0
-"""Seconds between two tries to make the journal's reserve again."""
+"""Seconds between two tries to recreate the journal's reserve file."""
 
 
 def _is_full(failure: JournalFailed) -> bool:
@@ -37,7 +40,7 @@ class PersistenceHost(MemberContext, Protocol):
         ...
 
     def restart_engine(self) -> None:
-        """Replace the engine: begin again from the journal."""
+        """Replace the Raft engine by a new one that starts from the journal."""
         ...
 
 
@@ -45,7 +48,7 @@ class Persistence:
     def __init__(self, host: PersistenceHost, journal: Journal, make_room: Callable[[], Awaitable[None]]) -> None:
         """`make_room` drops as much of the log as possible, so that a full disk works again."""
         self.fault: str | None = None
-        """Why this member acknowledges nothing at present, in words for the operator."""
+        """Why this member can't acknowledge entries at present, in words for the operator. None if it can."""
         self._host = host
         self._journal = journal
         self._let_log_go = make_room
@@ -53,7 +56,7 @@ class Persistence:
         self._syncing: list[Message] = []
         """Messages that wait for the running sync. Messages held after its start wait for the next one."""
         self._busy = False
-        """A sync or a recovery of the disk is running: later changes wait for the next sync."""
+        """Whether a sync or a recovery of the disk is running. Changes made meanwhile wait for the next sync."""
         self._recovering = False
         self._recovered_at = -math.inf
         self._wait = 0.0
@@ -96,15 +99,18 @@ class Persistence:
     def _let_go(self, held: list[Message]) -> None:
         host = self._host
         if not self._journal.unsynced:
-            # Messages held meanwhile need no other sync, and the next one may be far off.
+            # Nothing is left to sync, so release the messages that were held meanwhile. The next sync may be far off.
             held, self._held = held + self._held, []
         for message in held:
             host.send(message.peer, message.frame)
         host.engine.durable(host.loop.time())
 
     def judge(self, now: float) -> None:
-        """Treat a disk as failed if a sync takes longer than an election: heartbeats must not hide it (hole "stalled
-        disk")."""
+        """Treat the disk as failed while a sync takes longer than an election time-out.
+
+        Otherwise a leader with a stalled disk would go on sending heartbeats, and keep the others from replacing it
+        (see INTERNALS.md, hole "stalled disk").
+        """
         host = self._host
         limit = host.options.timing.election_min
         started = self._journal.sync_started_at
@@ -140,11 +146,11 @@ class Persistence:
         self._host.engine.step_down(now)
 
     async def _make_room(self, *, first: bool) -> None:
-        """Free a disk that our own log has filled: the reserve gives room for a snapshot, and then the log before it
-        can go.
+        """Recover from a disk that the log has filled.
 
-        Reading the journal again leaves a file, so this does it once, and again only if there is room. Raises OSError
-        or JournalFailed while there is none.
+        Giving up the reserve file made room for a snapshot, and the log before that snapshot can then be deleted. Each
+        rereading of the journal starts a new segment file. So only the `first` try rereads it at once, and later tries
+        wait for room. Raises OSError or JournalFailed while there is no room.
         """
         if not first:
             await self._journal.keep_reserve(needed=True)
@@ -159,7 +165,7 @@ class Persistence:
             self._broke(JournalFailed(self._journal.failed))
 
     def _broke(self, failure: JournalFailed) -> None:
-        """Acknowledge nothing and don't lead, until the disk works again."""
+        """Step down and stop acknowledging entries until the disk works again."""
         host = self._host
         self._busy = self._recovering = True
         self.fault = str(failure)
@@ -169,7 +175,7 @@ class Persistence:
         host.spawn(lambda: self._recover(failure))
 
     async def _recover(self, failure: JournalFailed) -> None:
-        """Begin again from the disk once it can be read."""
+        """Retry until the journal can be read again, and continue from what the disk really holds."""
         host = self._host
         await self._back_off()
         first = True
@@ -182,7 +188,8 @@ class Persistence:
                     await self._reopen()
                 break
             except (OSError, JournalFailed, LogError) as error:
-                if first or not (isinstance(error, OSError) and error.errno in FULL):  # Waiting for room is no news.
+                # A disk that is still full is logged only once.
+                if first or not (isinstance(error, OSError) and error.errno in FULL):
                     host.limited.warning(host.loop.time(), "reopen", "disk_still_failing", reason=str(error))
             first = False
             await asyncio.sleep(_REOPEN_EVERY)

@@ -1,7 +1,7 @@
-"""Requests of a member to its leader: read indexes for linearizable reads, and questions of the application. Also the
-age of the member's own state, for stale reads.
+"""Read indexes for linearizable reads, the application's questions to the leader, and the age of a member's state.
 
-Both are sent again when the leader or the connection to it changes, and after `REPEAT_AFTER`.
+A request for a read index and a question are both sent again when the leader or the connection to it changes, and after
+`REPEAT_AFTER`.
 """
 
 from __future__ import annotations
@@ -18,15 +18,20 @@ from cluster.raft.messages import Frame
 from cluster.raft.progress import RoundTimes
 
 REPEAT_AFTER = 5.0
-"""Seconds after which an unanswered question is sent again over the same connection: a full queue may have dropped it.
-Longer than a slow link needs for an answer, since answers to earlier tries are dropped."""
+"""Seconds after which an unanswered question is sent again over the same connection, in case a full queue dropped it.
+
+This must be longer than a slow link needs for an answer, because answers to earlier tries are ignored.
+"""
 _AGAIN_AFTER = 0.05
 """Seconds after which a question is sent again if the answer was None."""
 _EXPIRE_EVERY = 0.02
-"""The least seconds between two looks at the deadlines of all reads."""
+"""The deadlines of all waiting reads are checked at most once in so many seconds."""
 
 Answer = Callable[[bytes], bytes | None]
-"""Callback on the leader. Returns None for "not yet: retry". Takes any bytes: an exception ends the leader."""
+"""The callback that answers a question on the leader.
+
+It returns None for "not yet, ask again". It must cope with any bytes, because an exception stops the leader.
+"""
 
 
 def _ask_leader(host: MemberContext, frame: Frame, here: Callable[[], None]) -> bool:
@@ -46,7 +51,10 @@ class LinearizableReads:
     def __init__(self, host: MemberContext) -> None:
         self._host = host
         self.confirmed = (-math.inf, 0)
-        """When the last answered question left, and its read index. It holds for all reads that began earlier."""
+        """When the last answered question was sent, and the read index that came back.
+
+        That index is valid for all reads that began before the question was sent.
+        """
         self._waiting: dict[asyncio.Future[int], float] = {}
         """Reads that wait for the next question, with their deadlines."""
         self._asked: dict[asyncio.Future[int], float] = {}
@@ -54,7 +62,7 @@ class LinearizableReads:
         self._asked_at: float | None = None
         self._planned = False
         self._expiry: asyncio.TimerHandle | None = None
-        """One timer for all reads: a timer is among the costliest parts of a read."""
+        """All reads share one timer, because a timer for each would be among the costliest parts of a read."""
         self._expires_at = math.inf
 
     def ask(self, deadline: float) -> asyncio.Future[int]:
@@ -68,7 +76,7 @@ class LinearizableReads:
         return future
 
     def _plan(self) -> None:
-        """Ask in the next turn of the loop, so that all reads of this turn share the question."""
+        """Ask in the next pass of the event loop, so that all reads of this pass share the question."""
         self._planned = True
         self._host.soon(self._put)
 
@@ -90,8 +98,10 @@ class LinearizableReads:
             self._expire_at(max(min(later), now + _EXPIRE_EVERY))
 
     def _put(self) -> None:
-        """Send one question at a time. It proves leadership for reads that joined before it left, not for later
-        ones."""
+        """Send a question, unless one is in flight.
+
+        Its answer is valid only for reads that began before it was sent.
+        """
         host, self._planned = self._host, False
         if self._asked_at is not None or not self._waiting or host.engine.leader is None or not host.running:
             return
@@ -107,7 +117,10 @@ class LinearizableReads:
             self.lost()
 
     def answered(self, question: int, index: int | None) -> None:
-        """`index` is None if the other member doesn't lead (any more); the question is then sent again."""
+        """Give the read index to the reads that shared `question`.
+
+        `index` is None if the member that was asked doesn't lead. The question is then sent again.
+        """
         if question != self._question or self._asked_at is None:
             return
         if index is None:
@@ -122,13 +135,14 @@ class LinearizableReads:
             self._plan()
 
     def lost(self) -> None:
-        """The answer won't come. The reads that shared the question wait for the next one."""
+        """Give up the question in flight, because its answer won't come. Its reads wait for the next question."""
         self._waiting = self._asked | self._waiting
         self._asked, self._asked_at = {}, None
 
     def repeat(self) -> None:
         """Send questions that wait or are long unanswered, and forget cancelled reads. Called often."""
-        # Do this here, not in each read: thousands of waiting reads would each look at all the others.
+        # Cancelled reads are dropped here, all at once. If each read did that, thousands of waiting reads would each
+        # scan all the others.
         self._waiting = {future: deadline for future, deadline in self._waiting.items() if not future.done()}
         if self._asked_at is not None and self._host.loop.time() - self._asked_at >= REPEAT_AFTER:
             self.lost()
@@ -143,7 +157,8 @@ class _Asked:
 
 
 class LeaderQuestions:
-    """Questions of a member's application to the leader's application: bytes there and bytes back, outside of the log.
+    """Questions of a member's application to the leader's application. Questions and answers are bytes, and bypass the
+    log.
 
     Answers are not replicated, durable or linearizable. The answerer believes that it leads; it may be wrong. Questions
     are sent again, so they must be idempotent.
@@ -185,7 +200,7 @@ class LeaderQuestions:
             asked.answer.set_result(answer)
 
     def lost(self) -> None:
-        """The leader or the connection to it changed."""
+        """Send all questions again soon, because the leader or the connection to it changed."""
         for asked in self._asked.values():
             asked.again_at = 0.0
 
@@ -205,18 +220,19 @@ class LeaderQuestions:
 
 # The age of a follower's state, as stale reads report it.
 #
-# The time when a leader's message *arrives* proves nothing: a slow connection, a pause or much work may have delayed
-# it. So the leader returns the number of a round that this member has answered ("seen"). It sent this message after the
-# answer, and the answer was sent after the round had arrived. So the state is at most as old as that arrival.
+# The time at which a leader's message arrives proves nothing, because a slow connection, a pause or much work may have
+# delayed the message. So the leader sends a "seen" message with its commit index and the number of a round that this
+# member has answered. The leader sent that message after this member had received the round. A state that includes this
+# commit index is therefore no older than the arrival of that round.
 
 
 class Freshness:
     """The age of this member's state: the time since it had all that its leader had committed.
 
     Contact alone isn't enough: a member that is catching up hears its leader all the time. A new leader doesn't know of
-    all committed entries until one of its own term is committed (Raft §6.4). So its messages count only for a state
-    that has such an entry applied: `same_term`. Times in seconds of one clock; indexes are the log's. `known` is False
-    until the member has caught up once: before that, the age of its state is unknown.
+    all committed entries until one of its own term is committed (Raft §6.4). So its messages count only once this
+    member has applied such an entry, which the argument `same_term` says. Times are seconds of one clock. `known` is
+    False until the member has caught up once: before that, the age of its state is unknown.
     """
 
     def __init__(self, now: float, heartbeat: float) -> None:
@@ -226,23 +242,24 @@ class Freshness:
         self._rounds = RoundTimes(heartbeat / 16)
 
     def waits_for(self, index: int) -> bool:
-        """Whether `index` covers the leader's commit index, and didn't at the last call of `applied`."""
+        """Whether applying the log up to `index` reaches the leader's commit index that this member is waiting for."""
         return self._awaited is not None and index >= self._awaited[0]
 
     def round_came(self, round_: int, now: float) -> None:
-        """The leader's `round_` has arrived; this member answers it now or later."""
+        """Note when the leader's `round_` arrived."""
         self._rounds.sent(round_, now)
 
     def seen(self, round_: int, commit_index: int, applied: int, same_term: bool) -> None:
-        """The leader had the answer to `round_` when it reported `commit_index`."""
+        """Handle a "seen" message: the leader had this member's answer to `round_` when it reported `commit_index`."""
         since = self._rounds.of(round_)
         if since > -math.inf:
             self.heard(since, commit_index, applied, same_term)
 
     def heard(self, since: float, commit_index: int, applied: int, same_term: bool) -> None:
-        """The leader's commit index was `commit_index` at `since` or later."""
+        """Note that the leader's commit index was `commit_index` at the time `since` or later."""
         if self._awaited is None or (applied >= commit_index and same_term):
-            # Otherwise wait for the present index first: with each newer index the state would only look older.
+            # A member that is behind keeps its earlier target. If the target moved with each message, a busy member
+            # would never reach it.
             self._awaited = (commit_index, since)
         self.applied(applied, same_term)
 
@@ -262,7 +279,10 @@ class Freshness:
 
 
 class Echoes:
-    """Tells members which of their answers this leader has received, each at most once in half a heartbeat."""
+    """Sends the leader's "seen" messages, which tell a follower that its answer arrived.
+
+    Each follower gets at most one in half a heartbeat interval.
+    """
 
     def __init__(self, host: MemberContext, peers: Peers) -> None:
         self._host = host
@@ -270,7 +290,7 @@ class Echoes:
         self._next: dict[str, float] = {}
 
     def answered(self, peer: str, term: int, round_: int) -> None:
-        """`peer` has answered `round_` of `term`."""
+        """Send a "seen" message if one is due, because `peer` has answered `round_` of `term`."""
         host, engine, now = self._host, self._host.engine, self._host.loop.time()
         if not engine.leads or term != engine.term or now < self._next.get(peer, 0.0):
             return

@@ -1,8 +1,9 @@
-"""Exactly once between our own members: the replicated sessions around a state machine (Raft dissertation §6.3).
+"""Makes sure that a proposal is applied exactly once, even if its member sends it twice (Raft dissertation §6.3).
 
-Each run of each member is a session. A proposal is (session, number) and carries the number below which its sender has
-all answers. So the table keeps only the outcomes of proposals in flight. A proposal that is applied a second time gets
-its first outcome. One of a session that isn't open is refused.
+Each run of each member is a session, and the sessions are part of the replicated state. A proposal is identified by
+(session, number). It also carries `below`, the number below which its sender has all answers, so a session keeps only
+the outcomes of proposals in flight. A proposal that appears in the log a second time gets its first outcome. A proposal
+of a session that isn't open is refused.
 """
 
 from __future__ import annotations
@@ -18,7 +19,9 @@ from msgspec import Struct
 from cluster.api import Applied, Captured, NotApplied, StateMachine
 
 Item = list[Any]
-"""One proposal in an entry: ["p", session, number, below, command], or ["o", member, session, replaces]."""
+"""An item of an entry: a proposal ["p", session, number, below, command], or the opening of a session ["o", member,
+session, replaces].
+"""
 
 _FORMAT = 1
 _ENDED = b"removed:"
@@ -32,7 +35,11 @@ class NewerEntry(Exception):
 
 @dataclass(slots=True)
 class Session:
-    """`below`: all numbers under it are answered. `outcomes`: by number, all ≥ `below`."""
+    """One run of one member.
+
+    The member has the answers to all proposals with numbers under `below`. `outcomes` keeps the outcomes of the later
+    proposals, by number.
+    """
 
     member: str
     id: bytes
@@ -43,7 +50,7 @@ class Session:
 Answer = tuple[bytes, int, Applied | NotApplied]
 """The session, number and outcome of an applied proposal."""
 
-# Reused: creating a packer costs more than packing a small entry.
+# The packer is reused, because creating one costs more than packing a small entry.
 _pack: Callable[[Any], bytes] = msgpack.Packer().pack
 
 
@@ -69,8 +76,10 @@ def encode_batch(items: list[Item]) -> bytes:
 
 
 def lone_batch(session: bytes, command: bytes) -> bytes:
-    """The batch of a command that no running member proposes. `session` is new; a leader ends it, as it is no
-    member's."""
+    """Return a batch with one command that no running member proposes, as a recovery needs.
+
+    `session` must be new. It belongs to no member, so the next leader ends it.
+    """
     return encode_batch([opening(session.hex(), session, b""), proposal(session, 1, 1, command)])
 
 
@@ -93,7 +102,7 @@ class ReplicatedState:
         return held.member if held is not None else None
 
     def without_member(self, members: Collection[str]) -> list[Item]:
-        """Items that end the open sessions of all others than `members`."""
+        """Return the items that end the open sessions of all members that are not in `members`."""
         return [
             ending(session.member, session.id)
             for session in self._by_member.values()
@@ -155,7 +164,10 @@ class ReplicatedState:
         self._by_member[member] = self._by_id[session_id] = Session(member, session_id)
 
     def digest(self) -> bytes:
-        """16 bytes over the machine's digest and the sessions; O(proposals in flight)."""
+        """Return 16 bytes that cover the machine's digest and the sessions.
+
+        The cost grows with the proposals in flight.
+        """
         return blake2b(self.machine.digest() + self._encoded(), digest_size=16).digest()
 
     def _encoded(self) -> bytes:

@@ -22,8 +22,9 @@ from cluster.storage.snapshots import Incoming, SnapshotDamaged, SnapshotMeta, S
 # Sends a snapshot to a member that is too far behind, piece by piece between the heartbeats.
 #
 # Flow control: one piece is in flight at a time, and the next waits for its acknowledgement. After a lost connection
-# the transfer resumes where the receiver stands. Pieces carry no commit index (hole "unverified commit"). The receiver
-# verifies and syncs the file before it acknowledges the installation (hole "damaged snapshot").
+# the transfer resumes after the bytes that the receiver has. Pieces carry no commit index (see INTERNALS.md, hole
+# "unverified commit"). The receiver verifies and syncs the file before it acknowledges the installation (see
+# INTERNALS.md, hole "damaged snapshot").
 
 
 PIECE_BYTES = 128 << 10
@@ -42,7 +43,7 @@ class Sending:
     def __init__(
         self, store: SnapshotStore, peer: str, term: int, send: Send, patience: float = FIRST_PATIENCE
     ) -> None:
-        """`patience`: seconds to wait for the answer to a piece."""
+        """`patience` is the number of seconds to wait for the answer to a piece."""
         self.term = term
         self.patience = patience
         self._store = store
@@ -86,7 +87,10 @@ class Sending:
 
     @property
     def index(self) -> int | None:
-        """Log index of the snapshot; None before one is chosen. The log after it must stay."""
+        """The log index of the snapshot being sent, or None before one is chosen.
+
+        The leader must keep the log after it.
+        """
         return self._meta.index if self._meta is not None else None
 
     def give_up(self) -> None:
@@ -121,7 +125,9 @@ class Receiving:
         self._refusal = (-math.inf, "")
 
     def fault(self, now: float) -> str:
-        """Why a piece was refused just now; "" if none was. The sender repeats it, so a lasting fault stays."""
+        """Return why a piece was refused in the last seconds, or "". The sender repeats a refused piece, so a lasting
+        fault stays visible.
+        """
         at, reason = self._refusal
         return reason if now - at < 3 * _REFUSAL_WAITS else ""
 
@@ -177,7 +183,7 @@ class Receiving:
         self._host.limited.warning(self._host.loop.time(), "snapshot", "snapshot_refused", reason=str(error))
 
     def _found_damaged(self, peer: str, term: int, index: int, error: SnapshotDamaged) -> None:
-        """Discard the file and ask for all of it again (hole "damaged snapshot")."""
+        """Discard the file and ask for all of it again (see INTERNALS.md, hole "damaged snapshot")."""
         self._refused(error)
         self._host.send(peer, ["snapack", term, index, 0, False])
 
@@ -188,7 +194,7 @@ class Receiving:
 _RETRY_MIN, _RETRY_MAX = 0.1, 5.0
 """Backoff in seconds between tries to send a snapshot."""
 _WRITE_AGAIN = 60.0
-"""Seconds after which a snapshot that the disk didn't take is tried again, also without new entries."""
+"""Seconds after which a snapshot that couldn't be written is tried again, even without new entries."""
 
 
 class Snapshotting:
@@ -196,13 +202,15 @@ class Snapshotting:
         self, host: MemberContext, applier: Applier, journal: Journal, store: SnapshotStore, random: Random
     ) -> None:
         self.snapshot_index = self._counted_from = applier.index
-        """`snapshot_index`: the last entry that the newest snapshot covers. The log may be dropped up to there.
-        `_counted_from`: the entry from which the next snapshot's interval counts. It moves even if a snapshot couldn't
-        be written."""
+        """`snapshot_index` is the last entry that the newest snapshot covers, so the log may be dropped up to there.
+
+        `_counted_from` is the entry from which the distance to the next snapshot is counted. It advances even if a
+        snapshot couldn't be written.
+        """
         self.fault = ""
-        """Why the disk didn't take the last snapshot."""
+        """Why the last snapshot couldn't be written. Empty if it could."""
         self.unsent: dict[str, str] = {}
-        """Why the snapshot for each connected member couldn't be read or sent."""
+        """For each connected member that didn't get its snapshot, why the file couldn't be read or sent."""
         self._host = host
         self._applier = applier
         self._journal = journal
@@ -260,9 +268,10 @@ class Snapshotting:
 
     async def compact(self, *, trailing: bool = True) -> int:
         """Write a new snapshot and the log that members may need, both under the current key, and remove everything
-        older. Without `trailing`, only entries that a connected member lacks stay behind the snapshot. Returns the
-        snapshot's log index. Raises LogError."""
-        while self._writing is not None:  # That one has an older state, or an older key.
+        older. With `trailing=False`, the entries that the snapshot covers are kept only if a connected member lacks
+        them. Returns the snapshot's log index. Raises LogError.
+        """
+        while self._writing is not None:  # A running snapshot has an older state, or an older key.
             await asyncio.wait([self._writing])
         try:
             index = await asyncio.shield(self._start_writing(again=True))
@@ -329,7 +338,7 @@ class Snapshotting:
         return newest.size if newest is not None else 0
 
     def _drop_log(self) -> None:
-        """Drop the log that the newest snapshot covers, except the entries that trail behind it."""
+        """Drop the log that the newest snapshot covers, except its last entries, which lagging members may need."""
         journal = self._journal
         kept_from = self._kept_from(self.snapshot_index)
         self._kept_for_others = kept_from < self._trail(self.snapshot_index)
@@ -337,10 +346,12 @@ class Snapshotting:
             journal.drop_to(kept_from)
 
     def _kept_from(self, index: int) -> int:
-        """The log's new base. The entries that trail behind the snapshot are bounded in number and bytes.
+        """Return the index up to which the log is dropped after a snapshot at `index`.
 
-        Entries needed by a member that receives a snapshot or follows slowly stay, up to `snapshot_bytes`. Otherwise it
-        would need a newer snapshot, and on a slow line never catch up."""
+        The last entries before the snapshot stay, within `trailing_entries` and `trailing_bytes`. Entries that a slow
+        member or the receiver of a snapshot needs stay too, up to `snapshot_bytes`. Otherwise that member would need a
+        newer snapshot, and would never catch up over a slow link.
+        """
         journal, options = self._journal, self._host.options
         first, most = self._trail(index), options.trailing_bytes
         if (needed := self._needed_from()) < first:
@@ -357,7 +368,7 @@ class Snapshotting:
         return max(self._journal.base_index, index - self._host.options.trailing_entries)
 
     def _needed_from(self) -> float:
-        """Connected members need this leader's log after this entry."""
+        """Return the index after which connected members still need this leader's log, or infinity if none does."""
         engine = self._host.engine
         if not engine.leads:
             return math.inf
@@ -384,8 +395,8 @@ class Snapshotting:
             self.unsent.pop(peer, None)
             host.step(lambda: host.engine.snapshot_installed(host.loop.time(), peer, index))
         except (OSError, JournalError) as error:
-            # The member doesn't answer, or the file can't be read: no descriptor, a bad sector, a lost key. The leader
-            # goes on, and tries again: it resumes the transfer or sends a newer snapshot.
+            # The member doesn't answer, or the file can't be read, perhaps for lack of descriptors, a bad sector or a
+            # lost key. The leader goes on, and tries again: it resumes the transfer or sends a newer snapshot.
             self._put_off(peer, sending, error)
         except Exception as error:
             host.fail(error)
@@ -426,7 +437,7 @@ class Snapshotting:
         await asyncio.gather(*tasks, *writing, return_exceptions=True)
 
 
-# Moves the start of a member's log behind a snapshot, its own or one that its leader sent.
+# Drops the start of a member's log once a snapshot covers it, whether the member wrote or received the snapshot.
 
 
 class LogStart:
@@ -450,15 +461,17 @@ class LogStart:
         self._intake = intake
 
     def behind(self, snapshot: SnapshotMeta) -> None:
-        """The state of a durable snapshot is loaded: drop the log that it covers."""
+        """Drop the log that `snapshot` covers. The snapshot must be durable, and the state must include it."""
         if self._journal.term_at(snapshot.index) == snapshot.term:
-            self._journal.drop_to(snapshot.index)  # Entries after it may be acknowledged, so they stay.
+            self._journal.drop_to(snapshot.index)  # Later entries stay, as they may have been acknowledged.
         else:
             self._journal.reset(snapshot.index, snapshot.term)
 
     def reread(self) -> None:
-        """The journal was read again. Its switch to a received snapshot may be lost, while the snapshot and the state
-        are still there."""
+        """Reset the log to the latest snapshot again, if necessary, after the journal was reread.
+
+        A disk failure may have lost that reset, although the received snapshot and the state are still there.
+        """
         snapshot = self._store.latest()
         if snapshot is None or snapshot.index > self._applier.index:
             return
@@ -485,7 +498,7 @@ class LogStart:
         host, state = self._host, self._applier.state
         adopt = await self._disk.run(lambda: state.load(self._store.read_chunks(meta)))
         if self._applier.index >= meta.index:
-            return  # The log has passed it meanwhile.
+            return  # The member has applied the log beyond the snapshot meanwhile.
         adopt()
         if state.digest() != meta.digest:
             raise SafetyViolation(f"the snapshot of log index {meta.index} restores to another digest than it names")

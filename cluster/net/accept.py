@@ -14,7 +14,7 @@ from cluster.ports import Random, Stream
 
 
 class Reception:
-    """Runs the handshakes of accepted connections. Logs refused ones, limited by their cause."""
+    """Runs the handshakes of accepted connections. Refusals are logged, with a rate limit for each cause."""
 
     def __init__(
         self, random: Random, me: Card, limits: TransportLimits, log: RateLimitedLog, admission: Admission
@@ -28,7 +28,7 @@ class Reception:
         """Streams with a handshake in progress, oldest first."""
 
     async def greet(self, stream: Stream) -> Greeted | None:
-        """The member at the other end of `stream`. If it is no member: None, and the stream is closed."""
+        """Run the handshake and return its result. If the peer is refused, close the stream and return None."""
         if len(self._strangers) >= self._limits.handshakes:
             # Drop the oldest. A member's handshake takes milliseconds, so many silent strangers can't keep it out.
             oldest = next(iter(self._strangers))

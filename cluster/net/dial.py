@@ -26,15 +26,16 @@ class Backoff:
         self._was_absent = False
 
     def absent(self) -> None:
-        """Nobody listens at the peer's address. So the next connection goes to a new process."""
+        """Note that nobody listens at the peer's address, so the next connection will reach a new process."""
         self._was_absent = True
 
     def after(self, lived: float | None) -> float:
-        """The delay after a connection that lived for so many seconds (None: dialling failed).
+        """Return the seconds to wait before the next call. `lived` is how long the last connection lasted, or None if
+        dialling failed.
 
-        It is 0, and the backoff restarts, if the connection outlived the longest delay or was the first to a new
-        process: the next attempt shows whether that process has ended. Other connections don't count. Otherwise a peer
-        that accepts and hangs up at once would be dialled without a pause for ever.
+        The delay is 0, and the backoff starts over, if the connection outlived the longest delay or was the first to a
+        new process. A quick call then shows whether that process has ended. Other connections count as failures.
+        Otherwise a peer that accepts and hangs up at once would be dialled without a pause for ever.
         """
         if lived is not None and (lived >= self._longest or self._was_absent):
             self._failures, self._was_absent = 0, False
@@ -47,8 +48,9 @@ class Backoff:
 class Dialler:
     """Dials the member `name` at `address`, or at its other addresses, while `keep_dialling` runs.
 
-    Callbacks: `use(name, link)` has the connection until it ends. `refused(name, reason, who)`: the peer refused us,
-    after it had introduced itself as `who`. `absent(name)`: nobody listens at its address.
+    `use(name, link)` is awaited with each connection, and returns when the connection ends. `refused(name, reason,
+    who)` is called if the peer introduces itself as `who` and then refuses this member. `absent(name)` is called if
+    nobody listens at the peer's address.
     """
 
     def __init__(
@@ -68,7 +70,7 @@ class Dialler:
     ) -> None:
         self._name = name
         self._addresses: tuple[str, ...] = (address,)
-        self._turn = 0
+        self._failed_calls = 0
         self._network = network
         self._backoff = Backoff(random, limits.reconnect_min, limits.reconnect_max)
         self._me = me
@@ -91,16 +93,16 @@ class Dialler:
         self._hurry.set()
 
     def also_at(self, addresses: Collection[str]) -> None:
-        """Add an address of the peer. All addresses are tried in turn until one answers."""
+        """Set further addresses of the peer. All addresses are tried one after another until the peer answers."""
         self._addresses = tuple(dict.fromkeys((self._addresses[0], *addresses)))
         self._obstacles.clear()
 
     @property
     def _address(self) -> str:
-        return self._addresses[self._turn % len(self._addresses)]
+        return self._addresses[self._failed_calls % len(self._addresses)]
 
     async def keep_dialling(self) -> None:
-        """Runs until it is cancelled."""
+        """Dial the peer, and dial again whenever the connection ends. This runs until it is cancelled."""
         loop = asyncio.get_running_loop()
         hurried = -math.inf
         while True:
@@ -110,13 +112,14 @@ class Dialler:
                 self._hurry.clear()
                 await self._use(self._name, link)
             else:
-                self._turn += 1
+                self._failed_calls += 1
             now = loop.time()
             delay = self._backoff.after(None if link is None else now - began)
             if not delay:
                 continue
             if now - hurried < self._limits.reconnect_max:
-                # Otherwise two members whose connections break at once would hurry each other for ever.
+                # Skip the delay only now and then. Otherwise two members whose connections break at once would make
+                # each other redial without a pause for ever.
                 await asyncio.sleep(delay)
             elif await self._hurried_within(delay):
                 hurried = loop.time()

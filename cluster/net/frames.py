@@ -1,8 +1,9 @@
-"""Frames on the wire: a length and one msgpack array. Oversized or strange ones are refused before they cost memory.
+"""Frames on the wire: a length and one msgpack array. Oversized or malformed frames are refused before they cost
+memory.
 
-A frame is a big-endian u32 length and that many bytes of msgpack: an array whose first element names its type. A
-length of zero is a keep-alive: it says nothing and is skipped. Only plain msgpack values exist (no extension types,
-map keys are text or bytes), so that reading a frame can build nothing but lists, dicts, text, bytes and numbers.
+A frame is a big-endian u32 length and that many bytes of msgpack: an array whose first element names its type. A length
+of zero is a keep-alive: it says nothing and is skipped. Only plain msgpack values exist (no extension types, map keys
+are text or bytes), so that reading a frame can build nothing but lists, dicts, text, bytes and numbers.
 """
 
 from __future__ import annotations
@@ -14,18 +15,17 @@ import msgpack
 from msgspec import Struct
 
 Frame = list[Any]
-"""Immutable once it was sent."""
+"""A frame must not be changed after it was sent, because the transport caches its encoding."""
 
 _ARRAYS = frozenset({list, tuple, dict})
-# Reused: creating a packer costs half as much as packing a small frame.
+# The packer is reused, because creating one costs half as much as packing a small frame.
 _pack: Callable[[Any], bytes] = msgpack.Packer(use_bin_type=True).pack
 KEEP_ALIVE = b"\0\0\0\0"
 _PREFIX = 4
 
 
 class FrameError(ValueError):
-    """Bytes that are no frame, or a frame beyond the limits; the text says why. The connection can't be used any
-    longer."""
+    """The bytes are not a valid frame, or the frame exceeds the limits. The connection can't be used afterwards."""
 
 
 class FrameLimits(Struct, frozen=True):

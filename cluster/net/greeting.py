@@ -13,13 +13,19 @@ from cluster.ports import Stream
 
 Admit = Callable[[str, bytes, Mapping[str, str]], str | None]
 Admission = Callable[[], Admit]
-"""Called when a handshake begins, before this side sends anything. So everything that the peer sends is newer."""
-"""Gets a name, an incarnation and a meta. Returns the reason to refuse them, or None."""
+"""Returns the `Admit` function for one handshake.
+
+It is called before this side sends anything, so everything that the peer says is newer than what the function knows.
+"""
+"""An `Admit` function gets a peer's name, incarnation and `meta`. It returns the reason to refuse the peer, or None."""
 
 
 class Refused(Exception):
-    """One side refused the other; `by_peer` says which one. `cause` is one word, `reason` is for people. `peer`: the
-    other side's identity, None if it refused before it sent one."""
+    """One side refused the other, and `by_peer` says which side.
+
+    `cause` is one word for programs, and `reason` is a text for people. `peer` is the other side's identity, or None if
+    the peer refused before it sent one.
+    """
 
     def __init__(self, refuse: Refuse, *, by_peer: bool, peer: Identity | None = None) -> None:
         super().__init__(refuse.reason)
@@ -37,8 +43,10 @@ class Greeted(Struct, frozen=True):
 
 
 async def receive(stream: Stream, me: Card, nonce: bytes, admit: Admit) -> Greeted:
-    """Run the handshake with a peer that dialled us. Raises Refused, FrameError, ConnectionError; the caller bounds the
-    time and closes."""
+    """Run the handshake with a peer that dialled us.
+
+    Raises Refused, FrameError or ConnectionError. The caller sets the time-out and closes the stream.
+    """
     decoder = Decoder(handshake.LIMITS)
     await _write(stream, handshake.invitation_frame(Invitation(me, nonce)))
     hello = handshake.read_hello(await _read(stream, decoder))

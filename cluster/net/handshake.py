@@ -43,7 +43,9 @@ class Identity:
 
 @dataclass(frozen=True, slots=True)
 class Card:
-    """Each side sends its identity, this run of its process (16 random bytes), and its protocol versions."""
+    """What each side sends about itself: its identity, a random ID of this run of its process, and its protocol
+    versions.
+    """
 
     identity: Identity
     run: bytes
@@ -66,8 +68,10 @@ class Hello:
 
 @dataclass(frozen=True, slots=True)
 class Expectation:
-    """The values with which a side compares the peer's frame. `names` are those in the peer's certificate (empty: no
-    TLS)."""
+    """What a side checks the peer's frame against.
+
+    `names` are those in the peer's certificate, and empty without TLS.
+    """
 
     me: Identity
     names: frozenset[str] = frozenset()
@@ -80,7 +84,7 @@ class Accept:
 
 @dataclass(frozen=True, slots=True)
 class Refuse:
-    """`cause` is one of few words, for counting; `reason` is for people, on both sides."""
+    """A refusal. `cause` is one of a few fixed words, for counting. `reason` is for people, and both sides log it."""
 
     cause: str
     reason: str

@@ -1,7 +1,7 @@
 """One connection after its handshake. It carries frames in one direction and keep-alives in the other.
 
-Silence is counted in ticks of the transport's timer, not in elapsed time. After a pause of this process only one tick
-has passed, so the pause doesn't look like silence of the peer.
+Silence is counted in ticks of the transport's timer, not in elapsed time. If this process is paused, only one tick
+passes, so the pause doesn't look like silence of the peer.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ _WRITE_BYTES = 256 << 10
 
 @dataclass(frozen=True, slots=True)
 class TransportLimits:
-    """Bounds of the transport; times in seconds, sizes in bytes. `handshakes`: how many may be in progress at a time.
+    """The transport's limits, in seconds and bytes. `handshakes` is how many handshakes may be in progress at a time.
 
-    `dead_after` is counted in whole `keep_alive` periods, rounded up, of this process's own running time.
+    `dead_after` is rounded up to whole `keep_alive` periods, and counts only time in which this process runs.
     """
 
     queue_bytes: int = 64 << 20
@@ -42,8 +42,10 @@ class TransportLimits:
 
 
 class Link:
-    """A connection that a peer dialled: its frames come in. Also the base of `OutgoingLink`: both read, notice silence,
-    and end once with a reason."""
+    """A connection that a peer dialled, on which its frames arrive.
+
+    This is also the base of `OutgoingLink`. Both kinds read, notice silence, and keep the reason for their end.
+    """
 
     def __init__(self, stream: Stream, greeted: Greeted, limits: TransportLimits) -> None:
         self.card = greeted.card
@@ -71,7 +73,7 @@ class Link:
             hand_over()
 
         try:
-            hand_over()  # frames that arrived with the end of the handshake
+            hand_over()  # Frames may have arrived together with the end of the handshake.
             await self._stream.read_into(take)
             self.close("closed by the other side")
         except FrameError as error:
@@ -91,7 +93,7 @@ class Link:
             self._keep_alive()
 
     def close(self, reason: str) -> None:
-        """End the link; the first reason stays."""
+        """End the link. If it has ended already, the earlier reason is kept."""
         if self.end is None:
             self.end = reason
             self._stream.close()
@@ -101,10 +103,10 @@ class Link:
 
 
 class OutgoingLink(Link):
-    """We dialled a peer: our frames go out, in the order of `put`, through one queue with a bound.
+    """A connection that this member dialled. Its frames leave through one bounded queue, in the order of `put`.
 
-    There is one queue without priorities, as order is a promise. Senders cut snapshots in pieces, so that nothing waits
-    long behind one.
+    The queue has no priorities, because the transport promises to keep the order. Senders cut snapshots into pieces, so
+    that no frame waits long behind a snapshot.
     """
 
     def __init__(self, stream: Stream, greeted: Greeted, limits: TransportLimits) -> None:
@@ -117,9 +119,10 @@ class OutgoingLink(Link):
         self._filled = asyncio.Event()
 
     def put(self, data: bytes, *, at_once: bool = False) -> bool:
-        """Queue an encoded frame; False if it doesn't fit. Never blocks.
+        """Queue an encoded frame without blocking. Returns False if the frame doesn't fit.
 
-        With `at_once` an empty queue writes it now. Otherwise the frames of one turn of the loop share one write.
+        With `at_once`, the frame is written immediately if the queue is empty. Otherwise the frames of one pass of the
+        event loop share one write.
         """
         if self.end is not None or self.queued + len(data) > self._queue_bytes:
             return False
@@ -135,7 +138,7 @@ class OutgoingLink(Link):
         return True
 
     async def write(self) -> None:
-        """Write queued frames until the link ends. Frames of one turn of the loop share one write."""
+        """Write queued frames until the link ends. The frames of one pass of the event loop share one write."""
         try:
             while True:
                 if not self.queued:
@@ -164,6 +167,6 @@ class OutgoingLink(Link):
         self._filled.set()
 
     def _keep_alive(self) -> None:
-        # Bytes in flight prove as much, and a keep-alive can't go in the middle of a frame.
+        # Queued frames show the peer that this member is alive, and a keep-alive must not land inside a frame.
         if not self.queued:
             super()._keep_alive()

@@ -19,16 +19,18 @@ from cluster.net.tcp import split_address
 from cluster.raft.membership import Configuration, majority
 
 MOST_OUTSIDERS = 16
-"""Outsiders connected at a time. Each is dialled back at the address that it gives."""
+"""The most outsiders that may be connected at a time. Each is dialled back at the address that it gives."""
 
 ADDRESS = "raft"
-"""Key in a member's `meta`: its raft address, from its log or from its settings."""
+"""The key in a member's `meta` that holds its Raft address, as its log or its settings give it."""
 
 HEARD = frozenset({"vote?", "app", "commit", "snap", "known"})
-"""Messages taken from an outsider while this member has no leader: it stands for election, leads, or vouches for
-another."""
+"""The messages that a member without a leader accepts from an outsider.
+
+With them, the outsider stands for election, leads, or vouches for another peer.
+"""
 ANSWERS = frozenset({"no", "read", "told", "seen"})
-"""Further messages taken once this member follows it: answers to this member's own messages."""
+"""The further messages that a member accepts from an outsider that is its leader: answers to its own requests."""
 
 
 class Outsider(Struct, frozen=True):
@@ -65,13 +67,18 @@ class Vouched:
 
     def __init__(self) -> None:
         self._disks: dict[tuple[str, bytes], int] = {}
-        """Names and disks that a member vouched for, latest last, with the index of its configuration."""
+        """The (name, incarnation) pairs that a member vouched for, oldest first, each with the index of the
+        configuration that names it.
+        """
         self._introduced: Mapping[str, bytes] = {}
         self._claimants: set[str] = set()
-        """Members' names under which peers came with another disk and a later configuration."""
+        """The voters' names under which a peer has connected with another disk and a later configuration."""
 
     def introduce(self, members: Mapping[str, bytes]) -> None:
-        """Name the members (name → disk, b"" for any) to a member that waits to be added."""
+        """Tell a member that waits to be added who the members are.
+
+        `members` maps a name to its incarnation, or to b"" for any disk.
+        """
         self._introduced = members
 
     def add(self, index: int, name: str, incarnation: bytes) -> None:
@@ -82,8 +89,11 @@ class Vouched:
             del self._disks[next(iter(self._disks))]
 
     def covers(self, name: str, incarnation: bytes, voters: Collection[str]) -> bool:
-        """Whether this disk may connect. If all members were replaced, a majority of the names of `voters` is enough;
-        certificates prove these."""
+        """Whether the outsider with this disk may connect.
+
+        If the disks of all members were replaced, nobody is left to vouch. So it is also enough that outsiders have
+        connected under the names of a majority of `voters`. Their certificates prove these names.
+        """
         if (name, incarnation) in self._disks or self._introduced.get(name) in (b"", incarnation):
             return True
         if name not in voters:
@@ -92,7 +102,7 @@ class Vouched:
         return len(self._claimants) >= majority(len(voters))
 
     def follow(self, index: int) -> None:
-        """The member has configuration `index` now, which decides about all disks of earlier ones."""
+        """Forget what earlier configurations vouched for, because this member now has configuration `index` itself."""
         self._disks = {disk: its for disk, its in self._disks.items() if its > index}
         self._claimants.clear()
 
@@ -102,7 +112,9 @@ def removal_counts(
 ) -> bool:
     """Whether this member, `me` (its name and disk), must believe `sender` that configuration `index` is without it.
 
-    `follows`: this member follows the sender. `rival`: it follows another leader, in the term that the sender names.
+    `follows` means that the sender is this member's leader. `rival` means that this member follows another leader in
+    the term that the sender names.
+
     The leader that removed a member tells it so once the removal is committed. That leader is a voter with a later
     configuration than the one that names this member. If no known configuration names this member (a new disk that
     catches up), only the leader that it follows counts.
@@ -123,14 +135,16 @@ def refusal_counts(
     known: bytes,
     accepted: frozenset[str],
 ) -> bool:
-    """Whether this member must believe `refuser` (name and disk), whose configuration is that of `index`, that another
-    disk has taken its place.
+    """Whether this member must believe a refusal which says that another disk has taken its place.
 
-    `known` is the refuser's disk as this member knows it, or empty. `accepted` are the members connected to this
-    member: they accepted it. Only a voter's refusal counts, since a voter had the whole log when it got its vote. It
-    doesn't count if the refuser's configuration is older than our own, or if a majority has accepted this member. If no
-    configuration in its log names this disk, a leader that knows the disk sent them. So this member catches up, and a
-    member that refuses it lags, too.
+    `me` and `refuser` are pairs of name and incarnation, and `index` is the log index of the refuser's configuration.
+    `known` is the refuser's incarnation as this member knows it, or empty. `accepted` names the members that are
+    connected to this member, and so have accepted it.
+
+    Only a voter's refusal counts, since a voter had the whole log when it got its vote. The refusal doesn't count if
+    the refuser's configuration is older than this member's, or if a majority has accepted this member. Nor does it
+    count if this member's log has a configuration that doesn't name this disk. A leader that knows the disk sent that
+    log, so this member is still catching up, and the refuser lags too.
     """
     voter = ours.member(refuser[0])
     if voter is None or not voter.voter or index < ours.index or known not in (b"", refuser[1]):

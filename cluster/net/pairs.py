@@ -19,7 +19,11 @@ from cluster.net.rate_limit import RateLimitedLog
 
 @dataclass(slots=True)
 class Pair:
-    """A peer's connections at present, whether they were reported as connected, and when it was last heard before."""
+    """The two connections with a peer.
+
+    `connected` is the state that was last reported. `heard_at` is when the peer was last heard on a connection that has
+    ended.
+    """
 
     incoming: Link | None = None
     outgoing: OutgoingLink | None = None
@@ -61,7 +65,7 @@ class Pairs:
             self.lose(name, older, "replaced by a newer connection")
         if opposite is not None and not _same_run(opposite.card, link.card):
             self.lose(name, opposite, "left over from an earlier run of the peer")
-        # Look it up again: the callbacks for a loss may have changed the peers.
+        # Look the pair up again, because the callbacks for a lost link may have changed the peers.
         pair = self._pairs.setdefault(name, Pair())
         if isinstance(link, OutgoingLink):
             pair.outgoing = link
@@ -117,7 +121,7 @@ class Pairs:
         return pair.outgoing if pair is not None and pair.connected else None
 
     def dialled(self, name: str) -> OutgoingLink | None:
-        """The connection that we dialled, connected or not."""
+        """Return the connection that this member dialled, even if the opposite connection is missing."""
         pair = self._pairs.get(name)
         return pair.outgoing if pair is not None else None
 

@@ -27,7 +27,7 @@ class RateLimit:
         self._seen: OrderedDict[Hashable, tuple[float, int]] = OrderedDict()
 
     def admit(self, cause: Hashable, now: float) -> int | None:
-        """None: don't log it. Otherwise: log it, with this number of suppressed lines of the same cause."""
+        """Return None if `cause` must not be logged now. Otherwise return how many of its lines were suppressed."""
         last = self._seen.get(cause)
         if last is not None and now - last[0] < self._period:
             self._seen[cause] = (last[0], last[1] + 1)

@@ -19,13 +19,15 @@ _ACCEPT_PAUSE = 1.0
 
 @dataclass(frozen=True, slots=True)
 class TlsContexts:
-    """Both must verify the other side (`verify_mode` CERT_REQUIRED) and show this member's certificate.
+    """The TLS contexts for both directions. Both must show this member's certificate and verify the peer's.
 
-    A certificate's SAN DNS names are the names of the member that it proves; they are compared in the handshake, so
-    `check_hostname` of the client's context is usually off (on, it checks the host of the address besides). With
-    `every_member`, a certificate must have that name, too: an authority that also signs for others gives it to members
-    only. Names that many certificates have identify no member: `every_member`, those that end with `roles`, and
-    `localhost`.
+    The DNS names in a certificate's subjectAltName say which member it belongs to. The log's own handshake compares
+    them, so `check_hostname` is usually off in the client's context. If it is on, the host of the address is checked as
+    well.
+
+    If `every_member` is set, each certificate must also have that name. An authority that signs for others too gives
+    that name only to members. Names that many certificates share identify no member: `every_member`, `localhost`, and
+    names that end with `roles`.
     """
 
     server: ssl.SSLContext
@@ -39,19 +41,21 @@ def cannot_listen(address: str, error: OSError) -> OSError:
 
 
 def _reason(error: OSError) -> str:
-    """The system's own words: Python adds the address again, as a tuple."""
-    number = error.errno or 0  # below 0 it is that of a name which isn't found
+    """Return the system's own text for `error`. Python's text would repeat the address, as a tuple."""
+    number = error.errno or 0  # A negative number comes from a failed name lookup.
     return os.strerror(number) if number > 0 and not isinstance(error, ssl.SSLError) else error.strerror or str(error)
 
 
 class TcpNetwork:
-    """Implements `Network`. Without `tls` it is plain TCP: for loopback, or if the operator insists."""
+    """Implements `Network`. Without `tls` it uses plain TCP, which suits loopback or an operator who insists."""
 
     def __init__(
         self, log: Logger, tls: TlsContexts | None = None, *, handshake_timeout: float = 2.0, handshakes: int = 64
     ) -> None:
-        """At most `handshakes` TLS handshakes of strangers run at a time (one more drops the oldest), each at most
-        `handshake_timeout` seconds. Raises ValueError if a context doesn't verify the other side."""
+        """At most `handshakes` incoming TLS handshakes run at a time, and one more drops the oldest.
+
+        Each may take `handshake_timeout` seconds. Raises ValueError if a context doesn't verify the other side.
+        """
         self._log = RateLimitedLog(log)
         self._tls = tls
         if tls is not None:
@@ -115,7 +119,7 @@ class TcpNetwork:
         would lose them or take them for decrypted ones.
         """
         loop, tls = asyncio.get_running_loop(), self._tls
-        stream = TcpStream(loop)  # with TLS uvloop returns a protocol of its own instead of ours
+        stream = TcpStream(loop)  # Keep this reference: with TLS, uvloop returns a protocol of its own.
         if tls is None:
             await loop.connect_accepted_socket(lambda: stream, connection)
         else:
@@ -127,8 +131,11 @@ class TcpNetwork:
 
 
 class TcpListener:
-    """Accepts connections in a loop of its own. Until Python 3.12, asyncio's server leaks a socket that it accepts in
-    the turn in which it is closed. Here each socket belongs to a task, and `close` waits for the tasks."""
+    """Accepts connections in a loop of its own.
+
+    Until Python 3.12, asyncio's server leaks a socket that it accepts in the same pass of the event loop in which it is
+    closed. Here each socket belongs to a task, and `close` waits for the tasks.
+    """
 
     def __init__(
         self,
@@ -175,7 +182,8 @@ class TcpListener:
         except (BlockingIOError, InterruptedError, ConnectionAbortedError):
             return
         except OSError as error:
-            # Out of descriptors or memory: the connection stays in the kernel's queue and would wake this loop at once.
+            # The process is out of descriptors or memory. Pause, because the connection stays in the kernel's queue and
+            # would wake this loop again at once.
             self._log.warning(self._loop.time(), error.errno, "accept_failed", reason=str(error), address=self._address)
             self._loop.remove_reader(self._sock)
             self._loop.call_later(_ACCEPT_PAUSE, self._listen)
@@ -217,7 +225,7 @@ class TcpListener:
             # The task may have been cancelled before its first step, which would have closed the socket.
             connection.close()
         elif (failure := task.exception()) is not None:
-            # A defect, as strangers cause OSError only. Report it now, not when the task is garbage-collected.
+            # This is a defect, as a peer can cause only OSError. Report it now, not when the task is garbage-collected.
             self._loop.call_exception_handler({"message": "serving a connection failed", "exception": failure})
 
 

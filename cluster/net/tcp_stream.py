@@ -12,12 +12,15 @@ _READ_AHEAD = 256 << 10
 """Bytes buffered for `read` before reading from the socket pauses, so that TCP holds the other side back."""
 
 _SEND_BUFFER = 256 << 10
-"""Bytes that the kernel may hold unsent (Linux doubles it). Without this limit the buffer grows to megabytes on a slow
-line. A heartbeat would wait behind them, and no queue of ours would show it."""
+"""Bytes that the kernel may hold unsent (Linux doubles it).
+
+Without this limit the buffer grows to megabytes on a slow line. A heartbeat would wait behind them, and the transport
+couldn't see the backlog.
+"""
 
 
 LOCALHOST = "localhost"
-"""A name in many servers' certificates, for clients on the same machine."""
+"""Many servers' certificates have this name, for clients on the same machine. So it identifies no member."""
 
 
 class TcpStream(asyncio.Protocol):
@@ -76,7 +79,7 @@ class TcpStream(asyncio.Protocol):
         return data
 
     async def read_into(self, take: Callable[[bytes], None]) -> None:
-        """Pass received bytes to `take` in the turn of the loop in which they arrive, without waking a task."""
+        """Pass received bytes to `take` as soon as they arrive, without the cost of waking a task."""
         while self._received:
             take(await self.read(_READ_AHEAD))
         while not self._ended:
@@ -106,7 +109,7 @@ class TcpStream(asyncio.Protocol):
         self._received.clear()
         self._waiting = 0
         if self._transport is not None:
-            # Not close(): that would wait until the other side has read all unsent bytes, which may be never.
+            # close() would wait until the other side has read all unsent bytes, which may never happen.
             self._transport.abort()
         self._end()
 
@@ -119,7 +122,7 @@ class TcpStream(asyncio.Protocol):
     # Callbacks of the event loop.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # A cast, not a check: uvloop's transports don't inherit from asyncio's.
+        # isinstance() would fail here, because uvloop's transports don't inherit from asyncio's.
         self._transport = tcp = cast(asyncio.Transport, transport)
         self._limit_writing(tcp)
         address = transport.get_extra_info("peername")
@@ -170,7 +173,7 @@ class TcpStream(asyncio.Protocol):
 
     @staticmethod
     def _limit_writing(transport: asyncio.Transport) -> None:
-        # 1, not 0: with 0 asyncio's TLS pauses on an empty buffer, and nothing would resume it.
+        # With a limit of 0, asyncio's TLS would pause on an empty buffer, and nothing would resume it.
         transport.set_write_buffer_limits(high=1, low=0)
         sock = transport.get_extra_info("socket")
         if sock is not None:

@@ -54,16 +54,19 @@ class Transport:
         on_absent: Callable[[str], None] | None = None,
         limits: TransportLimits | None = None,
     ) -> None:
-        """`admission()` is called when a handshake begins, in either direction. It returns a function that gets a name,
-        an incarnation and a meta, and returns the reason to refuse them, or None. `on_message(peer, frame)`: called in
-        order per peer, even while the other direction isn't up yet. `on_peer(peer, connected)`: a replaced connection
-        gives False and True in a row. `on_refused(peer, reason, who)`: the peer introduced itself as `who` and refused
-        our connection. `on_absent(peer)`: the peer isn't connected, and nobody listens at its address. Callbacks are
-        synchronous, and may call any method but `stop`. `on_failure(exception)`: a callback raised or a task of ours
-        died. That is a defect: no other callback is called after it, and the member must end.
+        """Set up the transport. The callbacks are synchronous, and may call any method but `stop`.
 
-        `random` also makes the nonces: use `random.SystemRandom` in production. Raises ValueError if no handshake could
-        carry the identity, or if the queue is too small for a frame.
+        - `admission()` is called when a handshake begins, in either direction. It returns a function that gets a name,
+          an incarnation and a `meta`, and returns the reason to refuse that peer, or None.
+        - `on_message(peer, frame)` gets each peer's frames in order, even before the other direction is connected.
+        - `on_peer(peer, connected)` reports that a peer came or went. A replaced connection gives False, then True.
+        - `on_refused(peer, reason, who)` reports that the peer introduced itself as `who` and refused this member.
+        - `on_absent(peer)` reports that the peer isn't connected, and that nobody listens at its address.
+        - `on_failure(exception)` reports that a callback raised or a task of the transport died. That is a defect. No
+          other callback is called afterwards, and the member must stop.
+
+        `random` also makes the nonces, so use `random.SystemRandom` in production. Raises ValueError if the identity
+        doesn't fit into a handshake, or if the queue is too small for a frame.
         """
         self._limits = limits or TransportLimits()
         if self._limits.queue_bytes < self._limits.frame_bytes + 4:
@@ -120,9 +123,10 @@ class Transport:
             await listener.close()
 
     def set_peers(self, peers: Mapping[str, str]) -> None:
-        """The other members, name → "HOST:PORT": new ones are dialled, gone ones dropped, moved ones redialled.
+        """Set the other members, as a map from name to "HOST:PORT".
 
-        Raises ValueError if this member is among them.
+        New peers are dialled, missing peers are dropped, and moved peers are dialled again. Raises ValueError if this
+        member is among them.
         """
         if self._me.identity.name in peers:
             raise ValueError(f"{self._me.identity.name!r} is this member: it can't be its own peer")
@@ -140,14 +144,16 @@ class Transport:
             self._start_dialling(name)
 
     def also_at(self, peer: str, addresses: Collection[str]) -> None:
-        """Add an address of a peer. It stays when `set_peers` changes the other one: the log may be older than the
-        peer's last move."""
+        """Set further addresses of a peer.
+
+        They stay when `set_peers` changes its main address, because the log may be older than the peer's last move.
+        """
         self._also[peer] = addresses
         if peer in self._diallers:
             self._diallers[peer][0].also_at(addresses)
 
     def keep_only(self, peer: str, incarnation: bytes) -> None:
-        """End connections of `name` whose disk isn't the one of `incarnation`."""
+        """End the connections of `peer` unless its disk has this `incarnation`."""
         self._pairs.keep_only(peer, incarnation)
 
     def disconnect(self, peer: str) -> None:
@@ -155,12 +161,12 @@ class Transport:
         self._pairs.disconnect(peer)
 
     def send(self, peer: str, frame: Frame, *, at_once: bool = False) -> bool:
-        """Queue `frame` ([type: str or int, …]). False: not connected, or its queue is full; it was dropped.
+        """Queue `frame`. Returns False if it was dropped, because the peer isn't connected or its queue is full.
 
-        With `at_once` and an empty queue it leaves before this returns: for single messages that somebody waits for.
-        Each peer has one queue, in order. Cut a large thing (a snapshot) in pieces of some 100 KiB with one in flight
-        at a time: a heartbeat between two pieces then leaves within milliseconds. Raises FrameError if the peer would
-        refuse the frame.
+        With `at_once` and an empty queue, the frame leaves before this returns. Use that for single messages that
+        somebody waits for. Each peer has one queue, which keeps the order. So cut large data, such as a snapshot, into
+        pieces of about 100 KiB, and send one piece at a time. A heartbeat between two pieces then leaves within
+        milliseconds. Raises FrameError if the peer would refuse the frame.
         """
         link = self._pairs.outgoing(peer)
         if link is not None and link.end is None:
@@ -179,7 +185,7 @@ class Transport:
         return self._pairs.connected()
 
     def peer_info(self, peer: str) -> PeerInfo | None:
-        """The `meta` of `peer`; None unless connected."""
+        """Return the incarnation and `meta` of `peer`, or None if it isn't connected."""
         who = self._pairs.identity(peer)
         return PeerInfo(who.incarnation, who.meta) if who is not None else None
 
@@ -222,7 +228,7 @@ class Transport:
         if self._stopping:
             stream.close()
             return
-        # A task of our own, which we may cancel; the network's task may do other things.
+        # Use a separate task, which `stop` may cancel. The network's task may have other work.
         await asyncio.wait([self._spawn(self._accept(stream))])
 
     async def _accept(self, stream: Stream) -> None:

@@ -1,1 +1,1 @@
-"""Raft's rules, pure: messages and time in, messages and positions out; no asyncio, no disk."""
+"""Raft's rules, without asyncio or a disk. Messages and the time go in, and messages and log positions come out."""

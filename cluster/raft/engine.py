@@ -1,8 +1,8 @@
 """One member's Raft, as a machine without I/O: messages and time go in, messages and positions come out.
 
-pysyncobj (`pysyncobj_adapter.py`) keeps the role, the term, the follower's log and the commit rule. Where it errs,
-`Election`, `Leadership` and `verify_append` judge messages before it sees them, or replace it. The caller gives
-the time with every call, sends what `take_messages` returns, and calls `tick` often.
+pysyncobj (`pysyncobj_adapter.py`) keeps the role, the term, the follower's log and the commit rule. Where pysyncobj has
+faults, `Election`, `Leadership` and `verify_append` check messages before it sees them, or do its work instead. The
+caller gives the time with every call, sends what `take_messages` returns, and calls `tick` often.
 """
 
 from __future__ import annotations
@@ -20,15 +20,19 @@ from cluster.raft.progress import Answer, Progress, ReadRounds, RoundTimes
 from cluster.raft.pysyncobj_adapter import Raft
 from cluster.raft.storage import LogStorage, Rejected, SafetyViolation, verify_append
 
-# Decides when a member stands for election and for whom it votes: PreVote, stickiness, votes as a set of members.
+# Decides when a member stands for election, and for whom it votes (Raft §5.2, §5.4.1). pysyncobj counts the votes.
 #
-# Raft §5.2, §5.4.1; dissertation §9.6 (PreVote), §4.2.3 (stickiness), §3.10 (transfer). pysyncobj counts the votes.
+# A member first asks whether it could win (a pre-vote, dissertation §9.6). A member that still hears its leader refuses
+# candidates (stickiness, §4.2.3), unless the leader is handing over (§3.10).
 
 
-TURN = 0.05
-"""Seconds between two members' turns to stand for election once their leader's process is gone."""
+_STAGGER = 0.05
+"""When the leader's process is gone, the members stand for election one after another, so many seconds apart."""
 _QUICK_TRIES = 8
-"""Pre-votes that a member asks for in quick succession then: the others may notice a moment later."""
+"""How many pre-votes a member starts in quick succession when the leader's process is gone.
+
+The first may fail, because the other members may notice the loss a moment later.
+"""
 
 
 class Election:
@@ -51,14 +55,14 @@ class Election:
             self.restart_timer()
             engine.raft.forget_leader()
             if tries:
-                self._quick_tries, self._deadline = tries - 1, engine.now + TURN / 2
+                self._quick_tries, self._deadline = tries - 1, engine.now + _STAGGER / 2
             self._ask_first()
 
     def leader_gone(self) -> None:
         """The leader's process ended: don't wait for the time-out.
 
         Only the time of the pre-vote changes. Members that still hear the leader refuse it, and after a few tries the
-        usual time-outs hold again. The members take turns, as two that stand at once split the votes.
+        usual time-outs hold again. The members stand one after another, because two that stand at once split the votes.
         """
         engine, leader = self._engine, self._engine.leader
         engine.raft.forget_leader()
@@ -67,7 +71,7 @@ class Election:
         others = [name for name in engine.configuration.voters if name != leader]
         if engine.name in others:
             self._quick_tries = _QUICK_TRIES
-            self._deadline = engine.now + TURN * others.index(engine.name)
+            self._deadline = engine.now + _STAGGER * others.index(engine.name)
             self.tick()
 
     def restart_timer(self) -> None:
@@ -90,7 +94,7 @@ class Election:
 
     def on_request(self, peer: str, term: int, last_index: int, last_term: int, pre: bool, on_transfer: bool) -> None:
         engine = self._engine
-        # A forming cluster must fear an empty disk under an old name. A disk with entries isn't empty.
+        # While a cluster forms, an empty disk may be a wiped disk under an old name, so it must not vote yet.
         unformed = self._forming_incomplete() and engine.journal.last_index == 0 and not engine.recognised
         barred = engine.unable or engine.votes_only_for not in (None, peer)
         if barred or unformed or (self._leader_is_heard() and not on_transfer):
@@ -115,7 +119,11 @@ class Election:
             engine.send(peer, ["vote", engine.term, again, False], after_sync=True)
 
     def _leader_is_heard(self) -> bool:
-        """Stickiness: a candidate that can't reach the leader must not depose it (hole "no pre-vote")."""
+        """Whether this member leads or has heard its leader lately.
+
+        It then refuses candidates, so that a member that can't reach the leader doesn't depose it (see INTERNALS.md,
+        hole "no pre-vote").
+        """
         engine = self._engine
         fresh = engine.now < engine.last_contact + engine.timing.election_min
         return engine.leads or (engine.leader is not None and fresh)
@@ -132,7 +140,8 @@ class Election:
         """Whether a new cluster still waits for some of its first members.
 
         Until a configuration is in this member's log, it can't tell a member's first disk from an empty one under an
-        old name (hole "wiped disk"). So a cluster forms with all its first members connected."""
+        old name (see INTERNALS.md, hole "wiped disk"). So a cluster forms with all its first members connected.
+        """
         engine = self._engine
         if engine.configuration.index > 0 or engine.journal.base_index > 0:
             return False
@@ -182,7 +191,9 @@ class Election:
             engine.raft.deliver(engine.now, peer, {"type": "response_vote", "term": term})
 
     def _counts(self, peer: str, pre: bool) -> bool:
-        """Votes are a set of voting members (hole "votes counted twice")."""
+        """Whether the vote of `peer` counts: it must be a voter, and counts only once (see INTERNALS.md, hole "votes
+        counted twice").
+        """
         return peer in self._engine.configuration.voters and (pre or peer not in self._votes)
 
     def on_timeout_now(self, peer: str, term: int) -> None:
@@ -192,25 +203,33 @@ class Election:
             self._stand(on_transfer=True)
 
 
-# The leader: sends members the entries that they lack, notes their answers, serves reads, hands over.
+# The leader's work: it sends members the entries that they lack, notes their answers, serves reads, and hands over.
 #
-# pysyncobj's sending isn't used: it has no window, walks the log and cuts entries in pieces (holes "mislabelled
-# pieces", "no window", "long log"). ReadIndex is the dissertation's §6.4, CheckQuorum §6.2, transfer §3.10. pysyncobj
-# decides what is committed.
+# This replaces pysyncobj's sending, which has no limit on the messages in flight, scans the whole log and cuts entries
+# into pieces (see INTERNALS.md, holes "mislabelled pieces", "no window", "long log"). pysyncobj still decides what is
+# committed. The Raft dissertation describes ReadIndex in §6.4, CheckQuorum in §6.2, and the transfer in §3.10.
 
 
 MAX_MESSAGE_BYTES = 1 << 20
 WINDOW = 8
-"""Messages with entries in flight to one member: at most 8 MiB, or one command if that is larger."""
+"""The most messages with entries that are in flight to one member.
+
+They hold up to 8 MiB, or more if single entries are larger than MAX_MESSAGE_BYTES.
+"""
 
 
 class Leadership:
-    """While this member doesn't lead, only the names in `progress` are valid: the other members."""
+    """The state and work of a leader.
+
+    While this member doesn't lead, only the keys of `progress` are valid: the names of the other members.
+    """
 
     def __init__(self, engine: Engine) -> None:
         self.progress: dict[str, Progress] = {}
         self.first_index = 0
-        """Log index of this leadership's no-op, 0 for none. Reads and proposals wait until it is committed."""
+        """The log index of the empty entry (no-op) with which this leadership began, or 0. Reads and proposals wait
+        until that entry is committed.
+        """
         self.transfer_to: str | None = None
         self._engine = engine
         self._reads = ReadRounds()
@@ -222,7 +241,7 @@ class Leadership:
     # Beginning and end.
 
     def begin(self) -> None:
-        """The election was won. pysyncobj appends the no-op next."""
+        """Start leading, after the election was won. pysyncobj appends the no-op next."""
         start = self._engine.journal.last_index + 1
         self.first_index = start
         self.transfer_to = None
@@ -262,7 +281,10 @@ class Leadership:
             self.send_to(peer, made)
 
     def send_to(self, peer: str, made: dict[tuple[int, bool], Frame] | None = None) -> None:
-        """`made` holds the frames of this round: members with equal progress share one, which is encoded once."""
+        """Send append_entries to `peer`.
+
+        `made` caches the frames of this round, so that members with equal progress share a frame that is encoded once.
+        """
         engine = self._engine
         if peer not in engine.connected:
             return
@@ -313,8 +335,8 @@ class Leadership:
         progress = self.progress.get(peer)
         if not engine.leads or progress is None:
             return
-        # An answer proves contact at the time when its round was sent, not when the answer arrives (hole "old
-        # acknowledgements").
+        # An answer proves contact at the time when its round was sent, not when the answer arrives (see INTERNALS.md,
+        # hole "old acknowledgements").
         sent_at = self._round_times.of(round_)
         if round_ <= self._round:
             progress.answered(round_, sent_at)
@@ -329,8 +351,8 @@ class Leadership:
             if not progress.needs_snapshot:
                 progress.rejected(index, match)
             if index <= match:
-                # A late answer, or a disk that lost what it acknowledged. Such a disk would refuse the same entries for
-                # ever. So leave it to the next heartbeat.
+                # The answer is late, or the member's disk lost what it acknowledged. Such a disk would refuse the same
+                # entries for ever, so don't resend them before the next heartbeat.
                 return
         if engine.leads:
             # Send entries only: a heartbeat after each answer would cause another answer, for ever.
@@ -349,7 +371,10 @@ class Leadership:
             progress.restarted(self._engine.match_index(peer))
 
     def advanced(self) -> None:
-        """A match index, a round or the disk advanced: finish a transfer and answer reads if that is possible now."""
+        """Finish a transfer and answer waiting reads, if possible.
+
+        Call this when a member or the disk has made progress.
+        """
         engine = self._engine
         if not engine.leads:
             return
@@ -405,7 +430,7 @@ class Timing:
 
 
 class Message(NamedTuple):
-    """`after_sync`: the message depends on this member's disk. The caller sends it after the next sync."""
+    """A message for `peer`. With `after_sync` it depends on this member's disk, so it is sent after the next sync."""
 
     peer: str
     frame: Frame
@@ -426,7 +451,7 @@ class Engine:
         timing: Timing,
         draw: Callable[[], float],
     ) -> None:
-        """`applied`: log index of the caller's state. `draw`: gives random numbers in [0, 1) for time-outs."""
+        """`applied` is the log index of the caller's state. `draw` returns random numbers in [0, 1) for time-outs."""
         self.name = name
         self.journal = journal
         self.configurations = configurations
@@ -438,12 +463,14 @@ class Engine:
         self.configuration = configurations.latest
         self.connected: Collection[str] = frozenset()
         self.unable = False
-        """This member can't write now: it doesn't stand for election, vote or lead."""
+        """Whether this member's disk is failing. The member then doesn't stand for election, vote or lead."""
         self.votes_only_for: str | None = None
         """The one member that this member votes for, as its disk has lost a part of its log; None allows any
         candidate."""
         self.recognised = False
-        """A member that knows the configuration accepted this member: its disk is the one named there."""
+        """Whether a member that knows the configuration has accepted this member, which proves that this disk is the
+        right one.
+        """
         self.last_contact = now
         """When this member last heard its leader (seconds)."""
         self.mark: Callable[[], Any] = lambda: None
@@ -452,12 +479,12 @@ class Engine:
         """The disks of the other members, and the last committed entry that each acknowledged, at the end of this
         member's last leadership. Entries after that may have been replaced since."""
         self.sent = 0
-        """Messages made so far."""
+        """The number of messages that this engine has produced."""
         self.outbox: list[Message] = []
         """The next result of `take_messages`."""
         self._answer: tuple[int, int] | None = None
         self._verified = (0, 0)
-        """The term, and how far its leader has shown this log to be its own."""
+        """A term, and the index up to which that term's leader has shown that this log matches its own."""
         self._election = Election(self)
         self._leadership = Leadership(self)
         self._handlers: dict[str, Callable[..., None]] = {
@@ -527,7 +554,10 @@ class Engine:
     # Inputs.
 
     def receive(self, now: float, peer: str, frame: Frame) -> None:
-        """One frame of a kind in `messages.RAFT`, well-formed (`messages.flaw`), from an authenticated member."""
+        """Handle a frame from an authenticated member.
+
+        Its kind must be in `messages.RAFT`, and `messages.flaw` must accept it.
+        """
         self.now = now
         self._handlers[frame[0]](peer, *frame[1:])
 
@@ -540,7 +570,7 @@ class Engine:
             self._election.tick()
 
     def durable(self, now: float) -> None:
-        """The journal synced: entries that were only written may count now."""
+        """Note that the journal has synced. A leader may now count its own copy of those entries towards a majority."""
         self.now = now
         if self.leads:
             self.raft.count(now)
@@ -579,7 +609,10 @@ class Engine:
             self._election.leader_gone()
 
     def may_have_led(self) -> None:
-        """This engine replaces one that may have led until now. So it waits a full time-out before it stands."""
+        """Note that this engine replaces one that may have been leading.
+
+        So it waits a full time-out before it stands.
+        """
         self._election.led_until = self.now
 
     def step_down(self, now: float) -> None:
@@ -588,7 +621,7 @@ class Engine:
             self.raft.step_down(now)
 
     def campaign_now(self, now: float) -> None:
-        """Stand for election without waiting (a single voter that starts)."""
+        """Stand for election without waiting. The only voter of a cluster does this when it starts."""
         self.now = now
         self._election.due_now()
         self.tick(now)
@@ -622,7 +655,7 @@ class Engine:
         self._election.restart_timer()
 
     def rebased(self, applied: int, configurations: Configurations) -> None:
-        """A snapshot of log index `applied` was installed. `configurations` starts with its configuration."""
+        """Continue from an installed snapshot of log index `applied`. `configurations` starts with the snapshot's."""
         self.configurations = configurations
         self.raft.committed(applied)
         self._read_configurations()
@@ -654,7 +687,8 @@ class Engine:
         verdict = verify_append(self.journal, previous, previous_term, entries, self.commit_index)
         if isinstance(verdict, Rejected):
             self._answer = (round_, verdict.hint)
-            # pysyncobj must still learn the term and the leader. It rejects entries after one that isn't there.
+            # pysyncobj must still learn the term and the leader. Pass it a message that it is sure to reject, by naming
+            # a previous entry that doesn't exist.
             self.raft.append_entries(self.now, peer, term, commit, self.journal.last_index + 1, 0, [])
         else:
             previous, previous_term, fresh, upto = verdict
@@ -668,7 +702,7 @@ class Engine:
         self._answer = None
 
     def _on_commit(self, peer: str, term: int, commit: int) -> None:
-        """The leader has committed more and has no entries to send. Needs no answer."""
+        """Handle a leader's message that carries only its commit index. The message needs no answer."""
         if term != self.term or peer != self.leader or self._verified[0] != term:
             return
         self.last_contact = self.now
@@ -681,7 +715,7 @@ class Engine:
     def emit(self, peer: str, message: dict[str, Any]) -> None:
         kind = message["type"]
         if kind == "next_node_idx":
-            if self._answer is not None:  # None: pysyncobj answers a "commit", which needs no answer.
+            if self._answer is not None:  # It is None for a "commit" message, which needs no answer.
                 round_, index = self._answer
                 self.send(peer, ["ack", self.term, round_, bool(message["success"]), index], after_sync=True)
         elif kind == "request_vote":
@@ -720,7 +754,7 @@ class Engine:
     # Configurations.
 
     def _read_configurations(self) -> None:
-        """Entries after the snapshot may hold newer configurations."""
+        """Adopt the configurations in the log after the snapshot, which may be newer than the snapshot's."""
         start = max(self.journal.base_index, self.configurations.latest.index)
         for index in range(start + 1, self.journal.last_index + 1):
             self._note_configuration(index, self.journal.entry(index).data)

@@ -15,7 +15,7 @@ import msgpack
 from cluster.api import LogError, Member
 
 MOST_REMOVED = 256
-"""The latest removed disks that are remembered."""
+"""How many removed members' disks are remembered. The oldest are forgotten first."""
 
 
 def majority(voters: int) -> int:
@@ -30,10 +30,11 @@ def majority_reached(values: Iterable[int], voters: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """The members. `index` is the log index of its entry, 0 for the list of the first boot.
+    """The members of the cluster at one point of the log. `index` is the log index of its entry, 0 for the list of the
+    first boot.
 
-    `removed` has the names and disks of former members, as far back as this member's log and its snapshots tell. It
-    isn't in the entry: it follows from the entries before it.
+    `removed` has the names and disks of former members, as far back as this member's log and its snapshots tell. The
+    log entry doesn't store `removed`, which is computed from the earlier configurations.
     """
 
     members: tuple[Member, ...]
@@ -41,7 +42,7 @@ class Configuration:
     removed: tuple[tuple[str, bytes], ...] = field(default=(), compare=False)
 
     def member(self, name: str) -> Member | None:
-        for member in self.members:  # Each message asks, and a generator is slower.
+        for member in self.members:  # This runs for each message, and a generator would be slower.
             if member.name == name:
                 return member
         return None
@@ -60,12 +61,15 @@ class Configuration:
         return packed
 
     def encode_removed(self) -> bytes:
-        """For a snapshot, which replaces the entries that `removed` follows from. Empty for none."""
+        """Encode `removed` for a snapshot, which replaces the entries that it is computed from.
+
+        Returns b"" if it is empty.
+        """
         packed: bytes = msgpack.packb({"removed": [list(former) for former in self.removed]}) if self.removed else b""
         return packed
 
     def following(self, before: Configuration) -> Configuration:
-        """The same configuration, with `removed` as it is after `before`."""
+        """Return this configuration with `removed` filled in, given that it follows `before` in the log."""
         left = [(m.name, m.incarnation) for m in before.members if m.incarnation]
         present = {(m.name, m.incarnation) for m in self.members}
         removed = tuple(former for former in dict.fromkeys((*before.removed, *left)) if former not in present)
@@ -73,8 +77,7 @@ class Configuration:
 
     @classmethod
     def decode(cls, data: bytes, index: int, removed: bytes = b"") -> Configuration:
-        """`removed` is from `encode_removed`. Raises ValueError on anything that isn't an encoded configuration of a
-        known format."""
+        """Decode a configuration. `removed` comes from `encode_removed`. Raises ValueError for an unknown format."""
         decoded: Any = msgpack.unpackb(data)
         if not (isinstance(decoded, list) and len(decoded) == 2 and decoded[0] == 1):
             raise ValueError("not a configuration of a known format: a newer member wrote it, upgrade this server")
@@ -139,10 +142,10 @@ class Configurations:
         return next((held for held in reversed(self._held) if held.index <= index), self._held[0])
 
     def staying(self, name: str, commit_index: int) -> Member | None:
-        """`name` as a member whose removal, if there is one, isn't known to be committed.
+        """Return the member `name` unless its removal is known to be committed.
 
-        As the last configuration has it that names it: the first members' own list names no disks, and a member that
-        was started again knows of nothing later that it is committed.
+        The result comes from the last configuration that names the member, not from the committed one. The list of the
+        first members names no disks, and a restarted member may not know yet that a later configuration is committed.
         """
         if self.at(commit_index).member(name) is None:
             return None
@@ -160,7 +163,9 @@ class Configurations:
         return self.latest is not before
 
     def forget_before(self, index: int) -> None:
-        """A snapshot covers the log up to `index`."""
+        """Forget the configurations that were replaced by log index `index`, because a snapshot covers the log up to
+        there.
+        """
         base = self.at(index)
         self._held = [base, *(held for held in self._held if held.index > index and held is not base)]
         self.latest = self._held[-1]

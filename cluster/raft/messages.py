@@ -1,6 +1,6 @@
-"""The messages between members: one table of their fields. Others are refused before anybody acts on them.
+"""The fields of each message between members. A message of any other form is refused before it is handled.
 
-Two more tables have the handlers of each kind: `Inbox` those of all kinds, `Engine` those of Raft.
+`Inbox` has a table with the handlers of all kinds of messages, and `Engine` has one for Raft's own kinds.
 """
 
 from __future__ import annotations
@@ -16,14 +16,15 @@ _MOST = 1 << 62
 """Upper bound of terms and other counters in messages. Members count up from them, and the result must fit in 64
 bits."""
 _ITEMS: dict[Any, tuple[type, ...]] = {"p": (bytes, int, int, bytes), "o": (str, bytes, bytes)}
-"""Kind of an item (`cluster.member.sessions`) → the types of its fields."""
+"""The types of the fields of each kind of item in an entry (see `cluster.member.sessions`)."""
 
 
 class Kind(NamedTuple):
-    """`fields` follow the kind in a frame, in this order. `forms` has each allowed combination of their types.
+    """One kind of message. In a frame, its `fields` follow the kind's name, in this order. `forms` has each allowed
+    combination of their types.
 
-    Types must match exactly: a decoded frame has no subclasses, and True must not pass for a number.
-    `contents` checks the lists among the fields. It returns the error, or None.
+    Types must match exactly: a decoded frame has no subclasses, and True must not pass for a number. `contents` checks
+    the lists among the fields. It returns the error, or None.
     """
 
     fields: tuple[str, ...]
@@ -64,16 +65,18 @@ def _pairs(frame: Frame) -> str | None:
 
 
 RAFT: dict[Any, Kind] = {
-    # append_entries. entries: [[term, data]]; mark: the leader's [log index, state digest].
+    # Raft's append_entries. `entries` is a list of [term, data], and `mark` is the leader's [log index, state digest].
     "app": _kind(
         _entries_and_mark,
         term=int, round=int, previous_index=int, previous_term=int, commit_index=int, entries=list, mark=(list, _NONE),
     ),
     # The commit index alone, which needs no answer.
     "commit": _kind(term=int, commit_index=int),
-    # Answer to "app". index: the last one verified if the log matched, otherwise the one to try next.
+    # The answer to "app". If the logs matched, `index` is the last verified entry. Otherwise it is the entry to try
+    # next.
     "ack": _kind(term=int, round=int, matched=bool, index=int),
-    # pre: only asked whether it could win (PreVote); on_transfer: the leader hands over.
+    # A request for a vote, and its answer. With `pre`, the candidate only asks whether it could win. With
+    # `on_transfer`, the leader has asked it to take over.
     "vote?": _kind(term=int, last_index=int, last_term=int, pre=bool, on_transfer=bool),
     "vote": _kind(term=int, granted=bool, pre=bool),
     # The leader hands over: stand for election at once.
@@ -82,27 +85,27 @@ RAFT: dict[Any, Kind] = {
 """The messages of Raft's own rules, which `Engine.receive` takes."""
 
 KINDS: dict[Any, Kind] = RAFT | {
-    # Proposals, to the leader.
+    # Proposals that a member forwards to the leader.
     "prop": _kind(_items, items=list),
     # Proposals that the leader didn't take: [[session, number]].
     "no": _kind(_pairs, pairs=list, reason=str),
-    # The leader has this member's answer to `round`; its commit index (`cluster.member.reads`).
+    # The leader has received this member's answer to `round`, and reports its commit index (`cluster.member.reads`).
     "seen": _kind(term=int, round=int, commit_index=int),
-    # A read index is asked for, and answered; None for "not known, ask again".
+    # A request for a read index, and its answer. An index of None means "not known, ask again".
     "read?": _kind(number=int),
     "read": _kind(number=int, index=(int, _NONE)),
-    # The leader's application is asked, and answers; None for "not yet, ask again".
+    # A question to the leader's application, and its answer. An answer of None means "not yet, ask again".
     "ask": _kind(number=int, question=bytes),
     "told": _kind(number=int, answer=(bytes, _NONE)),
-    # A piece of a snapshot, and its acknowledgement. size, offset, held: bytes of the whole file.
+    # A piece of a snapshot, and its acknowledgement. `size`, `offset` and `held` count bytes of the whole file.
     "snap": _kind(
         term=int, index=int, snapshot_term=int, size=int, offset=int,
         data=bytes, digest=bytes, membership=bytes, extra=bytes,
     ),
     "snapack": _kind(term=int, index=int, held=int, installed=bool),
-    # You were removed from the cluster by the configuration at this log index.
+    # The receiver was removed from the cluster by the configuration at this log index.
     "gone": _kind(term=int, index=int),
-    # Is this disk a member under this name? The answer: it is, in the configuration at this log index.
+    # The question whether a peer with this name and disk is a member. The answer names the configuration that says so.
     "known?": _kind(name=str, incarnation=bytes),
     "known": _kind(index=int, name=str, incarnation=bytes),
 }  # fmt: skip

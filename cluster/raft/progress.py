@@ -29,7 +29,7 @@ class State(Enum):
     SNAPSHOT = "snapshot"
 
 
-# Names of their own: an enumeration's members are looked up slowly, and these at every message.
+# Module constants are faster to look up than an enumeration's members, and every message needs these.
 PROBE, REPLICATE, SNAPSHOT = State.PROBE, State.REPLICATE, State.SNAPSHOT
 
 
@@ -40,14 +40,16 @@ class Progress:
     `match`, the last entry that it acknowledged, is kept by pysyncobj (`Engine.match_index`). Invariants:
 
     - 0 <= match < next.
-    - `next` never goes back to or behind `match`: acknowledged entries aren't sent again (hole "late messages").
+    - `next` never goes back to or behind `match`: acknowledged entries aren't sent again (see INTERNALS.md, hole "late
+      messages").
     - `unacknowledged` holds the last index of each message with entries in flight, in rising order: at most one
-      message in PROBE, at most a window of them in REPLICATE, no new ones in SNAPSHOT (hole "no window").
-    - `round` and `contact` never decrease. `contact` is never later than the time when `round` was sent (hole "old
-      acknowledgements").
+      message in PROBE, at most a window of them in REPLICATE, no new ones in SNAPSHOT (see INTERNALS.md, hole "no
+      window").
+    - `round` and `contact` never decrease. `contact` is never later than the time when `round` was sent (see
+      INTERNALS.md, hole "old acknowledgements").
 
-    `round` is the last round that it answered, `contact` when that was sent (seconds). `commit_sent` is the last
-    commit index that was sent to it.
+    `round` is the last round that it answered, `contact` when that was sent (seconds). `commit_sent` is the last commit
+    index that was sent to it.
     """
 
     next: int
@@ -69,7 +71,7 @@ class Progress:
     # Transitions.
 
     def become_probe(self, next_: int) -> None:
-        """Find out from entry `next_` on where the logs match. Entries in flight are lost, or of no use."""
+        """Look for the point where the logs match, starting at entry `next_`. Entries in flight are lost or useless."""
         self.state = PROBE
         self.next = next_
         self.unacknowledged.clear()
@@ -83,27 +85,29 @@ class Progress:
     # Events.
 
     def sent(self, last: int) -> None:
-        """A message with entries up to `last` left."""
+        """Note that a message with entries up to `last` was sent."""
         self.next = last + 1
         self.unacknowledged.append(last)
 
     def answered(self, round_: int, contact: float) -> None:
-        """An answer echoes the round of its message, which was sent at `contact` or later."""
+        """Note that the member has answered `round_`, which was sent at the time `contact` or later."""
         if round_ > self.round:
             self.round = round_
         if contact > self.contact:
             self.contact = contact
 
     def acknowledged(self, match: int) -> None:
-        """The member has the log up to `match`: the messages that brought it are no longer in flight.
+        """Note that the member has the log up to `match`, so the messages up to there are no longer in flight.
 
-        The position frees them, not the round: a round's time may be forgotten long before its answer comes."""
+        This goes by the log index and not by the round, because a round's time may be forgotten long before its answer
+        arrives.
+        """
         unacknowledged = self.unacknowledged
         while unacknowledged and unacknowledged[0] <= match:
             unacknowledged.popleft()
 
     def matched(self, match: int) -> None:
-        """The logs match up to `match`. A late answer moves nothing back."""
+        """Note that the logs match up to `match`. A late answer never moves `next` back."""
         if match >= self.next:
             self.next = match + 1
         if self.state is not REPLICATE:
@@ -114,7 +118,10 @@ class Progress:
         self.become_probe(max(match + 1, min(hint, self.next)))
 
     def restarted(self, match: int) -> None:
-        """It connected again, or installed a snapshot: messages in flight are lost or useless."""
+        """Probe again, because the member has reconnected or installed a snapshot.
+
+        Messages in flight are lost or useless.
+        """
         self.become_probe(match + 1)
         self.commit_sent = 0
 
@@ -123,7 +130,10 @@ class Progress:
 
 
 Answer = Callable[[int | None], None]
-"""Called once, with the log index that the read must see applied; None if leadership ended."""
+"""A read's callback.
+
+It is called once, with the log index that must be applied before the read, or with None if leadership ended.
+"""
 
 
 class ReadRounds:
@@ -152,14 +162,14 @@ class ReadRounds:
         self._round, self._index = round_, commit_index
 
     def confirm(self, reached: int) -> None:
-        """A majority has answered round `reached`."""
+        """Answer the waiting reads if their round is confirmed. A majority has answered round `reached`."""
         if self._asked and reached >= self._round:
             answers, self._asked = self._asked, []
             for answer in answers:
                 answer(self._index)
 
     def end(self, index: int | None) -> None:
-        """Leadership ended: answer all reads with `index` (None)."""
+        """Answer all reads with `index`. The engine passes None when its leadership ends."""
         answers, self._asked, self._waiting = self._asked + self._waiting, [], []
         for answer in answers:
             answer(index)
@@ -172,11 +182,11 @@ class ReadRounds:
 
 
 MOST_ROUNDS = 1024
-"""Rounds whose time is kept. Past that, every other one is dropped: the older a round, the coarser its time."""
+"""The most rounds whose time is kept. Beyond that, every second time is dropped, so old rounds have coarser times."""
 
 
 class RoundTimes:
-    """Times of one leadership's rounds, which count up. `resolution`: least seconds between two that are kept."""
+    """When each round of one leadership was sent. The times that are kept are at least `resolution` seconds apart."""
 
     def __init__(self, resolution: float) -> None:
         self._resolution = resolution
@@ -185,7 +195,7 @@ class RoundTimes:
         self._next = -math.inf
 
     def clear(self) -> None:
-        """Another leadership begins."""
+        """Forget all rounds, because another leadership begins."""
         self._rounds.clear()
         self._times.clear()
         self._next = -math.inf
@@ -203,10 +213,11 @@ class RoundTimes:
     def of(self, round_: int) -> float:
         """The time when `round_` was sent, or somewhat before; -inf for a round of another leadership.
 
-        Never later than the truth: a leader may step down too early, but never too late (hole "old
-        acknowledgements")."""
+        Never later than the truth: a leader may step down too early, but never too late (see INTERNALS.md, hole "old
+        acknowledgements").
+        """
         rounds = self._rounds
         if rounds and round_ >= rounds[-1]:
-            return self._times[-1]  # As nearly always.
+            return self._times[-1]  # This is the usual case.
         position = bisect_right(rounds, round_)
         return self._times[position - 1] if position else -math.inf

@@ -1,9 +1,10 @@
 """Drives pysyncobj. All knowledge of its private names and its version is in this file.
 
-pysyncobj 0.3.17 keeps roles, terms, votes and the follower's log, and decides what is committed (Raft §5.1-5.4).
-`Raft` drives it without its threads, sockets, files and pickles, and overrides what the list of holes names:
-sending (it has no window, cuts entries in pieces, walks the log), applying (it calls back before it moves on),
-compaction (it blocks) and time-outs (the engine has its own, with PreVote). The deciding rules are in `engine.py`.
+pysyncobj 0.3.17 keeps roles, terms, votes and the follower's log, and decides what is committed (Raft §5.1-5.4). `Raft`
+drives it without its threads, sockets, files and pickles, and overrides the parts whose faults INTERNALS.md lists as
+holes: sending (it has no window, cuts entries in pieces, walks the log), applying (it calls back before it moves on),
+compaction (it blocks) and time-outs (the engine has its own, with PreVote). The rules that replace them are in
+`engine.py`.
 """
 
 from __future__ import annotations
@@ -30,8 +31,11 @@ NO_OP = b"\x01"
 
 
 class _Peer(Node):  # type: ignore[misc]  # pysyncobj has no types
-    """A member as the key of pysyncobj's tables. One object per name, compared by identity: pysyncobj's own `Node`
-    compares in Python, some fifty times a write."""
+    """A member, as a key in pysyncobj's tables.
+
+    There is one object for each name, compared by identity. pysyncobj's own `Node` compares in Python code, which would
+    run about fifty times for each write.
+    """
 
     __eq__ = object.__eq__
     __ne__ = object.__ne__
@@ -42,7 +46,7 @@ _NOBODY = _Peer("")
 
 
 class _NoPickle:
-    """Replaces pickle in pysyncobj: nothing from outside may ever be unpickled (hole "pickle")."""
+    """Replaces pickle in pysyncobj: nothing from outside may ever be unpickled (see INTERNALS.md, hole "pickle")."""
 
     @staticmethod
     def _refuse(*_: object) -> Any:
@@ -53,12 +57,14 @@ class _NoPickle:
 
 class _NoPoller:
     def poll(self, _timeout: float) -> None:
-        """Sockets are asyncio's (hole "threads")."""
+        """Do nothing, because asyncio handles the sockets (see INTERNALS.md, hole "threads")."""
 
 
 class _NoSerializer:
-    """Replaces pysyncobj's snapshot files and transfers with none. Ours are in other modules (holes "unverified
-    commit", "damaged snapshot", "snapshots in the tick")."""
+    """Turns off pysyncobj's snapshot files and transfers.
+
+    `cluster` has its own (see INTERNALS.md, holes "unverified commit", "damaged snapshot", "snapshots in the tick").
+    """
 
     def checkSerializing(self) -> tuple[int, None]:
         return SERIALIZER_STATE.NOT_SERIALIZING, None
@@ -67,7 +73,7 @@ class _NoSerializer:
 
 
 _clock = [0.0]
-"""The clock for pysyncobj: the time of the present call. One process may have many engines."""
+"""The time that pysyncobj sees. Each call into pysyncobj sets it first, because one process may have many engines."""
 
 
 def _install() -> None:
@@ -126,11 +132,14 @@ class JournalView:
         return self._journal.voted_for
 
     def getRaftCommitIndex(self) -> int:
-        """The commit index on the disk. About later entries, only the leader knows (hole "stored commit index")."""
+        """Return the commit index on the disk.
+
+        Only the leader knows whether later entries are committed (see INTERNALS.md, hole "stored commit index").
+        """
         return self._journal.committed_index
 
     def setRaftCommitIndex(self, index: int) -> None:
-        """Not written here: the disk gets it now and then (`cluster.member.persistence`)."""
+        """Tell the owner, but write nothing. `cluster.member.persistence` writes the commit index now and then."""
         self._owner.commit_index = index
 
     def onOneSecondTimer(self) -> None: ...
@@ -143,7 +152,9 @@ class Owner(Protocol):
 
     term: int
     commit_index: int
-    """Set whenever pysyncobj changes term or commit index: they are read dozens of times for every entry."""
+    """`term` and `commit_index` are copied here whenever pysyncobj changes them, because each entry reads them dozens
+    of times.
+    """
 
     def entry_added(self, index: int, data: bytes) -> None:
         """Entry `index` was appended."""
@@ -209,7 +220,7 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
         conf = SyncObjConf(
             autoTick=False,
-            # No pipe, no thread: the engine sends when an entry was appended.
+            # With this setting, pysyncobj needs no pipe to wake a thread. The engine sends new entries itself.
             appendEntriesUseBatch=True,
             appendEntriesPeriod=0.001,
             leaderFallbackTimeout=quorum_timeout,
@@ -236,20 +247,27 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     # Overrides of pysyncobj's private methods, by their mangled names.
 
     def _SyncObj__generateRaftTimeout(self) -> float:
-        """Never campaign: the engine has its own time-out, and a pre-vote comes first (holes "no pre-vote", "stale
-        election deadline")."""
+        """Never campaign: the engine has its own time-out, and a pre-vote comes first (see INTERNALS.md, holes "no
+        pre-vote", "stale election deadline").
+        """
         return math.inf
 
     def _SyncObj__sendAppendEntries(self) -> None:
         self._owner.send_round()
 
     def _SyncObj__applyLogEntries(self) -> bool:
-        """Apply nothing: the member does, in bounded steps, with callbacks after its position moved (holes "failed
-        apply", "callback before position", "long log")."""
+        """Apply nothing.
+
+        The member's `Applier` applies entries, in bounded steps, and calls back only after it has advanced (see
+        INTERNALS.md, holes "failed apply", "callback before position", "long log").
+        """
         return False
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """Compact nothing: the member does, off the loop (hole "snapshots in the tick")."""
+        """Compact nothing.
+
+        The member writes snapshots itself, outside of the event loop (see INTERNALS.md, hole "snapshots in the tick").
+        """
 
     def _SyncObj__getCurrentLogIndex(self) -> int:
         return self._journal.last_index
@@ -258,7 +276,7 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return self._journal.last_term
 
     def _checkCommandsToApply(self) -> None:
-        """pysyncobj's queue of commands isn't used: it is there for its threads (see `append`)."""
+        """Do nothing. pysyncobj's queue of commands exists for its threads, and `append` bypasses it."""
 
     def _SyncObj__onBecomeLeader(self) -> None:
         self._owner.won()
@@ -267,17 +285,19 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def _SyncObj__getEntries(
         self, start: int | None, count: int | None = None, max_bytes: int | None = None
     ) -> list[tuple[bytes, int, int]]:
-        """Bounded slices of the log (hole "long log").
+        """Return at most two entries, where pysyncobj would copy the rest of the log (see INTERNALS.md, hole "long
+        log").
 
-        Only the leader's commit rule calls this with `count` 1. It sees no more than this member's own disk has, since
-        pysyncobj counts the leader into every majority (hole "no sync", dissertation §10.2.1). A follower calls it
-        without `count`, to see whether `start` and an entry after it are there.
+        Only the leader's commit rule calls this with a `count` of 1. It gets an entry only if the entry is on this
+        member's own disk, because pysyncobj counts the leader into every majority (see INTERNALS.md, hole "no sync",
+        dissertation §10.2.1). A follower calls this without `count`, to see whether `start` and an entry after it
+        exist.
         """
         journal = self._journal
         term = None if start is None else journal.term_at(start)
         if start is None or term is None or (count == 1 and not self._owner.countable(start)):
             return []
-        # Only the terms are looked at.
+        # pysyncobj reads only the terms of these entries, so the data is left out.
         found = [(NO_OP, start, term)]
         if count is None and start < journal.last_index:
             found.append((NO_OP, start + 1, journal.term_at(start + 1) or 0))
@@ -291,7 +311,7 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return role
 
     standing = property(attrgetter("_SyncObj__raftState", "_SyncObj__raftCurrentTerm", "_SyncObj__raftLeader"))
-    """(role, term, leader) in one look-up: compared after every step to see whether any of them changed."""
+    """The role, term and leader in one fast look-up. The member compares them after every step to notice a change."""
 
     @property
     def leader(self) -> str | None:
@@ -308,7 +328,11 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         return match
 
     def count(self, now: float) -> None:
-        """A disk has more of the log: advance the commit index. That needs another member's match, if there are any."""
+        """Advance the commit index after some disk got more of the log.
+
+        pysyncobj's tick is skipped unless another voter has acknowledged an uncommitted entry, or there is no other
+        voter.
+        """
         commit, match = self._SyncObj__raftCommitIndex, self._SyncObj__raftMatchIndex
         others = self._SyncObj__otherNodes
         if commit < self._journal.last_index and (not others or max(map(match.__getitem__, others)) > commit):
@@ -357,13 +381,13 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             self._SyncObj__connectedNodes.discard(_NOBODY)
 
     def step_down(self, now: float) -> None:
-        """Follow nobody, in the present term."""
+        """Become a follower without a leader, in the current term."""
         _clock[0] = now
         self._SyncObj__raftLeader = None
         self._SyncObj__setState(FOLLOWER)
 
     def forget_leader(self) -> None:
-        """The election time-out passed. pysyncobj would forget the leader only after the pre-vote."""
+        """Forget the leader when the election time-out passes. pysyncobj would forget it only after the pre-vote."""
         self._SyncObj__raftLeader = None
 
     def learn_term(self, now: float, term: int) -> None:
@@ -373,8 +397,8 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
     def append(self, now: float, data: bytes) -> None:
         """Append `data` as the leader. AssertionError when this member doesn't lead.
 
-        pysyncobj would do the same after a way through its queue, with a callback whose answer means nothing (hole
-        "unreliable callbacks").
+        pysyncobj would do the same through its queue, and report the outcome by a callback that can't be trusted (see
+        INTERNALS.md, hole "unreliable callbacks").
         """
         if self._SyncObj__raftState != LEADER:
             raise AssertionError("only a leader appends")
@@ -416,7 +440,9 @@ class Raft(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
         self._SyncObj__readonlyNodes: set[Node] = watching
 
     def committed(self, index: int) -> None:
-        """The state includes entry `index`, so it was committed, whether the journal has it or not."""
+        """Count the log as committed up to `index`, because the state includes that entry, even if the journal lacks
+        it.
+        """
         self._SyncObj__raftCommitIndex: int = max(self._SyncObj__raftCommitIndex, index)
         self._owner.commit_index = self._SyncObj__raftCommitIndex
         self._SyncObj__raftLastApplied = max(int(self._SyncObj__raftLastApplied), index)

@@ -52,10 +52,10 @@ class LogStorage(Protocol):
         """The term of the entry at `index`, also at base_index; None outside the log."""
 
     def entry(self, index: int) -> Entry:
-        """IndexError outside base_index + 1 .. last_index."""
+        """Return the entry at `index`. Raises IndexError unless base_index < index <= last_index."""
 
     def slice(self, start: int, stop: int, max_bytes: int) -> Sequence[Entry]:
-        """Entries `start` .. `stop` - 1: as many as fit `max_bytes`, but at least one if there is one."""
+        """Return the entries from `start` to `stop` - 1 that fit into `max_bytes`, but at least one if there is any."""
 
     def append(self, data: bytes, term: int) -> int:
         """Add an entry; returns its index. ValueError if it is too large or its term is below last_term."""
@@ -64,12 +64,16 @@ class LogStorage(Protocol):
         """Drop the entries from `index` on. ValueError if a snapshot covers `index`."""
 
     def set_vote(self, term: int, voted_for: str | None) -> None:
-        """ValueError if the term would go back, or a vote given in this term would change (Raft §5.2)."""
+        """Set the term and the vote.
+
+        Raises ValueError if the term would go back, or a vote in this term would change (Raft §5.2).
+        """
 
 
-# Log matching: what an append_entries may change in a follower's log (Raft §5.3, §5.4).
+# Log matching decides what an append_entries may change in a follower's log (Raft §5.3, §5.4).
 #
-# pysyncobj drops and commits more than that: `engine.py` lets it see only what is verified here.
+# pysyncobj alone would drop and commit more entries than Raft allows. So `engine.py` passes it only what is verified
+# here.
 
 
 class SafetyViolation(Exception):
@@ -99,8 +103,9 @@ class Verified(NamedTuple):
     upto: int
 
     def may_commit(self, commit: int) -> int:
-        """The index up to which the follower may commit when its leader has committed `commit` (hole "unverified
-        commit")."""
+        """The index up to which the follower may commit when its leader has committed `commit` (see INTERNALS.md, hole
+        "unverified commit").
+        """
         return min(commit, self.upto)
 
 

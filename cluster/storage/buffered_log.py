@@ -12,8 +12,10 @@ from cluster.storage.write_queue import WriteQueue
 
 
 class BufferedLog:
-    """Log, term and vote include all calls so far, on disk or not. `durable_index` is the highest entry that is known
-    to be on disk; 0 after a reset until that is synced."""
+    """The log, term and vote in memory, with all changes so far, whether they are on disk or not.
+
+    `durable_index` is the highest entry that is known to be on disk. After a reset it is 0 until the reset is synced.
+    """
 
     def _start_from(self, view: View, pending: WriteQueue) -> None:
         """Continue from `view`, all of which is on disk."""
@@ -54,7 +56,9 @@ class BufferedLog:
 
     @property
     def changes(self) -> int:
-        """How many changes (entries, votes, truncations, bases) were made since it was opened or reopened."""
+        """The number of changes (entries, votes, truncations and new bases) since the journal was opened or
+        reopened.
+        """
         return self._pending.changes
 
     def data(self, index: int) -> bytes:
@@ -62,7 +66,7 @@ class BufferedLog:
         return self._entries.data(index)
 
     def entry(self, index: int) -> Entry:
-        """IndexError outside base_index + 1 .. last_index."""
+        """Return the entry at `index`. Raises IndexError unless base_index < index <= last_index."""
         return self._entries.entry(index)
 
     def slice(self, start: int, stop: int, max_bytes: int) -> list[Entry]:
@@ -98,7 +102,10 @@ class BufferedLog:
         self._writing_up_to = min(self._writing_up_to, index - 1)
 
     def set_vote(self, term: int, voted_for: str | None) -> None:
-        """Raises ValueError if the term would go back, or a vote given in this term would change (Raft §5.2)."""
+        """Set the term and the vote.
+
+        Raises ValueError if the term would go back, or a vote in this term would change (Raft §5.2).
+        """
         if (term, voted_for) == (self.term, self.voted_for):
             return
         if term < self.term or (term == self.term and self.voted_for is not None):

@@ -30,11 +30,12 @@ class Room(NamedTuple):
 
 
 class RealFile:
-    """`cluster.ports.File` on a descriptor. It keeps its own end, which a failed append doesn't move.
+    """Implements `cluster.ports.File` on a descriptor. It tracks the end of the content, which a failed append doesn't
+    move.
 
-    With `ahead`, up to that many zeros follow the content; `close` cuts them off. An append within the file's length
-    spares its sync a commit of the file system's journal: a third to a half of the time on ext4. After a crash the
-    zeros are still there, so this suits only logs, which know their end.
+    With `ahead`, up to that many zeros are written after the content, and `close` cuts them off. An append then doesn't
+    change the file's length, so its sync needs no commit of the file system's journal. That saves a third to a half of
+    the time on ext4. After a crash the zeros are still there, so this suits only logs, which can find their own end.
     """
 
     def __init__(self, descriptor: int, ahead: int = 0) -> None:
@@ -95,7 +96,7 @@ class RealFile:
     def _write(self, data: bytes, offset: int) -> None:
         rest = memoryview(data)
         while rest:
-            # A nearly full disk writes a part. The next call raises the error.
+            # On a nearly full disk, only a part is written. The next call raises the error.
             written = os.pwrite(self._descriptor, rest, offset)
             rest = rest[written:]
             offset += written
@@ -156,19 +157,19 @@ class RealDisk:
         return self.room().free_bytes
 
     def room(self) -> Room:
-        """OSError where the directory can't be looked at."""
+        """Return the free and total space of the directory's file system. Raises OSError."""
         space = os.statvfs(self.path)
         return Room(space.f_bavail * space.f_frsize, space.f_blocks * space.f_frsize, space.f_favail, space.f_files)
 
     def lock(self) -> None:
         if self._lock_descriptor is not None:
             raise BlockingIOError(errno.EWOULDBLOCK, "this process has locked the data directory already", self.path)
-        # A shared lock keeps a member out, too. On NFS an exclusive one needs a descriptor that may write.
+        # A reader takes a shared lock, which keeps a member out too. On NFS, an exclusive lock would need write access.
         flags, kind = (os.O_RDWR | os.O_CREAT, fcntl.LOCK_EX) if self._create else (os.O_RDONLY, fcntl.LOCK_SH)
         try:
             descriptor = os.open(self._path(_LOCK), flags | os.O_CLOEXEC, 0o600)
         except FileNotFoundError:
-            return  # only without `create`: if there is no lock file, no member has ever run
+            return  # This happens only without `create`. No lock file means that no member has ever run here.
         try:
             fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -179,7 +180,7 @@ class RealDisk:
                 errno.EWOULDBLOCK, f"the data directory is in use by {who}; stop that one first", str(self.path)
             ) from None
         if self._create:
-            # Overwrite, then cut: a full disk may have no room for a file that was emptied.
+            # Overwrite first and truncate afterwards. On a full disk, an emptied file might not get its block back.
             os.ftruncate(descriptor, os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0))
         self._lock_descriptor = descriptor
 

@@ -1,4 +1,4 @@
-"""Decorators of disks: the base of them, and the one that times syncs for metrics (`sealed_disk.py` has another)."""
+"""The base class of disk decorators, and a decorator that times syncs for metrics. `sealed_disk.py` has another."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from cluster.ports import Disk, File
 T = TypeVar("T")
 
 Observe = Callable[[float], None]
-"""Gets the seconds of each sync, also of a failed one. Called in the disk's thread."""
+"""A callback that gets the duration of each sync in seconds, even of a failed sync. It runs in the disk's thread."""
 
 
 class WrappedDisk:

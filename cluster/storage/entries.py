@@ -88,7 +88,7 @@ class EntryLog:
         return found
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`; None outside the log. That of base_index is known."""
+        """Return the term of the entry at `index`, which may be base_index. Returns None outside the log."""
         if self._starts and self._starts[-1] <= index <= self.last_index:
             return self._terms[-1]  # The usual case: the entry is of the present term.
         if index == self.base_index:
@@ -101,7 +101,7 @@ class EntryLog:
         return IndexError(f"the log has entries {self.base_index + 1} to {self.last_index}, not {index}")
 
     def terms(self) -> tuple[int, ...]:
-        """The terms of the entries, one after the other."""
+        """Return the distinct terms of the entries, in order."""
         return tuple(self._terms)
 
     def truncate_from(self, index: int) -> None:

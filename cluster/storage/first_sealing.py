@@ -1,7 +1,8 @@
-"""Seals a data directory that had no key yet, or whose files an older build sealed.
+"""Encrypts (seals) a data directory that had no key yet, or whose files an older build sealed.
 
-This believes whatever is there. So only an operator does it, never a start: a forged directory looks the same.
-A directory is either sealed or not: its journal says which, and changes over last.
+This trusts whatever the directory holds, and a forged directory looks like an unsealed one. So only an operator's
+command runs this, never the start of a server. A directory is either sealed or not. Its journal decides which, and so
+is sealed last.
 """
 
 from __future__ import annotations
@@ -42,12 +43,15 @@ def _seal_snapshots(disk: Disk, keys: Keyring, owner: bytes) -> None:
                 except OSError as error:
                     if error.errno != errno.EIO:
                         raise
-                    # A damaged one stays, and isn't believed: the start says so if it needs it.
+                    # A damaged snapshot stays unsealed, so it is never trusted. A start that needs it says so.
         disk.sync_folder(FOLDER)
 
 
 def _is_clear(disk: Disk) -> bool:
-    """Whether there is a journal, and none of its segments is sealed: one that was added to a sealed one is forged."""
+    """Whether there is a journal, and none of its segments is sealed.
+
+    An unsealed segment beside a sealed one is forged.
+    """
     numbers, _ = list_segments(disk)
     return bool(numbers) and not any(read_header(disk, number)[1].key_id for number in numbers)
 

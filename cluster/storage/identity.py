@@ -17,7 +17,7 @@ _REFUSED = "refused"
 
 
 class Refusal(NamedTuple):
-    """The member `by` proved, with `reason`, that this disk went back in time."""
+    """A record that the member `by` refused this disk because it went back in time. `reason` has the proof."""
 
     by: str
     reason: str
@@ -25,7 +25,10 @@ class Refusal(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class DataIdentity:
-    """`incarnation` is drawn when the directory is made: an empty disk under an old name is another member."""
+    """Whose data directory this is.
+
+    `incarnation` is a random ID, so that an empty disk under an old name counts as another member.
+    """
 
     cluster_id: str
     name: str
@@ -38,7 +41,10 @@ def held(disk: Disk) -> DataIdentity | None:
 
 
 def owner(disk: Disk) -> bytes:
-    """The owner to which seals bind the directory's files; empty if it has none yet. LogError as `held`."""
+    """Return the incarnation, to which encryption binds the directory's files, or b"" if the directory has none yet.
+
+    Raises LogError if it can't be read.
+    """
     found = held(disk)
     return found.incarnation if found is not None else b""
 
@@ -49,7 +55,7 @@ def claim(disk: Disk, cluster_id: str, name: str, random: Random) -> DataIdentit
         fresh = DataIdentity(cluster_id, name, random.randbytes(16))
         _write(disk, fresh)
         return fresh
-    # If the folder's sync failed, the file's name is visible but would be lost in a power cut.
+    # Sync again: if an earlier run failed to sync the folder, the file is visible but would be lost in a power cut.
     disk.sync_folder()
     found = _read(disk)
     if found.cluster_id != cluster_id:

@@ -45,7 +45,7 @@ class Journal(BufferedLog):
     recovered_bytes_cut: int
 
     def __init__(self, disk: Disk, segment_bytes: int, reserve_bytes: int, seals: Seals) -> None:
-        """For `open` alone."""
+        """Use `open` to create a journal."""
         if not 0 < segment_bytes <= 1 << 30:
             raise ValueError(f"segments can have 1 byte to 1 GiB, not {segment_bytes} bytes")
         self._disk = disk
@@ -78,9 +78,9 @@ class Journal(BufferedLog):
         JournalDamaged naming the place. Raises JournalError for a newer format, an unreadable disk, or records sealed
         under a key that `keys` lacks.
 
-        If the disk is full, the journal is there to be read, and has `failed`: `reopen` it once there is room.
+        If the disk is full, the journal can be read, but `failed` is set. Call `reopen` once there is room.
 
-        `keys` seal every record, for a data directory of this `owner` alone, and believe no other.
+        With `keys`, every record is sealed for the data directory `owner`, and any other record is refused.
         """
         journal = cls(disk, segment_bytes, reserve_bytes, Seals(keys or Keyring(), owner))
         recovered: Recovered | None = None
@@ -137,8 +137,10 @@ class Journal(BufferedLog):
         await future
 
     def when_synced(self, callback: Synced | None = None, *, told: Synced | None = None) -> None:
-        """As `sync`, without waiting: begins at once, and calls `callback` in a later turn of the loop. `told` is
-        another name for it."""
+        """Like `sync`, but calls `callback` in a later pass of the event loop.
+
+        `told` is another name for `callback`.
+        """
         callback = callback or told
         if callback is None:
             raise TypeError("when_synced needs a function to call")
@@ -164,12 +166,13 @@ class Journal(BufferedLog):
         last successful sync is written again, to another file, and counts only once it is synced.
 
         Raises JournalFailed when the disk still fails. Without room for the reserve file it continues without one, so
-        that a log that filled the disk itself can shrink: see `keep_reserve`. With `need_reserve` that fails, too.
+        that a log that filled the disk itself can shrink: see `keep_reserve`. With `need_reserve`, a lack of room
+        raises JournalFailed too.
         """
         if self._closed:
             raise JournalError("the journal is closed")
         if self.failed is None:
-            # A write during the reading would build on a log that the reading replaces.
+            # Block writes meanwhile, because they would build on the log that is about to be replaced.
             self.failed = OSError(errno.EBUSY, "it is being read again")
         await self._quiet()
         try:
@@ -221,7 +224,8 @@ class Journal(BufferedLog):
         pending = self._pending
         batches, changes = pending.take(), pending.changes
         self._writing_up_to = self.last_index
-        # Decide this now: a segment that only a later change makes superfluous must stay until that change is on disk.
+        # Choose the segments to remove now. A segment that a later change makes superfluous must stay until that change
+        # is on disk.
         retired = pending.superfluous()
         time = asyncio.get_running_loop().time
         self.sync_started_at = started = time()
@@ -282,7 +286,7 @@ class Journal(BufferedLog):
             raise JournalFailed(self.failed)
 
     async def _quiet(self) -> None:
-        """Wait until no disk work of this journal runs. Work that ends may begin more."""
+        """Wait until no write or cleanup of this journal runs. The end of one may start the next."""
         while self._running or self._cleaning is not None:
             if self._running:
                 self._ended.append(asyncio.get_running_loop().create_future())

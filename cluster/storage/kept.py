@@ -1,8 +1,8 @@
 """Keeps log files that a member would delete, so that earlier states can be rebuilt.
 
-A snapshot covers the log before it. Then the log's old segments go, and so do older snapshots. Here they move into a
-folder of their own instead. Files there are no longer part of the log. The application that asked for them removes
-them.
+After a snapshot, a member normally deletes the segments that the snapshot covers, and older snapshots. `KeepingDisk`
+moves them into a separate folder instead. Files there are no longer part of the log. The application that asked for
+them removes them.
 """
 
 from __future__ import annotations
@@ -22,7 +22,9 @@ _SEALED = (
 
 
 def is_sealed(beginning: bytes) -> bool:
-    """Whether a segment or snapshot with these first BEGINNING_BYTES is sealed as a whole, for its directory."""
+    """Whether a segment or snapshot is wholly encrypted and bound to its directory, judging by its first
+    BEGINNING_BYTES.
+    """
     return beginning in _SEALED
 
 

@@ -5,13 +5,14 @@ A segment file is a preamble (magic, format version, CRC32C of both) and records
     mark u16 | CRC32C u32 | length u32 | kind u8 | key id u32 | synced u32 | index u64 | term u64 | [seal] | data
 
 - The CRC covers everything after it, and starts from a value made of the segment's number and the record's offset:
-  bytes that verify were written for this very place, and are no remains of a copy, another segment or a recycled block.
+  bytes that verify were written for this very place, and aren't left over from a copy, another segment or a recycled
+  block.
 - `synced` is the offset up to which the segment was known to be synced before this record was written. A bad spot
   before the `synced` of any good record was once on the disk: it is damage. One after all of them is treated as an
   incomplete write: nothing was acknowledged because of it.
 - `key id` other than 0 says that the record is sealed under that key (`sealing.py`): an entry's data is encrypted, and
   its seal is the nonce. Other records stay readable, and their seal is a nonce and an authentication tag.
-- In a segment of format 2 every record is sealed, in one of format 1 none, or, by older builds, only entries.
+- In a segment of format 2, every record is sealed. In format 1, no record is, except entries that older builds sealed.
 """
 
 from __future__ import annotations
@@ -58,20 +59,26 @@ class Kind(enum.IntEnum):
     """The kind of a record. `index` and `term` are 0 unless a meaning is given here."""
 
     SEGMENT = 1
-    """First of each segment. index: the next entry's when the file was begun; term: the entry's before it."""
+    """The first record of each segment.
+
+    `index` is that of the next entry when the file was begun, and `term` is that of the entry before it.
+    """
     ENTRY = 2
-    """An entry of the log at index, of term."""
+    """An entry of the log, with its `index` and `term`."""
     VOTE = 3
     """The current term, and the vote given in it."""
     TRUNCATE = 4
-    """The entries from index on are gone: they conflicted with the leader's."""
+    """The entries from `index` on are dropped, because they conflicted with the leader's."""
     BASE = 5
-    """A durable snapshot covers the log up to index, whose entry is of term; those after it stay."""
+    """A durable snapshot covers the log up to `index`, whose entry has `term`. Later entries stay."""
     RESET = 6
-    """As BASE, but no entry stays: the snapshot was installed from elsewhere."""
+    """Like BASE, but no entry stays, because the snapshot came from the leader."""
     MARK = 7
-    """The entries up to index are committed. Written now and then, and at a clean stop, where its `synced` also says
-    that damage before it is no torn write. Older builds wrote 0, and read nothing but its `synced`."""
+    """The entries up to `index` are committed.
+
+    This is written now and then, and at a clean stop. There, its `synced` also shows that damage before it isn't a torn
+    write. Older builds wrote an index of 0, and read only `synced`.
+    """
 
 
 class Record(NamedTuple):
@@ -92,9 +99,9 @@ class Record(NamedTuple):
 class Segment(Struct, frozen=True):
     """The data of a SEGMENT record.
 
-    `base_index` and `base_term` are the journal's when the file was begun. Only the first `previous_end` bytes of the
-    previous segment count: later ones were carried over or never acknowledged. The first `carried` bytes of this
-    segment were synced before it got its name.
+    `base_index` and `base_term` are the journal's base at the time when the file was begun. Only the first
+    `previous_end` bytes of the previous segment count: later ones were carried over or never acknowledged. The first
+    `carried` bytes of this segment were synced before it got its name.
     """
 
     number: int
@@ -108,14 +115,14 @@ class Segment(Struct, frozen=True):
 
     @classmethod
     def decode(cls, data: bytes) -> Segment:
-        """Raises struct.error for any other length."""
+        """Decode the record's data. Raises struct.error if it has the wrong length."""
         return cls(*_segment.unpack(data))
 
 
 SEGMENT_END = PREAMBLE_BYTES + HEAD_BYTES + _segment.size
-"""Where the SEGMENT record ends where it isn't sealed."""
+"""The offset at which an unsealed SEGMENT record ends."""
 SEALED_SEGMENT_END = SEGMENT_END + NONCE_BYTES + TAG_BYTES
-"""Where it ends otherwise."""
+"""The offset at which a sealed SEGMENT record ends."""
 
 
 class BadPreamble(Exception):
@@ -123,7 +130,10 @@ class BadPreamble(Exception):
 
 
 class NewerFormat(Exception):
-    """The file was written by a newer version; the text names both."""
+    """The file was written by a newer version.
+
+    The text names the file's format and the format that this version knows.
+    """
 
 
 def preamble(version: int) -> bytes:
@@ -161,7 +171,10 @@ def encode(
     key_id: int = 0,
     seal: bytes = b"",
 ) -> bytes:
-    """A record for `offset` of the segment with that seed. ValueError for a seal that kind and key id exclude."""
+    """Encode a record for `offset` of the segment with that `seed`.
+
+    Raises ValueError if the length of `seal` doesn't fit `kind` and `key_id`.
+    """
     if len(seal) != _seal_bytes(kind, key_id):
         raise ValueError(f"the seal of this record has {_seal_bytes(kind, key_id)} bytes, not {len(seal)}")
     if seal:
@@ -185,8 +198,10 @@ def decode_vote(data: bytes) -> str | None:
 
 
 class Bad(Struct, frozen=True):
-    """The first place without a valid record. `damage`: it was synced once, so this is no torn write. `blank`: only
-    zeros follow, as in a file that was lengthened in advance.
+    """The first place in a segment without a valid record.
+
+    `damage` means that the place was synced once, so this isn't a torn write. `blank` means that only zeros follow, as
+    in a file that was lengthened in advance.
     """
 
     offset: int

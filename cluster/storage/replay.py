@@ -36,8 +36,11 @@ def segment_file(number: int) -> str:
 
 @dataclass(slots=True)
 class View:
-    """A journal's contents. `entries` may reach further back than `base_index` until the replay is over. `committed`:
-    the last entry that was noted as committed; later ones may be, too."""
+    """The contents of a journal.
+
+    Until the replay is over, `entries` may reach further back than `base_index`. `committed` is the last entry that was
+    noted as committed. Later entries may be committed too.
+    """
 
     entries: EntryLog = field(default_factory=EntryLog)
     base_index: int = 0
@@ -57,9 +60,10 @@ class SegmentState:
 
 @dataclass(frozen=True, slots=True)
 class Restart:
-    """The place from which the next segment continues: after `previous_end` bytes of the last one, with the journal as
-    of there. `carried` are the records after that place, decrypted. They were readable, but nothing proves that the
-    disk has them: after a failed fsync, the page cache shows data that the disk never got.
+    """What a new segment starts with: the journal's state after `previous_end` bytes of the last segment.
+
+    `carried` has the decrypted records after that place, which are written again. They were readable, but nothing
+    proves that the disk has them: after a failed fsync, the page cache shows data that the disk never got.
     """
 
     number: int
@@ -76,8 +80,11 @@ class Restart:
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """Everything that a journal needs to continue. `cut`: bytes of an incomplete write. `keys`: IDs of the keys of its
-    records, with 0 if some aren't sealed."""
+    """Everything that a journal needs to continue.
+
+    `cut` counts the bytes of an incomplete last write. `keys` has the IDs of the keys that sealed its records, and 0 if
+    some records aren't sealed.
+    """
 
     view: View
     segments: list[SegmentState]
@@ -137,7 +144,7 @@ def read_segment(disk: Disk, number: int, end: int | None = None) -> tuple[Segme
 
 
 def read_header(disk: Disk, number: int) -> tuple[Segment, Record]:
-    """The header alone, and its record, raising as `read_segment` does."""
+    """Return only a segment's header, and the record that holds it. Raises the same errors as `read_segment`."""
     file = disk.open(segment_file(number))
     try:
         end = min(file.size(), SEALED_SEGMENT_END)
@@ -148,9 +155,10 @@ def read_header(disk: Disk, number: int) -> tuple[Segment, Record]:
 
 
 def read_segments(disk: Disk, numbers: list[int]) -> Iterator[tuple[int, Segment, Scan, int]]:
-    """Each segment of a run without gaps, with the number of bytes after its end that no longer count.
+    """Read consecutive segments. Yields each one's number, header and records, and the count of ignored bytes at its
+    end.
 
-    Raises JournalDamaged for every bad record but those at the end of the last segment that may be a torn write.
+    A bad record raises JournalDamaged, unless it is at the end of the last segment and may be a torn write.
     """
     ends: dict[int, int] = {}
     for number in numbers[1:]:
@@ -165,11 +173,12 @@ def read_segments(disk: Disk, numbers: list[int]) -> Iterator[tuple[int, Segment
 def recover(disk: Disk, seals: Seals | None) -> Recovered:
     """Read the journal as it is on the disk. Raises JournalDamaged, JournalError, or OSError from the disk.
 
-    Without `seals` nothing is opened: entries are as they are on the disk, and every seal is believed.
+    Without `seals` nothing is decrypted or authenticated, and entries are returned as they are on the disk.
     """
     numbers, leftovers = list_segments(disk)
-    # A crash while old segments were removed may leave any of them. Only the run that ends with the last one counts,
-    # from a segment that needs none before it. It must reach back to the base (checked below).
+    # A crash during the removal of old segments may leave any of them behind. So use only the consecutive segments that
+    # end with the last, and stop at a segment that needs none before it. `replay.finish` checks that they reach back to
+    # the log's base.
     start = len(numbers)
     while start > 0 and (start == len(numbers) or numbers[start - 1] == numbers[start] - 1):
         start -= 1
@@ -204,14 +213,20 @@ def recover(disk: Disk, seals: Seals | None) -> Recovered:
 
 
 def begins_at_base(disk: Disk, number: int) -> bool:
-    """Whether a segment has all of the log that counts, so that it needs none before it. Raises as `read_segment`."""
+    """Whether a segment begins right after the log's base, so that it needs no earlier segment.
+
+    Raises the same errors as `read_segment`.
+    """
     header, record = read_header(disk, number)
     return record.index == header.base_index + 1
 
 
 def _refuse_clear(disk: Disk, numbers: list[int], run: list[int], seals: Seals | None) -> None:
-    """A journal is sealed as a whole, once, and stays so. Clear segments may be left from before that, but none of
-    them counts: one that does was written by somebody else."""
+    """Refuse a journal that needs an unsealed segment although it should be sealed.
+
+    A journal is sealed once, as a whole, and stays sealed. Unsealed segments may be left from before, but the log never
+    needs them. So an unsealed segment that the log needs was written by somebody else.
+    """
     sealed = {number for number in numbers if read_header(disk, number)[1].key_id}
     clear = [number for number in run if number not in sealed]
     if sealed and clear:
@@ -232,7 +247,7 @@ def restart_whole(view: View, number: int, previous_end: int) -> Restart:
 
 
 def restart_from(view: View, number: int, previous_end: int, carried: tuple[Record, ...] = ()) -> Restart:
-    """A segment that begins now, with the journal as `view` shows it; see `Restart`."""
+    """Describe a segment that begins now, with the journal as `view` shows it (see `Restart`)."""
     entries = view.entries
     return Restart(
         number,
@@ -293,8 +308,8 @@ class Replay:
                 if record.index > entries.base_index:
                     entries.truncate_from(record.index)
                 else:
-                    # The dropped entries were in segments that are removed by now. `finish` checks against the base
-                    # that earlier entries aren't missing.
+                    # The truncation reaches into segments that have been removed since. `finish` checks that no entry
+                    # after the base is missing.
                     entries.reset(record.index - 1, 0)
             elif kind == Kind.BASE:
                 if record.index > entries.last_index or record.index < view.base_index:
@@ -328,7 +343,7 @@ class Replay:
         if entries.last_index < view.base_index:
             raise JournalDamaged(self._file, 0, f"the log ends at {entries.last_index}, before base {view.base_index}")
         if view.base_index == entries.base_index:
-            # If a truncation reached below the oldest segment, only the base knows its term.
+            # If a truncation reached below the oldest segment, `entries` lacks the base's term. The view has it.
             entries.base_term = view.base_term
             if entries.last_index == view.base_index:
                 entries.last_term = view.base_term
@@ -336,7 +351,10 @@ class Replay:
             entries.drop_to(view.base_index)
 
     def opened(self, record: Record) -> Record:
-        """The record as it was before it was sealed for its place here. Raises JournalDamaged, KeyMissing."""
+        """Return the record decrypted, after checking that it was sealed for this place.
+
+        Raises JournalDamaged or KeyMissing.
+        """
         if self._sealed and not record.key_id:
             raise JournalDamaged(self._file, record.offset, f"the {described(record)} isn't sealed, unlike the others")
         if self._seals is None or not record.key_id:

@@ -1,9 +1,12 @@
-"""Disk decorator that encrypts files in blocks, transparently: for snapshots.
+"""A disk decorator that encrypts (seals) snapshot files in blocks, transparently.
 
-A sealed file, little-endian: magic, format version u32, key id u32, 16 random bytes; then blocks, each a nonce and
-64 KiB of content sealed, the last one of less. Files that aren't sealed are read as they are where no key seals. Sizes
-and offsets are those of the content, as members send snapshots to each other: each seals its own files under keys of
-its own, and for its own data directory (`owner`). Those of format 1 were sealed for no directory.
+A sealed file begins with the magic, a u32 format version, a u32 key ID and 16 random bytes, all little-endian. Blocks
+follow, each with a nonce and 64 KiB of sealed content. The last block may be shorter. Without a current key, unsealed
+files are read as they are.
+
+Sizes and offsets refer to the content, because members send each other the content of snapshots. Each member seals its
+files under its own keys, and binds them to its own data directory (`owner`). Files of format 1 are bound to no
+directory.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ class SealedDisk(WrappedDisk):
     """A `cluster.ports.Disk` that uses the folders, lock and thread of another one."""
 
     def __init__(self, disk: Disk, keys: Keyring, owner: bytes = b"", *, takes_old: bool = False) -> None:
-        """`takes_old`: also accept files that aren't sealed, or are in format 1."""
+        """With `takes_old`, files that aren't sealed or are in format 1 are accepted too."""
         super().__init__(disk)
         self._keys = keys
         self._owner = owner
@@ -86,7 +89,7 @@ class SealedFile:
         self._replace(start, before, after)
 
     def read(self, offset: int, size: int) -> bytes:
-        """Up to `size` bytes; OSError where they don't open."""
+        """Read up to `size` bytes. Raises OSError if they can't be decrypted or authenticated."""
         if self._refused:
             raise OSError(errno.EIO, f"{self._name}: {self._refused}")
         if self._plain:
@@ -156,7 +159,7 @@ class SealedFile:
             self._refused = "an older build sealed it, and not for this directory"
 
     def _sealed(self, number: int, content: bytes) -> bytes:
-        """Blocks from `number` on."""
+        """Return `content` as sealed blocks, the first of which has this `number`."""
         pieces: list[bytes] = []
         for start in range(0, len(content), BLOCK_BYTES):
             block = content[start : start + BLOCK_BYTES]

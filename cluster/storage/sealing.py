@@ -1,13 +1,14 @@
 """Keys that data is encrypted with at rest (AES-256-GCM), and the sealing of records and of blocks of files. No I/O.
 
-Nonces are 96 random bits, so that neither a crash, nor a copy of a virtual machine that goes on twice, can repeat one
-as a counter would. Random nonces are safe for 2^32 messages under one key. So the keys that are given never seal
-anything themselves: each file has a key of its own, derived by HKDF-SHA256 from the given one, and no key ever sees
-more than a few hundred thousand messages. A chance repetition is then less likely than 2^-60 for each file, however
-long a key is used.
+Nonces are 96 random bits, so that neither a crash nor a cloned virtual machine can repeat a nonce, as they could with a
+counter. Random nonces are safe for 2^32 messages under one key. So the keys that are given never seal anything
+themselves: each file has a key of its own, derived by HKDF-SHA256 from the given one, and no key ever sees more than a
+few hundred thousand messages. A chance repetition is then less likely than 2^-60 for each file, however long a key is
+used.
 
-A seal binds data to its place: the data directory (its owner), the file, and the position in that file. Moving it
-elsewhere shows. An older copy of the whole directory doesn't: Raft's members notice that.
+A seal binds data to its place: the data directory (its owner), the file, and the position in that file. Data that is
+moved elsewhere fails to decrypt. A seal can't detect an older copy of the whole directory, but the other members do
+(`cluster.member.lost_logs`).
 """
 
 from __future__ import annotations
@@ -45,7 +46,10 @@ class KeyMissing(JournalError):
 
 
 class NotSealed(JournalError):
-    """There is a key, and it proves nothing about the journal. `first_sealing` takes the operator's word for it."""
+    """The member has a key, but its journal isn't sealed and so may be forged.
+
+    An operator can vouch for the journal with `first_sealing`.
+    """
 
     def __init__(self) -> None:
         super().__init__(
@@ -65,7 +69,7 @@ def key_id_of(key: bytes) -> int:
 
 
 def key_name(key_id: int) -> str:
-    """The key's name for people."""
+    """Return the key's ID as messages show it."""
     return f"{key_id:08x}"
 
 
@@ -80,7 +84,7 @@ class Keyring:
     """
 
     def __init__(self, keys: Sequence[bytes] = ()) -> None:
-        """ValueError for a key that hasn't KEY_BYTES, or two with one id."""
+        """Raises ValueError if a key isn't KEY_BYTES long, or if two keys have the same ID."""
         self._keys: dict[int, bytes] = {}
         self._ciphers: dict[tuple[int, bytes], AESGCM] = {}
         self.current = 0
@@ -106,7 +110,10 @@ class Keyring:
         return key_name(key_id)
 
     def seal(self, key_id: int, scope: bytes, plain: bytes, place: bytes) -> tuple[bytes, bytes]:
-        """A fresh nonce, and `plain` sealed under the key of `scope`, for `place` alone."""
+        """Encrypt `plain` under the key of `scope`, and bind it to `place`.
+
+        Returns the new nonce and the ciphertext.
+        """
         nonce = os.urandom(NONCE_BYTES)
         return nonce, self._cipher(key_id, scope).encrypt(nonce, plain, place)
 
@@ -118,7 +125,7 @@ class Keyring:
             raise SealBroken from None
 
     def derived(self, key_id: int, scope: bytes) -> bytes:
-        """The key of `scope`. It tells nothing about the given key, or those of other scopes."""
+        """Derive the key of `scope`. It reveals nothing about the operator's key, or about the keys of other scopes."""
         return HKDF(SHA256(), KEY_BYTES, None, b"sealing at rest\0" + scope).derive(self._keys[key_id])
 
     def _cipher(self, key_id: int, scope: bytes) -> AESGCM:
@@ -138,7 +145,7 @@ class Seals:
     """Seals and opens the records of one member's journal. `owner` identifies its directory."""
 
     def __init__(self, keys: Keyring, owner: bytes, *, takes_old: bool = False) -> None:
-        """`takes_old`: believe also a journal in which no segment is sealed."""
+        """With `takes_old`, a journal in which no segment is sealed is accepted too."""
         self.keys = keys
         self.takes_old = takes_old or not keys.current
         self._owner = owner
@@ -146,7 +153,10 @@ class Seals:
     def seal(
         self, segment: int, kind: Kind, index: int, term: int, data: bytes, *, offset: int, synced: int
     ) -> tuple[int, bytes, bytes]:
-        """Key id, seal and data of a record for this place alone; 0, nothing and `data` where no key seals."""
+        """Seal a record for its place in the journal, and return its key ID, seal and data.
+
+        Without a current key, return 0, b"" and `data`.
+        """
         key_id = self.keys.current
         if not key_id:
             return 0, b"", data
@@ -157,8 +167,10 @@ class Seals:
         return key_id, nonce + tag, data
 
     def open(self, segment: int, record: Record, where: str, *, old: bool = False) -> bytes:
-        """The data of a record. `old`: of a segment of format 1, in which older builds sealed the entries alone. Raises
-        KeyMissing, SealBroken with the reason."""
+        """Decrypt and authenticate a record, and return its data. Raises KeyMissing or SealBroken.
+
+        `old` means that the segment has format 1, in which older builds sealed only the entries.
+        """
         kind, index, term, data = record.kind, record.index, record.term, record.data
         if not record.key_id:
             if old:

@@ -29,7 +29,10 @@ _PIECE = 1 << 20
 
 @dataclass(slots=True)
 class Batch:
-    """The bytes that one sync appends to segment `number`. `start`: the first content if the file doesn't exist yet."""
+    """The bytes that one sync appends to segment `number`.
+
+    `start` is the file's first content, if it has to be created.
+    """
 
     number: int
     start: bytes = b""
@@ -39,13 +42,13 @@ class Batch:
 def encode_sealed(
     seals: Seals, segment: int, kind: Kind, index: int, term: int, data: bytes, *, seed: int, offset: int, synced: int
 ) -> bytes:
-    """A record for this place, sealed if there is a current key; `seed` is the segment's (`seed_of`)."""
+    """Encode a record for its place in a segment, sealed if there is a current key. `seed` comes from `seed_of`."""
     key_id, seal, data = seals.seal(segment, kind, index, term, data, offset=offset, synced=synced)
     return encode(kind, index, term, data, seed=seed, offset=offset, synced=synced, key_id=key_id, seal=seal)
 
 
 def start_of_segment(restart: Restart, seals: Seals) -> bytes:
-    """The bytes that a segment has when it gets its name: its header, term and vote, and the carried records."""
+    """Return the first content of a new segment: its header, the term and vote, and the carried records."""
     number, seed = restart.number, seed_of(restart.number)
     position = SEALED_SEGMENT_END if seals.keys.current else SEGMENT_END
     pieces = []
@@ -87,16 +90,18 @@ class SegmentWriter:
             self._disk.make_folder(FOLDER)
             self._disk.sync_folder()
         recovered = recover(self._disk, self._seals)
-        # Sync the names of these segments first: in a crash the next one could otherwise outlive those it builds on.
+        # Sync the folder first. Otherwise a crash could keep the next segment and lose the segments that it builds on.
         self._disk.sync_folder(FOLDER)
         for name in recovered.leftovers:
             self._disk.remove(name)
         return recovered
 
     def restart(self, recovered: Recovered) -> int:
-        """Begin a segment with all records that aren't proven to be on the disk. Returns its size. Goes on without the
-        reserve if there is no room. If anything isn't sealed under the current key, the new segment has the whole log,
-        and the others go."""
+        """Begin a segment with all records that aren't proven to be on the disk.
+
+        Returns its size. If there is no room, the reserve file is given up. If anything isn't sealed under the current
+        key, the new segment has the whole log, and the older segments are removed.
+        """
         self.keep_reserve(needed=False)
         restart, current = recovered.restart, self._seals.keys.current
         rewritten = bool(current) and recovered.keys != {current}
@@ -118,7 +123,7 @@ class SegmentWriter:
         return len(start)
 
     def write(self, batches: list[Batch]) -> None:
-        """Append all and sync. A full segment is synced before the next one gets its name."""
+        """Append the batches and sync them. A full segment is synced before the next segment gets its name."""
         if self._file is None:
             raise RuntimeError("there is no open segment")
         try:
@@ -172,7 +177,7 @@ class SegmentWriter:
         self.has_reserve = RESERVE in self._disk.list() or not self._reserve_bytes
         if self.has_reserve:
             return
-        # Require twice its size: otherwise the first write could fill the disk again.
+        # Require twice the reserve's size. Otherwise the next write could fill the disk again.
         wanted, free = 2 * self._reserve_bytes, self._disk.free_bytes()
         if free < wanted:
             if needed:
@@ -180,7 +185,7 @@ class SegmentWriter:
             return
         try:
             self._make_reserve()
-        except OSError as error:  # There may be no inodes, or a quota.
+        except OSError as error:  # Free bytes aren't enough if the inodes or a quota are used up.
             if needed or error.errno not in FULL:
                 raise
 
@@ -206,6 +211,6 @@ class SegmentWriter:
             return False
         self.has_reserve = False
         if RESERVE not in self._disk.list():
-            return False  # somebody removed it to make room
+            return False  # Somebody removed the file to make room.
         self._disk.remove(RESERVE)
         return True

@@ -25,7 +25,7 @@ _chunk = struct.Struct("<II")
 _totals = struct.Struct("<QQ")
 
 Read = Callable[[int, int], bytes]
-"""`read(offset, size)`: up to `size` bytes, fewer only at the end."""
+"""A function `read(offset, size)` that returns `size` bytes, or fewer at the end of the file."""
 
 
 class SnapshotDamaged(Exception):
@@ -54,7 +54,10 @@ class SnapshotMeta:
 
 
 class Encoder:
-    """Encodes one snapshot. The file is the results of the calls in order."""
+    """Encodes one snapshot.
+
+    Call `header`, `chunk` for each chunk, and `trailer`, and write the results in that order.
+    """
 
     def __init__(self) -> None:
         self._chunks = 0

@@ -1,8 +1,8 @@
 """Snapshots of the state machine on disk: written in the background, verified before use.
 
 A file is written under another name, synced, and renamed, so that a file with a snapshot's name is complete. The work
-is done in steps of half a megabyte, each synced, so that it never holds the disk for long. Give the store a `Disk` of
-its own all the same: writing a snapshot keeps its thread busy.
+is done in steps of half a megabyte, each synced, so that it never holds the disk for long. Still, give the store a
+`Disk` of its own, because writing a snapshot keeps its thread busy.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class SnapshotStore:
             self._disk.make_folder(FOLDER)
             self._disk.sync_folder()
         # If the folder's sync failed, a snapshot's name is visible but would be lost in a power cut. Sync again before
-        # the journal is cut behind it.
+        # the journal drops the entries that the snapshot covers.
         self._disk.sync_folder(FOLDER)
         self._intact, damaged = [], []
         for name in self._disk.list(FOLDER):
@@ -80,10 +80,10 @@ class SnapshotStore:
         return self._intact[0] if self._intact else None
 
     async def write(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotMeta:
-        """Write a snapshot. It is durable and visible when this returns it, with its size.
+        """Write a snapshot, and return `meta` with the file's size. The snapshot is durable and visible by then.
 
-        The disk's thread iterates over `chunks`, half of the time. An OSError or an exception of `chunks` leaves no
-        trace.
+        The disk's thread iterates over `chunks`, and pauses half of the time. After an OSError or an exception from
+        `chunks`, no file is left behind.
         """
         async with self._one_at_a_time:
             temporary = snapshot_file(meta, "tmp")
@@ -124,9 +124,10 @@ class SnapshotStore:
         return await self._disk.run(read)
 
     async def begin(self, meta: SnapshotMeta) -> Incoming:
-        """Receive the file that `meta` (with the sender's `size`) names; the same one again resumes.
+        """Start to receive the snapshot `meta`, or resume if that snapshot is being received. `meta.size` is the
+        sender's.
 
-        A different one in progress is abandoned. Raises ValueError if the size can't be right.
+        A transfer of another snapshot is abandoned. Raises ValueError if the size can't be right.
         """
         if meta.size <= 0:
             raise ValueError(f"a snapshot of {meta.size} bytes can't be received")
@@ -195,7 +196,7 @@ class SnapshotStore:
                 await asyncio.sleep(loop.time() - started if throttled else 0)
                 started = loop.time()
         finally:
-            # Close it in the thread, where a step of a cancelled caller may still run.
+            # Close the generator in the disk's thread, because a step may still run there after a cancellation.
             await self._disk.run(work.close)
 
     def _encoded(

@@ -1,7 +1,8 @@
 """One thread that does blocking work in order, for half the processor time of an executor.
 
-An executor makes two futures for each piece of work, chains them, and takes half a dozen locks; here it is one queue
-and one call back to the loop. A sync costs some 0.1 ms of processor time with it, on the way of every write.
+An executor makes two futures for each piece of work, chains them, and takes half a dozen locks; this worker needs one
+queue and one callback to the loop. That matters because every write waits for a sync, which costs about 0.1 ms of
+processor time this way.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class Worker:
         return future
 
     def begin(self, work: Callable[[], object], done: Callable[[BaseException | None], None]) -> None:
-        """As `run`, with a callback: a future would cost each write one more turn of the loop."""
+        """Like `run`, but with a callback. A future would delay each write by one more pass of the event loop."""
         self._put(asyncio.get_running_loop(), work, lambda _result, error: done(error))
 
     def _put(self, loop: asyncio.AbstractEventLoop, work: Callable[[], Any], tell: _Tell) -> None:
@@ -70,7 +71,7 @@ def _work(jobs: SimpleQueue[_Job | None]) -> None:
         except RuntimeError:
             if not loop.is_closed():
                 raise
-            # The loop is closed, and with it everything that waited.
+            # The loop is closed, so nobody waits for the result.
         del job, loop, work, tell, result, error
 
 

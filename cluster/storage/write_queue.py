@@ -19,7 +19,7 @@ class WriteQueue:
     """
 
     def __init__(self, view: View, segments: list[SegmentState], size: int, segment_bytes: int, seals: Seals) -> None:
-        """`size`: bytes of the last segment, all of them synced."""
+        """`size` is the length of the last segment in bytes, all of which must be synced."""
         self.segments = segments
         self.changes = 0
         self._view = view
@@ -46,7 +46,10 @@ class WriteQueue:
         last.last_index = max(last.last_index, index)
 
     def reset(self, index: int, term: int) -> None:
-        """Begin a segment with the reset, so that each segment's beginning tells whether the log has a gap there."""
+        """Queue a reset of the log.
+
+        It begins a new segment, so that a reader finds gaps by the segments' beginnings alone.
+        """
         self._roll()
         self.record(Kind.RESET, index, term, b"")
         for segment in self.segments:
@@ -59,7 +62,7 @@ class WriteQueue:
         return taken
 
     def superfluous(self) -> list[SegmentState]:
-        """The oldest segments without entries after the base, but never the last one."""
+        """Return the oldest segments that have no entries after the base. The last segment is never among them."""
         count = 0
         while count < len(self.segments) - 1 and self.segments[count].last_index <= self._view.base_index:
             count += 1

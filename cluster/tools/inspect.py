@@ -22,7 +22,10 @@ _DIGEST_CHARACTERS = 16
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """`file` is relative to the data directory, `offset` in bytes; `fatal`: a member would refuse to start."""
+    """A problem at byte `offset` of `file`, relative to the data directory.
+
+    A `fatal` problem keeps a member from starting.
+    """
 
     file: str
     offset: int
@@ -32,10 +35,11 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The journal as a starting member would find it. Indexes are 0 without entries, or after a fatal problem.
-    `entry_terms` are the terms of the entries in order; `term` and `voted_for` are the member's own. `keys` names the
-    keys under which records are encrypted. `in_clear`: files of log and snapshots, also kept ones, that contain
-    unencrypted data.
+    """The journal as a starting member would find it.
+
+    Indexes are 0 without entries, or after a fatal problem. `entry_terms` are the terms of the entries in order; `term`
+    and `voted_for` are the member's own. `keys` names the keys under which records are encrypted. `in_clear` lists the
+    segments and snapshots, including kept files, that contain unencrypted data.
     """
 
     segments: int
@@ -163,7 +167,7 @@ def _read(disk: Disk, number: int, numbers: list[int]) -> tuple[list[Record], Pr
     try:
         end = None if last or number + 1 not in numbers else read_header(disk, number + 1)[0].previous_end
     except (JournalError, OSError):
-        end = None  # reported with that segment
+        end = None  # The error is reported when that segment is read.
     try:
         _, found, size = read_segment(disk, number, end)
     except (JournalError, OSError) as error:

@@ -28,12 +28,14 @@ class Gap(Exception):
 
 
 UNREADABLE = (SnapshotDamaged, JournalError, OSError, ValueError)
-"""Exceptions of reading one file: it is damaged or gone, or its key is missing. Use an older snapshot then, with more
-of the log after it."""
+"""The errors of reading a file that is damaged or gone, or whose key is missing.
+
+After such an error, try an older snapshot and replay more of the log.
+"""
 
 
 class Snapshot(NamedTuple):
-    """`file` is relative to the data directory."""
+    """A snapshot's header, and the path of its file relative to the data directory."""
 
     file: str
     meta: SnapshotMeta
@@ -107,15 +109,17 @@ class _Past(WrappedDisk):
         return names
 
     def open(self, name: str, *, create: bool = False) -> File:
-        # It may have been moved just now. Files are only moved in this direction.
+        # The file may have been moved just now. Files only move into the kept folder, so look there last.
         with suppress(FileNotFoundError):
             return super().open(name, create=create)
         return super().open(f"{KEPT}/{name.rpartition('/')[2]}", create=create)
 
 
 def _run_for(disk: Disk, after: int) -> tuple[list[int], int]:
-    """The segments that may contain the entries after `after`, a run without gaps up to the last one, and the index of
-    their first entry."""
+    """Return the consecutive segments, up to the last, that may hold the entries after `after`.
+
+    Also return the index of their first entry.
+    """
     numbers, _ = list_segments(disk)
     run: list[int] = []
     first = sys.maxsize
@@ -130,8 +134,10 @@ def _run_for(disk: Disk, after: int) -> tuple[list[int], int]:
 
 
 def _beginning(disk: Disk, number: int) -> tuple[int, bool]:
-    """The index of a segment's first entry, written or not yet, and whether earlier entries are missing because the
-    leader sent a snapshot instead."""
+    """Return the index at which a segment's entries begin, and whether there is a gap before it.
+
+    A gap arises when the leader sent a snapshot instead of the entries.
+    """
     file = disk.open(segment_file(number))
     try:
         size = min(file.size(), _BEGINNING_BYTES)
@@ -147,8 +153,10 @@ def _beginning(disk: Disk, number: int) -> tuple[int, bool]:
 
 
 _Opener = Callable[[int, Record], bytes]
-"""The data of a segment's record. With a key, its seal is verified. Raises JournalError,
-ValueError."""
+"""A function that returns the data of a segment's record.
+
+With a key, it verifies the seal. Raises JournalError or ValueError.
+"""
 
 
 def _opener(disk: Disk, keys: Keyring) -> _Opener:
@@ -166,9 +174,10 @@ def _places(disk: Disk, opened: _Opener, after: int) -> tuple[list[_Place], int]
     first = 1
     for number, _, found, _ in read_segments(disk, _run_for(disk, after)[0]):
         for record in found.records:
-            if record.kind != Kind.ENTRY:  # Those are opened if they are wanted.
+            if record.kind != Kind.ENTRY:  # Entries are decrypted later, and only if they are needed.
                 opened(number, record)
-            # A segment continues where the previous one last counted. Truncations and received snapshots drop more.
+            # A segment's header, like a truncation, drops the entries from its index on. A received snapshot drops them
+            # all.
             if record.kind in (Kind.SEGMENT, Kind.TRUNCATE):
                 places, first = _cut(places, first, record.index)
             elif record.kind == Kind.RESET:

@@ -21,9 +21,10 @@ from cluster.storage.snapshots import SnapshotMeta, SnapshotStore
 
 
 class Plan(Struct, frozen=True):
-    """The data that recovery would start from. `lost` are the other members, which the new cluster won't have.
-    `last_index` and `last_term` are the log's last entry: of several survivors, the one with the greatest term, then
-    index, has the most.
+    """The data that a recovery would start from.
+
+    `lost` names the other members, which the new cluster won't have. `last_index` and `last_term` describe the log's
+    last entry. Of several survivors, the one with the greatest term, and then the greatest index, has the most data.
     """
 
     name: str
@@ -40,9 +41,11 @@ async def plan(disk: Disk, keys: Keyring) -> Plan:
 
 
 async def recover(disk: Disk, keys: Keyring, random: Random, address: str = "", first: bytes = b"") -> Plan:
-    """Recover. Returns the plan with the new cluster's id. `keys` are the directory's encryption keys. `address`
-    replaces the member's own, unless it is empty. `first`: a batch that tells the state machine of the loss, before
-    any other of the new cluster. Raises LogError if it fails; it may then be repeated.
+    """Make the member a cluster of one, and return the plan with the new cluster's ID.
+
+    `keys` are the directory's encryption keys. `address` replaces the member's own address, unless it is empty. `first`
+    is a batch that tells the state machine of the loss, and is applied before any command of the new cluster. Raises
+    LogError on failure. The recovery may then be repeated.
     """
     return await _with_survivor(disk, keys, random, address, first)
 
@@ -79,13 +82,14 @@ async def _survivor(
         )
     last_index, last_term = journal.last_index, journal.last_term
     if random is not None:
-        await journal.sync()  # fails on a full disk, before anything was changed
-        # The id first: a crash in between leaves a member that waits for its lost peers, and this can be repeated.
+        await journal.sync()  # On a full disk this fails before anything is changed.
+        # Change the cluster's ID first. After a crash in between, the member waits for its lost peers, and the recovery
+        # can be repeated.
         who = DataIdentity(random.randbytes(8).hex(), who.name, who.incarnation)
         identity.replace(disk, who)
         alone = Configuration((Member(mine.name, address or mine.address, mine.incarnation),))
         journal.set_vote(journal.term + 1, None)
-        if first:  # before the configuration: with that, the member can serve
+        if first:  # This comes before the configuration, which lets the member serve.
             journal.append(bytes([BATCH]) + first, journal.term)
         journal.append(bytes([CONFIGURATION]) + alone.encode(), journal.term)
         await journal.sync()
