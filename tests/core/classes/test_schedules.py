@@ -10,6 +10,7 @@ from tests.core.classes.storage import Storage, create
 from tests.core.machine import SECOND, fingerprint, volume
 from volstore.core.attachments.problems import of_registry, of_volume
 from volstore.core.classes.rows import Schedule
+from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.legacy.fall_backs import DeleteVolumeV1
 from volstore.core.lifecycle.commands import DeleteSnapshot, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import CREATE_VOLUME, CUT_SNAPSHOT, REMOVE_SNAPSHOT
@@ -86,6 +87,19 @@ def test_a_failure_shows_prunes_nothing_and_is_tried_again_soon(storage, cause):
     storage.controller(healthy=True)
     storage.run(5 * 60)
     assert (taken(storage), problems(storage)) == ([30, 60, 185], "")
+
+
+@pytest.mark.parametrize(("level", "left"), [(10, [0, 30, 60, 90, 120]), (11, [60, 90, 120])])
+def test_a_shorter_keep_frees_storage_that_is_too_full_for_a_snapshot(storage, level, left):
+    storage.done(AdoptLevel(level))
+    schedule(storage, minutes(30, 600))
+    storage.run(120 * 60)
+    storage.faults[CUT_SNAPSHOT] = "RESOURCE_EXHAUSTED"
+    storage.run(60 * 60)
+    assert taken(storage) == [0, 30, 60, 90, 120]
+    schedule(storage, minutes(30, 30))
+    storage.run(5 * 60)
+    assert taken(storage) == left
 
 
 def test_a_snapshot_that_hangs_is_late_and_no_other_piles_up(storage):

@@ -18,7 +18,7 @@ from volstore.core.events import Event, VolumeChanged
 from volstore.core.kept.rows import REVERTED
 from volstore.core.lifecycle import lives, snapshots
 from volstore.core.lifecycle.problems import Found
-from volstore.core.lifecycle.rows import DONE, SECOND, VolumeOperation, VolumeSnapshot, is_inconsistent
+from volstore.core.lifecycle.rows import DONE, FAILED, SECOND, VolumeOperation, VolumeSnapshot, is_inconsistent
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.rules import Refusal, short
 from volstore.core.schedules.giving import as_class, drop, own_schedule, store
@@ -137,18 +137,23 @@ def _not_deleted(name: str, why: str) -> str:
 
 
 def ended(state: State, row: VolumeSchedule, operation: VolumeOperation) -> None:
-    """Record that one of the schedule's operations has ended. A successful snapshot starts a pass of pruning."""
+    """Record that one of the schedule's operations has ended. A snapshot starts a pass of pruning, even if it has
+    failed: on full storage, no snapshot succeeds until a shorter `keep` has made room."""
     why = operation.error or f"operation {operation.id} is {operation.state}"
     if operation.id == row.dropping:
         error = row.pruning_error if operation.state == DONE else _not_deleted(operation.name, why)
         row = replace(row, dropping="", pruning_error=error)
     elif operation.state != DONE:
         row = _failed(state, row, why)
+        if operation.state == FAILED and state.has(levels.PRUNING_AFTER_FAILURES):
+            row = _pruning(row)
     else:
-        row = replace(row, taking="", error="", last_date=state.stamp or operation.modify_time)
-        if row.pruned_to is None:
-            row = replace(row, pruned_to=0, pruning_error="")
+        row = _pruning(replace(row, taking="", error="", last_date=state.stamp or operation.modify_time))
     store(state, row)
+
+
+def _pruning(row: VolumeSchedule) -> VolumeSchedule:
+    return replace(row, pruned_to=0, pruning_error="") if row.pruned_to is None else row
 
 
 def trouble(state: State, row: VolumeSchedule) -> str:

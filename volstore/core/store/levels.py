@@ -117,6 +117,8 @@ CLEAN_UPS_TELL_HOSTS_APART = 11
 """A clean-up reports the disk that it finds as leaked if a listed disk on another host has the same ID."""
 FORMER_DISKS_PRUNED = 11
 """A schedule also prunes its snapshots of the disks that reverts have taken from its volume."""
+PRUNING_AFTER_FAILURES = 11
+"""A schedule also prunes after a snapshot that has failed, so that a shorter `keep` frees full storage."""
 RESTORE_PAUSE = 11
 """After a recovery, as after a restore, nothing is destroyed unasked until failover is resumed (backups/pause.py)."""
 
