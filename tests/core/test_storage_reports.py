@@ -147,6 +147,18 @@ def test_a_fault_is_named_once_with_the_nodes_that_see_it(site):
     assert site.storages()[0].measured.node_id == "n1"
 
 
+def test_a_plugin_that_has_not_reached_its_storage_since_a_boot_is_named_with_the_cause(site):
+    site.board.tell(("lvm-san", "n1"), Report(error="this host has no volume group san"), site.now)
+    assert [(problem.kind, problem.text) for problem in site.problems()] == [
+        (
+            "storage-fault",
+            "the storage of plugin lvm-san on node n1 can't be reached: this host has no volume group san",
+        )
+    ]
+    site.now += CURRENT_SECONDS
+    assert site.problems() == []
+
+
 @pytest.mark.parametrize("local", [False, True])
 def test_only_a_disk_that_the_list_must_have_counts_as_gone(local):
     site = Watched(local=local)

@@ -113,6 +113,8 @@ def test_a_dead_target_delays_no_other_storage_and_its_volumes_leave_after_a_boo
         )
         assert began < gave_up
         until(lambda: a.run("cat /srv/well/f").stdout == "well\n", "the other volume is back")
+        cause = "plugin lvm-dead on node a can't be reached: "
+        until(lambda: cause in "".join(lvm.problems(cluster, "storage-fault")), "health names the cause")
         a.sh("volstore unmount f-dead; volstore unmount f-well")
         assert b.sh("volstore mount f-dead /srv/dead >/dev/null 2>&1; cat /srv/dead/f") == "first\n"
         b.sh("volstore unmount f-dead")

@@ -17,7 +17,18 @@ from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.state import State
 from volstore.core.usage.storage_board import FULL, GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
-from volstore.core.usage.storages import BIN, KEPT, SNAPSHOTS, VOLUMES, Homes, Storage, Taker, takers, without_disks
+from volstore.core.usage.storages import (
+    BIN,
+    KEPT,
+    SNAPSHOTS,
+    VOLUMES,
+    Homes,
+    Storage,
+    Taker,
+    is_registered,
+    takers,
+    without_disks,
+)
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Volume
 from volstore.core.wording import node_name
@@ -70,12 +81,15 @@ def _in(namespace: str) -> dict[str, str]:
 
 def _faults(state: State, storage: Storage) -> Iterator[Problem]:
     """Yield each sentence once, with the nodes that say it. If the plugin works nowhere, health says so already, and
-    the plugin's failure to answer would add nothing."""
+    the plugin's failure to answer would add nothing. But of a plugin that a node hasn't registered, as after a boot
+    without the storage, that failure is all that is known."""
     plugin = state.plugin_row(storage.plugin_id)
     nodes_by_text: dict[tuple[str, str], list[str]] = {}
     for said in storage.said:
         found = [(STORAGE_FAULT, f"has a fault: {fault}") for fault in said.report.faults]
-        if said.report.error and plugin is not None and plugin.schedulable:
+        if said.report.error and not is_registered(state, storage.plugin_id, said.node_id):
+            found.append((STORAGE_FAULT, f"can't be reached: {said.report.error}"))
+        elif said.report.error and plugin is not None and plugin.schedulable:
             found.append((STORAGE_UNMEASURED, f"can't be measured: {said.report.error}"))
         for key in found if said.is_current else ():
             nodes_by_text.setdefault(key, []).append(said.node_id)

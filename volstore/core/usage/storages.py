@@ -73,6 +73,10 @@ def _instance(state: State, plugin_id: str, node_id: str) -> Fingerprint | None:
     return None if node is None else node.node_plugins.get(plugin_id) or node.controller_plugins.get(plugin_id)
 
 
+def is_registered(state: State, plugin_id: str, node_id: str) -> bool:
+    return _instance(state, plugin_id, node_id) is not None
+
+
 def _is_current(state: State, node_id: str, age: float) -> bool:
     node = state.node(node_id)
     return age < CURRENT_SECONDS and node is not None and node.status != "down"
@@ -83,8 +87,8 @@ def storages(board: StorageBoard, state: State, now: float) -> list[Storage]:
     found: dict[tuple[str, str, str], list[Said]] = {}
     for (plugin_id, node_id), (report, at, _) in sorted(board.all(now), key=lambda entry: -entry[1].at):
         said = Said(node_id, report, at, _is_current(state, node_id, now - at))
-        # A node doesn't register a plugin that has never reached its storage, and such a plugin has faults to tell.
-        if _instance(state, plugin_id, node_id) is not None or (said.is_current and report.faults):
+        # A node doesn't register a plugin that has never reached its storage, and only its report tells why.
+        if is_registered(state, plugin_id, node_id) or (said.is_current and (report.faults or report.error)):
             key = plugin_id, report.shared_id, "" if report.shared_id else node_id
             found.setdefault(key, []).append(said)
     return [Storage(key[0], said) for key, said in sorted(found.items())]

@@ -102,7 +102,8 @@ class _Reporter:
 
     async def _failed(self, error: CallFailed) -> float:
         """Only the second failure in a row is reported, so that the restart of a plugin raises no alarm."""
-        should_report = self._last is not None or self._plugin.fingerprint is not None
+        lacks_storage = error.answered and error.code == "UNAVAILABLE"
+        should_report = self._last is not None or self._plugin.fingerprint is not None or lacks_storage
         if error.code == "UNIMPLEMENTED" or not should_report:
             return ROUND_SECONDS  # The plugin is another driver, or is of an earlier release.
         self._failures += 1
