@@ -20,7 +20,8 @@ class Refused(Exception):
 @dataclass(eq=False)
 class Stored:
     """A disk or a snapshot. `data` stands for its bytes; `torn`: its copy stopped halfway. `origin`: the disk or
-    snapshot that it was copied from. `directory`: the one that the parameter `subDir` chose."""
+    snapshot that it was copied from. `directory`: the one that the parameter `subDir` chose. `inconsistent`: files
+    changed during the copy."""
 
     id: str
     name: str
@@ -30,6 +31,7 @@ class Stored:
     torn: bool = False
     origin: Stored | None = None
     directory: str = ""
+    inconsistent: bool = False
 
 
 @dataclass(eq=False)
@@ -54,6 +56,8 @@ class Driver:
     """It makes the target of a copy before it looks for the source, and takes an empty snapshot of an unknown disk."""
     copies_keep_size: bool = False
     """A copy is as large as its source, whatever was asked for."""
+    is_busy: bool = False
+    """Files change during most snapshots, and the driver marks those."""
     full: bool = False
 
     def __post_init__(self):
@@ -138,7 +142,7 @@ class Driver:
         elif row is None:
             disk = self._disk(request["source_volume_id"])
             row = self._new(self.snapshots, request["name"], disk.size, disk.id, disk.data)
-            row.origin = disk
+            row.origin, row.inconsistent = disk, self.is_busy and len(self._asked) % 4 != 0
         self._asked[row.id] = self._asked.get(row.id, 0) + 1
         return {"snapshot": self._shown(row)}
 
@@ -149,6 +153,7 @@ class Driver:
             "size_bytes": 1 if self.states_no_capacity else row.size,
             "creation_time": {"seconds": 1798261292},
             "ready_to_use": self._asked[row.id] > self.polls,
+            **({"inconsistent": True} if row.inconsistent else {}),
         }
 
     def DeleteSnapshot(self, request):

@@ -117,6 +117,11 @@ FAULTS = {
         [(after_restore, "_is_described_by", _gives(True)), (after_restore, "_define", _backups_disk)],
     ),
     "schedules ignore the pause": Fault(_TOO_EARLY, _SCHEDULING, [(running, "pause", _NO_PAUSE)]),
+    "marked snapshots displace sound ones": Fault(
+        "a snapshot is gone that nobody deleted",
+        "is_busy create schedule",
+        [(running, "is_inconsistent", _gives(False))],
+    ),
     "the bin ignores the pause": Fault(_TOO_EARLY, f"{_RESTORES} create_from_class", [(bin, "pause", _NO_PAUSE)]),
     "clean-ups ignore the pause": Fault(
         _TOO_EARLY, "restores rough create_from_class cancel", [(pause, "holds", _gives(False))]

@@ -52,7 +52,7 @@ class World(Fleet):
         self.draw = draw = Random(seed)
         self.twin = Machine()
         self.local, self.restores = self._has("local", 0.4), self._has("restores", 0.6)
-        quirks = {name: self._has(name, 0.45) for name in _QUIRKS}
+        quirks = {name: self._has(name, 0.45) for name in _QUIRKS} | {"is_busy": "is_busy" in favoured or seed % 3 == 2}
         super().__init__(local=self.local, calls=draw.choice((1, 4)), polls=draw.choice((0, 0, 2)), **quirks)
         self.done(PutNamespace("other"))
         self.tried, self.late, self.saved = set(), [], []

@@ -12,7 +12,7 @@ from tests.core.lifecycle.simulation import World
 pytestmark = pytest.mark.slow
 _MUST_HAPPEN = ("volume", "copy", "snapshot", "late", "crash", "silent", "leaked", "pruned", "purged", "restored")
 _MUST_HAPPEN += ("reverted", "DeregisterVolume", "RestoreVolume", "EmptyBin", "CancelVolumeOperation")
-_MUST_HAPPEN += ("held at a restore", "at stake", "MakeRoom")
+_MUST_HAPPEN += ("held at a restore", "at stake", "MakeRoom", "marked")
 
 
 def test_no_bytes_are_lost_mixed_up_torn_or_left_unseen():

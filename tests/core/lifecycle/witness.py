@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from volstore.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, DONE
+from volstore.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, DONE, is_inconsistent
 from volstore.core.schedules.running import NEWEST_KEPT
 from volstore.core.volumes.queries import VolumeQuery
 
@@ -146,6 +146,8 @@ class Witness:
         while disks[-1] in self._replaced_by:
             disks.append(self._replaced_by[disks[-1]])
         siblings = [other for other in self._scheduled if other.origin in disks and not other.torn]
+        if not snapshot.inconsistent:  # Only sound snapshots may displace a sound one.
+            siblings = [other for other in siblings if not other.inconsistent]
         return sum(self._scheduled[other] > self._scheduled[snapshot] for other in siblings) >= NEWEST_KEPT
 
     # What the registry says.
@@ -230,6 +232,8 @@ class Witness:
             self._check_missing(self._driver(row.place), True, row.id)
         elif row.ready:
             assert not snapshot.torn, "half a snapshot is ready"
+            assert is_inconsistent(row) == snapshot.inconsistent, "a snapshot has the wrong mark"
+            self.seen["marked"] += snapshot.inconsistent and snapshot not in self.precious
             is_of_nothing = (self._driver(row.place), False, snapshot.source) in self._graves  # after a doubtful delete
             assert snapshot.origin is not None or is_of_nothing, "an empty snapshot is ready"
             self.seen["snapshot"] += snapshot not in self.precious
