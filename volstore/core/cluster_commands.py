@@ -1,4 +1,4 @@
-"""The commands with which the cluster keeps house: log time, the feature level, and who leads."""
+"""The commands that the servers send for themselves: about log time, the feature level, and who leads."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ from volstore.core.store.logtime import FORGOTTEN_BY_A_MOVE, MAX_STEP
 
 
 class AdvanceTime(Command, frozen=True, tag="advance-time"):
-    """Move log time by `elapsed` nanoseconds, measured since it was `base` (logtime.py). The first one moves nothing
-    and begins the measured time. `wall`: the leader's wall clock, in nanoseconds since 1970.
+    """Move log time forward by `elapsed` nanoseconds, which the leader has measured since log time was `base`.
+
+    The first such command moves nothing, and begins the measured time (store/logtime.py). `wall` is the leader's wall
+    clock, in nanoseconds since 1970.
     """
 
     base: int
@@ -72,7 +74,10 @@ Declaration(
 
 
 class AdoptLevel(Command, frozen=True, tag="adopt-level"):
-    """Every member has `level`. The command itself needs that level, so it raises the state's and does nothing else."""
+    """Note that every member has `level`.
+
+    The command itself needs that level, so applying it raises the state's level.
+    """
 
     level: int
 

@@ -13,8 +13,10 @@ from volstore.core.volumes.rows import Volume
 
 
 class VolumeChanged(Struct, frozen=True, gc=False):
-    """A volume was added (`old` None), changed, or removed (`new` None). `claimants`: the only allocations whose claims
-    differ; None: any may. If it is empty, other fields differ.
+    """A volume was added (`old` is None), changed, or removed (`new` is None).
+
+    `claimants` names the only allocations whose claims differ, or is None if any may differ. If it is empty, only other
+    fields differ.
     """
 
     old: Volume | None
@@ -23,8 +25,10 @@ class VolumeChanged(Struct, frozen=True, gc=False):
 
 
 class PluginChanged(Struct, frozen=True):
-    """A plugin's row changed. The plugin is gone if `new` is None or not `present` (its volumes still need the row).
-    Its own answer changed. Those of its volumes changed only if `touch_index` moved or the row was removed.
+    """A plugin's row changed, and so did a read of the plugin.
+
+    The plugin is gone if `new` is None, or if it isn't `present` and the row stays only for its volumes. Reads of its
+    volumes changed only if `touch_index` moved or the row was removed.
     """
 
     old: Plugin | None
@@ -32,8 +36,9 @@ class PluginChanged(Struct, frozen=True):
 
 
 class NodeChanged(RowChanged[Node], frozen=True):
-    """A node was added, reported, changed its status, or was removed. Its plugins have events of their own. `heard`:
-    the node itself reported; an operator's command is no sign of life.
+    """A node was added, reported, changed its status, or was removed. Its plugins have events of their own.
+
+    `heard` is false if an operator's command changed the node, because that is no sign of life.
     """
 
     heard: bool = True
@@ -52,8 +57,11 @@ class LeaderNoted(Struct, frozen=True):
 
 
 class HostChanged(Struct, frozen=True):
-    """The work for a node's agent changed. `volumes`: those whose reads show another attachment now.
-    `standing`: the node was removed, or its `Host.standing` has changed."""
+    """The work for a node agent changed.
+
+    `volumes` names the volumes whose reads show other attachments now. `standing` means that the node was removed, or
+    that its `Host.standing` has changed.
+    """
 
     id: str
     volumes: tuple[tuple[str, str], ...] = ()

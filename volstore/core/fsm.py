@@ -51,7 +51,7 @@ class Fsm:
         return self.state.take_events()
 
     def digest(self) -> bytes:
-        """16 bytes that differ when states differ; O(1)."""
+        """Return 16 bytes that differ when states differ. This takes constant time."""
         return self.state.digest()
 
     def capture(self) -> Captured:

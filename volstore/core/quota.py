@@ -31,10 +31,13 @@ SMALL_STUB_BYTES = 1024
 """In a full namespace an allocation may still grow to this size, and may double when it ends. The report of its end
 must get through, because it releases the allocation's claims."""
 REWRITTEN_BYTES = 2 * 1024 * 1024
-"""How many bytes of stored volumes one batch may name. The applier encodes and hashes each of them whole in one turn of
-the event loop, however little the request changes."""
+"""How many bytes of stored volumes one batch may name.
+
+The applier encodes and hashes each of them whole without yielding to the event loop, however little the request
+changes.
+"""
 VOLUMES_OF_ONE = 512
-"""How many volumes one allocation may claim. Its end frees them all in one turn of the event loop."""
+"""How many volumes one allocation may claim. Its end frees them all without yielding to the event loop."""
 
 
 def volume_cost(state: State, namespace: str, id: str) -> int:

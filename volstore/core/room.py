@@ -10,7 +10,9 @@ from volstore.core.state import State
 from volstore.core.store import levels
 
 _SHARE = 16
-"""A namespace that is full of kept volumes gets one part in so many free, so that not every register needs room."""
+"""When kept volumes fill a namespace, 1/16 of its quota is freed at once, so that not every register has to
+make room.
+"""
 
 
 def _namespaces(command: Command) -> list[str]:

@@ -18,8 +18,10 @@ HOST_VOLUME_REGISTER, HOST_VOLUME_DELETE = "host-volume-register", "host-volume-
 
 @dataclass(frozen=True, slots=True)
 class Rights:
-    """A caller's rights at one moment: by policies, and as the node whose secret hashes to `node_secret_hash`. `token`
-    is None for nodes and callers without a token.
+    """A caller's rights at one moment.
+
+    `acl` has the rights from its policies. A caller that showed a node's secret has its hash in `node_secret_hash`.
+    `token` is None for nodes and for anonymous callers.
     """
 
     acl: Acl
@@ -52,18 +54,23 @@ def may_join(state: State, rights: Rights, node_id: str) -> bool:
 
 
 def may_control(state: State, rights: Rights, node_id: str, *, agent: bool) -> bool:
-    """Whether a node may have controllers that attach volumes. They get the volumes' secrets, from all namespaces. So
-    the node needs `plugin { policy = "write" }` in its own policy. `agent`: the report is of a node's agent. Without
-    one the registry never asks the node, so node write is enough.
+    """Whether a node may run controllers that attach volumes.
 
-    `apply` doesn't check this: commands of level 3 keep their effect. The member that gets the report does.
+    A controller gets the secrets of volumes from all namespaces, so the node needs `plugin { policy = "write" }` in its
+    own policy. `agent` says whether the report comes from a node agent. The registry sends no calls to a node without
+    an agent, so for such a node the caller's right to write nodes is enough.
+
+    The server that gets a node's report checks this. The report's applier doesn't, because commands of level 3 must
+    keep their effect.
     """
     own = state.access.acl_of_node(node_id).allows_area("plugin", "write")
     return own or (rights.acl.allows_area("node", "write") and not agent)
 
 
 def sees_allocation(state: State, rights: Rights, allocation: Allocation) -> bool:
-    """Whether the caller may see the allocation's stub: it has the right to read it, or is the allocation's node."""
+    """Whether the caller may see an allocation, because it may read jobs in that namespace or is the
+    allocation's node.
+    """
     if rights.acl.allows_one(READ_JOB, allocation.namespace):
         return True
     node = state.node(allocation.node_id)
@@ -75,7 +82,7 @@ def may_mount(rights: Rights, namespace: str) -> bool:
 
 
 def is_node_of_all(state: State, rights: Rights, node_ids: set[str]) -> bool:
-    """Whether the caller showed the secret of each of these nodes, and there is one."""
+    """Whether the caller showed the secret of each of these nodes. This is false if `node_ids` is empty."""
     if not rights.node_secret_hash or not node_ids:
         return False
     nodes = [state.node(node_id) for node_id in node_ids]

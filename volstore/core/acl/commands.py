@@ -39,9 +39,9 @@ LONGEST_TOKEN_NAME = 256
 LATEST_DATE = 2**63 - 1
 """Nanoseconds since 1970, in the year 2262: the latest date that a row can hold."""
 EXPIRED_REMOVED_AT_ONCE = 64
-"""The most expired tokens removed with each change of a token. More than one, so that they don't pile up."""
+"""Each change of a token removes up to this many expired tokens, so that they don't pile up."""
 _NAME = re.compile(r"[a-zA-Z0-9-]{1,128}", re.ASCII)
-"""Names of policies and namespaces."""
+"""The valid names of policies, roles, auth methods and namespaces."""
 MOST_POLICIES = 256
 """The most policies of one role or token."""
 MOST_ROLES = 64
@@ -74,7 +74,7 @@ def description_errors(description: str) -> list[str]:
 
 
 class PutAclPolicy(Command, frozen=True, tag="put-acl-policy"):
-    """`rules` is the proposer's parse of `text`."""
+    """Create or replace a policy. `rules` is what the proposing server has parsed from `text`."""
 
     name: str
     description: str
@@ -83,7 +83,10 @@ class PutAclPolicy(Command, frozen=True, tag="put-acl-policy"):
 
 
 def policy_refusal(name: str, description: str, unreadable: str | None = None) -> Refusal | None:
-    """The refusal of a policy that is invalid in any state. `unreadable`: the error of parsing its rules."""
+    """Refuse a policy that is invalid whatever the state is.
+
+    `unreadable` is the error from parsing its rules, if any.
+    """
     errors = [] if unreadable is None else [f"failed to parse rules: {unreadable}"]
     return errors_refusal("policy 0 invalid", [*name_errors(name), *errors, *description_errors(description)])
 
@@ -117,7 +120,7 @@ Declaration(
 
 
 class PutJobPolicy(Command, frozen=True, tag="put-job-policy"):
-    """As PutAclPolicy, also with the job that the policy is for."""
+    """Create or replace a policy as PutAclPolicy does, and store the job that the policy is for."""
 
     name: str
     description: str
@@ -127,7 +130,7 @@ class PutJobPolicy(Command, frozen=True, tag="put-job-policy"):
 
 
 def job_refusal(job: JobAcl) -> Refusal | None:
-    """A job ACL must name the namespace first, then the job, and so on."""
+    """Refuse a job ACL with a gap: a task needs its group, a group its job, and a job its namespace."""
     named = (("Task", job.task, "Group", job.group), ("Group", job.group, "JobID", job.job_id))
     errors = [
         f"JobACL: {above} must be set to set {below}"
@@ -180,7 +183,7 @@ Declaration(
 
 
 class PutAclRole(Command, frozen=True, tag="put-acl-role"):
-    """`new`: make a role with this new ID; otherwise change the role of `id`."""
+    """Create a role with this ID if `new` is set. Otherwise change the role that has this ID."""
 
     id: str
     name: str
@@ -190,7 +193,7 @@ class PutAclRole(Command, frozen=True, tag="put-acl-role"):
 
 
 def role_refusal(command: PutAclRole) -> Refusal | None:
-    """The refusal of a role that is invalid in any state."""
+    """Refuse a role that is invalid whatever the state is."""
     errors = [*name_errors(command.name), *description_errors(command.description)]
     if not command.policies:
         errors.append("at least one policy should be specified")
@@ -242,7 +245,7 @@ class DeleteAclRole(Command, frozen=True, tag="delete-acl-role"):
 
 
 def _delete_role(state: State, command: DeleteAclRole) -> Refusal | None:
-    """Tokens keep the ID of a deleted role; it grants nothing."""
+    """Delete a role. Tokens keep its ID, which then grants nothing."""
     if command.id not in state.access.roles.rows:
         return ROLE_NOT_FOUND
     state.access.remove_role(command.id, state.index)
@@ -262,7 +265,7 @@ Declaration(
 
 
 class BootstrapAcl(Command, frozen=True, tag="bootstrap-acl"):
-    """Make the first management token; again only with the index of the last time as `reset_index`."""
+    """Make the first management token. A later bootstrap must name the index of the previous one as `reset_index`."""
 
     accessor_id: str
     secret_hash: bytes
@@ -298,7 +301,10 @@ def _bootstrap(state: State, command: BootstrapAcl) -> Refusal | None:
 
 
 def _anybody(state: State, rights: Rights, command: Command) -> bool:
-    """There is no token yet, or the command carries a one-time one. Its applier refuses a second use."""
+    """Allow every caller.
+
+    Either no token exists yet, or the command carries a one-time token. The applier refuses a second use.
+    """
     return True
 
 
@@ -320,12 +326,12 @@ class RoleName(Frozen, frozen=True):
 
 
 class PutAclToken(Command, frozen=True, tag="grant-acl-token"):
-    """Make the token of `accessor_id` with this secret, or change it. Without `secret_hash` the token must exist. An
-    existing token must have the same hash.
+    """Create or change the token `accessor_id`.
 
-    `ttl` (nanoseconds) and `expiration_time` (a date) are as requested. A change may repeat them but not change them.
-    `lasts`: nanoseconds of log time until a new token expires, 0 for never. `sealed` is for a new one, as in
-    rows.GrantedToken.
+    Without `secret_hash`, the token must exist. With it, an existing token must have the same hash. `ttl` (nanoseconds)
+    and `expiration_time` (a date) are what the user requested. An update may repeat them, but not change them. `lasts`
+    is the nanoseconds of log time until a new token expires, or 0 for never. `sealed` is a new token's encrypted secret
+    (see `rows.GrantedToken`).
     """
 
     accessor_id: str
@@ -343,7 +349,7 @@ class PutAclToken(Command, frozen=True, tag="grant-acl-token"):
 
 
 def grant_refusal(command: PutAclToken) -> Refusal | None:
-    """The refusal of a token that is invalid in any state."""
+    """Refuse a token that is invalid whatever the state is."""
     errors = ["token name too long"] if len(command.name.encode()) > LONGEST_TOKEN_NAME else []
     granted = command.policies or command.roles
     if command.kind not in TOKEN_TYPES:
@@ -370,7 +376,7 @@ def _grant_token(state: State, command: PutAclToken) -> Refusal | None:
             return Refusal(400, f"cannot find role {short(named.id or named.name)}")
         roles.append(role.id)
     if old is None and command.accessor_id in access.tokens.rows:
-        # It has expired: the new token must not inherit its sessions.
+        # An expired token has this ID. Remove it, so that the new token doesn't inherit its sessions.
         access.remove_token(command.accessor_id, state.index)
     access.remove_expired(state.log_time, state.index, EXPIRED_REMOVED_AT_ONCE)
     granted: dict[str, Any] = {
@@ -400,7 +406,7 @@ def _grant_token(state: State, command: PutAclToken) -> Refusal | None:
 
 
 def expiration_date(state: State, ttl: int) -> int:
-    """The token's expiration date for users; 0 for never."""
+    """Return the date that users see for an expiry after `ttl` nanoseconds, or 0 if `ttl` is 0."""
     return min(max(state.stamp + ttl, 1), LATEST_DATE) if ttl else 0
 
 
@@ -425,7 +431,7 @@ def _change_refusal(access: Access, old: AclToken | None, command: PutAclToken) 
         return Refusal(400, f"cannot toggle global mode of {accessor_id}")
     if command.ttl and command.ttl != ttl_of(old):
         return Refusal(400, f"cannot update expiration TTL of {accessor_id}: make a new token instead")
-    # Clients repeat dates with a precision of seconds.
+    # Compare whole seconds, because clients send the date back with that precision.
     if command.expiration_time and command.expiration_time // 10**9 != access.expiration_date(old) // 10**9:
         return Refusal(400, f"cannot update expiration time of {accessor_id}: make a new token instead")
     return None
@@ -466,7 +472,7 @@ Declaration(
 
 
 class OfferSession(Command, frozen=True, tag="offer-session"):
-    """Make the one-time token of `accessor_id`, for its holder."""
+    """Make a one-time token, with which the holder of the token `accessor_id` can open a session."""
 
     accessor_id: str
     secret_hash: bytes
@@ -477,7 +483,7 @@ def _offer_session(state: State, command: OfferSession) -> Refusal | None:
     token = access.token(command.accessor_id, state.log_time)
     if token is None:
         return Refusal(404, f"cannot find token {short(command.accessor_id)}")
-    if access.origin(token) is not token:  # otherwise a session could renew itself for ever
+    if access.origin(token) is not token:  # Otherwise a session could renew itself for ever.
         return Refusal(400, "a session can't offer another one: ask with the token itself")
     if access.knows_secret(command.secret_hash):
         return SECRET_IN_USE
@@ -495,7 +501,7 @@ def _offer_session(state: State, command: OfferSession) -> Refusal | None:
 
 
 def _is_own_token(state: State, rights: Rights, command: OfferSession) -> bool:
-    """A join token, which has a type of its own, gets no session."""
+    """Whether the caller asks for a session of its own token. A join token has another type, and gets no session."""
     token = rights.token
     return token is not None and token.accessor_id == command.accessor_id and token.type in TOKEN_TYPES
 
@@ -522,7 +528,7 @@ class OpenSession(Command, frozen=True, tag="open-session"):
 
 
 def session_refusal(state: State, command: object) -> Refusal | None:
-    """The refusal if no session can be opened at `now` (log time)."""
+    """Refuse to open a session if the one-time token was used or has expired, or if its token is gone."""
     if not isinstance(command, OpenSession):
         return None
     row = state.access.one_time_of(command.one_time_hash, state.log_time)
@@ -569,11 +575,14 @@ Declaration(
     fresh_time=lambda command, lag: True,
 )
 
-# The keys that seal tokens' secrets.
+# The keys that encrypt tokens' secrets.
 
 
 class PutClusterKeys(Command, frozen=True, tag="put-cluster-keys"):
-    """Replace the cluster's keys (rows.ClusterKeys), unless they have changed. A command of the cluster itself."""
+    """Replace the cluster's keys (`rows.ClusterKeys`), unless they have changed since `if_modify_index`.
+
+    Only the servers send this.
+    """
 
     holders: tuple[KeyHolder, ...]
     current: int

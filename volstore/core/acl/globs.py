@@ -6,8 +6,11 @@ from collections.abc import Iterator
 
 
 class _Node:
-    """The globs that have the same pieces up to a star. `next`: by the piece before their next star, and `lengths` of
-    those pieces. `last`: the globs without a further star, by their last piece."""
+    """A node of the tree: the globs that have the same pieces up to a star.
+
+    `next` has the child for each piece that comes before a further star, and `lengths` has the lengths of those pieces.
+    `last` has the globs without a further star, by their last piece.
+    """
 
     __slots__ = ("last", "lengths", "next")
 
@@ -17,8 +20,11 @@ class _Node:
         self.last: dict[str, str] = {}
 
     def found(self, name: str, at: int) -> Iterator[tuple[_Node, int]]:
-        """The nodes of the pieces that `name` has from `at` on, and where each piece first ends. The earliest match is
-        always right: it leaves the most text for the pieces after it."""
+        """Yield the child of each piece that occurs in `name` from position `at` on, and where its first occurrence
+        ends.
+
+        The earliest match is always right, because it leaves the most text for the later pieces.
+        """
         if len(self.next) <= len(self.lengths) * (len(name) - at):
             for piece, node in self.next.items():
                 if (start := name.find(piece, at)) >= 0:
@@ -40,8 +46,11 @@ class Globs:
         self._root = _Node()
 
     def add(self, glob: str) -> None:
-        """`glob` has a star. Of globs that differ only in repeated stars, the first by name counts, as it does in
-        `rights.most_specific`."""
+        """Add a glob, which must have a star.
+
+        Of globs that differ only in repeated stars, the first in alphabetical order counts, as in
+        `rights.most_specific`.
+        """
         first, *between, last = glob.split("*")
         node = self._root
         for piece in (first, *filter(None, between)):
@@ -52,7 +61,7 @@ class Globs:
         node.last[last] = min(glob, node.last.get(last, glob))
 
     def matching(self, name: str) -> Iterator[str]:
-        """In no order."""
+        """Yield the globs that match `name`, in no particular order."""
         first = self._root.next
         todo = [(first[name[:at]], at) for at in self._root.lengths if at <= len(name) and name[:at] in first]
         while todo:

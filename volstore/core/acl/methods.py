@@ -1,7 +1,7 @@
 """The commands about logins: auth methods, binding rules, and the tokens made by a login.
 
-One server verifies the caller's token and evaluates the binding rules. The state accepts the result only if the method
-and those rules haven't changed since.
+One server verifies the caller's token and evaluates the binding rules. The applier accepts the result only if the
+method and those rules haven't changed since.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ SECRET_MOVES = Refusal(
     400, "OIDCClientSecret: give it again, as OIDCDiscoveryURL or DiscoveryCaPem changes whom it is sent to"
 )
 REDACTED = "redacted"
-"""Shown by reads instead of a client's secret. In a write it means "keep the secret"."""
+"""Reads show this instead of an OIDC client's secret. In a write it means "keep the stored secret"."""
 SECRET_UNKNOWN = Refusal(
     400, f"OIDCClientSecret: '{REDACTED}' stands for a secret that is kept, and none is: give the secret itself"
 )
@@ -43,7 +43,11 @@ CHANGED = Refusal(409, "the auth method or a binding rule was changed just now: 
 
 
 class PutAuthMethod(Command, frozen=True, tag="put-auth-method"):
-    """`kind` is its type; `key` is for a new one (rows.AuthMethod). `keeps_secret`: keep the present client secret."""
+    """Create or replace an auth method of the type `kind`.
+
+    `key` is used only if the method is new (see `rows.AuthMethod`). With `keeps_secret`, the stored client secret
+    stays.
+    """
 
     name: str
     kind: str
@@ -60,7 +64,7 @@ class PutAuthMethod(Command, frozen=True, tag="put-auth-method"):
 
 
 def method_refusal(command: PutAuthMethod) -> Refusal | None:
-    """The refusal of an auth method that is invalid in any state. The proposer has checked its keys."""
+    """Refuse an auth method that is invalid whatever the state is. The proposing server has checked its keys."""
     errors = name_errors(command.name)
     if command.kind not in (JWT, OIDC):
         errors.append(f"invalid token type '{short(command.kind)}': JWT or OIDC")
@@ -72,8 +76,10 @@ def method_refusal(command: PutAuthMethod) -> Refusal | None:
 
 
 def with_kept_secret(state: State, command: PutAuthMethod) -> PutAuthMethod | Refusal:
-    """`command` with the kept client secret, which no read shows. Secret and provider are in one log entry, so that a
-    concurrent write can't send the secret to another provider.
+    """Return `command` with the stored client secret filled in, since users can't read that secret and send it back.
+
+    The secret and the provider's address are then in one log entry, so a concurrent write can't send the secret to
+    another provider.
     """
     if not command.keeps_secret:
         return command
@@ -135,7 +141,7 @@ class DeleteAuthMethod(Command, frozen=True, tag="delete-auth-method"):
 
 
 def _delete_method(state: State, command: DeleteAuthMethod) -> Refusal | None:
-    """Delete its rules, too: otherwise they would apply to a later method of the same name."""
+    """Delete an auth method with its binding rules, which would otherwise apply to a later method of the same name."""
     access = state.access
     if command.name not in access.methods.rows:
         return METHOD_NOT_FOUND
@@ -156,8 +162,10 @@ Declaration(
 
 
 class PutBindingRule(Command, frozen=True, tag="put-binding-rule"):
-    """`new`: make a rule with this new ID; otherwise change the rule of `id`. An empty `method` means the rule's
-    present one."""
+    """Create a binding rule with this ID if `new` is set.
+
+    Otherwise change the rule that has this ID. An empty `method` keeps the rule's present method.
+    """
 
     id: str
     description: str = ""
@@ -169,7 +177,7 @@ class PutBindingRule(Command, frozen=True, tag="put-binding-rule"):
 
 
 def rule_refusal(command: PutBindingRule) -> Refusal | None:
-    """The refusal of a binding rule that is invalid in any state. The proposer has checked its selector."""
+    """Refuse a binding rule that is invalid whatever the state is. The proposing server has checked its selector."""
     errors = description_errors(command.description)
     if command.bind_type not in (BIND_ROLE, BIND_POLICY, BIND_MANAGEMENT):
         errors.append(f"invalid bind type '{short(command.bind_type)}': role, policy or management")
@@ -243,8 +251,9 @@ Declaration(
 
 
 class LogIn(Command, frozen=True, tag="log-in"):
-    """Make a token for a user whom the proposer has verified. A command of the cluster itself. `method_index` and the
-    indexes in `rules` are the ModifyIndexes that the proposer saw. `roles` are IDs.
+    """Make a token for a user whom the proposing server has verified. Only the servers send this.
+
+    `method_index` and the indexes in `rules` are the ModifyIndexes that the server saw. `roles` holds IDs, not names.
     """
 
     method: str

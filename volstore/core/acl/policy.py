@@ -1,7 +1,7 @@
-"""A policy's text, HCL or JSON as Nomad takes them, read into `acl.Rules`; refusals in Nomad's words.
+"""Parses a policy's text, in HCL or JSON as Nomad takes it, into `rights.Rules`. Errors are in Nomad's words.
 
 Unknown keys are refused by name. Rules for things that volstore doesn't have (jobs, variables, node pools) are checked
-as strictly, and kept, so that one policy text serves both.
+just as strictly, and are kept, so that one policy text serves both Nomad and volstore.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from volstore.formats.hcl import json_form, parser
 from volstore.formats.hcl.parser import HclError, Item, Items, Value
 
 LONGEST_RULES = 64 * 1024
-"""Maximum bytes of a policy's text. Every member stores it."""
+"""The most bytes that a policy's text may have, since every member stores it."""
 _SHOWN = 512
 _NAME = re.compile(r"[a-zA-Z0-9*-]{1,128}", re.ASCII)
 _POOL_NAME = re.compile(r"[a-zA-Z0-9*_-]{1,128}", re.ASCII)
@@ -62,8 +62,10 @@ def parse_policy(text: str) -> Rules:
 
 
 def read_policy(text: str, *, strict: bool = True) -> tuple[Rules, Beside]:
-    """Parse a policy with all its rules. `strict`: unknown keys are errors; otherwise they are ignored. Raises
-    PolicyError."""
+    """Parse a policy, including the rules that grant nothing here.
+
+    Raises PolicyError. Unknown keys are errors if `strict` is set, and are ignored otherwise.
+    """
     if not text:
         return Rules(), Beside()
     size = len(text.encode(errors="surrogatepass"))
@@ -97,7 +99,7 @@ def read_policy(text: str, *, strict: bool = True) -> tuple[Rules, Beside]:
             raise PolicyError(f"Invalid operator capability '{_cut(capability)}', one of: {known}")
     if DENY in granted:
         areas["operator"] = DENY
-    if areas["operator"] not in (DENY, WRITE):  # with one of these, further capabilities change nothing
+    if areas["operator"] not in (DENY, WRITE):  # With deny or write, further capabilities change nothing.
         areas["operator"] = " ".join(word for word in (areas["operator"], *sorted(set(granted))) if word)
     return Rules(namespaces, host_volumes, *(areas[area] or "" for area in AREAS)), beside
 
@@ -112,15 +114,15 @@ def _parse(text: str) -> Items:
         raise _Misstated(f"{place}{error.reference}") from None
 
 
-# Per kind of rule: the name of Go's struct in Nomad's texts, its name in words, and its valid policies and
-# capabilities.
+# Describes a kind of rule: the name of its Go struct in Nomad's errors, its name in words, its valid policies, and its
+# valid capabilities.
 _Named = tuple[str, str, dict[str, tuple[str, ...]], frozenset[str]]
 _NAMESPACES: _Named = ("NamespacePolicy", "namespace", NAMESPACE_POLICIES, CAPABILITIES)
 _HOST_VOLUMES: _Named = ("HostVolumePolicy", "host volume", HOST_VOLUME_POLICIES, HOST_VOLUME_CAPABILITIES)
 
 
 def _checked(rule: NamedRule, kind: _Named) -> NamedRule:
-    """The checked rule, with all capabilities that its `policy` stands for."""
+    """Check a rule, and return it with all capabilities that its `policy` stands for. Raises PolicyError."""
     struct, words, policies, capabilities = kind
     if not _NAME.fullmatch(rule.name):
         raise PolicyError(f"Invalid {words} name: {_as_go(struct, rule)}")
@@ -172,7 +174,9 @@ def _checked_beside(beside: Beside) -> Beside:
 
 
 def _with_list(path: NamedRule) -> NamedRule:
-    """Reading a variable includes listing it, and deny removes all other capabilities."""
+    """Return a rule for variables with "list" added if it has "read". A rule with "deny" loses all other
+    capabilities.
+    """
     stated = path.capabilities
     if DENY in stated:
         return NamedRule(path.name, "", (DENY,))
@@ -193,8 +197,10 @@ _WITH_A_NAME = ("namespace", "host_volume", "node_pool", "path")
 
 
 def _known(items: Items, block: str, unknown: list[str]) -> Iterable[Item]:
-    """The valid items of a block in one notation: keys in lower case, and every block with one label, its name or "".
-    The other keys are added to `unknown`. So is a surplus label: `plugin "ebs" {…}` must not grant all plugins.
+    """Yield the valid items of a block in one notation: keys in lower case, and each block with one label, its name or
+    "".
+
+    Other keys are added to `unknown`. So is a surplus label, because `plugin "ebs" {…}` must not grant all plugins.
     """
     for item in items:
         key = item.name.lower()

@@ -1,8 +1,8 @@
-"""The rights of a token: compiles the rules of its policies into one answer per right and namespace.
+"""Compiles the rules of a token's policies into one answer for each right and namespace.
 
-Pure: no text is parsed here (`policy.py` does) and no table is read (`tables.py` has them). The meaning is that of
-Nomad's ACL system: within one name or glob a deny wins over all grants, an exact name beats every glob, and only the
-most specific glob counts: the one whose stars match the fewest characters.
+`policy.py` parses the texts, and `tables.py` stores them. The rules mean what they mean in Nomad. Within one name or
+glob, a deny wins over all grants. An exact name beats every glob. Otherwise only the most specific glob counts, which
+is the glob whose stars match the fewest characters.
 """
 
 from __future__ import annotations
@@ -59,8 +59,10 @@ _JOBS = (
     "tag-job-version",
     "unblock-deployment",
 )
-"""Capabilities of a scheduler that no `policy` includes. They are kept, so that a Nomad cluster's policies are stored
-completely."""
+"""The capabilities of Nomad's scheduler that no `policy` includes.
+
+They are accepted, so that a Nomad cluster's policies can be stored whole.
+"""
 
 NAMESPACE_POLICIES: dict[str, tuple[str, ...]] = {
     DENY: (DENY,),
@@ -82,7 +84,7 @@ IMPLIED: dict[str, tuple[str, ...]] = {
     "host-volume-register": ("host-volume-create", "host-volume-read"),
     "host-volume-create": ("host-volume-read",),
 }
-"""Further capabilities that a capability includes."""
+"""For each capability, the further capabilities that it includes."""
 
 CAPABILITIES = frozenset(
     (
@@ -120,19 +122,23 @@ AREAS: dict[str, tuple[str, ...]] = {
     "quota": (DENY, READ, WRITE),
     "plugin": (DENY, LIST, READ, WRITE),
 }
-"""Areas without namespaces, and their levels: the first one denies, each later one includes those before it."""
+"""The areas that have no namespaces, each with its levels.
+
+The first level denies, and each later level includes the earlier grants.
+"""
 
 
 SNAPSHOT_SAVE = "snapshot-save"
 OPERATOR_CAPABILITIES = frozenset(
     (DENY, SNAPSHOT_SAVE, "license-read", "keyring-read", "keyring-rotate", "keyring-delete")
 )
-"""Valid capabilities in `operator { capabilities = […] }`. The policy `write` includes all of them but denials."""
+"""The valid capabilities in `operator { capabilities = […] }`. The policy `write` includes all of them except deny."""
 
 
 class NamedRule(Frozen, frozen=True):
-    """A policy's rule for the namespaces (or host volumes) that match `name`; a `*` stands for any characters.
-    `capabilities` has the listed ones and those of its `policy`.
+    """A policy's rule for the namespaces or host volumes that match `name`, in which `*` stands for any characters.
+
+    `capabilities` has both the listed capabilities and those that `policy` stands for.
     """
 
     name: str
@@ -177,10 +183,10 @@ class Acl:
         self.management = management
         self._unread: list[tuple[NamedRule, ...]] = []
         self._granted: dict[str, frozenset[str]] = {}
-        """By the name or glob of a rule."""
+        """The granted capabilities for each name or glob that a rule has."""
         self._globs: Globs | None = None
         self._existing: dict[str, frozenset[str]] = {}
-        """The answers for the namespaces that `prepare` was given."""
+        """The cached capabilities in each namespace that `prepare` was given."""
         self._known: dict[str, frozenset[str]] = {}
         self._areas: dict[str, int] = {}
         self._operator: set[str] = set()
@@ -195,7 +201,7 @@ class Acl:
                         self._operator.add(stated)
 
     def _raise(self, area: str, level: int) -> None:
-        """Raise an area's level. Level 0 is deny, and stays."""
+        """Raise an area's level to `level`. Level 0 means deny, and wins over every other level."""
         known = self._areas.get(area)
         self._areas[area] = level if known is None else 0 if 0 in (known, level) else max(known, level)
 
@@ -220,7 +226,7 @@ class Acl:
         return self.allows_area("operator", WRITE) or (capability in self._operator and not denied)
 
     def capabilities(self, namespace: str) -> frozenset[str]:
-        """The capabilities granted in a namespace. (A management token needs none.)"""
+        """Return the capabilities that are granted in a namespace. A management token has none, as it needs none."""
         while self._unread:
             self._read(self._unread.pop())
         exact = self._granted.get(namespace)
@@ -235,13 +241,16 @@ class Acl:
         return known
 
     def is_prepared(self, namespaces: int) -> bool:
-        """Whether it is cheap to ask about all existing namespaces, of which there are so many."""
+        """Whether asking about every namespace is cheap without calling `prepare`. `namespaces` is how many exist."""
         if not self._unread and (self._globs is None or len(self._existing) == namespaces):
             return True
         return (len(self._granted) + sum(map(len, self._unread))) * namespaces <= _MATCHES_AT_ONCE
 
     def prepare(self, namespaces: Sequence[str]) -> Iterator[None]:
-        """Work out the answers for all existing namespaces, in short steps. Several preparations share the work."""
+        """Compute the answers for all existing namespaces, yielding after each short step.
+
+        Concurrent calls share the work.
+        """
         while self._unread:
             self._read(self._unread.pop())
             yield
@@ -264,9 +273,9 @@ class Acl:
 
 _NONE: frozenset[str] = frozenset()
 _MATCHES_AT_ONCE = 500
-"""Up to so many rules times namespaces need no preparation."""
+"""If the number of rules times the number of namespaces is at most this, no preparation is needed."""
 _KNOWN_AT_MOST = 1024
-"""The most other namespaces whose glob is cached: requests can name any number of them."""
+"""The most answers that are cached for namespaces that `prepare` wasn't given. Requests can name any number of them."""
 
 MANAGEMENT = Acl(management=True)
 
@@ -295,7 +304,10 @@ def _matched_by_stars(glob: str, name: str) -> int:
 
 
 def glob_matches(glob: str, name: str) -> bool:
-    """Whether `name` is `glob` with each `*` replaced by any characters, none included. Linear in both lengths."""
+    """Whether `name` is `glob` with each `*` replaced by zero or more characters.
+
+    The time is linear in both lengths.
+    """
     first, *rest = glob.split("*")
     if not rest:
         return glob == name

@@ -13,8 +13,9 @@ TOKEN_TYPES = (CLIENT_TYPE, MANAGEMENT_TYPE)
 
 
 class AclPolicy(Frozen, frozen=True, kw_only=True):
-    """A policy: its text, and the rules that its proposer parsed. Members don't parse the text themselves: two versions
-    could parse it differently, and their states would diverge.
+    """A policy: its text, and the rules that the proposing server parsed from it.
+
+    The applier doesn't parse the text, because two versions could parse it differently, and their states would diverge.
     """
 
     name: str
@@ -53,11 +54,11 @@ class AclRole(Frozen, frozen=True, kw_only=True):
 
 
 class AclToken(Frozen, frozen=True, kw_only=True):
-    """A token. Times are dates, nanoseconds since 1970; An `expiration_time` of 0 means never; `Access.expired` decides
-    when it applies.
+    """A token. `accessor_id` is its public name, and `secret_hash` is the SHA-256 of its secret.
 
-    `accessor_id` is its public name; `secret_hash` is SHA-256 of the secret that proves it. `global_` only matters to
-    Nomad's federated regions; it is stored and returned.
+    The times are dates for users, in nanoseconds since 1970. An `expiration_time` of 0 means never. `Access.expired`
+    decides by log time when the token really expires. `global_` matters only to Nomad's federated regions, and is only
+    stored and returned.
     """
 
     accessor_id: str
@@ -73,7 +74,7 @@ class AclToken(Frozen, frozen=True, kw_only=True):
 
     @property
     def holder(self) -> str:
-        """The token's user, for limits of callers."""
+        """The name under which this token's requests count against the limits of one caller."""
         return f"token {self.accessor_id}"
 
     def __repr__(self) -> str:
@@ -81,13 +82,15 @@ class AclToken(Frozen, frozen=True, kw_only=True):
 
 
 class GrantedToken(AclToken, frozen=True, kw_only=True):
-    """A token as level 3 makes it.
+    """A token's row from level 3 on.
 
-    `roles` are IDs. `ttl`: the requested nanoseconds, 0 if a date was requested. `node_id`: the token may register this
-    node while the registry has no secret of it. `parent`: the token is a session with the rights of that token, and
-    ends with it. `subject`: the auth method and the user who logged in; a group of that user's tokens may follow after
-    a line end. `sealed`: the encrypted secret, for members with the backup key, if the operator wants secrets to be
-    readable (`backup/token_secrets.py`).
+    - `roles` holds the IDs of its roles.
+    - `ttl` is the requested lifetime in nanoseconds, or 0 if a date was requested.
+    - `node_id` names a node that the token may register, as long as the registry has no secret of that node.
+    - `parent` is set for a session, which has the rights of that token and ends with it.
+    - `subject` names the auth method and the user who logged in. A group of that user's tokens may follow after a
+      newline.
+    - `sealed` is the encrypted secret, if the operator wants secrets to be readable (`backup/token_secrets.py`).
     """
 
     roles: tuple[str, ...] = ()
@@ -105,14 +108,19 @@ class GrantedToken(AclToken, frozen=True, kw_only=True):
 
     @property
     def family(self) -> str:
-        """The group in which tokens count against a limit, since one caller could make any number of them. "" for
-        tokens made by management, which have no limit."""
+        """The group of tokens that share a limit on their number: the sessions of one token, or the logins of one user.
+
+        One caller could otherwise make any number of them. Tokens that a management token made have no limit, and the
+        family "".
+        """
         return f"token {self.parent}" if self.parent else f"login {self.subject}" if self.subject else ""
 
 
 class OneTimeToken(Frozen, frozen=True, kw_only=True):
-    """Opens one session of the token `accessor_id`. A token has one of these at a time. `expires` is log time,
-    `expiration_time` the date for users."""
+    """A secret that opens one session of the token `accessor_id`. Each token has at most one at a time.
+
+    `expires` is in log time, and `expiration_time` is the date that users see.
+    """
 
     accessor_id: str
     secret_hash: bytes
@@ -125,8 +133,10 @@ class OneTimeToken(Frozen, frozen=True, kw_only=True):
 
 
 class MethodConfig(Frozen, frozen=True, kw_only=True):
-    """How an auth method verifies a login. Leeways are nanoseconds. One of `public_keys` (PEM), `jwks_url` and
-    `discovery_url` gives the keys for signatures. Claims are mapped to names for selectors: claim → name.
+    """How an auth method verifies a login.
+
+    The keys for checking signatures come from `public_keys` (PEM), `jwks_url` or `discovery_url`. The leeways are in
+    nanoseconds. `claims` and `list_claims` map a JWT claim to the name that selectors use for it.
     """
 
     public_keys: tuple[str, ...] = ()
@@ -151,13 +161,16 @@ class MethodConfig(Frozen, frozen=True, kw_only=True):
     list_claims: dict[str, str] = field(default_factory=dict)
 
     def __repr__(self) -> str:
-        """Hides the client's secret."""
+        """Leave out all fields, because the client's secret is among them."""
         return "MethodConfig(…)"
 
 
 class AuthMethod(Frozen, frozen=True, kw_only=True):
-    """A way to log in. Times are dates, `max_ttl` nanoseconds. `key` is random and secret. With it, any member can
-    verify that another member began a login."""
+    """A way to log in.
+
+    The times are dates, and `max_ttl` is in nanoseconds. `key` is random and secret. With it, any member can verify
+    that another member began a login.
+    """
 
     name: str
     type: str
@@ -200,8 +213,11 @@ class KeyHolder(Frozen, frozen=True):
 
 
 class ClusterKeys(Frozen, frozen=True, kw_only=True):
-    """The keys under which tokens' secrets are kept (`server/leader/cluster_keys.py`). `current`: the ID of the one
-    that seals. Of several holders with one name, the last is the member's present one."""
+    """The keys that encrypt tokens' secrets (`server/leader/cluster_keys.py`).
+
+    `current` is the ID of the key for new secrets. If several holders have one name, the last belongs to the present
+    member of that name.
+    """
 
     holders: tuple[KeyHolder, ...] = ()
     current: int = 0
@@ -209,7 +225,7 @@ class ClusterKeys(Frozen, frozen=True, kw_only=True):
 
 
 class Bootstrapped(Frozen, frozen=True, kw_only=True):
-    """The index at which the bootstrap token was last made; a reset must name it."""
+    """The index at which the bootstrap token was last made. Another bootstrap must name this index."""
 
     index: int
     accessor_id: str

@@ -34,14 +34,14 @@ from volstore.core.store.tombstones import Tombstones
 
 
 TOKEN = "token"
-"""The kind of their rows (store/rows.py)."""
+"""The kind of resource that tokens have in events and tombstones (store/rows.py)."""
 
 ONE_FAMILY = 64
-"""The most sessions of one token, and tokens from one user's logins. A further one replaces the oldest."""
+"""The most sessions of one token, and the most tokens from one user's logins. One more replaces the oldest."""
 
 
 class Credentials:
-    """`timers` has the expiry of tokens."""
+    """The tokens and the hashes of nodes' secrets. The tokens' times of expiry are stored in `timers`."""
 
     __slots__ = (
         "_by_secret",
@@ -80,13 +80,17 @@ class Credentials:
         return 0 < self.expiry(token) <= now
 
     def expiry(self, token: AclToken) -> int:
-        """The token's expiry in log time, 0 for never. A token from before the measured time has no timer: its date was
-        log time."""
+        """Return when the token expires, in log time, or 0 for never.
+
+        A token from before log time was measured (store/logtime.py) has no timer, because dates were log time then.
+        """
         at = self._timers.token(token.accessor_id)
         return token.expiration_time if at is None else at
 
     def expiration_date(self, token: AclToken) -> int:
-        """The expiration date for users, in nanoseconds since 1970. Corrects dates that a wrong clock stamped."""
+        """Return the expiration date that users see, in nanoseconds since 1970. A date that a wrong clock stamped
+        before log time was measured is corrected.
+        """
         at = self._timers.token(token.accessor_id)
         return token.expiration_time - (self._timers.ahead if at is None else 0)
 
@@ -100,13 +104,17 @@ class Credentials:
         return secret_hash in self._node_secrets
 
     def node_of(self, secret_hash: bytes) -> str:
-        """The node whose secret has this SHA-256; "" if there is none. The first one if several nodes have it."""
+        """Return the node whose secret has this SHA-256, or "". If several nodes have it, return the lowest ID."""
         return min(self._node_secrets.get(secret_hash, ("",)))
 
-    # Changes; `index` is the FSM's, of the command that is being applied.
+    # Changes. `index` is the state machine's index of the command that is being applied.
 
     def put_token(self, token: AclToken, expires: int | None = None) -> None:
-        """Add or replace. `expires`: log time, 0 for never. None keeps the present timer, or uses the token's date."""
+        """Add or replace a token.
+
+        `expires` is in log time, and 0 means never. With None, the token keeps its timer, or expires by its date if it
+        has none.
+        """
         old = self.tokens.store(token)
         if old is not None:
             self._forget(old)
@@ -136,11 +144,11 @@ class Credentials:
         for time, accessor_id in list(islice(self._expiring, most)):
             if time > now:
                 return
-            if accessor_id in self.tokens.rows:  # a session may have gone with its token
+            if accessor_id in self.tokens.rows:  # A session may have been removed with its token.
                 self.remove_token(accessor_id, index)
 
     def make_room(self, family: str, index: int) -> None:
-        """Remove the oldest tokens of a family, to make room for one more."""
+        """Remove the oldest token of a family that is full, to make room for one more."""
         members = self._families.get(family, ())
         if len(members) >= ONE_FAMILY:
             rows = self.tokens.rows
@@ -162,7 +170,7 @@ class Credentials:
         return None if row is None or row.expires <= now else row
 
     def knows_secret(self, secret_hash: bytes) -> bool:
-        """Whether a token or a node has this secret already. Then no other may have it."""
+        """Whether a token or a node has this secret already, so that nothing else may get it."""
         return secret_hash in self._by_secret or self.is_node_secret(secret_hash) or secret_hash in self._one_time
 
     def follow_node(self, old: Node | None, new: Node | None) -> None:
@@ -208,14 +216,15 @@ def _family(token: AclToken) -> str:
 
 
 ANONYMOUS = "anonymous"
-"""Name of the policy for callers without a token."""
+"""The name of the policy for callers without a token."""
 
 NODE_POLICY = "node-"
-"""Prefix of a node's own policy, followed by its ID. It says in which namespaces the node may place allocations by its
-secret alone."""
+"""A node's own policy has this prefix, followed by the node's ID. The policy says in which namespaces the node may
+place allocations with nothing but its secret.
+"""
 
 POLICY, ROLE, METHOD, RULE = "policy", "role", "auth-method", "binding-rule"
-"""Kinds of rows, beside `TOKEN`."""
+"""The kinds of resources in events and tombstones, besides `TOKEN`."""
 _KEYS = "cluster"
 """The name of the only row in the table of keys."""
 
@@ -253,8 +262,10 @@ class Access(Credentials):
         return MANAGEMENT if token.type == MANAGEMENT_TYPE else self._acl_of(self.policies_of(token))
 
     def origin(self, token: AclToken) -> AclToken:
-        """The token whose rights this one has: its parent for a session, otherwise itself. The parent of a removed
-        session may be gone. A session has no rights of its own."""
+        """Return the token whose rights `token` has: its parent if it is a session, and otherwise itself.
+
+        If a session's parent is gone, the session is returned, and it has no rights of its own.
+        """
         parent = token.parent if isinstance(token, GrantedToken) else ""
         return self.tokens.get(parent, token)
 
@@ -275,7 +286,7 @@ class Access(Credentials):
         return self.roles.get(self._role_names.get(name, ""))
 
     def acl_of_node(self, node_id: str) -> Acl:
-        """The rights from the node's own policy; none without one."""
+        """Return the rights from the node's own policy. A node without such a policy has no rights."""
         return self._acl_of((NODE_POLICY + node_id,))
 
     def _acl_of(self, names: tuple[str, ...]) -> Acl:
@@ -310,7 +321,7 @@ class Access(Credentials):
         kind, id = source
         return (self.tokens if kind == TOKEN else self.roles if kind == ROLE else self.policies).moved_since(id, index)
 
-    # Changes; `index` is the FSM's, of the command that is being applied.
+    # Changes. `index` is the state machine's index of the command that is being applied.
 
     def put_policy(self, policy: AclPolicy) -> None:
         self.policies.store(policy)
@@ -338,11 +349,13 @@ class Access(Credentials):
         self.bootstraps.put(done)
 
     def take_over(self, others: Access, index: int, ahead: int) -> None:
-        """Replace all rows by those of `others`. Nodes keep their secrets. `ahead`: how far our log time is ahead of
-        theirs. It is added, so that tokens keep their remaining time.
+        """Replace all rows by those of `others`. Nodes keep their secrets.
+
+        `ahead` is how far this state's log time is ahead of that of `others`. It is added to each expiry, so that
+        tokens keep their remaining time.
         """
         for accessor_id in list(self.tokens.rows):
-            if accessor_id in self.tokens.rows:  # a session may have gone with its token
+            if accessor_id in self.tokens.rows:  # A session may have been removed with its token.
                 self.remove_token(accessor_id, index)
         for rows, remove in (
             (self.policies.rows, self.remove_policy),
@@ -368,7 +381,7 @@ class Access(Credentials):
             self.rules.store(rule)
         for token in others.tokens:
             expiry = others.expiry(token)
-            self.put_token(token, max(expiry + ahead, 1) if expiry else 0)  # 0 would mean never
+            self.put_token(token, max(expiry + ahead, 1) if expiry else 0)  # An expiry of 0 would mean never.
         for one_time in others.one_time:
             self.put_one_time(replace(one_time, expires=one_time.expires + ahead))
         for done in others.bootstraps:

@@ -1,6 +1,6 @@
-"""Explains why a token may do something or not: the rules about it, and the one that decides.
+"""Explains why a token may or may not do something, by the rules that concern it and the rule that decides.
 
-`rights.Acl` decides; a test checks that both always agree.
+The real decision is made by `rights.Acl`. A test checks that both always agree.
 """
 
 from __future__ import annotations
@@ -21,13 +21,16 @@ from volstore.core.acl.rows import MANAGEMENT_TYPE, AclPolicy, AclToken
 from volstore.core.acl.tables import ANONYMOUS, Access
 
 GRANTS, DENIES, SILENT = "grants it", "denies everything", "doesn't grant it"
-"""The effect of a rule."""
+"""What a rule does about the right in question."""
 
 
 @dataclass(frozen=True, slots=True)
 class Spoken:
-    """One rule about the right in question. `role`: the role with the policy, "" if the token has it directly.
-    `counts`: no more specific name hides the rule."""
+    """One rule about the right in question.
+
+    `role` is the role through which the token has the policy, or "" if it has the policy directly. `counts` is false if
+    a rule with a more specific name hides this rule.
+    """
 
     policy: str
     role: str
@@ -50,8 +53,10 @@ def askable(capability: str) -> bool:
 
 
 def explain(access: Access, token: AclToken | None, capability: str, namespace: str) -> Verdict:
-    """Explain a decision. `token` None: a caller without one. `capability` as in `askable`; only some depend on the
-    namespace."""
+    """Explain whether `token` has `capability`, which must be `askable`.
+
+    A `token` of None is an anonymous caller. Only some capabilities depend on the namespace.
+    """
     if token is not None and access.origin(token).type == MANAGEMENT_TYPE:
         return Verdict(True, "a management token may do everything")
     held = tuple(_held(access, token))

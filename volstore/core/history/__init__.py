@@ -1,1 +1,1 @@
-"""The history of each volume, with who changed it. Part of the replicated state; removed volumes have one, too."""
+"""The history of each volume: what changed, and who changed it. It is replicated, and outlasts the volume's removal."""

@@ -52,7 +52,7 @@ backup was restored, or the failover setting changed. DELETED means that the vol
 that it went to the bin, and BROUGHT_BACK that `volume restore` registered it again."""
 
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
-"""The kind of caller: without a token, with a token, a node by its secret, or the cluster itself."""
+"""The kinds of callers: an anonymous caller, a token, a node by its secret, or the cluster itself."""
 
 CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME = "condition", "proof", "snapshot_schedule", "snapshot"
 """The names of the texts that a change can have although the volume's row doesn't: why its plugin finds the volume
@@ -69,14 +69,20 @@ MOST_WITH_USERS = 3
 _NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, USERS, *BY_NAME))
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
-"""Fields that aren't recorded: they follow from the others."""
+"""These fields aren't recorded as fields.
+
+Claims are recorded separately, and the rest follows from a change's index and date.
+"""
 _TOLD = tuple(name for name in DatedVolume.__struct_fields__ if name not in _UNTOLD)
 _TOLD_COUNT = len(_TOLD)
-"""They are a row's first fields."""
+"""The recorded fields are the first so many fields of a row."""
 
 
 class Who(Frozen, frozen=True):
-    """The caller. `id`: a token's accessor or a node's ID; `name`: the token's name at that time."""
+    """The caller that made a change.
+
+    `id` is a token's accessor ID or a node's ID. `name` is the token's name at that time.
+    """
 
     kind: int
     id: str = ""
@@ -92,7 +98,10 @@ class FieldMoved(Frozen, frozen=True):
 
 
 class ClaimMoved(Frozen, frozen=True):
-    """An allocation's claims before and after: as reader, as writer, past."""
+    """An allocation's claims before and after a change.
+
+    Each tuple has its read claim, its write claim and its past claim.
+    """
 
     allocation_id: str
     old: tuple[Claim | None, Claim | None, Claim | None]
@@ -100,8 +109,11 @@ class ClaimMoved(Frozen, frozen=True):
 
 
 class Change(Frozen, frozen=True):
-    """`date` is in nanoseconds since 1970, `at` log time in seconds. `row`: the removed volume, without secrets. `came`
-    and `gone`: the change added or removed the volume.
+    """One change of a volume.
+
+    `date` is in nanoseconds since 1970, and `at` is log time in seconds. `came` and `gone` say that the change added or
+    removed the volume. After a removal, `row` has the volume without its secrets. `cut` means that values were left out
+    for their size.
     """
 
     index: int
@@ -153,7 +165,7 @@ def difference(
     """
     index, date, at, cause, who = context.index, context.date, context.at, context.cause, context.who
     if new is None:
-        row: Any = replace(dated(old), secrets=NOTHING)  # with the fields of its own level alone
+        row: Any = replace(dated(old), secrets=NOTHING)  # The row keeps the type of its own level.
         whole = _encode(Change(index, date, at, cause, who, row=row, gone=True))
         return whole if len(whole) <= MOST_BYTES else _encode(Change(index, date, at, cause, who, gone=True, cut=True))
     before, after = astuple(old)[:_TOLD_COUNT], astuple(new)[:_TOLD_COUNT]
@@ -179,7 +191,7 @@ def difference(
 
 
 def beside(context: ChangeContext) -> bytes:
-    """A change of a plugin's health, or of everything by a restore: it has only a cause."""
+    """Return an encoded change that has only a cause, such as a change of the plugin's health or a restore."""
     return _encode((context.index, context.date, context.at, context.cause, context.who))
 
 
@@ -229,7 +241,7 @@ def _fields_moved(before: tuple[Any, ...], after: tuple[Any, ...]) -> Iterator[F
 
 
 def _claims_moved(old: Volume, new: Volume, claimants: Collection[str] | None) -> tuple[tuple[ClaimMoved, ...], bool]:
-    """The first MOST_CLAIMS, and whether there are more."""
+    """Return the first MOST_CLAIMS changes of claims, and whether there are more."""
     if claimants is None:
         claimants = [
             id
@@ -255,7 +267,7 @@ class CanNotUndo(Exception):
 
 
 def undone(row: Volume | None, change: Change) -> Volume | None:
-    """The volume before the change, from `row`, which is the volume after it. Raises CanNotUndo."""
+    """Return the volume as it was before `change`. `row` is the volume after the change. Raises CanNotUndo."""
     if change.came:
         return None
     if change.cut:

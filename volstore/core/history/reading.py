@@ -16,11 +16,17 @@ from volstore.core.volumes.rows import Capability, DatedVolume, Key, Volume, dat
 
 _by_index, _created = attrgetter("index"), attrgetter("create_index")
 _SHORTEST_LIFE = 3
-"""The first index at which a volume can be gone: it takes a plugin, a register and a deregister."""
+"""The lowest index at which a volume can have been removed.
+
+That takes three commands: a node's report of the plugin, a register and a deregister.
+"""
 
 
 def changes_of(state: State, namespace: str, id: str) -> list[Change]:
-    """All changes of a volume, oldest first, with its plugin's health and restores since its first change."""
+    """Return all changes of a volume, oldest first.
+
+    They include the restores and the changes of its plugin's health since its first change.
+    """
     table, volume = state.recorder.table, state.volume(namespace, id)
     own = own_changes(state, (namespace, id))
     if not own:
@@ -28,18 +34,20 @@ def changes_of(state: State, namespace: str, id: str) -> list[Change]:
     plugin_id = volume.plugin_id if volume is not None else _last_plugin(own)
     if volume is not None:
         last = state.index
-    else:  # A restore may have removed it, which its own changes don't say.
+    else:  # A restore may have removed the volume, and its own changes wouldn't show that.
         last = own[-1].index if own[-1].gone else max(own[-1].index, state.restored_at)
     beside = merge(table.changes((PLUGINS, plugin_id)), table.changes(RESTORES), key=_by_index)
     return list(merge(own, (change for change in beside if own[0].index <= change.index <= last), key=_by_index))
 
 
 def own_changes(state: State, key: Key) -> list[Change]:
-    """A volume's own changes, oldest first. Registrations by unknown callers aren't stored as changes: the volume's
-    row, also a removed one, has their dates.
+    """Return a volume's own changes, oldest first.
+
+    A register without a known caller isn't stored as a change. It is rebuilt here from the date in the volume's row, or
+    in the row that a removal has recorded.
     """
     if key[0].startswith("*"):
-        return []  # the table uses such names for other things; no namespace has one
+        return []  # The table uses such names for plugins and restores. No namespace has one.
     own, volume = state.recorder.table.changes(key), state.volume(*key)
     known = {change.index for change in own if change.came}
     for row in (volume, *(change.row for change in own)):
@@ -50,15 +58,18 @@ def own_changes(state: State, key: Key) -> list[Change]:
 
 
 class AllChanges:
-    """The own changes of all volumes, index by index. It may be used while the state changes."""
+    """Reads the changes of all volumes, index by index. The state may change between two calls."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         self._registered = state.oldest_volumes()
-        """These may have no recorded change."""
+        """All volumes, oldest first. They are needed because a register may not be stored as a change."""
 
     def nearest(self, index: int, *, reverse: bool = False) -> int | None:
-        """The first index from this one on at which a volume may have changed; with `reverse`, the last up to it."""
+        """Return the first index from `index` on at which a volume may have changed.
+
+        With `reverse`, return the last such index up to `index`.
+        """
         rows = self._registered
         place = bisect_right(rows, index, key=_created) - 1 if reverse else bisect_left(rows, index, key=_created)
         found = [rows[place].create_index] if 0 <= place < len(rows) else []
@@ -76,7 +87,10 @@ class AllChanges:
         return [change for change in own_changes(self._state, key) if change.index == index]
 
     def first_after(self, date: int) -> int:
-        """The index from which on changes are later than a date, as far as the servers' clocks agreed."""
+        """Return the first index whose changes are later than `date`.
+
+        This is exact only as far as the servers' clocks agreed.
+        """
 
         def is_after(index: int) -> bool:
             while (found := self.nearest(index)) is not None:
@@ -89,8 +103,10 @@ class AllChanges:
 
 
 def end_of(state: State, namespace: str, id: str) -> Change | None:
-    """The change since which a missing volume isn't there: its removal, or the first restore after its last change.
-    None if no change of it is known."""
+    """Return the change that ended a missing volume: its removal, or the first restore after its last change.
+
+    Return None if the volume has no known change.
+    """
     own = own_changes(state, (namespace, id))
     if not own or own[-1].gone:
         return own[-1] if own else None
@@ -99,7 +115,9 @@ def end_of(state: State, namespace: str, id: str) -> Change | None:
 
 
 def modes_before_use(state: State, row: Volume) -> tuple[Capability, bool]:
-    """The modes that a row had before claims chose others, as far as its history goes, and whether that is whole."""
+    """Return the modes that a volume had before claims chose others, and whether its history is complete enough to be
+    sure.
+    """
     table, key = state.recorder.table, (row.namespace, row.id)
     modes = {"access_mode": row.access_mode, "attachment_mode": row.attachment_mode}
     for change in reversed(table.changes(key)):
@@ -122,10 +140,11 @@ class Forgotten(Exception):
 
 
 def as_of(state: State, namespace: str, id: str, index: int) -> Volume | None:
-    """The volume after FSM index `index`, without secrets; None if it didn't exist. Raises Forgotten.
+    """Return the volume as it was at the state machine's `index`, or None if it didn't exist. Earlier secrets aren't
+    known. Raises Forgotten.
 
     ModifyIndex and ModifyTime are those of the last recorded change. A repeated claim or registration that changes
-    nothing isn't one.
+    nothing isn't recorded.
     """
     row, table = state.volume(namespace, id), state.recorder.table
     if index >= state.index:
@@ -141,7 +160,7 @@ def as_of(state: State, namespace: str, id: str, index: int) -> Volume | None:
         if row is not None and row.create_index > change.index:
             if index >= row.create_index:
                 return _dated(row, row.create_index, dates(row)[0]) if later else row
-            row = None  # registered later, which isn't recorded
+            row = None  # The volume was registered after this change, and that register isn't stored.
         if change.index <= index:
             return row if row is None or not later else _dated(row, change.index, change.date)
         try:
@@ -166,7 +185,7 @@ def _dated(row: Volume, index: int, date: int) -> Volume:
 
 
 def index_at(state: State, namespace: str, id: str, date: int) -> int:
-    """An index at which the volume was as at `date` (nanoseconds since 1970). Raises Forgotten."""
+    """Return an index at which the volume was as it was at `date`, in nanoseconds since 1970. Raises Forgotten."""
     table = state.recorder.table
     own, restores = own_changes(state, (namespace, id)), table.changes(RESTORES)
     # A restore that has changed the state in place interrupts no history.
@@ -176,13 +195,14 @@ def index_at(state: State, namespace: str, id: str, date: int) -> int:
     later = min((change.index for change in own if change.date > date), default=state.index + 1)
     for row in (state.volume(namespace, id), *(change.row for change in own)):
         if row is not None and not dates(row)[0] and known < row.create_index < later:
-            raise Forgotten(min(later, row.modify_index))  # nobody knows when it was registered
+            # The row has no date, so the time of its register is unknown.
+            raise Forgotten(min(later, row.modify_index))
     if known:
         return known
     if BEGINNING not in table:
         raise Forgotten(state.index)
     first = _earliest(state)
-    # Changes of it may have been dropped, also those before it was removed and registered again.
+    # The volume's early changes may have been dropped, including those of an earlier volume with this ID.
     is_whole = bool(own) and table.forgotten(BEGINNING) < _SHORTEST_LIFE
     if not is_whole and (first is None or date < first.date):
         raise Forgotten(state.index if first is None else first.index)
@@ -190,7 +210,10 @@ def index_at(state: State, namespace: str, id: str, date: int) -> int:
 
 
 def _earliest(state: State) -> Change | None:
-    """The first known change, judging by the rows that changed or came first."""
+    """Return the earliest known change.
+
+    Only the oldest history, the oldest volume and the first plugin are looked at.
+    """
     table = state.recorder.table
     plugins = [(PLUGINS, id) for id in islice(state.plugin_rows(), 1)]
     keys = [key for key in (table.oldest(), state.oldest_volume(), *plugins) if key is not None]

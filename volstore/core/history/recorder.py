@@ -1,7 +1,7 @@
-"""Records the changes that the present command makes to volumes, and its caller.
+"""Records the changes that the present command makes to volumes, and who sent the command.
 
-History is of level 3 (levels.py). Commands of earlier levels are recorded, too, but only once the log has one of level
-3: then every member knows that level. Until then the state keeps its bytes.
+Histories came with level 3 (levels.py). Commands of earlier levels are recorded too, but only once the log holds a
+command of level 3, which shows that every member knows that level. Until then, the state keeps its old bytes.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def _users_of(state: Present, allocation_ids: list[str]) -> Users:
 
 
 class Recorder:
-    """Call `begin` with each command. `table` stores the changes."""
+    """Writes the changes of volumes into `table`. Call `begin` before each command is applied."""
 
     __slots__ = ("_caller", "_cause", "_context", "bounds", "table")
 
@@ -76,7 +76,7 @@ class Recorder:
         self._context: ChangeContext | None = None
 
     def bound(self, row: HistoryBounds) -> None:
-        """Set the bounds. The next changes remove what exceeds them."""
+        """Set the bounds of the histories. What exceeds them is removed as further changes are recorded."""
         self.bounds.put(row)
         self.follow_bounds()
 
@@ -90,21 +90,23 @@ class Recorder:
         self._context = None
 
     def prove(self, state: Present, proof: str) -> None:
-        """The present command's further changes of volumes get this proof."""
+        """Add `proof`, which says how it is known that a host is off, to the present command's further changes of
+        volumes.
+        """
         self._context = replace(self._context_of(state), proof=proof)
 
     @property
     def caller(self) -> Caller | None:
-        """Of the present command."""
+        """The caller of the present command."""
         return self._caller
 
     def volume(self, state: Present, old: Volume | None, new: Volume | None, claimants: Collection[str] | None) -> None:
-        """Record that a volume was added, changed or removed; `claimants` as in events.VolumeChanged."""
+        """Record that a volume was added, changed or removed. `events.VolumeChanged` explains `claimants`."""
         volume = new or old
         if not state.has(levels.HISTORY) or volume is None:
             return
         if old is not None and new is not None and old.modify_index == new.modify_index:
-            return  # an allocation shown with it changed
+            return  # Only an allocation that the volume shows has changed.
         if old is None:
             self.added(state, (volume,))
             return
@@ -120,7 +122,7 @@ class Recorder:
             return
         if self._caller is None and self._cause not in (SWEPT, BROUGHT_BACK):
             self.table.begin(state.index)
-            return  # the rows themselves have all the facts: reading.py takes them from there
+            return  # No change is stored, because reading.py can rebuild it from the volume's row.
         context = self._context_of(state)
         change = addition(context)
         for volume in volumes:

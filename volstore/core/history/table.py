@@ -1,10 +1,10 @@
 """The table of changes: a packed frame of bytes for each volume, the most recently changed one last.
 
-The garbage collector sees no object of it. A frame is the same in memory and in a snapshot: its length, the number of
-changes, the index up to which changes were dropped, the volume's key, and each change with its length.
+Bytes give the garbage collector nothing to scan. A frame is the same in memory and in a snapshot: its length, the
+number of changes, the index up to which changes were dropped, the volume's key, and each change with its length.
 
-It is bounded, by the same `HistoryBounds` on every member and by MOST_BYTES in all. The least recently changed volumes
-are dropped first.
+The table is limited by `HistoryBounds`, which are the same on every member, and by MOST_BYTES in all. The least
+recently changed volumes are dropped first.
 """
 
 from __future__ import annotations
@@ -34,7 +34,11 @@ MOST = 1_000_000
 
 
 class HistoryBounds(Frozen, frozen=True):
-    """Keep at most `changes` of one volume, for `seconds` of log time since its last one, and `total` in all."""
+    """The limits of the histories.
+
+    A volume keeps at most `changes` changes, until `seconds` of log time after its last change. All volumes together
+    keep at most `total`.
+    """
 
     changes: int = MOST_OF_ONE
     seconds: int = KEPT_FOR
@@ -62,26 +66,34 @@ def refusal_of(bounds: HistoryBounds) -> str | None:
 
 MOST_BYTES = 200 * 1024 * 1024
 FORGOTTEN_AT_ONCE = 16
-"""The most volumes dropped with one change. More than one, so that they don't pile up."""
+"""Each new change drops the histories of at most this many volumes.
+
+It is more than one, so that expired histories don't pile up.
+"""
 
 BEGINNING: Key = ("*", "beginning")
-"""Key of the row with the first index from which the table is complete. No namespace has a star in its name."""
+"""The key of the row that says from which index on the table is complete. No namespace has a star in its name."""
 RESTORES: Key = ("*", "restores")
 PLUGINS = "*plugin"
-"""Used as a namespace for the changes of a plugin's health, which all its volumes share."""
+"""Changes of a plugin's health are stored once for all its volumes, under this pseudo-namespace."""
 
 _HEAD = Struct(">IBQQH")
-"""Length of the rest, number of changes, index up to which changes were dropped, log time of the last one in seconds,
-length of the key."""
+"""The head of a frame: the length of the rest, the number of changes, the index up to which changes were dropped, the
+log time of the last change in seconds, and the length of the key.
+"""
 _SIZE = Struct(">H")
 _MASK = (1 << 128) - 1
 _LONG = 2048
-"""Bytes of a frame from which its weight is kept, so that its next change needn't hash it again."""
+"""The hash (weight) of a frame with at least this many bytes is cached, so that its next change needn't hash the old
+frame again.
+"""
 
 
 class Histories:
-    """Has the methods of `tables.Table` that snapshots and digests need. Empty, and absent from the state's bytes,
-    until the first change in a state of level 3."""
+    """The histories of all volumes, with those methods of `tables.Table` that snapshots and digests need.
+
+    The table is left out of snapshots and digests until the first change at level 3.
+    """
 
     name = "history"
 
@@ -135,18 +147,21 @@ class Histories:
     def last_moved(self, key: Key, index: int, field: str) -> bool:
         """Whether a volume's latest change is of this index, and changed this field."""
         frame = self.frames.get(_name(key), b"")
-        if field.encode() not in frame:  # Registers ask, and a search is much quicker than a walk.
+        if field.encode() not in frame:  # Registers call this, and a search of the bytes is much quicker than decoding.
             return False
         last = decode([*_changes(frame)][-1])
         return last.index == index and any(moved.name == field for moved in last.fields)
 
     def forgotten(self, key: Key) -> int:
-        """Up to this index the volume may have had changes that were dropped. Call this only after `begin`."""
+        """Return the index up to which changes of the volume may have been dropped. Call this only after `begin`."""
         frames = [frame for source in (BEGINNING, key) if (frame := self.frames.get(_name(source))) is not None]
         return max(int(_HEAD.unpack_from(frame)[2]) for frame in frames)
 
     def nearest(self, index: int, *, reverse: bool) -> int | None:
-        """The first index from this one on at which something changed; with `reverse`, the last one up to it."""
+        """Return the first index from `index` on at which something changed.
+
+        With `reverse`, return the last such index up to `index`.
+        """
         return self._timeline.nearest(index, reverse=reverse)
 
     def changed_at(self, index: int) -> list[Key]:
@@ -160,12 +175,15 @@ class Histories:
     # Changes.
 
     def begin(self, index: int) -> None:
-        """Set the first complete FSM index, unless it is set."""
+        """Note that the table is complete from the state machine's `index` on, unless it has begun earlier."""
         if not self.frames:
             self._put(_name(BEGINNING), _frame(0, index - 1, 0, _name(BEGINNING).encode(), b""))
 
     def add(self, key: Key, change: bytes, index: int, at: int, *, gone: bool = False) -> None:
-        """Append an encoded change of FSM index `index`, at `at` seconds of log time. `gone`: it is a removal."""
+        """Append an encoded change, made at the state machine's `index` and at `at` seconds of log time.
+
+        `gone` means that the change removed the volume.
+        """
         self.begin(index)
         name = _name(key)
         frame, sized = self.frames.get(name), len(change).to_bytes(2, "big") + change
@@ -183,7 +201,7 @@ class Histories:
                 self.count -= 1
             self._put(name, _frame(count + 1, forgotten, at, frame[_HEAD.size : start], sized, rest))
             self.frames.move_to_end(name)
-            name = next(reversed(self.frames))  # the same text, but not one more object for each change
+            name = next(reversed(self.frames))  # Reuse the table's string, so that each change doesn't keep a copy.
         for changed_at in _indexes(decode(change)) if gone else (index,):
             self._timeline.add(changed_at, name)
         self.count += 1
@@ -201,7 +219,7 @@ class Histories:
         """Drop the least recently changed volumes."""
         for _ in range(min(FORGOTTEN_AT_ONCE, len(self.frames) - 2)):
             places = iter(self.frames)
-            next(places)  # the row of the first complete index, which never moves
+            next(places)  # Skip the row BEGINNING, which always comes first.
             name = next(places)
             frame = self.frames[name]
             self._expires = _HEAD.unpack_from(frame)[3] + self.bounds.seconds
@@ -254,12 +272,15 @@ class Histories:
 
 
 def _indexes(change: Change) -> tuple[int, ...]:
-    """A removed row also tells of its registration, which may have no change of its own."""
+    """Return the indexes under which the timeline lists a change.
+
+    A removal also stands for the volume's register, which may not be stored as a change.
+    """
     return (change.index,) if change.row is None else (change.index, change.row.create_index)
 
 
 def _name(key: Key) -> str:
-    """A string as the key: the garbage collector tracks tuples."""
+    """Join a key into one string. A tuple would be tracked by the garbage collector."""
     return f"{key[0]}\0{key[1]}"
 
 

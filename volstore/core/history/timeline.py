@@ -1,4 +1,6 @@
-"""An index of the histories: which volumes changed at which FSM index, so that a page of all changes costs a page."""
+"""An index of which volumes changed at which index of the state machine, so that a page of all changes
+needs no scan.
+"""
 
 from __future__ import annotations
 
@@ -12,8 +14,10 @@ _first, _last = itemgetter(0), itemgetter(-1)
 
 
 class Timeline:
-    """Pairs of an index and a name, ordered by index; a pair may be there twice. They lie in runs of bounded length, so
-    that no change moves all of them, and take 16 bytes each."""
+    """Pairs of an index and a volume's name, ordered by index. A pair may occur twice.
+
+    The pairs take 16 bytes each. They are stored in runs of limited length, so that an insertion moves only one run.
+    """
 
     def __init__(self) -> None:
         self._indexes: list[array[int]] = []
@@ -46,7 +50,10 @@ class Timeline:
         return [name for run, start, end in self._places(index) for name in self._names[run][start:end]]
 
     def nearest(self, index: int, *, reverse: bool) -> int | None:
-        """The first index from this one on that has a name; with `reverse`, the last one up to it."""
+        """Return the first index from `index` on that has a name.
+
+        With `reverse`, return the last such index up to `index`.
+        """
         if reverse:
             run = bisect_right(self._indexes, index, key=_first) - 1
             return self._indexes[run][bisect_right(self._indexes[run], index) - 1] if run >= 0 else None

@@ -44,15 +44,17 @@ _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12
 
 
 class PutHostVolume(Command, frozen=True, tag="put-host-volume"):
-    """Make a volume on its node, or change one (`update`); computed fields are empty. `volume.registered`: it exists
-    already, at `volume.path`."""
+    """Create a host volume on its node, or change it if `update` is set. The computed fields of `volume` are empty.
+
+    `volume.registered` means that the directory exists already, at `volume.path`.
+    """
 
     volume: HostVolume
     update: bool = False
 
 
 def form_refusal(volume: HostVolume) -> Refusal | None:
-    """The refusal of a volume that is malformed in any state. Lists all errors in Nomad's words."""
+    """Refuse a host volume that is malformed whatever the state is. The text lists all errors in Nomad's words."""
     flaws = []
     if not _UUID.fullmatch(volume.id):
         flaws.append(f"invalid ID {quoted(volume.id)}")
@@ -75,7 +77,7 @@ def form_refusal(volume: HostVolume) -> Refusal | None:
 
 
 def refusal_anywhere(state: State, volume: HostVolume) -> Refusal | None:
-    """Why the volume is refused, whatever its node."""
+    """Refuse a host volume for reasons that don't depend on its node."""
     if (refusal := form_refusal(volume)) is not None:
         return refusal
     if state.namespace(volume.namespace) is None:
@@ -195,9 +197,11 @@ Declaration(
 
 
 class DeleteHostVolume(Command, frozen=True, tag="delete-host-volume"):
-    """Let the node's agent remove a volume, then remove its row. `force`: remove the row at once if the node is down or
-    gone, or if its agent can't remove the volume. `if_modify_index` > 0: only while the volume is still at that
-    ModifyIndex."""
+    """Have the node agent remove a host volume, and then remove its row.
+
+    With `force`, the row is removed at once if the node is down or gone, or if its agent has failed. Unless
+    `if_modify_index` is 0, the command is refused if the volume has another ModifyIndex.
+    """
 
     id: str
     force: bool = False
@@ -241,8 +245,10 @@ def users(state: State, volume: HostVolume) -> list[str]:
 
 
 def _may_delete_host_volume(state: State, rights: Rights, command: DeleteHostVolume) -> bool:
-    """Needs the right in the volume's namespace. If there is no such volume, the right in any namespace is enough to
-    learn that."""
+    """The caller needs the right to delete in the volume's namespace.
+
+    If the volume doesn't exist, that right in any namespace is enough to be told so.
+    """
     volume = state.host_volumes.get(command.id)
     if volume is not None:
         return rights.acl.allows(HOST_VOLUME_DELETE, volume.namespace)
@@ -260,7 +266,9 @@ Declaration(
 
 
 class ReportHostVolume(Command, frozen=True, tag="report-host-volume"):
-    """A node's result for one of its volumes: made at `path` with `capacity` bytes, removed, or failed."""
+    """Take a node's result for one of its host volumes: the volume was made at `path` with `capacity` bytes, or
+    `removed`, or there was an `error`.
+    """
 
     node_id: str
     id: str
@@ -271,7 +279,10 @@ class ReportHostVolume(Command, frozen=True, tag="report-host-volume"):
 
 
 def _report(state: State, command: ReportHostVolume) -> Refusal | None:
-    """A late report of a volume that should be removed changes nothing."""
+    """Apply a node's result.
+
+    A late report that the volume was made changes nothing once the volume is to be removed.
+    """
     volume = state.host_volumes.get(command.id)
     if volume is None or volume.node_id != command.node_id:
         return Refusal(404, f"node {short(command.node_id)} has no volume {short(command.id)}")
@@ -289,7 +300,7 @@ def _report(state: State, command: ReportHostVolume) -> Refusal | None:
         node = state.node(volume.node_id)
         state.host_volumes.put(replace(row if node is None else _as_seen(row, node), modify_index=state.index))
     else:
-        return None  # a repeated report
+        return None  # The report is a repeat.
     state.attachments.touch(volume.node_id, state.index)
     return None
 
@@ -328,8 +339,10 @@ def _as_seen(volume: HostVolume, node: Node) -> HostVolume:
 
 
 def release_node(state: State, node: Node) -> None:
-    """Update the volumes of a removed node. They are removed only if its report asks for that; otherwise they wait for
-    it."""
+    """Mark the host volumes of a removed node as unavailable, in case it comes back.
+
+    If the node's report had set `gc_volumes`, remove them instead.
+    """
     for volume in state.host_volumes.on_node(node.id):
         if reported(node).gc_volumes:
             state.host_volumes.remove(volume.id, state.index)
@@ -341,7 +354,9 @@ def release_node(state: State, node: Node) -> None:
 
 
 def follow_allocation(state: State, allocation: Allocation) -> None:
-    """The first allocation of a group with a sticky volume binds the group to it."""
+    """Bind a task group to the sticky host volumes that its allocation uses, unless the group is bound to
+    them already.
+    """
     used = volume_ids(allocation)
     if not used:
         return
@@ -369,7 +384,7 @@ def follow_allocation(state: State, allocation: Allocation) -> None:
 
 
 def _sticky_names(job: Any, group: str) -> set[str]:
-    """The sticky host volumes of the allocation's task group."""
+    """Return the names of the sticky host volumes that the task group `group` of `job` requests."""
     groups = job.get("TaskGroups") if isinstance(job, dict) else None
     found = set()
     for task_group in groups if isinstance(groups, list) else ():

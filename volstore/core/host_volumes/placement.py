@@ -16,9 +16,9 @@ from volstore.core.state import State
 
 MOST_CONSTRAINTS = 32
 Search = Callable[[str, str], bool]
-"""Searches a text for a pattern; returns whether it was found."""
+"""A function that gets a pattern and a text, and returns whether the text contains the pattern."""
 Judged = dict[tuple[str, str | None, str | None], bool]
-"""Cached results by operand and both sides: most nodes have the same values."""
+"""The cached result for each operand and pair of values. Most nodes have the same values."""
 
 _TARGET = re.compile(r"\$\{(attr|meta|node)\.([^{}]+)\}")
 _NODE: dict[str, Callable[[ReportedNode], str]] = {
@@ -56,8 +56,10 @@ def _known(target: str) -> bool:
 
 
 def place(state: State, volume: HostVolume, search: Search) -> Generator[None, None, str | Refusal]:
-    """The node for a new volume: the requested one, otherwise the first one that fits and has no volume of this name.
-    Yields after each node that doesn't fit, as there may be thousands and other tasks wait.
+    """Choose the node for a new host volume: the requested node, or else the first that fits and has no volume of this
+    name.
+
+    This yields after each node that doesn't fit, so that a search through thousands doesn't block other tasks.
     """
     judged: Judged = {}
     if volume.node_id:
@@ -184,7 +186,7 @@ def _bounds(text: str) -> list[tuple[str, Version]] | None:
 def _within(version: Version, operator: str, bound: Version) -> bool:
     order = _order(version, bound)
     if operator == "~>":
-        # At least the bound, with the same numbers before the last one.
+        # The version must be at least the bound, and may differ from it only in the bound's last number or later.
         kept = max(len(bound[0]) - 1, 1)
         return order >= 0 and _padded(version[0], kept)[:kept] == bound[0][:kept]
     return {"=": order == 0, "!=": order != 0, ">": order > 0, "<": order < 0, ">=": order >= 0, "<=": order <= 0}[
@@ -193,7 +195,7 @@ def _within(version: Version, operator: str, bound: Version) -> bool:
 
 
 def _order(version: Version, other: Version) -> int:
-    """A pre-release comes before its release."""
+    """Compare two versions, and return -1, 0 or 1. A pre-release comes before its release."""
     size = max(len(version[0]), len(other[0]))
     keys = [(_padded(numbers, size), not name, name) for numbers, name in (version, other)]
     return (keys[0] > keys[1]) - (keys[0] < keys[1])
@@ -218,4 +220,7 @@ _OPERANDS: dict[str, Callable[[str | None, str | None, Search], bool]] = {
     "is_set": lambda left, right, search: left is not None,
     "is_not_set": lambda left, right, search: left is None,
 }
-"""The operands of constraints. (Nomad's `distinct_hosts` and `distinct_property` concern several allocations.)"""
+"""The operands of constraints.
+
+Nomad's `distinct_hosts` and `distinct_property` are missing, as they compare allocations.
+"""

@@ -10,7 +10,7 @@ from volstore.core.store.frozen import Frozen
 from volstore.core.volumes.rows import Capability
 
 PENDING, READY, UNAVAILABLE = "pending", "ready", "unavailable"
-"""The node hasn't reported the volume yet; has it; no longer has it."""
+"""The states of a host volume: its node hasn't reported it yet, has it, or has stopped reporting it."""
 ACCESS_MODES = (
     "single-node-reader-only",
     "single-node-writer",
@@ -30,11 +30,11 @@ class Constraint(Frozen, frozen=True):
 
 
 class HostVolume(Frozen, frozen=True, kw_only=True):
-    """A volume of one node. Capacities are bytes, times are dates in nanoseconds since 1970.
+    """A volume that lies on one node. Capacities are in bytes, and times are dates in nanoseconds since 1970.
 
-    `path` is its place on the host, known once it is made. `registered`: the directory existed before, and stays when
-    the volume is removed. `todo`: the node's agent must make or change the volume; `leaving`: it must remove it.
-    `error`: why the agent failed.
+    `path` is its place on the host, known once the volume is made. `registered` means that the directory existed
+    before, and stays when the volume is removed. `todo` means that the node agent must make or change the volume, and
+    `leaving` that it must remove the volume. `error` says why the node agent failed.
     """
 
     id: str
@@ -61,7 +61,7 @@ class HostVolume(Frozen, frozen=True, kw_only=True):
     modify_time: int = 0
 
     def __repr__(self) -> str:
-        """Parameters may hold credentials."""
+        """Leave out the parameters, which may hold credentials."""
         return f"HostVolume({self.namespace}/{self.name}, {self.id}, {self.state})"
 
 

@@ -13,7 +13,10 @@ from volstore.core.volumes.queries import VolumeKeys
 
 
 class HostVolumes:
-    """Empty, and absent from the state's bytes, until there is a host volume."""
+    """The host volumes and the claims on them.
+
+    The tables are left out of snapshots and digests while there is no host volume.
+    """
 
     __slots__ = ("_by_node", "_claims_of", "_keys", "_users", "claim_sizes", "claims", "sizes", "volumes")
 
@@ -27,10 +30,10 @@ class HostVolumes:
         )
         self._keys = VolumeKeys()
         self._by_node: dict[str, dict[str, str]] = {}
-        """Volume IDs by name, by node."""
+        """For each node, the IDs of its host volumes by their names."""
         self._claims_of: dict[str, set[str]] = {}
         self._users: dict[str, set[str]] = {}
-        """Running allocations by the IDs of the volumes that they claim to use, known or not."""
+        """For each volume ID, the running allocations that say they use it. The volume needn't exist."""
 
     # Reads.
 

@@ -50,7 +50,7 @@ def _retire(
     cause: int,
     fresh_time: Callable[[C, int], bool] | None = None,
 ) -> None:
-    """Declare a command that no request leads to."""
+    """Declare a command that only old logs hold."""
     Declaration(
         kind,
         apply=apply,
@@ -66,7 +66,7 @@ def _retire(
 
 
 class RegisterVolumesV1(Command, frozen=True, tag="register-volumes"):
-    """Register all of `volumes` (unchecked, computed fields empty) in `namespace`, or none."""
+    """Register all of `volumes` in `namespace`, or none. They are unchecked, and their computed fields are empty."""
 
     namespace: str
     volumes: tuple[Volume, ...]
@@ -103,12 +103,12 @@ def check_register(state: State, command: RegisterVolumesV1) -> Refusal | None:
 
 
 def form_refusal(volume: Volume) -> str | None:
-    """The refusal of a volume that is malformed in any state (without its namespace and computed fields)."""
+    """Return why a volume is malformed, whatever the state is, or None if it isn't."""
     return shape_refusal(volume, ACCESS_MODES) or _capacity_refusal(volume)
 
 
 def _capacity_refusal(volume: Volume) -> str | None:
-    """A maximum of 0 means none."""
+    """Return why the capacities are invalid, or None. A maximum of 0 means that there is no maximum."""
     low, high = volume.requested_capacity_min, volume.requested_capacity_max
     if low == high == volume.capacity == 0:
         return None
@@ -121,7 +121,7 @@ def _capacity_refusal(volume: Volume) -> str | None:
 
 
 def _change_refusal(state: State, existing: Volume, volume: Volume) -> str | None:
-    """The refusal of a change to a registered volume."""
+    """Return why a registered volume can't be changed to `volume`, or None if it can."""
     if existing.in_use:
         return f"cannot be updated while in use by {holders(state, existing)}"
     plugin = state.plugin(volume.plugin_id)
@@ -143,7 +143,7 @@ def _register_volumes(state: State, command: RegisterVolumesV1) -> Refusal | Non
     for volume in command.volumes:
         state.put_volume(_registered(state, command.namespace, volume))
         for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
-            state.attachments.touch(row.node_id, state.index)  # its secrets may have changed
+            state.attachments.touch(row.node_id, state.index)  # The node needs the volume's new secrets.
     return None
 
 
@@ -190,14 +190,19 @@ class PutNode(Command, frozen=True, tag="put-node"):
 
 
 class PutManagedNode(Command, frozen=True, tag="put-managed-node"):
-    """As PutNode, from a node whose agent manages its volumes: from now on until the node is deleted."""
+    """Store a report as PutNode does.
+
+    A node agent manages the node's volumes from now on, until the node is deleted.
+    """
 
     node: Node
 
 
 class ReportNodeV1(Command, frozen=True, tag="report-node"):
-    """Replace a node's earlier report by `node` (computed fields empty). `manages`: its agent manages its volumes from
-    now on, until the node is deleted."""
+    """Replace a node's earlier report by `node`, without weighing it against other nodes' reports.
+
+    `manages` is explained in ReportNode.
+    """
 
     node: ReportedNode
     manages: bool = False
@@ -232,7 +237,10 @@ class PutAllocationsV1(Command, frozen=True, tag="put-allocations"):
 
 
 class PutAllocationsV2(Command, frozen=True, tag="report-allocations"):
-    """As PutAllocationsV1; a node's secret reports only those that were placed on that node before."""
+    """Store allocations as PutAllocationsV1 does.
+
+    A node's secret may report only allocations that were placed on that node.
+    """
 
     allocations: tuple[Allocation, ...]
 
@@ -330,15 +338,21 @@ _retire(DrainNode, _drain, level=2, may=management_only, cause=NODE_DRAINED)
 
 
 class ReportOutcomeV1(AttemptResult, Command, frozen=True, tag="report-outcome"):
-    """Take the result of an operation's attempt. One that arrives twice confirms a detach in doubt."""
+    """Take the result of an operation's attempt.
+
+    A result that arrives twice counts as the confirmation of a detach in doubt.
+    """
 
 
 class ReportOutcomeV2(AttemptResult, Command, frozen=True, tag="settle-attempt"):
-    """As ReportOutcomeV1, but a result that arrives twice counts once."""
+    """Take a result as ReportOutcomeV1 does, but count it only once if it arrives twice."""
 
 
 class ReportOutcomeV3(AttemptResult, Command, frozen=True, tag="end-attempt"):
-    """As ReportOutcomeV2. `unanswered`: the driver gave no result and may still execute the call."""
+    """Take a result as ReportOutcomeV2 does.
+
+    `unanswered` means that the driver gave no result, and may still execute the call.
+    """
 
     unanswered: bool = False
 
@@ -368,15 +382,15 @@ class CommitRestore(Restoring, frozen=True, tag="commit-restore"):
 
 
 class AdoptRestore(Restoring, frozen=True, tag="adopt-restore"):
-    """As CommitRestore, for management tokens only."""
+    """Replace the state as CommitRestore does. Only management tokens may send this."""
 
 
 class ReplaceState(Restoring, frozen=True, tag="replace-state"):
-    """As AdoptRestore, but the present fences stay, and the backup's are ignored."""
+    """Replace the state as AdoptRestore does, but keep the present fences and ignore the backup's."""
 
 
 class ReplaceRegistry(Restoring, frozen=True, tag="replace-registry"):
-    """As ReplaceState, but access control stays the same."""
+    """Replace the state as ReplaceState does, but keep the present tokens and policies."""
 
 
 class NoteRecoveryV1(Recovering, frozen=True, tag="note-recovery"):
@@ -411,10 +425,9 @@ _retire(
 
 
 class PutAclTokenV1(Command, frozen=True, tag="put-acl-token"):
-    """`kind` is the token's type. With `secret_hash` it makes a new token; otherwise it changes the token of
-    `accessor_id`.
+    """Create a token if `secret_hash` is given. Otherwise change the token `accessor_id`.
 
-    `ttl`: nanoseconds of log time from now until it expires, 0 for never; for a new token only.
+    `kind` is the token's type. `ttl` is the nanoseconds of log time until a new token expires, or 0 for never.
     """
 
     accessor_id: str
@@ -427,7 +440,7 @@ class PutAclTokenV1(Command, frozen=True, tag="put-acl-token"):
 
 
 def token_refusal(command: PutAclTokenV1) -> Refusal | None:
-    """The refusal of a token that is invalid in any state."""
+    """Refuse a token that is invalid whatever the state is."""
     errors = ["token name too long"] if len(command.name.encode()) > LONGEST_TOKEN_NAME else []
     if command.kind not in TOKEN_TYPES:
         errors.append("token type must be client or management")

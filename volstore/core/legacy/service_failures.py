@@ -8,5 +8,8 @@ _FORGOTTEN_AFTER = 600 * 10**9
 
 
 def recent_failures(service: Service, now: int) -> int:
-    """The count ended ten minutes after the last failure, even if the service hadn't worked in between."""
+    """Return the count of failures.
+
+    It ends ten minutes after the last failure, even if the service hasn't worked since.
+    """
     return service.failures if abs(now - service.failed_at) < _FORGOTTEN_AFTER else 0

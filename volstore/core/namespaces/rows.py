@@ -17,7 +17,7 @@ class Namespace(Frozen, frozen=True, kw_only=True):
 
 
 class TaskRules(Frozen, frozen=True):
-    """A scheduler's limits for the tasks of a namespace. None: not specified."""
+    """A scheduler's limits for the tasks of a namespace. A field is None if the user didn't give it."""
 
     enabled_task_drivers: tuple[str, ...] | None = None
     disabled_task_drivers: tuple[str, ...] | None = None
@@ -26,7 +26,10 @@ class TaskRules(Frozen, frozen=True):
 
 
 class Choice(Frozen, frozen=True):
-    """The node pools, or Vault or Consul clusters, that a namespace's jobs may use. None: not specified."""
+    """The node pools, or the Vault or Consul clusters, that a namespace's jobs may use.
+
+    A list is None if the user didn't give it.
+    """
 
     default: str = ""
     allowed: tuple[str, ...] | None = None
@@ -34,7 +37,7 @@ class Choice(Frozen, frozen=True):
 
 
 class FullNamespace(Namespace, frozen=True, kw_only=True):
-    """A namespace as of level 3. All fields but `meta` are for a scheduler."""
+    """A namespace's row from level 3 on. Of the added fields, all but `meta` matter only to a scheduler."""
 
     meta: dict[str, str] = field(default_factory=dict)
     capabilities: TaskRules | None = None

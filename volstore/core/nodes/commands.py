@@ -1,9 +1,9 @@
 """The commands about nodes and node pools.
 
 A node's report is weighed against the other nodes' reports, so that one node doesn't decide a plugin's properties. A
-plugin changes its provider when more nodes report another one. It needs a controller while one of its controllers says
-so. A controller is overruled if it has another provider, or if it would change that need without the right to. It is
-stored as unhealthy and without capabilities, so it gets no calls and no volume waits for it.
+plugin changes its provider when more nodes report another one. A plugin needs a controller while any of its controllers
+says so. A controller is overruled if it has another provider, or if it would change that need without the right to. An
+overruled controller is stored as unhealthy and without capabilities, so it gets no calls and no volume waits for it.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from volstore.core.rules import Refusal, id_refusal, quoted
 from volstore.core.state import State
 
 MOST_POOLS = 1000
-"""The most node pools besides the built-in ones: each node could name a new one."""
+"""The most node pools besides the built-in pools. Without a limit, each node's report could create another."""
 LONGEST_DESCRIPTION = 256
 """The most characters of a pool's description."""
 _NOT_FOUND = Refusal(404, "node not found")
@@ -57,8 +57,11 @@ _POOL_NAME = re.compile(r"[a-zA-Z0-9_-]{1,128}")
 
 
 class ReportNode(Command, frozen=True, tag="describe-node"):
-    """Replace a node's earlier report by `node` (computed fields empty). `manages`: its agent manages its volumes from
-    now on, until the node is deleted. `trusted`: the node may decide whether its plugins need a controller."""
+    """Replace a node's earlier report by `node`, whose computed fields are empty.
+
+    With `manages`, a node agent manages the node's volumes from now on, until the node is deleted. A `trusted` node may
+    decide whether its plugins need a controller.
+    """
 
     node: ReportedNode
     manages: bool = False
@@ -68,7 +71,7 @@ class ReportNode(Command, frozen=True, tag="describe-node"):
 def report_node(
     state: State, node: ReportedNode, *, manages: bool, trusted: bool, weighs: bool = True
 ) -> Refusal | None:
-    """Keep the fields set by operators: a report can't change them."""
+    """Store a node's report. Its drain and its eligibility stay as they are, because only operators set them."""
     old, kept = state.node(node.id), kept_drains.kept_for(state, node.id)
     if old is not None:
         before = reported(old)
@@ -82,7 +85,7 @@ def report_node(
     refusal = refusal or _one_too_many(state, node.node_pool) or put_node(state, node, agreed)
     if refusal is not None:
         return refusal
-    if state.pools.get(node.node_pool) is None:  # as in Nomad, a node's report creates its pool
+    if state.pools.get(node.node_pool) is None:  # As in Nomad, a node's report creates its pool.
         state.put_pool(NodePool(name=node.node_pool, create_index=state.index, modify_index=state.index))
     if manages:
         manage(state, node.id)
@@ -115,7 +118,7 @@ def put_node(state: State, node: Node, agreed: dict[str, Agreed] | None = None) 
 
 
 def check_put_node(state: State, node: Node) -> Refusal | None:
-    """Once a node has reported a secret, later reports must have the same one."""
+    """Refuse a malformed report, and a report without the secret that the node has reported before."""
     refusal = id_refusal("node", node.id) or _status_refusal(node.status)
     for name, fingerprints in (
         ("CSIControllerPlugins", node.controller_plugins),
@@ -185,8 +188,11 @@ def manage(state: State, node_id: str) -> None:
 
 
 def weighed(state: State, node: ReportedNode, *, trusted: bool) -> tuple[ReportedNode, dict[str, Agreed]]:
-    """The report to store, and the resulting properties of its plugins. A node alone decides about plugins that no
-    other node runs."""
+    """Weigh a report against the other nodes' reports. Return the report to store, and the resulting properties of its
+    plugins.
+
+    A node decides alone about plugins that no other node runs.
+    """
     old = state.node(node.id) or Node(id=node.id)
     controllers = dict(node.controller_plugins)
     agreed: dict[str, Agreed] = {}
@@ -209,7 +215,7 @@ def weighed(state: State, node: ReportedNode, *, trusted: bool) -> tuple[Reporte
 
 
 def not_allowed(node_id: str) -> str:
-    """The health of a controller whose node lacks the right to it."""
+    """Return the health description of a controller whose node lacks the right to run controllers."""
     return f'not allowed: grant plugin {{ policy = "write" }} in the policy node-{node_id}, then start the agent again'
 
 
@@ -234,7 +240,7 @@ def _objection(plugin: Plugin, provider: str, node_id: str, seen: Fingerprint, *
 
 
 def carry_over(before: State, after: State, node_id: str) -> None:
-    """Bring a node with an agent into a restored state that doesn't know it as one."""
+    """Copy a node that has a node agent into a restored state, whose backup lacks the node or its agent."""
     node = before.node(node_id)
     if node is None:
         raise ValueError("a host is removed with its node")
@@ -247,7 +253,11 @@ def carry_over(before: State, after: State, node_id: str) -> None:
 
 
 def may_report_node(state: State, rights: Rights, node: Node) -> bool:
-    """A known node proves its identity by its secret, in the report or as its token. An unknown one can't yet."""
+    """Whether the caller may report this node.
+
+    A known node proves its identity by its secret, in the report or as its token. An unknown node needs a token that
+    may register it.
+    """
     if rights.acl.allows_area("node", "write") or may_join(state, rights, node.id):
         return True
     known = state.node(node.id)
@@ -285,7 +295,10 @@ Declaration(
 
 
 class SetNodeStatus(Command, frozen=True, tag="set-node-status"):
-    """`if_modify_index` > 0: refused unless the node is still at that ModifyIndex."""
+    """Set a node's status.
+
+    Unless `if_modify_index` is 0, the command is refused if the node has another ModifyIndex.
+    """
 
     id: str
     status: str
@@ -334,7 +347,7 @@ Declaration(
 
 
 class DeleteNode(Command, frozen=True, tag="delete-node"):
-    """Remove a node, its plugin instances, and the claims held on it. `if_modify_index` as for SetNodeStatus."""
+    """Remove a node, its plugin instances, and the claims held on it. `if_modify_index` works as in SetNodeStatus."""
 
     id: str
     if_modify_index: int = 0
@@ -346,7 +359,10 @@ def check_delete_node(state: State, command: DeleteNode) -> Refusal | None:
 
 
 def removal_refusal(state: State, node_id: str) -> Refusal | None:
-    """The refusal of a node's removal while it has volumes: they would count as free."""
+    """Refuse to remove a node that has volumes, a running controller call, or the lock of a volume group.
+
+    They would all count as free afterwards.
+    """
     rows = state.attachments.on_node(node_id)
     if rows:
         return Refusal(
@@ -396,9 +412,10 @@ Declaration(
 
 
 class SweepNode(Command, frozen=True, tag="sweep-node"):
-    """Remove a node, as DeleteNode does, if it has been down for `down_for` nanoseconds of log time; otherwise refused.
+    """Remove a node as DeleteNode does, but only if it has been down for `down_for` nanoseconds of log time.
 
-    `running`: even if an allocation with a claim there hasn't ended; its claims are released, too.
+    With `running`, the node is removed even if an allocation with a claim there hasn't ended. Its claims are released
+    too.
     """
 
     id: str
@@ -408,8 +425,10 @@ class SweepNode(Command, frozen=True, tag="sweep-node"):
 
 
 def check_sweep_node(state: State, command: SweepNode) -> Refusal | None:
-    """As in Nomad's nodeGC, a node with running allocations stays: a time-out must not free volumes that may be in
-    use."""
+    """Refuse to sweep a node that may still be needed.
+
+    As in Nomad, a node with running allocations stays, because a time-out must not free volumes that may be in use.
+    """
     node, since = state.node(command.id), state.timers.down_since(command.id)
     if node is None:
         return Refusal(404, "node not found")
@@ -445,7 +464,10 @@ Declaration(
 
 
 class UpdateDrain(Command, frozen=True, tag="update-drain-v2"):
-    """Drain a node, or end its drain (`drain` None). After that it takes volumes again only if `eligible`."""
+    """Drain a node, or end its drain if `drain` is None.
+
+    After a drain, the node takes volumes again only if `eligible` is set.
+    """
 
     id: str
     drain: Drain | None = None
@@ -454,8 +476,10 @@ class UpdateDrain(Command, frozen=True, tag="update-drain-v2"):
 
 
 def _update_drain(state: State, command: UpdateDrain) -> Refusal | None:
-    """If the node's agent manages its volumes, it gives them up. Otherwise the scheduler of the allocations moves
-    them."""
+    """Begin or end a drain.
+
+    A node agent gives up the node's volumes itself. Without one, a scheduler moves the allocations.
+    """
     node = state.node(command.id)
     if node is None:
         return _NOT_FOUND
@@ -479,11 +503,11 @@ def _put(state: State, node: ReportedNode) -> None:
     """Store the node, and update the tables that depend on it."""
     old = state.node(node.id)
     state.put_node(replace(node, modify_index=state.index), heard=False)
-    follow_node(state, old, node)  # from now on, fingerprints of an earlier level get more flags
+    follow_node(state, old, node)  # The fingerprints of a row from an earlier level have just gained flags.
 
 
 def _may_operate_node(state: State, rights: Rights, command: UpdateDrain | SetEligibility) -> bool:
-    """For operators, not for nodes: it may take volumes from running allocations."""
+    """Only operators may do this, and not the node itself, because a drain takes volumes from running allocations."""
     return rights.acl.allows_area("node", "write")
 
 
@@ -505,7 +529,7 @@ class EndDrain(Command, frozen=True, tag="end-drain"):
 
 def end_drains(state: State) -> None:
     """End the drains that the present command has completed."""
-    left = sorted(state.draining.left)  # so that every member has the same order of events
+    left = sorted(state.draining.left)  # Sorting gives every member the same order of events.
     state.draining.left.clear()
     for id in left:
         _end_drain(state, EndDrain(id))
@@ -517,7 +541,7 @@ def drained(state: State, node: Node | None) -> bool:
 
 
 def _end_drain(state: State, command: EndDrain) -> Refusal | None:
-    """The node stays ineligible, as in Nomad."""
+    """End a complete drain. The node stays ineligible, as in Nomad."""
     node = state.node(command.id)
     if isinstance(node, ReportedNode) and drained(state, node):
         last = node.last_drain and replace(node.last_drain, status=COMPLETE, updated_at=state.stamp)
@@ -572,13 +596,13 @@ Declaration(
 
 
 class PutNodePool(Command, frozen=True, tag="put-node-pool"):
-    """Make or replace a pool (its indexes empty)."""
+    """Create or replace a node pool. The indexes in `pool` are empty."""
 
     pool: NodePool
 
 
 def pool_refusal(pool: NodePool) -> Refusal | None:
-    """The refusal of an invalid pool, also when a node names it."""
+    """Refuse an invalid node pool. A pool that a node's report names is checked here too."""
     if pool.name in BUILT_IN_POOLS:
         return Refusal(400, f"validation: modifying node pool {quoted(pool.name)} is not allowed")
     if not _POOL_NAME.fullmatch(pool.name):

@@ -11,13 +11,17 @@ from volstore.core.store import levels
 ATTACH, CREATE_DELETE, CLONE = "supports_attach_detach", "supports_create_delete", "supports_clone"
 SNAPSHOT, LIST_SNAPSHOTS = "supports_create_delete_snapshot", "supports_list_snapshots"
 LIST_VOLUMES, EXPAND = "supports_list_volumes", "supports_expand"
-"""Abilities, as the fields of ControllerFlags."""
+"""The abilities of a controller, named as the fields of ControllerFlags."""
 VALIDATE = ""
-"""Every controller has this one."""
+"""Every controller can validate a volume, so this ability has no flag."""
 
 
 class Executor(NamedTuple):
-    """`at_once`: the most calls that its agent makes at once. `topology`: the segments of its node plugin, if any."""
+    """A node that can call a plugin's controller.
+
+    `at_once` is the most calls that its node agent makes at a time. `topology` has the segments of its node plugin, if
+    it has one.
+    """
 
     node_id: str
     at_once: int
@@ -25,8 +29,10 @@ class Executor(NamedTuple):
 
 
 def executors(state: State, plugin_id: str, *abilities: str) -> list[Executor]:
-    """The nodes that can make calls with all these abilities now, by ID. An agent that doesn't say how many calls it
-    takes only attaches and detaches, and is not among them."""
+    """Return the nodes that can now make calls with all these abilities, sorted by ID.
+
+    A node agent that doesn't say how many calls it makes at once can only attach and detach, and is left out.
+    """
     found = []
     for node in _having(state, plugin_id, abilities):
         if can_call(state, node, plugin_id) and (most := controller_calls(node, plugin_id)):
@@ -50,7 +56,7 @@ def advertises(state: State, plugin_id: str, ability: str) -> bool:
 
 
 def why_no_executor(state: State, plugin_id: str, *abilities: str) -> str:
-    """For people, when `executors` finds none."""
+    """Explain to people why `executors` finds no node."""
     able = [node for node in _having(state, plugin_id, abilities) if can_call(state, node, plugin_id)]
     if not able:
         return f"no healthy controllers for CSI plugin: {plugin_id}"
@@ -62,19 +68,21 @@ def why_no_executor(state: State, plugin_id: str, *abilities: str) -> str:
 
 
 def at_once(state: State, plugin_id: str) -> int:
-    """The most calls that the plugin gets at once in the whole cluster: the least number that any of its controllers'
-    agents states."""
+    """Return how many calls the plugin may get at once in the whole cluster.
+
+    That is the lowest number that the node agent of any of its controllers states.
+    """
     return state.instances.least_calls(plugin_id) if state.has(levels.SEVERAL_CALLS) else 1
 
 
 def expands_online(state: State, plugin_id: str) -> bool:
-    """False if the plugin says that it expands only volumes that no node has."""
+    """Whether the plugin can expand a volume while a node has it. That is assumed unless a controller denies it."""
     name = expansion_attribute(plugin_id)
     return all(reported(node).attributes.get(name) != "offline" for node in _having(state, plugin_id, (EXPAND,)))
 
 
 def as_no_executor(node: Node) -> dict[str, str]:
-    """The attributes of a report, without those that would make its node an executor."""
+    """Return a node's attributes without those by which it offers to make controller calls."""
     offers = {calls_attribute(id) for id in node.controller_plugins}
     return {name: value for name, value in reported(node).attributes.items() if name not in offers}
 

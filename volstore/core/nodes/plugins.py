@@ -17,18 +17,20 @@ from volstore.core.store import levels
 
 
 class Agreed(NamedTuple):
-    """What a plugin is according to all its nodes (commands.py)."""
+    """The properties of a plugin on which its nodes' reports agree (see `commands.weighed`)."""
 
     provider: str
     controller_required: bool
 
 
 def follow_node(state: State, old: Node | None, new: Node | None, agreed: Mapping[str, Agreed] | None = None) -> None:
-    """Update the plugins from a node's report `old` to `new` (None: unknown or removed). The caller updates the node's
-    row. Plugins that aren't in `agreed` follow the report.
+    """Update the plugins after a node's report has changed from `old` to `new`. The caller updates the node's own row.
 
-    `modify_index` moves with everything in the plugin's own answer, fingerprints included; `touch_index` only with the
-    fields that volumes show. A repeated report moves neither.
+    `old` is None for a new node, and `new` is None for a removed node. Plugins that aren't in `agreed` take their
+    properties from the report.
+
+    A plugin's `modify_index` moves whenever a read of the plugin changes, even by a fingerprint. Its `touch_index`
+    moves only with the fields that its volumes show. A repeated report moves neither.
     """
     concerned = {
         plugin_id
@@ -46,7 +48,7 @@ def follow_node(state: State, old: Node | None, new: Node | None, agreed: Mappin
 
 
 def put_plugin(state: State, plugin: Plugin) -> None:
-    """Store the row. It gets dates once a command of the level that has them was applied (levels.py)."""
+    """Store a plugin's row. From the level PLUGIN_DATES on, the row gets dates."""
     if state.has(levels.PLUGIN_DATES):
         if not isinstance(plugin, DatedPlugin):
             plugin = DatedPlugin(**asdict(plugin))
@@ -63,7 +65,10 @@ def release_plugin(state: State, plugin_id: str) -> None:
 
 
 class _Step:
-    """One instance in two successive reports; None if a report lacks it."""
+    """One plugin instance in a node's previous report (`before`) and its new report (`after`).
+
+    Each is None if that report lacks the instance.
+    """
 
     __slots__ = ("after", "before", "reported")
 
@@ -79,7 +84,10 @@ class _Step:
         self.before = effective(old, was) if old is not None and was is not None else None
         self.after = effective(new, now) if new is not None and now is not None else None
         self.reported = now if now != was else None
-        """The new fingerprint if it differs from the old one: a repeated one isn't the plugin's latest report."""
+        """The new fingerprint, or None if it equals the old one.
+
+        A repeated fingerprint must not override other nodes' newer reports.
+        """
 
     @property
     def moves(self) -> bool:
@@ -120,7 +128,7 @@ def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step, agreed
     for fingerprint in (controllers.after, nodes.after) if renamed else (controllers.reported, nodes.reported):
         if fingerprint is None or (agreed is not None and fingerprint.provider != agreed.provider):
             continue
-        # The node hasn't asked this plugin for its name yet: keep the known one.
+        # A fingerprint without a provider means that the node hasn't asked the plugin yet. Keep the known name then.
         if fingerprint.provider or fingerprint.provider_version:
             moved = replace(moved, provider=fingerprint.provider, version=fingerprint.provider_version)
     if not moved.present:

@@ -12,7 +12,7 @@ from volstore.core.volumes.rows import Topology
 
 NODE_STATUSES = ("initializing", "ready", "down")
 DEFAULT_POOL, ALL_NODES = "default", "all"
-"""The built-in node pools: the one for nodes that name none, and the one of all nodes."""
+"""The built-in node pools. The first is for nodes that name no pool, and the second holds all nodes."""
 
 
 class NodeInfo(Frozen, frozen=True):
@@ -48,7 +48,7 @@ class Fingerprint(Frozen, frozen=True, kw_only=True):
 class Node(Frozen, frozen=True, kw_only=True):
     """A client node. `secret_hash` is the SHA-256 of its SecretID. The secret itself is in no command and no table.
 
-    `status_updated_at`: a date, seconds since 1970.
+    `status_updated_at` is a date, in seconds since 1970.
     """
 
     id: str
@@ -96,20 +96,22 @@ class Plugin(Frozen, frozen=True, kw_only=True):
 
 
 class DatedPlugin(Plugin, frozen=True, kw_only=True):
-    """A plugin as of level 3, with dates like those of DatedVolume."""
+    """A plugin's row from level 3 on, with dates like those of DatedVolume."""
 
     create_time: int = 0
     modify_time: int = 0
 
 
 class ControlledPlugin(DatedPlugin, frozen=True, kw_only=True):
-    """A plugin as of level 9 with a controller that attaches nothing, so that no mount needs it."""
+    """A plugin's row from level 9 on, if the plugin has a controller that attaches nothing, so that no mount needs the
+    controller.
+    """
 
     has_controller: bool = True
 
 
 def shows_controller(plugin: Plugin) -> bool:
-    """The API's ControllerRequired. As in today's Nomad, it is true for any controller."""
+    """Return the API's field ControllerRequired. As in today's Nomad, it is true if the plugin has any controller."""
     has_one = plugin.controller_required or (isinstance(plugin, ControlledPlugin) and plugin.has_controller)
     return has_one and plugin.present
 
@@ -154,8 +156,11 @@ class SeenVolume(Frozen, frozen=True, kw_only=True):
 
 
 class Drain(Frozen, frozen=True, kw_only=True):
-    """A drain requested by an operator. `deadline`: nanoseconds (0: none, below 0: at once). `started_at`: a date,
-    nanoseconds since 1970."""
+    """A drain that an operator has requested.
+
+    `deadline` is in nanoseconds. 0 means no deadline, and a negative value means at once. `started_at` is a date, in
+    nanoseconds since 1970.
+    """
 
     deadline: int = 0
     ignore_system_jobs: bool = False
@@ -177,8 +182,10 @@ class LastDrain(Frozen, frozen=True, kw_only=True):
 
 
 class ReportedNode(Node, frozen=True, kw_only=True):
-    """A node with its full report. `details`: parts that are shown as given, by Nomad's names. `ineligible`, `drain`
-    and `last_drain` are set by operators and outlast reports.
+    """A node with its full report.
+
+    `details` has the parts that are only stored and shown, under Nomad's names. Operators set `ineligible`, `drain` and
+    `last_drain`, and a report doesn't change them.
     """
 
     controller_plugins: dict[str, FullFingerprint] = field(default_factory=dict)  # type: ignore[assignment]  # wider
@@ -233,7 +240,7 @@ def expansion_attribute(plugin_id: str) -> str:
 
 
 def controller_calls(node: Node, plugin_id: str) -> int:
-    """The number in that attribute; 0 if there is none."""
+    """Return how many controller calls the node makes at once for this plugin, or 0 if it hasn't said."""
     said = node.attributes.get(calls_attribute(plugin_id), "") if isinstance(node, ReportedNode) else ""
     return int(said) if said.isascii() and said.isdecimal() and len(said) <= 4 else 0
 

@@ -26,7 +26,10 @@ _Key = TypeVar("_Key", bound=Hashable)
 
 
 class NodePools:
-    """Empty, and absent from the state's bytes, until there is a pool besides the built-in ones."""
+    """The node pools.
+
+    The table is left out of snapshots and digests until there is a pool besides the built-in ones.
+    """
 
     __slots__ = ("_nodes", "table")
 
@@ -53,7 +56,10 @@ class NodePools:
         return [pools[name] for name in sorted(pools) if name.startswith(prefix)]
 
     def node_ids(self, name: str) -> list[str]:
-        """The nodes that report this pool, in order; none for ALL_NODES."""
+        """Return the IDs of the nodes that report this pool, sorted.
+
+        The list is empty for ALL_NODES, which no node reports.
+        """
         return sorted(self._nodes.get(name, ()))
 
     def has_nodes(self, name: str) -> bool:
@@ -79,7 +85,10 @@ def _pool_of(node: Node | None) -> str | None:
 
 
 class Draining:
-    """Nodes with a drain, and those of them that lost a claim by the present command."""
+    """Tracks the nodes that are being drained.
+
+    `left` has those that lost their last claim on a volume by the present command.
+    """
 
     __slots__ = ("_ids", "left")
 
@@ -113,7 +122,10 @@ class Nodes(Rows[Node]):
         self._draining = draining
 
     def store(self, row: Node, *, heard: bool = True) -> Node | None:
-        """`heard`: as in NodeChanged."""
+        """Add or replace a node.
+
+        `heard` is false if an operator changed the row, which is no sign of life from the node.
+        """
         old = self.put(row)
         self._follow(old, row)
         self._note(NodeChanged(NODE, row.id, old, row, heard))
@@ -165,7 +177,7 @@ class Nodes(Rows[Node]):
 
 
 def effective(node: Node, fingerprint: Fingerprint) -> Fingerprint:
-    """The effective fingerprint: an instance on a node that is down is unhealthy."""
+    """Return the fingerprint as it counts for the plugin: an instance on a node that is down is unhealthy."""
     if node.status != "down" or not fingerprint.healthy:
         return fingerprint
     return msgspec.structs.replace(fingerprint, healthy=False)
@@ -187,8 +199,10 @@ def provider_of(node: Node, plugin_id: str) -> str | None:
 
 
 class Instances:
-    """Node IDs by plugin ID, for controllers and node plugins. Also the allocations that run instances, according to
-    the nodes; the allocations themselves may be unreported.
+    """Indexes the nodes that run each plugin's controller or node plugin.
+
+    It also knows which allocations run these instances, according to the nodes. Those allocations may not have been
+    reported themselves.
     """
 
     __slots__ = ("_by_allocation", "_calls", "_controllers", "_nodes", "_providing", "_requiring")
@@ -225,15 +239,17 @@ class Instances:
         return self._providing[plugin_id, provider]
 
     def requiring(self, plugin_id: str) -> int:
-        """The number of the plugin's controllers that say that it needs one."""
+        """Return how many of the plugin's controllers say that the plugin needs a controller."""
         return self._requiring[plugin_id]
 
     def states_calls(self, plugin_id: str) -> bool:
-        """Whether any of the plugin's controllers is given a number of calls at once."""
+        """Whether the node of any of the plugin's controllers says how many calls it makes at once."""
         return plugin_id in self._calls
 
     def least_calls(self, plugin_id: str) -> int:
-        """The least number of calls at once that any of the plugin's controllers is given; 1 if none states one."""
+        """Return the lowest number of calls at once that any of the plugin's controllers states, or 1 if none states a
+        number.
+        """
         return min(self._calls.get(plugin_id, ()), default=1)
 
     def _count(self, node: Node, by: int) -> None:

@@ -50,7 +50,7 @@ class NotKnownToAll(ApiError):
 
 
 class Overloaded(ApiError):
-    """A limit of this server; nothing was done."""
+    """The server refused the request because one of its limits was reached. Nothing was done."""
 
     def __init__(self, text: str) -> None:
         super().__init__(429, text, retry_after=1)

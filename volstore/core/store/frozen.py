@@ -8,15 +8,19 @@ from msgspec import Struct
 
 
 class Frozen(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """Base of all. A field is only ever added at the end, with a default, so that a newer server reads an older
-    snapshot. A surplus field is an error: an older server that dropped it would diverge.
+    """The base of all stored values.
 
-    The garbage collector doesn't see such values: they are trees that are never changed, so no cycle can go through
-    one. Otherwise a full collection would pause a server with a large state for 100 ms or more. So a value must never
-    refer to a live object (a task, a callback, a server).
+    A field may only be added at the end, with a default, so that a newer server reads an older snapshot. A surplus
+    field is an error, because an older server that dropped it would diverge.
+
+    The garbage collector doesn't track these values. Otherwise a full collection would pause a server with a large
+    state for 100 ms or more. That is safe because they are trees that never change, so no cycle can go through them. So
+    a value must never refer to a live object, such as a task, a callback or a server.
     """
 
 
 NOTHING: dict[str, Any] = {}
-"""One shared empty mapping for all rows. They are never changed in place, and six dictionaries each would take 480
-bytes."""
+"""The empty mapping that all rows share, so it must never be changed.
+
+Six empty dictionaries would add 480 bytes to each volume.
+"""

@@ -20,17 +20,19 @@ T = TypeVar("T")
 R = TypeVar("R")
 
 MOST = 512
-"""Results that one function remembers. Then it forgets them all."""
+"""How many results one function caches. When the cache is full, it is emptied."""
 LONGEST = 512
-"""Bytes of the largest argument, as msgpack, whose result is remembered."""
+"""A result is cached only if its argument has at most this many bytes as msgpack."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
 
 def remembering(make: Callable[[T], R]) -> Callable[[T], R]:
-    """Decorator: arguments with the same encoding get the same object. Unlike `functools.lru_cache`, it takes
-    dictionaries, and tells them apart by their order, as digests do. `make` must be pure, and its arguments of one
-    type. Not for secrets: they would outlive their volume.
+    """Cache a function's results, so that arguments with the same encoding get the same object.
+
+    Unlike `functools.lru_cache`, this accepts dictionaries, and tells them apart by their order, as digests do. `make`
+    must be pure, and its arguments must be of one type. Don't use this for secrets, because they would outlive their
+    volume.
     """
     known: dict[bytes, R] = {}
 
@@ -49,7 +51,10 @@ def remembering(make: Callable[[T], R]) -> Callable[[T], R]:
 
 
 def first_seen() -> Callable[[T], T]:
-    """A function that returns an earlier equal argument instead of its own. Use one for each type."""
+    """Return a function that replaces its argument by an equal value that it has seen before.
+
+    Use one such function for each type.
+    """
     return remembering(_itself)
 
 
@@ -61,7 +66,7 @@ _names, _kinds = first_seen(), first_seen()
 
 
 def shared(row: Volume) -> Volume:
-    """An equal row that shares its values with earlier ones: for rows that were just decoded."""
+    """Return an equal row that shares its values with earlier rows. This is for rows that were just decoded."""
     namespace, plugin_id, provider, version, access, attachment = _names(
         (row.namespace, row.plugin_id, row.provider, row.provider_version, row.access_mode, row.attachment_mode)
     )

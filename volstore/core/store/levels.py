@@ -23,7 +23,7 @@ FLOOR = 8
 """The lowest level of a member that may connect. The data of lower levels still opens."""
 
 META = "level"
-"""Key of a member's level in its handshake."""
+"""The key under which a member states its level in its handshake."""
 
 # The rules by which a command acts differently once the cluster has reached a level. Each value is that level, and code
 # asks for a rule only with `state.has(levels.NAME)`. Below its level, a command must do exactly what the earlier
@@ -125,14 +125,17 @@ RESTORE_PAUSE = 11
 
 @dataclass(frozen=True, slots=True)
 class KnownMember:
-    """A member's version and level from its last handshake with this server; empty if there was none."""
+    """A member's name, and the `meta` of its last handshake with this server, which has its version and level.
+
+    `meta` is empty if the member hasn't connected.
+    """
 
     name: str
     meta: Mapping[str, str]
 
     @property
     def level(self) -> int:
-        """A member's level; 0 if unknown. Builds without this field are of level 1."""
+        """The member's level, or 0 if it hasn't connected. A build that states no level is of level 1."""
         if not self.meta:
             return 0
         said = self.meta.get(META, "1")

@@ -62,9 +62,9 @@ table."""
 
 
 class Remembered(Frozen, frozen=True, kw_only=True):
-    """The first outcome under a caller's key, and the SHA-256 of the request that it belongs to. No body, no secret.
+    """The first outcome under a caller's Idempotency-Key, and the SHA-256 of its request.
 
-    `time`: nanoseconds since 1970, log time.
+    The request itself isn't stored, as it may hold secrets. `time` is in nanoseconds of log time.
     """
 
     caller: str
@@ -140,12 +140,17 @@ class Outcomes:
         self._add(row)
 
     def next_expiry(self) -> int | None:
-        """The log time at which the oldest row expires (or one that was replaced since); None if there are none."""
+        """Return the log time at which the oldest row expires, or None if there are no rows.
+
+        It is too early if that row was replaced.
+        """
         return self._queue[0].time + KEPT_FOR if self._queue else None
 
     def forget_expired(self, now: int, most: int | None = None) -> None:
-        """Drop the oldest expired rows, at most `most` (usually FORGOTTEN_AT_ONCE). Queue entries of replaced rows
-        don't count: the queue of a restored member lacks them, and both members must drop the same rows.
+        """Drop up to `most` expired rows, oldest first. The default is FORGOTTEN_AT_ONCE.
+
+        The queue's entries for replaced rows don't count. A member that started from a snapshot lacks those entries,
+        and all members must drop the same rows.
         """
         dropped, most = 0, FORGOTTEN_AT_ONCE if most is None else most
         while self._queue and dropped < most and _expired(self._queue[0], now):

@@ -1,7 +1,7 @@
 """Tells a blocking query whether a part of a table has changed, at a cost that doesn't grow with the table.
 
 A short list is checked row by row. A long one is checked against the latest changes. If those don't reach back far
-enough, it counts as changed: as with tombstones, the query is then answered without need. Nothing here is replicated.
+enough, it counts as changed: the query is then answered early, which does no harm. Nothing here is replicated.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ KEPT = 4096
 
 
 class Recent(Generic[K]):
-    """The keys of the rows that changed last. `note` takes an FSM index and a key, as a pair."""
+    """The keys of the rows that changed last. Call `note` with a pair of the state machine's index and a key."""
 
     __slots__ = ("_changes", "_loaded", "note")
 
@@ -29,7 +29,7 @@ class Recent(Generic[K]):
         self.note = self._changes.append
 
     def loaded(self, index: int) -> None:
-        """A row of a snapshot last changed at `index`."""
+        """Note that a row from a snapshot last changed at `index`. Changes up to there aren't known one by one."""
         self._loaded = max(self._loaded, index)
 
     def since(self, index: int) -> set[K] | None:

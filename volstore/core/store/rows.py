@@ -14,7 +14,10 @@ Row = TypeVar("Row", bound=Struct)
 
 
 class RowChanged(Struct, Generic[Row], frozen=True):
-    """The event of a row that was added (`old` None), changed, or removed (`new` None). `kind` names its resource."""
+    """The event of a row that was added, changed or removed.
+
+    `old` is None for an added row, and `new` is None for a removed row. `kind` names the resource.
+    """
 
     kind: str
     id: str
@@ -30,7 +33,7 @@ class RowChanged(Struct, Generic[Row], frozen=True):
 
 
 Note = Callable[[RowChanged[Any]], None]
-"""Takes the events of the present command."""
+"""A callback that collects the events of the present command."""
 
 
 class Rows(Table[str, Row]):

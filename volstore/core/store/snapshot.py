@@ -22,7 +22,7 @@ _MALFORMED = "the snapshot is malformed"
 
 
 class Header(Frozen, frozen=True):
-    """The state's scalars and, for each table in order, its name and the number of its rows."""
+    """The start of a snapshot: the state's single values, and the name and number of rows of each table, in order."""
 
     index: int
     log_time: int
@@ -119,7 +119,7 @@ class SnapshotReader:
         self._rows += count
 
     def finish(self) -> bytes:
-        """Returns the trailer's digest. Nothing may follow the trailer."""
+        """Read the trailer, and return its digest. Raises ValueError if anything follows the trailer."""
         try:
             trailer = _decode_trailer(self._frame())
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -133,7 +133,7 @@ class SnapshotReader:
     def _frame(self) -> bytes:
         buffer, start = self._buffer, self._start + 4
         end = start + int.from_bytes(buffer[self._start : start], "big")
-        if end > len(buffer):  # It goes on in the next chunk.
+        if end > len(buffer):  # The frame continues in the next chunk.
             return self._take(int.from_bytes(self._take(4), "big"))
         self._start = end
         return bytes(buffer[start:end])

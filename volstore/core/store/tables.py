@@ -20,13 +20,14 @@ _encode = msgspec.msgpack.Encoder().encode
 _MASK = (1 << 128) - 1
 
 AT_MOST_LATER = 16
-"""The most rows not encoded yet: a snapshot or digest must wait for all of them."""
+"""The most rows whose encoding may be postponed. A snapshot or a digest must first encode all of them."""
 
 
 def grown(first: type[V], later: type[V], *latest: type[V]) -> Callable[[bytes], V]:
-    """A decoder for rows whose type got fields at later levels: each type extends the one before it.
+    """Return a decoder for rows whose type got more fields at later levels. Each type must extend the type before it.
 
-    Rows that weren't written at that level keep their bytes, and so the digest stays the same (levels.py).
+    The decoder picks the type by the number of fields. So old rows keep their bytes, and the digest stays the same
+    (levels.py).
     """
     count = len(first.__struct_fields__)
     beginning = _encode([None] * count)[: 1 if count < 16 else 3]
@@ -55,8 +56,11 @@ class Framed(Protocol):
 
 
 class Stored(NamedTuple):
-    """A table's place in snapshots. `load` adds one of its rows, and updates the indexes. A table of a later level is
-    part of snapshots and digests only while it is `used`, so that those of older data stay the same (levels.py)."""
+    """How a table takes part in snapshots. `load` adds one of its rows, and updates the indexes.
+
+    A table from a later level is part of snapshots and digests only while it is `used`. That keeps the snapshots and
+    digests of older data the same (levels.py).
+    """
 
     table: Framed
     load: Callable[[bytes], object]
@@ -75,7 +79,7 @@ class Sizes:
         return self._bytes.get(namespace, 0)
 
     def add(self, row: Any, size: int) -> None:
-        """`size` is negative for a frame that leaves."""
+        """Add `size` bytes to the namespace of `row`. The size is negative for a row that is removed."""
         if total := self._bytes.get(row.namespace, 0) + size:
             self._bytes[row.namespace] = total
         else:
@@ -85,10 +89,12 @@ class Sizes:
 class Table(Generic[K, V]):
     """Rows by key, changed only by `put` and `remove`.
 
-    Frames hold each row as it lies in a snapshot: its length (4 bytes, big endian) and its msgpack bytes. Rows and
-    frames keep the order in which keys came; that order is the same on every member, because commands are, and it
-    survives a restore, because snapshots list rows in it. `sum` adds blake2b-128 of every frame modulo 2^128, with
-    the table's name as personalisation; a row holds its own key, so the sum is one of the keys too.
+    A *frame* is a row as a snapshot stores it: its length (4 bytes, big endian) and its msgpack bytes. Rows and frames
+    keep the order in which keys came; that order is the same on every member, because commands are, and it survives a
+    restore, because snapshots list rows in it.
+
+    `sum` is the table's digest: the sum modulo 2^128 of each frame's blake2b-128, personalised with the table's name. A
+    row holds its own key, so the sum covers the keys too.
 
     A large row may be encoded `later`: when frames or sum are needed, or when AT_MOST_LATER rows wait. Until then its
     frame and its part in the sum are those of the previous row.
@@ -116,7 +122,10 @@ class Table(Generic[K, V]):
         decode: Callable[[bytes], V] | None = None,
         sizes: Sizes | None = None,
     ) -> None:
-        """`decode`: reads a row's bytes, if its type alone isn't enough for that. `sizes` follows the frames."""
+        """`decode` reads a row's bytes, if `row_type` alone isn't enough for that.
+
+        `sizes` is kept up to date with the frames.
+        """
         self._sizes = sizes
         self.name = name
         self.row_type = row_type
@@ -159,7 +168,10 @@ class Table(Generic[K, V]):
             self._settle(next(iter(self._later)))
 
     def put(self, row: V, key: K | None = None, *, later: bool = False) -> V | None:
-        """Add or replace a row. Returns the previous one. `key`: the row's key, if the caller has it."""
+        """Add or replace a row, and return the previous row.
+
+        A caller that has the row's key may pass it, to save time.
+        """
         if key is None:
             key = self._key(row)
         if later and key in self.rows:
@@ -173,7 +185,7 @@ class Table(Generic[K, V]):
         return self._set(key, row, len(encoded).to_bytes(4, "big") + encoded)
 
     def add(self, keys: Sequence[K], rows: Sequence[V]) -> None:
-        """As `put` for each. The keys must be new."""
+        """Add many rows at once. Their keys must be new."""
         frames = [len(encoded).to_bytes(4, "big") + encoded for encoded in map(_encode, rows)]
         self.rows.update(zip(keys, rows, strict=True))
         self._frames.update(zip(keys, frames, strict=True))
@@ -278,5 +290,5 @@ class Ordered(Generic[T]):
 
 
 def with_prefix(keys: Ordered[str], prefix: str) -> Iterator[str]:
-    """The keys that start with `prefix`, in order; costs what it yields."""
+    """Return the keys that start with `prefix`, in order. The other keys aren't scanned."""
     return takewhile(methodcaller("startswith", prefix), keys.starting(prefix)) if prefix else iter(keys)

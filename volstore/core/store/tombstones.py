@@ -1,7 +1,7 @@
 """Records recent removals, so that blocking queries wake if their answer only lost rows, also after a restore.
 
-An existing row has the index of its last change; removed rows are recorded here. The record is bounded: for indexes
-below `floor`, the answer to "did something leave since?" must be yes.
+An existing row has the index of its last change, but a removed row needs a *tombstone* for that. Only the newest
+tombstones are kept. So a query with an index below `floor` must assume that something was removed since.
 """
 
 from __future__ import annotations
@@ -12,7 +12,10 @@ from volstore.core.store.frozen import Frozen
 from volstore.core.store.tables import Table
 
 KEPT = 4096
-"""The most tombstones remembered. A query that waits since before the oldest one is answered without need."""
+"""How many tombstones are kept.
+
+A query whose index is older than all of them is answered at once, even if nothing changed for it.
+"""
 
 VOLUME = "volume"
 PLUGIN = "plugin"
@@ -25,8 +28,10 @@ GROUP_CLAIM = "group_claim"
 
 
 class Tombstone(Frozen, frozen=True, kw_only=True):
-    """A removal at FSM index `index`: of a volume, plugin, node or allocation, or of a volume's last claims on some
-    nodes. `number` counts tombstones from 1. `plugin_id` and `node_ids`: the filters that the volume matched before.
+    """Records that an object was removed at the state machine's `index`, or that a volume lost its last claims on some
+    nodes.
+
+    `number` counts the tombstones from 1. `plugin_id` and `node_ids` tell which filters a volume matched before.
     """
 
     number: int
@@ -79,11 +84,14 @@ class Tombstones:
         self._note(row)
 
     def last(self, kind: str, id: str, namespace: str = "") -> int:
-        """The index at which it last left, or `floor` if that isn't known. Never too low."""
+        """Return the index at which this object was last removed, or `floor` if that isn't known.
+
+        The result is never too low.
+        """
         return max(self._latest.get((kind, namespace, id), 0), self.floor)
 
     def last_of(self, kind: str, namespace: str | None = "") -> int:
-        """As `last`, for any object of that kind in the namespace (None: in any)."""
+        """Like `last`, for any object of this kind in the namespace. A `namespace` of None means any namespace."""
         if namespace is not None:
             return max(self._latest_of.get((kind, namespace), 0), self.floor)
         return max(self.floor, *(index for (of, _), index in self._latest_of.items() if of == kind), 0)

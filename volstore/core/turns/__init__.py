@@ -1,11 +1,12 @@
-"""The turn to change an LVM volume group that several hosts see.
+"""The lock that a host needs in order to change an LVM volume group that several hosts see.
 
 LVM keeps a group's metadata on the group's disks, and silently loses a change if two hosts write at once. So a host
 draws a *ticket* before each change, and the servers grant one ticket of a group at a time, in the order of arrival. The
-host whose ticket is granted has the *turn*.
+host whose ticket is granted holds the *group's lock*. Messages, routes and the manual call this lock "the turn to
+change a volume group", which gives this package its name. It has nothing to do with a standby's turn.
 
     from      to        when
-    (none)    waiting   its node agent asks for the turn
+    (none)    waiting   its node agent asks for the lock
     waiting   granted   no other ticket of the group is granted
     waiting   (none)    its node agent returns it, or its node is down or is being fenced
     granted   (none)    its node agent returns it, or its node is fenced

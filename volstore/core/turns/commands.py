@@ -1,4 +1,4 @@
-"""The commands by which a node agent asks for the turn to change a volume group, and returns it."""
+"""The commands by which a node agent asks for the lock of a volume group, and returns it."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ MOST_ON_NODE = 64
 class DrawTicket(Command, frozen=True, tag="draw-ticket"):
     """Put a ticket at the end of a group's line.
 
-    `in_use` says that the host has the turn already, by a grant in a part of the log that was lost. The ticket then
-    counts as granted at once, so that no other host gets the turn.
+    `in_use` says that the host holds the group's lock already, by a grant in a part of the log that was lost. The
+    ticket then counts as granted at once, so that no other host gets the lock.
     """
 
     node_id: str

@@ -1,4 +1,4 @@
-"""Decides whose turn it is, and keeps a turn safe across restores, recoveries and cancelled deletes.
+"""Decides who gets a volume group's lock, and keeps the lock safe across restores, recoveries and cancelled deletes.
 
 The table of tickets keeps the order in which they were drawn, so it serves as the line.
 """
@@ -48,8 +48,10 @@ def is_fenced(state: State, node_id: str) -> bool:
 
 
 def may_wait(state: State, node_id: str) -> bool:
-    """Whether the node may have a waiting ticket. A node that is down must not get the turn, because only a fence could
-    take the turn from it again."""
+    """Whether the node may have a waiting ticket.
+
+    A node that is down must not get a group's lock, because only a fence could take the lock from it again.
+    """
     node, host = state.node(node_id), state.attachments.host(node_id)
     if node is None or host is None:
         return False
@@ -57,9 +59,9 @@ def may_wait(state: State, node_id: str) -> bool:
 
 
 def unknown_holder(state: State) -> str:
-    """Return why a host may have a turn that the log doesn't show, or "" if no host can.
+    """Return why a host may hold a group's lock that the log doesn't show, or "" if no host can.
 
-    That is possible after the log has lost its end. A node agent reports the turns that its host still uses before it
+    That is possible after the log has lost its end. A node agent reports the locks that its host still uses before it
     reports its volumes. So the doubt is over once every host has reported its volumes.
     """
     loss = state.attachments.loss
@@ -79,7 +81,7 @@ def follow(state: State) -> None:
     """Drop the tickets of nodes that are fenced or can't wait, and grant the tickets that are due.
 
     This runs after every command while there are any tickets, so the commands that change nodes needn't know about
-    turns.
+    tickets.
     """
     for ticket in list(state.tickets):
         if is_fenced(state, ticket.node_id) or not (ticket.granted or may_wait(state, ticket.node_id)):
@@ -102,9 +104,9 @@ def keep(before: State, after: State) -> None:
 
 
 def cancel_refusal(state: State, operation_id: str) -> Refusal | None:
-    """Refuse to cancel a delete while a host that has the group's turn may still carry it out.
+    """Refuse to cancel a delete while a host that holds the group's lock may still carry it out.
 
-    A cancelled delete keeps its volume from being used only for some minutes. A paused host that has the turn removes
+    A cancelled delete keeps its volume from being used only for some minutes. A paused host that holds the lock removes
     the volume whenever it resumes. By then another host may have mounted the volume, and would write into extents that
     the next volume gets. The delete's group is found among the segments of its volume's topology.
     """

@@ -1,4 +1,4 @@
-"""Words what people are told about turns: whom a ticket waits for, and which turns are stuck."""
+"""Words what people are told about the locks of volume groups: whom a ticket waits for, and which locks are stuck."""
 
 from __future__ import annotations
 
@@ -11,8 +11,10 @@ from volstore.core.wording import fence_advice, for_people, node_name
 
 TURN_STUCK = "turn-stuck"
 LONG_MINUTES = 2
-"""After this many minutes a turn is reported as stuck. A turn takes seconds, unless it fills a large volume with
-zeros."""
+"""After this many minutes, a group's lock is reported as stuck.
+
+A host holds the lock for seconds, unless it fills a large volume with zeros.
+"""
 _MINUTE = 60 * 10**9
 
 

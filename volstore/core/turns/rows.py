@@ -6,7 +6,7 @@ from volstore.core.store.frozen import Frozen
 
 
 class Ticket(Frozen, frozen=True, kw_only=True):
-    """A node's request for one turn. The host chooses a new random `id` for each request."""
+    """A node's request for a volume group's lock. The host chooses a new random `id` for each request."""
 
     id: str
     node_id: str

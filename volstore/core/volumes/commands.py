@@ -1,11 +1,13 @@
 """The commands about volumes: register and deregister.
 
 Registering an existing volume changes only the given fields, as in today's Nomad. Fields that identify or create the
-storage can't change. Secrets and context can, even while the volume is in use, so that users can rotate them. The texts
-are those of today's Nomad, with words that keep Terraform's provider from repeating hopeless requests (rules.py).
+storage can't change. Secrets and context can, even while the volume is in use, so that users can rotate them. The
+refusals have the texts of today's Nomad, with words that keep Terraform's provider from repeating hopeless requests
+(core/rules.py).
 
-The Volumes API page gives a volume with top-level modes, not with capabilities. Since level 9 such a volume shows these
-modes, and while it is unused it takes every field that is given, but for its disk and its plugin.
+Nomad's Volumes API page registers a volume with the top-level fields `AccessMode` and `AttachmentMode` instead of
+capabilities. From level 9 on, reads of such a volume show these modes. While the volume is unused, a register may
+change any of its fields except its external ID and its plugin.
 """
 
 from __future__ import annotations
@@ -58,25 +60,24 @@ from volstore.core.volumes.rows import (
 )
 
 RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "requested_topologies")
-"""Fields that change only in an unused volume that is given with top-level modes."""
+"""A register may change these fields only if the volume is unused and is given with top-level modes."""
 CLEARED = ("context", "parameters", "topologies")
-"""Fields that such a volume loses if they are given as empty."""
+"""Such a register clears these fields if they are given as empty."""
 _NO_IDS = (".", "..")
 UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 _identifying = attrgetter("name", "external_id", "clone_id", "snapshot_id", "plugin_id", "parameters")
 _Kind = tuple[str, tuple[Capability, ...], TopologyRequest | None, dict[str, str]]
 
-# Registering: the commands. Their rules and the rows that they make follow below.
+# The commands that register volumes.
 
 
 class Registration(Command, frozen=True):
-    """The base of the commands that register volumes. `volumes` are as the user gave them: unchecked, with their
-    computed fields empty, and each in its own namespace.
+    """The base of the commands that register volumes.
 
+    `volumes` are as the user gave them: unchecked, with their computed fields empty, and each with its own namespace.
     With `keep_secrets`, an existing volume keeps its secrets if none are given. `if_exists` is the HTTP status with
-    which an existing ID is refused; with 0, the volume is updated. `empty` has the names of the maps and lists that
-    were given as empty, by namespace and ID. `failover` has the volumes' own failover settings; a volume that isn't in
-    it keeps its setting.
+    which an existing ID is refused, or 0 to update that volume. `empty` names, for each volume, the maps and lists that
+    were given as empty. `failover` has the volumes' own failover settings. A volume that isn't in it keeps its setting.
     """
 
     volumes: tuple[Volume, ...]
@@ -87,12 +88,17 @@ class Registration(Command, frozen=True):
 
 
 class RegisterVolumes(Registration, frozen=True, tag="put-volumes"):
-    """Register all of the volumes, or none. An existing volume keeps the fields that aren't given. A volume that is
-    given with top-level modes shows them, and while it is unused it takes every field that is given."""
+    """Register all of the volumes, or none.
+
+    An existing volume keeps the fields that aren't given. The module's docstring explains top-level modes.
+    """
 
 
 def merge_volumes(state: State, command: Registration, *, as_nomad: bool = False) -> Refusal | None:
-    """Only fall-backs set `as_nomad`. It applies the rules of today's Nomad alone, as commands before level 9 do."""
+    """Apply a register.
+
+    Only the commands from before level 9 set `as_nomad`, which ignores top-level modes as today's Nomad does.
+    """
     refusal = check_merge(state, command, as_nomad=as_nomad)
     if refusal is not None:
         return refusal
@@ -108,12 +114,16 @@ def merge_volumes(state: State, command: Registration, *, as_nomad: bool = False
                 set_failover(state, row, failover)
     for row in rows if state.attachments.rows.rows else ():
         for attachment in state.attachments.of_volume(row.plugin_id, row.external_id):
-            state.attachments.touch(attachment.node_id, state.index)  # its secrets may have changed
+            state.attachments.touch(attachment.node_id, state.index)  # The node needs the volume's new secrets.
     return None
 
 
 def _may_register(state: State, rights: Rights, command: Registration) -> bool:
-    """Sending a volume's stored secrets to another place also needs the right to see them."""
+    """Whether the caller may register these volumes.
+
+    A change that could send a volume's stored secrets to another server also needs the right to mount, which would
+    reveal those secrets anyway.
+    """
     namespaces = {volume.namespace for volume in command.volumes}
     return (
         rights.acl.allows_area("plugin", "read")
@@ -149,7 +159,7 @@ def _volume_grows(state: State, given: Volume) -> bool:
 
 
 def rewriting_refusal(state: State, command: Command) -> Refusal | None:
-    """The refusal of a batch that names more than REWRITTEN_BYTES, whoever sends it."""
+    """Refuse a batch whose stored volumes are larger than REWRITTEN_BYTES together. This holds for every caller."""
     if not isinstance(command, Registration) or len(command.volumes) == 1:
         return None
     stored = sum([volume_cost(state, volume.namespace, volume.id) for volume in command.volumes])
@@ -177,12 +187,14 @@ Declaration(
     names=_volume_names,
 )
 
-# Registering: a volume's form.
+# Checks of a volume that don't depend on the state.
 
 
 def merge_form_refusal(volume: Volume, *, as_nomad: bool = False) -> str | None:
-    """The refusal of a volume that is malformed in any state (without its computed fields). `as_nomad`: also of what
-    today's Nomad alone refuses, as before level 9."""
+    """Return why a volume is malformed, whatever the state is, or None if it isn't.
+
+    `as_nomad` adds the checks that only today's Nomad makes, for the commands from before level 9.
+    """
     refusal = shape_refusal(volume, ACCESS_MODES_TODAY)
     if refusal is not None:
         return refusal
@@ -195,7 +207,7 @@ def merge_form_refusal(volume: Volume, *, as_nomad: bool = False) -> str | None:
 
 
 def shape_refusal(volume: Volume, access_modes: tuple[str, ...]) -> str | None:
-    """The refusal of a volume whose ID, plugin or modes are missing or malformed."""
+    """Return why a volume's ID, plugin or modes are missing or malformed, or None if they are valid."""
     access, attachment, capabilities = volume.access_mode, volume.attachment_mode, volume.requested_capabilities
     if not (volume.id and volume.plugin_id and (capabilities or (access and attachment))):
         return _missing(volume)
@@ -215,7 +227,7 @@ def _missing(volume: Volume) -> str:
 
 
 def _modes_refusal(where: str, access: str, attachment: str, access_modes: tuple[str, ...]) -> str | None:
-    """Absent modes are valid here."""
+    """Return why one of the two modes is unknown, or None. An empty mode is accepted here."""
     if access in access_modes and attachment in ATTACHMENT_MODES:
         return None
     for kind, mode, known in (("access", access, access_modes), ("attachment", attachment, ATTACHMENT_MODES)):
@@ -226,7 +238,10 @@ def _modes_refusal(where: str, access: str, attachment: str, access_modes: tuple
 
 @lru_cache(maxsize=256)
 def _capabilities_refusal(capabilities: tuple[Capability, ...], access_modes: tuple[str, ...]) -> str | None:
-    """Cached: most volumes request the same capabilities."""
+    """Return why a capability is invalid, or None.
+
+    The result is cached, as most volumes request the same capabilities.
+    """
     for number, capability in enumerate(capabilities):
         where = f"RequestedCapabilities[{number}]: "
         modes = (("access", capability.access_mode), ("attachment", capability.attachment_mode))
@@ -251,7 +266,7 @@ def bytes_refusal(volume: Volume) -> str | None:
 
 
 def _capacity_refusal(volume: Volume) -> str | None:
-    """A maximum of 0 means none."""
+    """Return why the capacities are invalid, or None. A maximum of 0 means that there is no maximum."""
     low, high = volume.requested_capacity_min, volume.requested_capacity_max
     if low >= 0 and (low <= high or high == 0) and volume.capacity >= 0:
         return None
@@ -274,14 +289,17 @@ def _request_refusal(request: TopologyRequest | None) -> str | None:
 
 
 def size(number: int) -> str:
-    """Bytes in readable units, powers of 1000 (`5 GB`, `1.5 TB`)."""
+    """Format a number of bytes in powers of 1000, such as `5 GB` or `1.5 TB`."""
     power = (len(str(number)) - 1) // 3
     whole, tenth = divmod(number * 10 // 1000**power, 10)
     return f"{whole}.{tenth} {UNITS[power]}" if tenth and whole < 10 else f"{whole} {UNITS[power]}"
 
 
 def modes_and_capabilities(volume: Volume) -> tuple[str, str, tuple[Capability, ...]]:
-    """The access mode, attachment mode and capabilities of a valid volume. Missing ones are derived from the others."""
+    """Return the access mode, attachment mode and capabilities of a valid volume.
+
+    Missing modes are taken from its first capability, and missing capabilities from its modes.
+    """
     capabilities = volume.requested_capabilities or _capability(volume.access_mode, volume.attachment_mode)
     first = capabilities[0]
     return volume.access_mode or first.access_mode, volume.attachment_mode or first.attachment_mode, capabilities
@@ -289,11 +307,11 @@ def modes_and_capabilities(volume: Volume) -> tuple[str, str, tuple[Capability, 
 
 @lru_cache(maxsize=len(ACCESS_MODES_TODAY) * len(ATTACHMENT_MODES))
 def _capability(access_mode: str, attachment_mode: str) -> tuple[Capability, ...]:
-    """One shared object for all volumes with these modes."""
+    """Return the capabilities for these modes. The cache lets all volumes with the same modes share one object."""
     return (Capability(access_mode, attachment_mode),)
 
 
-# Registering: the rules against the state, and the new rows.
+# Checks against the state, and the rows that a register stores.
 
 
 def check_merge(state: State, command: Registration, *, as_nomad: bool = False) -> Refusal | None:
@@ -302,7 +320,7 @@ def check_merge(state: State, command: Registration, *, as_nomad: bool = False) 
     if not command.volumes:
         return Refusal(400, "missing volume definition")
     seen: set[Key] = set()
-    plugin_id = namespace = None  # the last ones that were found
+    plugin_id = namespace = None  # The plugin and the namespace that were last looked up.
     for volume in command.volumes:
         form = merge_form_refusal(volume, as_nomad=as_nomad)
         if form is not None:
@@ -345,8 +363,11 @@ def _exists(volume: Volume, status: int) -> Refusal:
 
 
 def has_top_level_modes(existing: Volume | None, given: Volume) -> bool:
-    """Whether the given top-level modes count: if there are no capabilities, and in a read of a volume with such modes
-    that is sent back."""
+    """Whether the top-level modes of `given` count.
+
+    They count if it has no capabilities. They also count if a client has read a volume with top-level modes and sends
+    it back, because a read shows both the modes and the capabilities.
+    """
     return not given.requested_capabilities or (
         existing is not None
         and bool(given.access_mode and given.attachment_mode)
@@ -356,13 +377,18 @@ def has_top_level_modes(existing: Volume | None, given: Volume) -> bool:
 
 
 def _prepared(existing: Volume, given: Volume, command: Registration) -> tuple[Volume, Volume]:
-    """Both volumes, so that today's Nomad's rules have the effect of level 9 on them."""
+    """Adjust the stored and the given volume, so that the checks and the merge of today's Nomad follow the rules of
+    level 9.
+
+    Fields that level 9 lets a register change are copied into `existing`, so that the checks see no difference.
+    """
     if command.keep_secrets and not given.secrets:
         given = replace(given, secrets=existing.secrets)
     if not has_top_level_modes(existing, given):
         return existing, given
     if (given.access_mode, given.attachment_mode) != shown_modes(existing):
-        given = replace(given, requested_capabilities=())  # the modes were changed, and replace them
+        # The user changed the modes, so they replace the capabilities.
+        given = replace(given, requested_capabilities=())
     if existing.in_use:
         return existing, given
     taken: dict[str, Any] = {name: getattr(given, name) for name in RETAKEN if getattr(given, name)}
@@ -370,7 +396,7 @@ def _prepared(existing: Volume, given: Volume, command: Registration) -> tuple[V
         if name in CLEARED:
             taken[name] = () if name == "topologies" else NOTHING
     if "requested_topologies" in taken and existing.topologies == _required(existing):
-        taken.setdefault("topologies", ())  # they follow the request
+        taken.setdefault("topologies", ())  # The topologies came from the old request, so they are derived again.
     if given.requested_capacity_min or given.requested_capacity_max:
         taken |= {name: getattr(given, name) for name in ("requested_capacity_min", "requested_capacity_max")}
     existing = replace(existing, **taken)
@@ -383,14 +409,17 @@ _REDACTED_FLAGS = (
 
 
 def stated_capacity(state: State, existing: Volume, given: Volume) -> int:
-    """The capacity that a register sets; 0 for none. For a disk that was made here, only its plugin's word counts: an
-    older file would take an expansion back, and a larger number would prevent one."""
+    """Return the capacity that a register sets, or 0 if it sets none.
+
+    If volstore created the disk, only the plugin can change its capacity. Otherwise an older volume file would undo the
+    record of an expansion, and too large a number would prevent an expansion.
+    """
     disk = state.lifecycle.disk_of(existing) if given.capacity and existing.capacity else None
     return 0 if disk is not None and disk.csi_name else given.capacity
 
 
 def _change_refusal(state: State, existing: Volume, given: Volume) -> Refusal | None:
-    """The refusal of a change to a registered volume, with all its reasons."""
+    """Refuse a change that a registered volume doesn't allow. The text lists all reasons."""
     against = _identity(existing, given)
     plugin = state.plugin(given.plugin_id)
     if plugin is not None and not against and plugin.provider != existing.provider:
@@ -423,7 +452,10 @@ def _change_refusal(state: State, existing: Volume, given: Volume) -> Refusal | 
 
 
 def _identity(existing: Volume, given: Volume) -> list[str]:
-    """Check the fields that identify or create the storage. An absent one stays the same, except the plugin."""
+    """Return an error for each changed field that identifies or creates the storage.
+
+    An empty field counts as unchanged.
+    """
     if _identifying(existing) == _identifying(given):
         return []
     texts = [
@@ -443,7 +475,7 @@ def _identity(existing: Volume, given: Volume) -> list[str]:
 
 
 def _plain(volume: Volume) -> Volume:
-    """The volume with Nomad 1.1's own mode replaced by one of CSI."""
+    """Return the volume with the mode READER_AS_INIT_WRITES, which isn't one of CSI's, replaced by READER_ONLY."""
     if volume.access_mode == READER_AS_INIT_WRITES:
         volume = replace(volume, access_mode=READER_ONLY)
     if not reads_as_init_writes(volume):
@@ -456,7 +488,7 @@ def _plain(volume: Volume) -> Volume:
 
 
 def reads_as_init_writes(volume: Volume) -> bool:
-    """Whether the volume was given with a mode that is read as another one."""
+    """Whether the volume was given with the mode READER_AS_INIT_WRITES, at the top level or in a capability."""
     if volume.access_mode == READER_AS_INIT_WRITES:
         return True
     for wanted in volume.requested_capabilities:  # noqa: SIM110, any() takes three times as long for one
@@ -489,7 +521,10 @@ def _some(options: MountOptions | None) -> MountOptions | None:
 
 
 def _options(existing: Volume, given: Volume) -> MountOptions | None:
-    """The given options. Flags that came redacted, as a read shows them, are replaced by the present ones."""
+    """Return the given mount options.
+
+    If the flags are the placeholder that reads show, the stored flags take its place.
+    """
     options = _some(given.mount_options)
     if options is not None and _is_redacted(options):
         return replace(options, mount_flags=_flags(existing.mount_options))
@@ -504,7 +539,7 @@ def put_volume(state: State, given: Volume, command: Registration, *, as_nomad: 
 
 
 def _row(state: State, existing: Volume | None, given: Volume, command: Registration, as_nomad: bool) -> DatedVolume:
-    """The row of a valid volume."""
+    """Return the row to store for a valid volume. `existing` is its present row, if it has one."""
     if as_nomad:
         row = _new(state, given) if existing is None else _merged(state, existing, _plain(given))
         return stated(row, False, None, ()) if isinstance(row, StatedVolume) else row
@@ -526,8 +561,11 @@ def _row(state: State, existing: Volume | None, given: Volume, command: Registra
 
 
 def moves_kept_secrets(state: State, given: Volume, empty: tuple[str, ...] = ()) -> bool:
-    """Whether a register would use kept secrets in a new way, for example at another server: context and mount flags
-    determine that. The caller may not know these secrets. `empty`: the fields that are given as empty."""
+    """Whether a register that keeps the stored secrets also changes the context or the mount flags.
+
+    These fields decide which server gets the secrets, and the caller may not be allowed to know the secrets. `empty`
+    names the fields that are given as empty.
+    """
     existing = state.volume(given.namespace, given.id)
     if existing is None or not existing.secrets or given.secrets:
         return False
@@ -539,7 +577,10 @@ def moves_kept_secrets(state: State, given: Volume, empty: tuple[str, ...] = ())
 
 @remembering
 def _kind(given: tuple[str, str, *_Kind]) -> _Kind:
-    """The values that new volumes share, from their two modes and these values as given."""
+    """Return the namespace, capabilities, topology request and parameters for a new volume.
+
+    The result is cached, so that similar volumes share these objects.
+    """
     access, attachment, namespace, capabilities, request, parameters = given
     modes = Volume("", access_mode=access, attachment_mode=attachment, requested_capabilities=capabilities)
     return namespace, modes_and_capabilities(_plain(modes))[2], request, parameters or NOTHING
@@ -565,11 +606,11 @@ def _new(state: State, given: Volume) -> DatedVolume:
     )
     plugin = _plugin_of(state, given)
     id, first, index = given.id, capabilities[0], state.index
-    # Arguments by position, in the order of the fields: so many by name are slow.
+    # The arguments are positional, in the order of the fields, because so many keyword arguments are slow.
     return DatedVolume(
         id,
         namespace,
-        id if given.name == id else given.name,  # one object for both
+        id if given.name == id else given.name,  # An equal name shares the ID's string, to save memory.
         given.external_id,
         plugin.id,
         first.access_mode,
@@ -600,7 +641,7 @@ def _new(state: State, given: Volume) -> DatedVolume:
 
 
 def _merged(state: State, existing: Volume, given: Volume) -> DatedVolume:
-    """The existing volume with the given, valid fields."""
+    """Return the existing volume, updated with the fields of the valid volume `given`."""
     capabilities = modes_and_capabilities(given)[2]
     used = Capability(existing.access_mode, existing.attachment_mode) if existing.in_use else capabilities[0]
     unmoved = given.requested_capacity_min == given.requested_capacity_max == 0
@@ -609,7 +650,7 @@ def _merged(state: State, existing: Volume, given: Volume) -> DatedVolume:
         dated(existing),
         access_mode=used.access_mode,
         attachment_mode=used.attachment_mode,
-        # A volume registered before requested topologies counted gets those that it requested then.
+        # An early release didn't derive topologies from the request, so such a volume gets them now.
         topologies=existing.topologies or _required(existing),
         mount_options=_options(existing, given),
         secrets=given.secrets or NOTHING,
@@ -657,7 +698,10 @@ def _deregister_volume(state: State, command: DeregisterVolume) -> Refusal | Non
 
 
 def _attached_refusal(state: State, volume: Volume | None) -> Refusal | None:
-    """Refused even with `force`: its secrets are needed until every node has given the volume up."""
+    """Refuse to deregister a volume that a node still has, even with `force`.
+
+    The node needs the volume's secrets to give it up.
+    """
     if volume is None:
         return None
     for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):

@@ -14,15 +14,17 @@ from volstore.core.store.tables import Ordered, with_prefix
 from volstore.core.volumes.rows import Key, Volume
 
 MERGED = 100
-"""The most nodes or plugins whose volumes are merged into one list. Each slice of it begins the merge again."""
+"""A list merges the indexes of at most this many nodes or plugins, because each page of it starts the merge again."""
 
 _NOWHERE: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
 class VolumeQuery:
-    """The filters of a list of volumes; all must match. `namespace` None: every namespace. The others are prefixes, ""
-    for no filter. `node_id`: volumes claimed on such nodes, by read, write or past claims.
+    """The filters of a list of volumes. A volume must match all of them.
+
+    A `namespace` of None means every namespace. The other fields are prefixes, and "" means no filter. `node_id`
+    matches a volume that has a read, write or past claim on such a node.
     """
 
     namespace: str | None = None
@@ -71,7 +73,10 @@ def _holds(volume: Volume, allocation_id: str) -> bool:
 
 
 class VolumeKeys:
-    """Volume keys in order, as each namespace's IDs: two strings compare in a third of the time that pairs take."""
+    """Sorted volume keys.
+
+    They are stored as each namespace's IDs, because strings compare three times as fast as pairs.
+    """
 
     __slots__ = ("_ids",)
 
@@ -92,7 +97,10 @@ class VolumeKeys:
         return sorted(self._ids)
 
     def ids(self, namespace: str) -> Ordered[str]:
-        """The namespace's IDs, for a caller that adds at least one."""
+        """Return the namespace's IDs for changing.
+
+        The caller must add at least one, so that no namespace stays empty.
+        """
         ids = self._ids.get(namespace)
         if ids is None:
             ids = self._ids[namespace] = Ordered()
@@ -118,7 +126,7 @@ class VolumeKeys:
 
 
 class _Groups:
-    """Volume keys by a name (of a plugin, of a node): names in order, and each name's keys in order."""
+    """Volume keys grouped by the ID of a plugin or a node. The groups are sorted, and so are the keys in each group."""
 
     __slots__ = ("_by_name", "_names")
 
@@ -127,7 +135,7 @@ class _Groups:
         self._by_name: dict[str, VolumeKeys] = {}
 
     def ids(self, name: str, namespace: str) -> Ordered[str]:
-        """As `Keys.ids`."""
+        """Return the IDs of one group in one namespace. The caller must add at least one."""
         keys = self._by_name.get(name)
         if keys is None:
             keys = self._by_name[name] = VolumeKeys()
@@ -155,7 +163,7 @@ class _Groups:
 
 
 class VolumeIndex:
-    """The keys of all volumes in the order of lists: whole, by plugin, by node and by allocation; and by disk."""
+    """The indexes of all volumes: in the order of lists, and by plugin, node, allocation and disk."""
 
     __slots__ = ("_all", "_by_allocation", "_by_node", "_by_plugin", "_counts", "disks")
 
@@ -170,8 +178,10 @@ class VolumeIndex:
     def replace(
         self, key: Key, old: Volume | None, new: Volume | None, changed: Collection[str] | None = None
     ) -> frozenset[str] | set[str]:
-        """Update the indexes from `old` to `new`; None if the volume is new or removed. `changed`: the only allocations
-        whose claims differ; None: any may. Returns the nodes that no longer have a claim.
+        """Update the indexes for one volume, and return the nodes that have lost their last claim on it.
+
+        `old` is None if the volume was added, and `new` is None if it was removed. `changed` names the only allocations
+        whose claims differ, or is None if any may differ.
         """
         if old is None or new is None or old.plugin_id != new.plugin_id or old.external_id != new.external_id:
             if old is not None:
@@ -184,7 +194,7 @@ class VolumeIndex:
             self._all.ids(key[0]).add(key[1])
         elif new is None:
             self._all.remove(key)
-        # For the indexes of claims, a volume without any is as good as none.
+        # The indexes of claims treat a volume without claims like a missing volume.
         old, new = old if old is not None and old.in_use else None, new if new is not None and new.in_use else None
         if old is None and new is None:
             return _NOWHERE
@@ -192,7 +202,7 @@ class VolumeIndex:
         return self._follow_claims(key, old, new, changed)
 
     def add(self, keys: Sequence[Key], volumes: Sequence[Volume]) -> None:
-        """As `replace` for each. They must be new, and have no claims."""
+        """Add many volumes at once. They must be new, and have no claims."""
         groups: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
         for key, volume in zip(keys, volumes, strict=True):
             groups[volume.plugin_id, volume.namespace].append(volume.id)
@@ -237,8 +247,11 @@ class VolumeIndex:
         return left
 
     def _keep_counts(self, key: Key, volume: Volume | None, counts: ClaimCounts | None) -> None:
-        """Store `counts` if the volume has many claims. Counts that exist stay a while below the bound, as the next
-        claim could need them again."""
+        """Keep the counts of a volume that has many claims.
+
+        Existing counts are dropped only at half the limit, so that a volume near the limit isn't recounted again and
+        again.
+        """
         claims = 0 if volume is None else size(volume)
         if volume is not None and counts is None and claims > MANY:
             self._counts[key] = ClaimCounts(volume)
@@ -250,7 +263,10 @@ class VolumeIndex:
         return self._counts.get((volume.namespace, volume.id)) or ClaimCounts(volume)
 
     def indexed_part(self, query: VolumeQuery) -> VolumeQuery:
-        """The filters of `query` for which `candidates` is exact and quick; the same object if that holds for all."""
+        """Return `query` without the filters that the indexes can't answer exactly and quickly.
+
+        If they can answer all, return the same object.
+        """
         if query.node_id:
             if self._by_node.has_few(query.node_id):
                 return replace(query, plugin_id="") if query.plugin_id else query
@@ -260,8 +276,10 @@ class VolumeIndex:
         return query
 
     def candidates(self, query: VolumeQuery, after: Key | None) -> Iterator[Key]:
-        """A superset of the keys that match `query`, in order, strictly after `after`. Exact for namespace and prefix;
-        other filters use the narrowest index.
+        """Return the keys after `after` that may match `query`, in order.
+
+        The namespace and the prefix are applied exactly. Of the filters by node and by plugin, only one is applied, so
+        the caller must check the other.
         """
         if query.node_id:
             ranges = self._by_node.with_prefix(query.node_id)
@@ -292,7 +310,7 @@ class VolumeIndex:
 
 
 def _merged(spans: list[Iterator[Key]]) -> Iterator[Key]:
-    """The keys of all spans in order, each once: a volume claimed on several nodes is in several."""
+    """Merge sorted spans of keys, without duplicates. A volume that is claimed on several nodes is in several spans."""
     if len(spans) == 1:
         return spans[0]
     return (key for key, _ in groupby(heapq.merge(*spans)))
@@ -308,7 +326,7 @@ class Disks:
 
     def __init__(self) -> None:
         self._keys: dict[str, dict[str, Key | Ordered[Key]]] = {}
-        """By plugin and external ID. Most disks have one key, stored without a list."""
+        """The keys by plugin ID and external ID. Most disks have one volume, whose key is stored without a list."""
         self._in_use: dict[tuple[str, str], set[Key]] = {}
 
     def add(self, key: Key, volume: Volume) -> None:
@@ -336,7 +354,10 @@ class Disks:
             del self._keys[volume.plugin_id]
 
     def follow_use(self, key: Key, old: Volume | None, new: Volume | None) -> None:
-        """`old` and `new`: the volume before and after a change; None unless it is in use then."""
+        """Update the index of volumes in use.
+
+        `old` and `new` are the volume before and after a change, or None if it wasn't in use at that time.
+        """
         if old is not None and old.external_id:
             used = self._in_use[old.plugin_id, old.external_id]
             used.remove(key)
@@ -350,7 +371,7 @@ class Disks:
         return next(iter(there)) if isinstance(there, Ordered) else there
 
     def sharing(self, volume: Volume, most: int) -> list[Key]:
-        """Other volumes on the disk of `volume`, in order. At most `most`, as there may be 100,000."""
+        """Return up to `most` other volumes on the disk of `volume`, in order. A disk may have 100,000 volumes."""
         there = self._keys.get(volume.plugin_id, NOTHING).get(volume.external_id)
         own = (volume.namespace, volume.id)
         if there is None or there == own:

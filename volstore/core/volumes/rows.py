@@ -1,4 +1,4 @@
-"""The row of a volume, in its forms of all levels, and the modes in which it can be used."""
+"""The stored row of a volume, in the form of each feature level, and the modes in which a volume can be used."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ACCESS_MODES = (
 )
 READER_ONLY = "single-node-reader-only"
 READER_AS_INIT_WRITES = "single-node-reader"
-"""Not a mode of CSI. Nomad 1.1's `volume init` wrote it; it is read as READER_ONLY."""
+"""CSI has no such mode, but Nomad 1.1's `volume init` wrote it. It is read as READER_ONLY."""
 ACCESS_MODES_TODAY = (
     *ACCESS_MODES,
     "single-node-single-writer",
@@ -38,11 +38,14 @@ ATTACHMENT_MODES = ("file-system", "block-device")
 Key = tuple[str, str]
 """A volume's namespace and ID."""
 REDACTED = "[REDACTED]"
-"""Shown by reads instead of the mount flags."""
+"""Reads show this placeholder instead of the mount flags."""
 
 
 class Topology(Frozen, frozen=True):
-    """Where a volume can be reached. `flat`: it was given as `{"k": "v"}`, not as `{"Segments": {…}}`."""
+    """A place from which a volume can be reached.
+
+    `flat` is true if the user wrote `{"k": "v"}` instead of `{"Segments": {…}}`.
+    """
 
     segments: dict[str, str] | None = None
     flat: bool = False
@@ -53,7 +56,7 @@ class MountOptions(Frozen, frozen=True):
     mount_flags: tuple[str, ...] = ()
 
     def __repr__(self) -> str:
-        """Mount flags may hold credentials."""
+        """Leave out the mount flags, which may hold credentials."""
         return "MountOptions(…)"
 
 
@@ -68,13 +71,13 @@ class TopologyRequest(Frozen, frozen=True):
 
 
 class Volume(Frozen, frozen=True):
-    """A registered volume. `provider` and `provider_version` are the plugin's at its registration.
+    """A registered volume. `provider` and `provider_version` are those of its plugin at the time of the register.
 
-    While the volume is in use (`in_use`), its modes are those of use: the first claim chooses them from
-    `requested_capabilities`. Otherwise they have no meaning.
+    While the volume is in use, `access_mode` and `attachment_mode` are the modes that its first claim chose from
+    `requested_capabilities`. For an unused volume, see `registered_modes`.
 
-    `create_index` and `modify_index` are the FSM's; `touch_index` also moves when the allocations in its answer change.
-    Blocking queries wait for it and for the plugin's.
+    `create_index` and `modify_index` are indexes of the state machine. `touch_index` also moves when an allocation that
+    a read of the volume shows has changed. Blocking queries wait for the `touch_index` of the volume and of its plugin.
     """
 
     id: str
@@ -106,7 +109,7 @@ class Volume(Frozen, frozen=True):
     touch_index: int = 0
 
     def __repr__(self) -> str:
-        """Only the volume's name: secrets and mount options must not reach a log."""
+        """Show only the namespace and ID, because secrets and mount options must not reach a log."""
         return f"Volume({self.namespace}/{self.id})"
 
     @property
@@ -115,19 +118,20 @@ class Volume(Frozen, frozen=True):
 
 
 class DatedVolume(Volume, frozen=True):
-    """A volume as of level 3. Both times are dates, nanoseconds since 1970; 0 if they weren't recorded yet."""
+    """A volume's row from level 3 on, with two dates in nanoseconds since 1970. A date is 0 if it wasn't recorded."""
 
     create_time: int = 0
     modify_time: int = 0
 
 
 class StatedVolume(DatedVolume, frozen=True):
-    """A volume as of level 9, with the form in which it was registered. Only rows that differ from the defaults have
-    this type.
+    """A volume's row from level 9 on, which records the form in which the volume was registered. A row needs this type
+    only if it differs from the defaults.
 
-    `top_level`: its modes were given as `AccessMode` and `AttachmentMode`, so reads show them while it is unused, too.
-    `own_modes`: these modes, if they aren't its first capability. It is then used in them alone.
-    `empty`: those of KEPT_EMPTY that were given as empty lists, which reads tell from absent ones.
+    `top_level` means that the modes were given as `AccessMode` and `AttachmentMode`, so reads show them even while the
+    volume is unused. `own_modes` holds those modes if they aren't the first capability, and the volume is then used
+    only in them. `empty` names those of KEPT_EMPTY that were given as empty lists, which reads show differently from
+    absent lists.
     """
 
     top_level: bool = False
@@ -139,20 +143,24 @@ KEPT_EMPTY = ("required", "preferred", "mount_flags")
 
 
 def is_top_level(volume: Volume) -> bool:
-    """Whether the volume has modes of its own. All have that were last registered before level 3."""
+    """Whether the volume has top-level modes. That is true of every volume that was last registered before level 3."""
     return volume.top_level if isinstance(volume, StatedVolume) else not isinstance(volume, DatedVolume)
 
 
 def shown_modes(volume: Volume) -> tuple[str, str]:
-    """The access and attachment mode in reads: those of use, else the volume's own. Without any they are empty, as in
-    today's Nomad."""
+    """Return the access mode and attachment mode that reads show: the modes in use, or else the top-level modes.
+
+    An unused volume without top-level modes shows empty modes, as in today's Nomad.
+    """
     if volume.read_claims or volume.write_claims or volume.past_claims:
         return volume.access_mode, volume.attachment_mode
     return registered_modes(volume)
 
 
 def registered_modes(volume: Volume) -> tuple[str, str]:
-    """The volume's own access and attachment mode; empty if it has capabilities alone."""
+    """Return the volume's top-level access mode and attachment mode, or two empty strings if it has only
+    capabilities.
+    """
     if type(volume) is Volume:
         return volume.access_mode, volume.attachment_mode
     if isinstance(volume, StatedVolume) and volume.top_level:
@@ -167,7 +175,7 @@ def given_empty(volume: Volume) -> tuple[str, ...]:
 
 
 def stated(volume: Volume, top_level: bool, own_modes: Capability | None, empty: tuple[str, ...]) -> StatedVolume:
-    """The same volume as of level 9, in this form."""
+    """Return the volume as a StatedVolume with these values."""
     fields: tuple[Any, ...] = (
         *astuple(dated(volume))[: len(DatedVolume.__struct_fields__)],
         top_level,
@@ -178,7 +186,7 @@ def stated(volume: Volume, top_level: bool, own_modes: Capability | None, empty:
 
 
 def dated(volume: Volume) -> DatedVolume:
-    """The same volume as of level 3, or later."""
+    """Return the volume as a DatedVolume. A row from before level 3 gets the dates 0."""
     return volume if isinstance(volume, DatedVolume) else DatedVolume(*astuple(volume))
 
 

@@ -21,8 +21,11 @@ _decode = grown(Volume, DatedVolume, StatedVolume)
 
 
 class ChangedRows:
-    """The volumes that changed (None: removed), for a reader that keeps a copy of the table. The table lets go of it
-    at the first change that finds `most` rows here. It is no part of the replicated state."""
+    """Collects the changed volumes for a reader that keeps a copy of the table. A removed volume has the value None.
+
+    Once `most` rows are collected, the next change makes the table stop collecting. This is no part of the replicated
+    state.
+    """
 
     __slots__ = ("most", "rows")
 
@@ -32,8 +35,10 @@ class ChangedRows:
 
 
 class Volumes:
-    """Volumes by namespace and ID. Volumes that leave the table or a filter's results are recorded in `tombstones`. A
-    volume's answer also shows its plugin. So its last *touch* is the later one of its row's and its plugin's.
+    """The volumes, by namespace and ID.
+
+    When a volume leaves the table or the results of a filter, a tombstone records that for blocking queries. A read of
+    a volume also shows its plugin, so the volume counts as changed (touched) when either row has changed.
     """
 
     __slots__ = (
@@ -75,10 +80,12 @@ class Volumes:
     def put(
         self, volume: Volume, index: int, changed: Collection[str] | None = None, *, noted: bool = False
     ) -> Volume | None:
-        """Add or replace a row, at FSM index `index`. Returns the previous row. `changed`: the only allocations whose
-        claims differ; None: any may. `noted`: `left` was already called for the nodes that it left.
+        """Add or replace a row at the state machine's `index`, and return the previous row.
+
+        `changed` names the only allocations whose claims differ, or is None if any may differ. `noted` means that the
+        caller has already called `left` for the nodes that lost their last claim.
         """
-        key = (volume.namespace, volume.id)  # one object for the table and the index
+        key = (volume.namespace, volume.id)  # The table and the indexes share this tuple, to save memory.
         old = self.table.put(volume, key, later=changed is not None and size(volume) > MANY)
         for rows in self._earlier:
             rows.setdefault(key, old)
@@ -92,7 +99,7 @@ class Volumes:
         return old
 
     def add(self, volumes: Sequence[Volume], index: int) -> None:
-        """As `put` for each. They must be new, and have no claims."""
+        """Add many volumes at once. They must be new, and have no claims."""
         keys = [(volume.namespace, volume.id) for volume in volumes]
         self.table.add(keys, volumes)
         self._index.add(keys, volumes)
@@ -123,13 +130,13 @@ class Volumes:
     def load(self, encoded: bytes) -> None:
         """Add a row of a snapshot."""
         volume = self.table.load(encoded)
-        self._index.replace(next(reversed(self.table.rows)), None, volume)  # one key for the table and the index
+        self._index.replace(next(reversed(self.table.rows)), None, volume)  # Reuse the table's key, to save memory.
         self._recent.loaded(volume.touch_index)
         self._touched[volume.namespace] = max(self._touched.get(volume.namespace, 0), volume.touch_index)
 
     def matching(self, query: VolumeQuery, after: Key | None = None) -> Iterator[Volume]:
         found = map(self.table.rows.__getitem__, self._index.candidates(query, after))
-        # The index is exact for all but both filters, so a list of 100,000 volumes needn't check each one.
+        # The index is exact unless the query filters by both plugin and node, so most lists needn't check each volume.
         return filter(query.matches, found) if query.plugin_id and query.node_id else found
 
     def indexed_part(self, query: VolumeQuery) -> VolumeQuery:
@@ -194,7 +201,10 @@ class Volumes:
         )
 
     def _long_list_moved(self, query: VolumeQuery, index: int, plugins: bool) -> bool:
-        """A plugin's change counts whichever nodes its volumes are claimed on."""
+        """Whether a long list may have changed after `index`.
+
+        To stay cheap, a changed plugin counts even if none of its volumes is claimed on the query's nodes.
+        """
         changed = self._recent.since(index)
         if changed is None or any(row is not None and query.matches(row) for row in map(self.table.get, changed)):
             return True
@@ -228,7 +238,7 @@ class Volumes:
 
 
 def _concerns(tombstone: Tombstone, query: VolumeQuery) -> bool:
-    """Whether a volume that may have matched `query` has left."""
+    """Whether the tombstone is that of a volume which may have matched `query`."""
     return (
         tombstone.kind == tombstones.VOLUME
         and query.fits(tombstone.namespace, tombstone.id, tombstone.plugin_id)
