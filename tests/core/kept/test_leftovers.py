@@ -14,13 +14,13 @@ from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
 from volstore.core.kept.making_room import MakeRoom, can_make_room
 from volstore.core.kept.rows import DamagedVolume
-from volstore.core.lifecycle.commands import CancelVolumeOperation, DeleteVolume
+from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
 from volstore.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.room import further_advice
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
-from volstore.core.volumes.rows import MountOptions
+from volstore.core.volumes.rows import MountOptions, Volume
 
 DB = "default", "db"
 BY_LEVEL = pytest.mark.parametrize(("level", "status"), [(10, 409), (11, 200)])
@@ -175,29 +175,47 @@ def test_a_new_namespace_has_the_names_that_its_predecessor_held(site):
     assert site.first_use(namespace="lab").status == 200
 
 
+def remove_nodes(site):
+    for id in NODES:
+        site.done(SetNodeStatus(id, "down"))
+        site.done(DeleteNode(id))
+
+
+def add_nodes(site):
+    for id in NODES:
+        site.up(id, attributes={KNOWS_ROOTS: "1"})
+    site.hosts_report()
+
+
+def test_a_restore_keeps_the_clean_up_of_a_cluster_whose_nodes_were_removed(site):
+    other = Site()
+    remove_nodes(other)
+    create = site.begun(CreateVolumes((Volume("db"),), classes={DB: "fast"}))
+    site.call(site.operation(create))
+    site.fail(create, "DEADLINE_EXCEEDED", unanswered=True)
+    site.done(CancelVolumeOperation(create))
+    remove_nodes(site)
+    site.restore(other.backup(), foreign=True)
+    add_nodes(site)
+    assert len(site.driver.disks) == 1
+    site.resume()
+    site.wait(HOUR)
+    assert site.driver.disks == {}
+
+
 @pytest.mark.parametrize("foreign", [False, True])
 def test_a_restore_keeps_the_disks_of_a_cluster_whose_nodes_were_removed(site, foreign):
-    def remove_nodes(cluster):
-        for id in NODES:
-            cluster.done(SetNodeStatus(id, "down"))
-            cluster.done(DeleteNode(id))
-
-    def add_nodes():
-        for id in NODES:
-            site.up(id, attributes={KNOWS_ROOTS: "1"})
-        site.hosts_report()
-
     source = Site() if foreign else site
     remove_nodes(source)
     backup = source.backup()
-    add_nodes()
+    add_nodes(site)
     came_and_went(site, "kept")
     site.done(RegisterVolumes((wanted("registered", external_id="disk"),)))
     remove_nodes(site)
     site.restore(backup, foreign=foreign)
     assert site.restored().fsm.digest() == site.fsm.digest()
     assert site.kept() == [("kept", "dropped"), ("registered", "dropped")]
-    add_nodes()
+    add_nodes(site)
     assert [site.first_use(id).status for id in ("kept", "registered", "new")] == [409, 409, 200]
     site.done(RestoreVolume("default", "kept"))
 

@@ -25,9 +25,11 @@ from volstore.core.turns.granting import cancel_refusal
 
 
 def knows_the_world(state: State) -> bool:
-    """Whether the cluster has node agents, or remembers what node agents have made or deleted."""
-    has_made = bool(state.lifecycle.snapshots) or any(disk.csi_name for disk in state.lifecycle.disks)
-    return state.attachments.used or has_made or bool(state.deletions.disks)
+    """Whether the cluster has node agents, or remembers what node agents have made, may have made, or deleted."""
+    lifecycle = state.lifecycle
+    has_made = bool(lifecycle.snapshots) or any(disk.csi_name for disk in lifecycle.disks)
+    may_have_made = bool(lifecycle.unfinished() or lifecycle.leaked())
+    return state.attachments.used or has_made or may_have_made or bool(state.deletions.disks)
 
 
 def is_news(state: State, backup: State, *, foreign: bool) -> bool:
