@@ -17,11 +17,13 @@ from volstore.core.attachments.rows import ASSIGNED
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
+from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.history.changes import MOVED
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys import queue
 from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
 from volstore.core.standbys.rows import CALLED, HOLDING, WAITING
+from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.commands import DeregisterVolume
 
 NODES = "abcd"
@@ -114,6 +116,21 @@ def test_a_standby_that_could_not_mount_keeps_its_place_and_blocks_nobody(comman
     assert why in machine.state.standbys.get(*KEY, "a").obstacle
     assert why in machine.do(MoveVolume(*KEY, "a")).text
     machine.done(claim("b"))
+
+
+def test_a_mount_that_only_a_backup_knows_is_no_substitute_for_a_plugin():
+    def obstacle(machine):
+        return queue.obstacle(machine.state, machine.state.standbys.get(*KEY, "a"))
+
+    lost, rebuilt = held(), Machine().measured()
+    for machine in (lost, rebuilt):
+        machine.done(AdoptLevel(LEVEL))
+    lost.done(put_managed_node(node("a", node_plugins={"p": fingerprint(healthy=False)})))
+    assert obstacle(lost) == ""
+    restore(rebuilt, backup_of(lost))
+    assert obstacle(rebuilt) == "its node has no healthy plugin p"
+    report(rebuilt, "a", "a", staged=True)
+    assert obstacle(rebuilt) == ""
 
 
 def test_one_that_comes_back_does_not_take_the_turn_of_a_called_one():

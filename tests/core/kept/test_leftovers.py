@@ -10,11 +10,11 @@ from tests.core.kept.conftest import HOUR, WITH_BIN, Site
 from tests.core.lifecycle.fleet import NODES, wanted
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.classes.commands import DeleteClass, PutGuardedClass
-from volstore.core.facts.commands import SetFacts
+from volstore.core.facts.commands import RegisterWithFacts, SetFacts
 from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
 from volstore.core.kept.making_room import MakeRoom, can_make_room
 from volstore.core.kept.rows import DamagedVolume
-from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
+from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume, RegisterAndExpand
 from volstore.core.lifecycle.guards import KNOWS_ROOTS
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
@@ -77,6 +77,16 @@ def test_protection_comes_too_late_for_a_revert(level, status):
     site.snapshot("monday")
     site.done(RevertVolume(*DB, "monday"))
     assert site.do(SetFacts(*DB, {"protected": "true"})).status == status
+
+
+@pytest.mark.parametrize("verb", [RegisterVolumes, RegisterAndExpand, CreateVolumes])
+@pytest.mark.parametrize("begun", [RevertVolume(*DB, "monday"), DeleteVolume(*DB, despite_snapshots=True)])
+def test_a_volume_file_brings_its_protection_too_late_as_well(site, verb, begun):
+    volume = site.create("db")
+    site.snapshot("monday")
+    site.done(begun)
+    given = wanted("db", external_id="" if verb is CreateVolumes else volume.external_id)
+    assert site.do(RegisterWithFacts(verb((given,)), {DB: {"protected": "true"}})).status == 409
 
 
 @pytest.mark.parametrize("level", [10, 11])
