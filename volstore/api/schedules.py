@@ -10,6 +10,7 @@ from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import Events, Resource, Right, showing
 from volstore.api.common.views import View
 from volstore.api.lifecycle import learning
+from volstore.api.lifecycle.volumes import WRITES
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.schedules.commands import SetSchedule
 from volstore.core.schedules.rows import OFF, SCHEDULE, VolumeSchedule, schedule_id
@@ -110,8 +111,6 @@ def _writes(call: Call, state: State, rights: Rights) -> bool:
     return rights.acl.allows(WRITE_VOLUME, call.query.namespace)
 
 
-_DENIAL = 'csi-write-volume in {namespace}, and plugin { policy = "read" }'
-
 LIST = Read(
     route="GET /v1/snapshots/schedules",
     name="listSnapshotSchedules",
@@ -135,7 +134,7 @@ PUT = Write(
     route="PUT /v1/volume/csi/{id}/schedule",
     name="putSnapshotSchedule",
     before_body=_writes,
-    denial=_DENIAL,
+    denial=WRITES,
     summary="Give a volume its own schedule of snapshots; an empty one turns them off",
     parameters=(NAMESPACE,),
     body=BODY,
@@ -146,7 +145,7 @@ DELETE = Write(
     route="DELETE /v1/volume/csi/{id}/schedule",
     name="deleteSnapshotSchedule",
     before_body=_writes,
-    denial=_DENIAL,
+    denial=WRITES,
     summary="Let a volume follow its class's schedule of snapshots, if that has one",
     parameters=(NAMESPACE,),
     statuses=(404,),

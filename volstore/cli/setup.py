@@ -84,8 +84,9 @@ def server(
     """Start the first server of a new cluster, or with --join a further one.
 
     It gets TLS and access control, and the command line on this machine gets a context with a management token.
-    Without --join it prints new join tokens. A server that joins gets the cluster's settings for encryption, backups,
-    audit and revocation. On a server, repeat the command with another --host to correct its address.
+    It prints join tokens until another machine has joined; after that, use `volstore setup token create`. A server that
+    joins gets the cluster's settings for encryption, backups, audit, revocation, limits and time-outs. On a server,
+    repeat the command with another --host to correct its address.
     """
     # These are imported here, because they load the library cryptography, which is slow.
     from volstore.setup.machine import Machine

@@ -70,7 +70,7 @@ from volstore.http.toolkit import (
     unless,
 )
 
-WRITES = 'csi-write-volume in {namespace}, and plugin { policy = "read" }'
+WRITES = 'csi-write-volume in {namespace} and in the namespace that owns the disk, and plugin { policy = "read" }'
 DESPITE_SNAPSHOTS = Parameter(
     "despite_snapshots", "Also if the plugin may destroy the snapshots with the disk.", BOOLEAN
 )

@@ -222,6 +222,9 @@ def cancel(client: SyncClient, operation_id: str) -> None:
         client.delete(_path(operation_id))
         after = client.get(_path(operation_id))
     echo(f"Cancelled operation {operation_id}")
+    if after["State"] == "assigned" and after["Kind"].startswith("delete"):
+        wait = command_line("volume operation wait", operation_id)
+        complain(f"Warning: the plugin was already told to delete, and may still do so. To see how it ends: {wait}")
     if after["State"] == "leaked":
         complain(
             f"Warning: {after['Error']}. To dismiss this, run {command_line('volume operation cancel', operation_id)}"
