@@ -50,7 +50,9 @@ async def test_the_bin_lists_kept_volumes_and_spares_them(run, cli, cluster):
         await run(f"create {id} --class {kind}")
         await run(f"{verb} {id}")
     assert [line.split()[-1] for line in (await run("bin list")).splitlines()] == ["Destroyed", "UTC", "never", "never"]
-    assert [row["ID"] for row in json.loads(await run("bin list b --json"))] == ["b"]
+    for words, ids in (("b", "b"), ("--kept", "abc"), ("", "a")):
+        listed = await cli("volume", "bin", "list", "--json", *words.split())
+        assert ([row["ID"] for row in json.loads(listed.stdout)], "--kept" in listed.stderr) == (list(ids), not words)
     for words in ("a b c", "b", "", "--disk pid-2"):
         emptied = await cli("volume", "bin", "empty", *words.split())
         assert (emptied.code, "--kept" in emptied.stderr, sorted(cluster.driver.disks)) == (0, True, ["pid-2", "pid-3"])
@@ -134,6 +136,15 @@ async def test_a_failed_delete_may_have_taken_files(run, cli, cluster):
     assert "files may be missing" in (await cli("volume", "restore", "db")).stderr
 
 
+async def test_a_cancel_says_that_a_delete_may_go_on(run, cli, cluster):
+    await run("create db --class plain")
+    cluster.open.clear()
+    operation = (await run("delete db --detach")).strip()
+    cancelled = await cli("volume", "operation", "cancel", operation)
+    assert (cancelled.code, "may still do so" in cancelled.stderr) == (0, True)
+    cluster.open.set()
+
+
 @pytest.fixture
 def small_quota(monkeypatch):
     monkeypatch.setattr("tests.cli.volumes.conftest.SETTINGS", replace(SETTINGS, namespace_bytes=10_000))
@@ -154,7 +165,7 @@ async def test_a_full_namespace_says_what_it_forgets_and_what_fills_it(small_quo
     registers = [await job(f"r{number}", "") for number in range(6)]
     assert [(status, "were forgotten" in text) for status, text in registers] == [(200, n > 2) for n in range(6)]
     creates = [await job(f"c{number}", "/create") for number in range(4)]
-    assert [(status, "volume bin list" in text) for status, text in creates] == [(200, False)] * 3 + [(413, True)]
+    assert [(status, "bin empty --kept" in text) for status, text in creates] == [(200, False)] * 3 + [(413, True)]
 
 
 async def test_a_volume_goes_forward_again_after_its_former_disk_was_looked_at(run, cli):

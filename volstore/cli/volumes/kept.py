@@ -151,13 +151,11 @@ def _snapshots_called(client: SyncClient, volume_id: str, name_or_id: str) -> li
     return [row for row in listed if name_or_id in (row["ID"], row["Name"])]
 
 
-def _show(client: SyncClient, paging: Paging, form: Form, volume_id: str = "", *, only_kept: bool = False) -> None:
-    with failing("querying kept volumes"):
-        rows = paging.choose([row for row in all_kept(client, volume_id) if not (only_kept and row["InBin"])])
+def _show(rows: Sequence[Row], form: Form, if_none: str) -> None:
     if form.prints(rows):
         return
     if not rows:
-        complain("No kept volumes" if only_kept else f"The bin has no volume {volume_id}" if volume_id else _EMPTY)
+        complain(if_none)
     elif on_terminal():
         short_table(rows)
     else:
@@ -180,12 +178,22 @@ def bin_group() -> None:
 
 @bin_group.command("list", examples=["volstore volume bin list", "volstore volume bin list db1"])
 @click.argument("volume_id", metavar="[ID]", default="")
+@click.option("--kept", is_flag=True, help="List kept volumes also in JSON, YAML and templates.")
 @choice_options
 @output_options
 @reading
-def list_bin(client: SyncClient, paging: Paging, volume_id: str, form: Form) -> None:
-    """List the deleted and the kept volumes, with the space that each disk uses and the time when it is destroyed."""
-    _show(client, paging, form, volume_id)
+def list_bin(client: SyncClient, paging: Paging, volume_id: str, kept: bool, form: Form) -> None:
+    """List the deleted and the kept volumes, with the space that each disk uses and the time when it is destroyed.
+
+    JSON, YAML and templates have kept volumes only with --kept or an ID, because a script may take all that it reads
+    here for deleted.
+    """
+    with failing("querying kept volumes"):
+        rows = all_kept(client, volume_id)
+        shown = [row for row in rows if row["InBin"] or kept or volume_id or form.for_people]
+        _show(paging.choose(shown), form, f"The bin has no volume {volume_id}" if volume_id else _EMPTY)
+    if left_out := len(rows) - len(shown):
+        complain(f"{left_out} kept volume(s) can come back too: --kept lists them")
 
 
 @bin_group.command(examples=["volstore volume bin empty", "volstore volume bin empty --kept db1 db2"])
@@ -318,7 +326,8 @@ def kept_group() -> None:
 @reading
 def list_kept(client: SyncClient, paging: Paging, form: Form) -> None:
     """List the kept volumes."""
-    _show(client, paging, form, only_kept=True)
+    with failing("querying kept volumes"):
+        _show(paging.choose([row for row in all_kept(client) if not row["InBin"]]), form, "No kept volumes")
 
 
 @kept_group.command("delete", examples=["volstore volume kept delete db1"])
