@@ -63,7 +63,7 @@ PAGE = 500
 SnapshotId = Annotated[str, Meta(pattern=r"\A[0-9a-f]{64}\Z")]
 Folder = Annotated[str, Meta(pattern=r"\A[0-9A-Za-z][-_0-9A-Za-z]{0,99}\Z")]
 _Name = Annotated[str, Meta(max_length=512)]
-_Count = Annotated[int, Meta(ge=0, lt=2**63)]
+_Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 
 
 class Source(Struct, frozen=True, kw_only=True):

@@ -5,6 +5,7 @@ The checks change nothing. In this file, `status` is the node agent's answer to 
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -20,6 +21,7 @@ from typing import Any, NamedTuple
 from volstore.common.text_files import Unreadable, parse_toml, read_text
 from volstore.linux import mountinfo
 from volstore.linux.mountinfo import MountTable
+from volstore.node.backups import program
 
 OK, WARNING, PROBLEM = "ok", "warning", "problem"
 OLDEST_KERNEL = (5, 3)
@@ -67,6 +69,7 @@ def examine(status: Mapping[str, Any] | str, control_socket: Path) -> Iterator[F
     if "podman" in installed:
         yield from _or_ok(podman_settings(_podman_files()), "podman", "it knows the plugin, and waits long enough")
     yield from _or_ok(fstab(Path("/etc/fstab"), Path("/sbin")), "fstab", "no line of type volstore lacks anything")
+    yield restic()
 
 
 def _or_ok(findings: Iterable[Finding], check: str, text: str) -> list[Finding]:
@@ -77,6 +80,16 @@ def kernel(release: str) -> Finding:
     if tuple(map(int, re.findall(r"\d+", release)[:2])) >= OLDEST_KERNEL:
         return Finding(OK, "kernel", f"Linux {release}")
     return Finding(PROBLEM, "kernel", f"Linux {release} is too old for the node agent", "install Linux 5.3 or later")
+
+
+def restic() -> Finding:
+    try:
+        found = asyncio.run(program.find())
+    except program.NotInstalled:  # restic is optional, so a host without it is in order.
+        return Finding(OK, "restic", f"it isn't installed. To back up volumes, {program.HOW_TO_GET}")
+    except program.NoRestic as error:
+        return Finding(WARNING, "restic", f"{error}, so this host can't back up volumes", program.HOW_TO_GET)
+    return Finding(OK, "restic", f"{found.path} is version {found.version}")
 
 
 def selinux(selinuxfs: Path, table: MountTable) -> Iterator[Finding]:

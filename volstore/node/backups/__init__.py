@@ -1,0 +1,1 @@
+"""Backs up volumes' data with restic, and restores it."""

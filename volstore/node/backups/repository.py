@@ -1,0 +1,218 @@
+"""Does what volstore needs with one restic repository: it saves, restores, forgets and checks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Any, TypeVar
+
+import msgspec
+
+from volstore.common.backup_jobs import Backup
+from volstore.node.backups import top_directory
+from volstore.node.backups.listing import DATA_TAG, NOTE_FILE, RECORD_TAG, Listing, Record, Snapshot, tags_of
+from volstore.node.backups.restic import (
+    FAILED,
+    INCOMPLETE,
+    LOCKED,
+    NO_REPOSITORY,
+    Output,
+    Progress,
+    Restic,
+    ResticFailed,
+)
+from volstore.node.backups.top_directory import TopDirectory
+
+T = TypeVar("T")
+
+OPEN_SECONDS = 60.0
+"""How long the short commands wait for the target. A node runs one restic at a time, so a target that is away would
+otherwise hold up the node's other jobs for ten minutes each."""
+_EMPTY_FILE = ".volstore-empty"
+"""restic makes no snapshot of nothing. So the data of an empty volume has this file, which a restore leaves out."""
+_STALE_AFTER = timedelta(minutes=30)
+"""restic removes another host's lock only when the lock has this age."""
+_LOCK = re.compile(r"(by PID \d+ on \S+).* lock was created at [^(]*\((?:(\d+)m(?!s))?")
+_DAMAGE = re.compile(
+    "ciphertext verification failed|invalid data returned|not found in (repository|index)|is damaged|missing from"
+    "|nonce is invalid|file is too short|out of bounds read|packs from index missing|already contains (keys|snapshots)"
+    r"|<data/\w+>.*(not exist|no such file|unexpected EOF)|/data/\w\w/\w{64}: no such file"
+)
+_DAMAGED_PARENT = re.compile(r"tree [0-9a-f]{64} could not be loaded")
+"""A backup reports this like a file of the volume that it can't read."""
+
+
+class Damaged(Exception):
+    """Something of a repository is missing or wrong, although the target works. The text has restic's words."""
+
+
+@dataclass(frozen=True)
+class Saved:
+    """The result of one pass over a volume. `files_read` counts the files that were new or had changed."""
+
+    snapshot: str
+    top: TopDirectory
+    size: int = 0
+    files: int = 0
+    files_read: int = 0
+
+
+class Repository:
+    """All methods raise Damaged, ResticFailed and OSError, and may be cancelled at any point."""
+
+    def __init__(self, restic: Restic) -> None:
+        self._restic = restic
+        self.place = restic.repository
+        # A folder is as quick to read as a cache, and damage in the folder is noticed sooner without a cache.
+        self._cache = "--no-cache" if self.place.startswith("/") else "--cleanup-cache"
+
+    async def create(self) -> None:
+        await self._run("init", patience=OPEN_SECONDS)
+
+    async def look(self, patience: float | None = None, *, cached: bool = False) -> Listing | None:
+        """Return the repository's snapshots, or None if there is no repository. This writes nothing, so it also works
+        with a target that is full or locked. With `cached`, a snapshot that was once read isn't read again."""
+        arguments = ("snapshots", "--json", "--no-lock", *(() if cached else ("--no-cache",)))
+        try:
+            output = await self._run(*arguments, patience=patience or OPEN_SECONDS)
+        except ResticFailed as error:
+            if error.code == NO_REPOSITORY:
+                return None
+            raise
+        # restic exits with 0 although it has skipped snapshots.
+        is_complete = not any(line.startswith("Ignoring") for line in output.complaints)
+        return Listing(_decoded(output, list[Snapshot], "list of snapshots"), is_complete=is_complete)
+
+    async def _look_again(self) -> Listing:
+        if (found := await self.look()) is None:
+            raise ResticFailed(f"the repository {self.place} has gone away", NO_REPOSITORY, Output())
+        return found
+
+    async def test_writing(self, patience: float) -> None:
+        """Write and remove a lock, which even an append-only target allows."""
+        await self._run("cat", "config", patience=patience)
+
+    async def unlock(self) -> None:
+        """Remove the locks of processes that have died. Never add `--remove-all`: a prune beside a backup whose lock
+        was removed leaves a snapshot that looks good and can't be restored."""
+        await self._run("unlock", patience=OPEN_SECONDS)
+
+    async def save(self, directory: str, *, parent: str, progress: Progress | None = None) -> Saved:
+        """Make one pass over a directory. The files that haven't changed since the snapshot `parent` aren't read.
+        Without a parent every file is read."""
+        top = await top_directory.read(directory)
+        if top.empty:
+            return Saved(await self._add_file(_EMPTY_FILE, b"The volume was empty.\n", [DATA_TAG]), top)
+        # With a relative path and an explicit parent, restic recognises files on any host and at any mount point.
+        arguments = ("--json", f"--tag={DATA_TAG}", f"--parent={parent}" if parent else "--force", ".")
+        made = _made(await self._run("backup", *arguments, directory=directory, progress=progress))
+        read = made.files_new + made.files_changed
+        return Saved(made.snapshot_id, top, made.total_bytes_processed, made.total_files_processed, read)
+
+    async def record(self, backup: Backup, top: TopDirectory, definition: dict[str, Any]) -> None:
+        """Declare that the data `backup.id` is a good backup."""
+        await self.add_note(RECORD_TAG, backup, Record(backup, top, definition))
+
+    async def add_note(self, tag: str, in_tags: msgspec.Struct, in_file: msgspec.Struct) -> None:
+        """Add a snapshot that has one value in its tags, and another in its only file."""
+        content = msgspec.json.format(msgspec.json.encode(in_file)) + b"\n"
+        await self._add_file(NOTE_FILE, content, [tag, *tags_of(in_tags)])
+
+    async def _add_file(self, name: str, content: bytes, tags: list[str]) -> str:
+        arguments = ("--json", "--force", "--stdin", f"--stdin-filename={name}", *(f"--tag={tag}" for tag in tags))
+        return _made(await self._run("backup", *arguments, text=content)).snapshot_id
+
+    async def restore(self, record_id: str, directory: str, progress: Progress | None = None) -> None:
+        """Write the backup of a record into a new volume's directory, read it back, and bring it to the disk.
+
+        This takes no lock, so that neither a full target nor a stale lock keeps data from coming back. restic checks
+        all that it reads, so a prune at the same time could only make the restore fail.
+        """
+        record = _decoded(await self._run("dump", "--no-lock", record_id, f"/{NOTE_FILE}"), Record, "record")
+        if not record.top_directory.empty:
+            arguments = (record.backup.id, "--no-lock", "--json", "--sparse", "--verify", "--target=.")
+            await self._run("restore", *arguments, directory=directory, progress=progress)
+        await top_directory.write(directory, record.top_directory)
+
+    async def forget(self, before: Listing, ids: Collection[str]) -> Listing:
+        """Remove the good backups that have these IDs and the leftovers of failed runs, free their space, and return
+        what is left. An append-only target removes nothing."""
+        doomed = [one for id in ids if id in before.good for one in (before.records[id], id)]
+        doomed += before.leftovers(datetime.now(UTC))
+        after = before
+        if doomed:
+            await self._run("forget", *doomed)
+            # restic exits with 0 even if it could remove no snapshot, so only a new listing tells.
+            after = await self._look_again()
+            if after.snapshots.keys() >= set(doomed):
+                return after
+        try:
+            await self._run("prune")
+        except ResticFailed as error:
+            if not error.is_full:
+                raise
+            # Repacking needs room. Without it, restic still removes the files of which nothing is used.
+            await self._run("prune", "--max-repack-size=0")
+        return after
+
+    async def check(self, subset: str = "") -> None:
+        """Check the repository's structure, and read its data, or only a subset such as "3/8"."""
+        await self._run("check", "--json", f"--read-data-subset={subset}" if subset else "--read-data")
+
+    async def _run(
+        self,
+        *arguments: str,
+        directory: str = "/",
+        text: bytes = b"",
+        progress: Progress | None = None,
+        patience: float | None = None,
+    ) -> Output:
+        try:
+            return await self._restic.run(
+                *arguments, self._cache, directory=directory, text=text, progress=progress, patience=patience
+            )
+        except ResticFailed as error:
+            if error.code == LOCKED:
+                raise self._locked(error) from None
+            if error.code not in (FAILED, INCOMPLETE):
+                raise
+            signs = list(filter((_DAMAGE if error.code == FAILED else _DAMAGED_PARENT).search, error.output.complaints))
+            if not signs and not error.output.summary.get("num_errors"):
+                raise
+            if arguments[0] not in ("snapshots", "init"):
+                # Files also go missing when the target goes away under restic. This call then raises the true cause.
+                await self._look_again()
+            raise Damaged(self._restic.words(signs[:1] or list(error.output.complaints)[:1])) from None
+
+    def _locked(self, error: ResticFailed) -> ResticFailed:
+        if (lock := _LOCK.search(" ".join(error.output.complaints))) is None:
+            return error
+        until = datetime.now(UTC) + _STALE_AFTER - timedelta(minutes=int(lock[2] or 0))
+        text = f"{self.place} is locked {lock[1]}. If that restic has died, its lock stays until {until:%H:%M} UTC"
+        return ResticFailed(text, LOCKED, error.output)
+
+
+class _Made(msgspec.Struct, frozen=True):
+    """The summary of `restic backup --json`."""
+
+    snapshot_id: str
+    total_bytes_processed: int
+    total_files_processed: int
+    files_new: int
+    files_changed: int
+
+
+def _made(output: Output) -> _Made:
+    try:
+        return msgspec.convert(output.summary, _Made)
+    except msgspec.ValidationError as error:
+        raise ResticFailed(f"restic backup gave a summary that volstore can't read: {error}", 0, output) from None
+
+
+def _decoded(output: Output, shape: type[T], what: str) -> T:
+    try:
+        return msgspec.json.decode("\n".join(output.lines), type=shape)
+    except msgspec.DecodeError as error:
+        raise ResticFailed(f"restic gave a {what} that volstore can't read: {error}", 0, output) from None

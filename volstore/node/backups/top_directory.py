@@ -1,0 +1,74 @@
+"""Reads and sets the owner, mode and ACLs of a volume's top directory, which restic doesn't save.
+
+A backup of `.` has only the directory's entries. A database refuses to start if its directory has the wrong owner.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import os
+import stat
+from functools import partial
+
+import msgspec
+
+from volstore.linux import children
+
+_SECONDS = 60.0
+_SYNC_SECONDS = 3600.0
+_SAVED_ATTRIBUTES = ("user.", "system.posix_acl_")
+"""Other extended attributes belong to the host or to the file system, such as SELinux's labels."""
+
+
+class TopDirectory(msgspec.Struct, frozen=True):
+    """`mode` is in octal digits, as chmod takes it. `empty` says that the directory had no entry."""
+
+    uid: int
+    gid: int
+    mode: str
+    empty: bool = False
+    attributes: dict[str, bytes] = {}
+
+
+async def read(path: str) -> TopDirectory:
+    """Raises OSError."""
+    answer = await children.ask_child(partial(_read, path), timeout_seconds=_SECONDS, about=path)
+    return msgspec.json.decode(answer, type=TopDirectory)
+
+
+async def write(path: str, top: TopDirectory) -> None:
+    """Make the directory as it was, and then bring all of its file system's data to the disk. Raises OSError."""
+    await children.in_child(partial(_write, path, top), timeout_seconds=_SYNC_SECONDS, about=path)
+
+
+def _read(path: str) -> bytes:
+    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    facts = os.fstat(directory)
+    with os.scandir(directory) as entries:
+        empty = next(entries, None) is None
+    try:
+        names = [name for name in os.listxattr(directory) if name.startswith(_SAVED_ATTRIBUTES) and name.isprintable()]
+    except OSError as error:
+        if error.errno != errno.ENOTSUP:
+            raise
+        names = []
+    attributes = {name: os.getxattr(directory, name) for name in names}
+    mode = f"{stat.S_IMODE(facts.st_mode):04o}"
+    return msgspec.json.encode(TopDirectory(facts.st_uid, facts.st_gid, mode, empty, attributes))
+
+
+def _write(path: str, top: TopDirectory) -> None:
+    directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    facts = os.fstat(directory)
+    if (facts.st_uid, facts.st_gid) != (top.uid, top.gid):
+        os.fchown(directory, top.uid, top.gid)
+    for name, value in top.attributes.items():
+        try:
+            os.setxattr(directory, name, value)
+        except OSError as error:
+            if error.errno != errno.ENOTSUP:  # restic also leaves out what the new file system can't store.
+                raise
+    os.fchmod(directory, int(top.mode, 8))
+    if ctypes.CDLL(None, use_errno=True).syncfs(directory):
+        raise OSError(ctypes.get_errno(), "syncfs")
