@@ -45,11 +45,12 @@ from volstore.formats.filter.schema import (
     walk,
 )
 
-# Regular expressions as in Go's regexp: RE2's. Their time is at most that of the pattern's size times the text's.
+# Regular expressions use RE2, like Go's regexp. A search takes at most time proportional to the pattern's size times
+# the text's length.
 
 
 MOST_MEMORY = 128 * 1024
-"""The most bytes of a compiled pattern: 3 ms of work."""
+"""The most bytes that a compiled pattern may take. Compiling such a pattern takes 3 ms."""
 MOST_PATTERNS = 8
 """The most patterns of one request."""
 _STEP = 100
@@ -74,18 +75,21 @@ class BadPattern(ValueError):
 
 
 class Pattern(NamedTuple):
-    """`search` looks for it anywhere in UTF-8 text. `size`: its instructions. Each takes up to 20 ns for each byte."""
+    """A compiled pattern. `search` looks for it anywhere in a UTF-8 text.
+
+    `size` is its number of instructions, each of which takes up to 20 ns for each byte of the text.
+    """
 
     search: Callable[[bytes], bool]
     size: int
 
     def steps(self, text: bytes) -> int:
-        """The cost of a search, in steps of up to 2 us."""
+        """Return the cost of searching `text`, in steps of up to 2 microseconds."""
         return 1 + self.size * len(text) // _STEP
 
 
 def compile_pattern(pattern: str) -> Pattern:
-    """Raises BadPattern."""
+    """Compile a regular expression. Raises BadPattern."""
     options = re2.Options()
     options.log_errors = False
     options.max_mem = MOST_MEMORY
@@ -122,13 +126,19 @@ _NEGATED = {
 
 Test = Callable[[Any], bool]
 Take = Callable[[int], None]
-"""Counts steps of a row. Raises EvaluationError if they are too many."""
+"""A function that counts steps of work for the current row. It raises EvaluationError if there are too many."""
 _UNCOUNTED = 4000
-"""A pattern's size times the text's bytes, up to which its steps aren't worth counting: 80 us."""
+"""A search isn't counted if the pattern's size times the text's bytes is at most this.
+
+It then takes under 80 microseconds.
+"""
 
 
 class Matcher:
-    """One comparison. It converts its value once for each type."""
+    """One comparison of a filter.
+
+    The value in the filter is converted only once for each type that it is compared with.
+    """
 
     def __init__(self, node: Match, take: Take) -> None:
         self._take = take
@@ -139,8 +149,9 @@ class Matcher:
         self._tests: dict[Schema, Test] = {}
 
     def prepared(self, schema: Schema) -> Test:
-        """The test of values of one schema, which is neither a pointer nor dynamic. Its outcome is the same each time,
-        even if that is an error.
+        """Return the test for values of one schema, which must be neither a pointer nor dynamic.
+
+        The test is cached, even if it only raises an error.
         """
         test = self._tests.get(schema)
         if test is None:
@@ -219,7 +230,10 @@ class Matcher:
         return lambda value: bool(value) and wanted in value
 
     def _among_any(self, value: Any) -> bool:
-        """For elements of any type. Those to whose type the filter's value can't be converted are skipped."""
+        """Whether the filter's value is in a list whose elements may have any type.
+
+        An element is skipped if the value can't be converted to its type.
+        """
         for element in value or ():
             schema, _ = settled(Dynamic(), element)
             if schema.kind not in COERCIONS:
@@ -265,8 +279,12 @@ def _failing(text: str) -> Test:
 
 MOST_STEPS_OF_ROW = 4000
 MOST_STEPS = 10_000_000
-"""The most steps of a filter's blocks and patterns: for one row, and for all rows of one answer. A block takes one for
-each of its comparisons with each element; a pattern as many as it is large and the text long. One is up to 2 us."""
+"""The most steps that a filter's blocks (`any`, `all`) and patterns may take, for one row and for all rows of an
+answer.
+
+A block takes a step for each comparison with each element. A pattern's steps grow with its size and the text's length.
+A step takes up to 2 microseconds.
+"""
 
 _COLLECTIONS = (Sequence, Table)
 
@@ -293,8 +311,11 @@ class Steps:
 
 
 class Predicate:
-    """A compiled filter. `comparisons`: the most that a row needs, without blocks. `is_costly`: it has blocks or
-    patterns."""
+    """A compiled filter.
+
+    `comparisons` is the most comparisons that a row needs, outside of blocks. `is_costly` is true if the filter has
+    blocks or patterns.
+    """
 
     __slots__ = ("_steps", "_test", "comparisons", "is_costly")
 
@@ -318,7 +339,10 @@ class Predicate:
 
 
 def compile_filter(text: str, shape: Record) -> Predicate:
-    """Raises SyntaxFault. An unknown field or a bad value raises only when a row is tested, as in go-bexpr."""
+    """Compile a filter for rows of the schema `shape`. Raises SyntaxFault.
+
+    An unknown field or a bad value raises an error only when a row is tested, as in go-bexpr.
+    """
     steps = Steps()
     compiler = _Compiler(shape, steps)
     test = compiler.compiled(parse(text), {})
@@ -395,7 +419,7 @@ class _Compiler:
         return directly
 
     def _direct(self, path: tuple[str, ...], names: Names) -> tuple[Schema, Getter] | None:
-        """As `schemas.direct`, beginning at the row, or at the path's variable."""
+        """Like `direct`, but for a path that begins at the row or at a block's variable."""
         variable = names.get(path[0])
         if variable is None:
             return direct(self._schema, path)
@@ -424,7 +448,7 @@ class _Compiler:
         return from_name
 
     def _settled(self, path: tuple[str, ...], names: Names) -> Callable[[Any], Found]:
-        """As `_looking`, without pointers and dynamic schemas at its end."""
+        """Like `_looking`, but the function also resolves a pointer or a dynamic schema at the path's end."""
         look, known = self._looking(path, names), self._direct(path, names)
         if known is None or isinstance(known[0], Nullable | Dynamic):
             return lambda row: settled(*look(row))
@@ -481,7 +505,9 @@ class _Compiler:
 
 
 def _variables(schema: Schema) -> tuple[Variable, Variable, Variable]:
-    """The variables of a block over a list or map: its only one (`as x`), the index or key, and the member."""
+    """Return the three variables that a block over a list or map can bind: the single one of `as x`, the index or key,
+    and the member.
+    """
     while isinstance(schema, Nullable):
         schema = schema.target
     if isinstance(schema, Table):

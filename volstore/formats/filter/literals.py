@@ -64,7 +64,7 @@ def unquote(literal: str) -> str | None:
 
 
 def quote(text: str) -> str:
-    """As Go's %q."""
+    """Quote a text as Go's %q does."""
     shown = []
     for char in text:
         if char in '"\\':
@@ -89,7 +89,7 @@ def parse_bool(text: str) -> bool:
 
 
 def parse_int(text: str) -> int:
-    """Of 64 bits, in any of Go's bases."""
+    """Parse a 64-bit integer in any of Go's bases."""
     return _integer(text, "ParseInt", -(2**63), 2**63 - 1)
 
 
@@ -134,4 +134,7 @@ COERCIONS: dict[str, Callable[[str], Any]] = {
     "float64": parse_float,
     "string": str,
 }
-"""Converters by Go's kind, for the text of a filter's value. They raise Unconvertible."""
+"""For each kind of Go value, the function that converts the text of a filter's value.
+
+The functions raise Unconvertible.
+"""

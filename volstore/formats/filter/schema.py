@@ -20,7 +20,7 @@ _INDEX = re.compile(r"0|[1-9][0-9]{0,8}")
 
 @dataclass(frozen=True, slots=True)
 class Scalar:
-    """A plain value. `kind`: string, bool, int, int64, uint64 or float64, as Go calls it in its errors."""
+    """A plain value. `kind` is Go's name for its type in errors: string, bool, int, int64, uint64 or float64."""
 
     kind: str
 
@@ -97,7 +97,7 @@ class Missing(Exception):
 
 
 def settled(schema: Schema, value: Any) -> Found:
-    """The schema without pointers; for a dynamic value, its actual schema."""
+    """Resolve pointers and dynamic values, and return the value with its actual schema."""
     while isinstance(schema, Nullable):
         if value is None:
             return INVALID, None
@@ -126,9 +126,10 @@ def _dynamic(value: Any) -> Schema:
 
 
 class Variable:
-    """A block's variable: the member `key` of `base`. `base` None: the index or key itself.
+    """A variable of a block. It holds the member `key` of the list or map at the path `base`.
 
-    `known`: its schema, if that is the same for all rows; `schema`: its present one.
+    If `base` is None, it holds the index or key itself. `known` is its schema as far as that is the same for all rows,
+    and `schema` is the schema of its current value.
     """
 
     __slots__ = ("base", "key", "known", "schema", "value")
@@ -141,13 +142,14 @@ class Variable:
 
     @property
     def path(self) -> tuple[str, ...]:
-        """From the row to the member."""
+        """The path from the row to the member that the variable holds."""
         return () if self.base is None else (*self.base, str(self.key))
 
 
 def direct(schema: Schema, path: tuple[str, ...]) -> tuple[Schema, Getter] | None:
-    """The schema at the end of a path, and a fast getter, if the path's schemas are the same for all rows. The getter
-    raises LookupError or TypeError if a row lacks the path; `walk` then finds the error.
+    """Return the schema at the end of a path and a fast getter, or None if the schemas on the path depend on the row.
+
+    The getter raises LookupError or TypeError if a row lacks the path. `walk` then finds the right error.
     """
     get: Getter | None = None
     for part in path:

@@ -1,4 +1,4 @@
-"""HCL 1 and JSON as Nomad reads them: `parser` makes items of a text, `json_form` of its JSON spelling.
+"""Reads HCL 1 and JSON as Nomad does. `parser` parses HCL into items, and `json_form` parses JSON into the same items.
 
-`volume_file` turns items into the API's volumes, `volstore.core.acl.policy` into rules.
+`volume_file` converts items into the API's volumes, and `volstore.core.acl.policy` converts them into rules.
 """

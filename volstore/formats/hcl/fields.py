@@ -1,4 +1,4 @@
-"""Turns the items of a block into the API's fields by a schema: a table of names and of what each one holds."""
+"""Converts the items of a block into the API's fields. A schema lists the valid names and how to convert each."""
 
 from __future__ import annotations
 
@@ -16,12 +16,14 @@ from volstore.formats.hcl.parser import Item, Items, Number, Place, Value
 
 
 _LONGEST_NUMBER = 400
-"""Characters of a number; a float's longest plain spelling has 340."""
+"""The most characters that a number may have. The longest plain spelling of a float has 340."""
 
 
 def decoded(value: Value) -> str | None:
-    """The text of a scalar in `id`, `parameters` and all other fields that Nomad decodes first: `0x10` is "16", `true`
-    is "1". None for other values. Raises ValueError for a number that Nomad can't represent.
+    """Return a scalar as text, as Nomad does for `id`, `parameters` and most other fields: `0x10` is "16", and `true`
+    is "1".
+
+    Returns None for other values. Raises ValueError for a number that Nomad can't represent.
     """
     if isinstance(value, Number):
         return _number(value)
@@ -52,7 +54,7 @@ def _number(number: Number) -> str:
 
 
 def _whole(text: str) -> int:
-    """Decimal, hexadecimal after 0x, octal after 0, as in Go."""
+    """Parse an integer as Go does: hexadecimal after 0x, octal after 0, and otherwise decimal."""
     digits = text.removeprefix("-")
     base = 16 if digits[:2] in ("0x", "0X") else 8 if digits.startswith("0") else 10
     return -int(digits, base) if digits != text else int(digits, base)
@@ -63,7 +65,9 @@ def _whole(text: str) -> int:
 
 Convert = Callable[[list[Item]], Any]
 Schema = dict[str, tuple[str, Convert]]
-"""A file's name → the API's name, and the function that turns all items of that name into the field's value."""
+"""Maps a name in a file to the API's name, and to the function that converts all items of that name into the field's
+value.
+"""
 
 Scalar = Callable[[Value], str | None]
 
@@ -77,7 +81,8 @@ class FieldError(Exception):
 
 
 def read_fields(items: Items, schema: Schema, what: str, *, any_case: bool = False) -> dict[str, Any]:
-    """`items` by the API's names. Raises FieldError for a name that isn't in `schema`, or comes twice where it can't.
+    """Return the values of `items` under the API's names. Raises FieldError for a name that isn't in `schema`, or that
+    is repeated although it may come only once.
 
     A block may come several times if its converter takes many items (`blocks`, `merged`). JSON's null sets nothing.
     """
@@ -98,7 +103,7 @@ def read_fields(items: Items, schema: Schema, what: str, *, any_case: bool = Fal
 
 
 def unknown(item: Item, known: Iterable[str], what: str) -> FieldError:
-    """The refusal of a key, with the one that was probably meant."""
+    """Return the error for an unknown key, with the key that was probably meant."""
     known = sorted(known)
     meant = did_you_mean(item.name, known)
     hint = f"; did you mean {meant}?" if meant else f"; {what} has {', '.join(known)}"
@@ -106,16 +111,16 @@ def unknown(item: Item, known: Iterable[str], what: str) -> FieldError:
 
 
 _LONGEST_SHOWN = 128
-"""Characters of a name or value in a message."""
+"""The most characters of a name or value that a message shows."""
 
 
 def cut(text: str) -> str:
-    """A text as far as a message shows it."""
+    """Shorten a text for a message."""
     return shortened(text, _LONGEST_SHOWN)
 
 
 def show(value: Value) -> str:
-    """A value in a message: scalars as they are, the rest by its kind."""
+    """Format a value for a message. A scalar is shown as it is, and a list or block only by its kind."""
     match value:
         case Number(number):
             return cut(number)
@@ -146,13 +151,13 @@ def only_item(group: list[Item]) -> Item:
 
 
 def text(group: list[Item]) -> str:
-    """A text, as Nomad's mapstructure makes it of scalars."""
+    """Read a text. A number or boolean is converted as Nomad does (see `decoded`)."""
     item = only_item(group)
     return _scalar(item.name, item.value, item.place, decoded)
 
 
 def written_text(group: list[Item]) -> str:
-    """A text, with scalars as they are written."""
+    """Read a text. A number or boolean stays as it was written."""
     item = only_item(group)
     return _scalar(item.name, item.value, item.place, written)
 
@@ -168,7 +173,7 @@ def _scalar(name: str, value: Value, place: Place, scalar: Scalar) -> str:
 
 
 def texts(group: list[Item]) -> list[str]:
-    """A list of texts, as they are written."""
+    """Read a list of texts. Numbers and booleans stay as they were written."""
     item = only_item(group)
     if not isinstance(item.value, list):
         raise FieldError(f"{item.name} must be a list of strings, not {show(item.value)}", item.place)
@@ -176,7 +181,7 @@ def texts(group: list[Item]) -> list[str]:
 
 
 def size(group: list[Item]) -> int:
-    """Bytes; an empty text is 0, as it is to Nomad."""
+    """Read a size, and return it in bytes. An empty text is 0, as in Nomad."""
     item = only_item(group)
     match item.value:
         case str(found) | Number(found):
@@ -189,7 +194,7 @@ def size(group: list[Item]) -> int:
 
 
 def blocks(group: list[Item]) -> list[Items]:
-    """The blocks of one name: written one by one, or as a list of objects."""
+    """Return the blocks of one name, whether they are written one by one or as a list of objects."""
     found: list[Items] = []
     for item in group:
         for value in item.value if isinstance(item.value, list) else [item.value]:
@@ -205,7 +210,10 @@ def merged(group: list[Item]) -> Items:
 
 
 def text_map(group: list[Item]) -> dict[str, str]:
-    """Blocks of any names, each with a text, as Nomad's mapstructure makes it of scalars; null is an empty one."""
+    """Read blocks with free keys as one map of texts.
+
+    Scalars are converted as in `decoded`, and null is an empty text.
+    """
     return map_of(group[0].name, merged(group), decoded)
 
 

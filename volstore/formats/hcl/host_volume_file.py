@@ -1,4 +1,4 @@
-"""Nomad's specification of a dynamic host volume, in HCL or JSON, as the API's volume (`{"Name": …, "NodeID": …}`)."""
+"""Converts Nomad's specification of a dynamic host volume, in HCL or JSON, to the API's form."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _constraints(group: list[Item]) -> list[dict[str, str]]:
 
 
 def _constraint(items: Items) -> dict[str, str]:
-    """`operator` and `value`, or one word for both: `regexp = "^deb"`."""
+    """Read a constraint. It has `operator` and `value`, or the short form `regexp = "^deb"`."""
     found = read_fields(items, _CONSTRAINT, "a constraint")
     constraint = {"LTarget": found.get("LTarget", ""), "Operand": found.get("Operand") or "="}
     for operand in _SHORT:

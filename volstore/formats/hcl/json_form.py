@@ -1,4 +1,7 @@
-"""JSON in HCL's place, read into the same items, with their places; linear, and bounded in depth."""
+"""Parses JSON into the same items as HCL, with their places in the text.
+
+The time is linear, and the depth is limited.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +25,10 @@ def is_json(text: str) -> bool:
 
 
 def parse(text: str, *, last_commas: bool = False) -> Items:
-    """The items of the object that `text` is. Raises HclError.
+    """Parse a JSON object, and return its items. Raises HclError.
 
-    `last_commas`: a comma may follow the last element, as in Nomad. Policies stay strict: all members must read them
-    alike, also older ones.
+    With `last_commas`, a comma may follow the last element, as in Nomad. Policies don't use that, because members of
+    older versions must read them alike.
     """
     value = parse_value(text, last_commas=last_commas)
     if not isinstance(value, tuple):
@@ -108,7 +111,7 @@ class _Reader:
         try:
             text = str(json.loads(found[0]))
             text.encode()
-        except ValueError:  # an unknown escape, or half a character
+        except ValueError:  # The string has an unknown escape, or half of a surrogate pair.
             raise self._fault("a string has an escape that means nothing", "illegal char escape") from None
         self._at = found.end()
         return text
@@ -119,7 +122,7 @@ class _Reader:
         self._at += 1
 
     def _peek(self) -> str:
-        """The next character past blanks, empty at the end."""
+        """Skip blanks, and return the next character without consuming it. Returns "" at the end."""
         if found := _BLANKS.match(self._text, self._at):
             self._at = found.end()
         return self._text[self._at : self._at + 1]

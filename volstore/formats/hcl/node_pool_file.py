@@ -1,4 +1,4 @@
-"""Nomad's specification of node pools (`node_pool "NAME" { … }`), in HCL or JSON, as the API's node pools."""
+"""Converts Nomad's specification of node pools (`node_pool "NAME" { … }`), in HCL or JSON, to the API's form."""
 
 from __future__ import annotations
 
@@ -20,11 +20,17 @@ from volstore.formats.hcl.parser import HclError, Item, Items
 
 
 class PoolFileError(ValueError):
-    """The text names the file, line and column where known, and what would be right."""
+    """The file can't be read.
+
+    The text names the file, the line and column if they are known, and what would be right.
+    """
 
 
 def parse(source: str, name: str) -> list[dict[str, Any]]:
-    """The pools of a file, at least one. Errors call it `name`. Raises PoolFileError."""
+    """Return the pools of a file, which must have at least one.
+
+    Errors refer to the file as `name`. Raises PoolFileError.
+    """
     try:
         items = json_form.parse(source, last_commas=True) if json_form.is_json(source) else parser.parse(source)
         pools = [pool for item in items for pool in _pools(item)]
@@ -41,7 +47,7 @@ def _pools(item: Item) -> list[dict[str, Any]]:
         raise unknown(item, ("node_pool",), "the file")
     if not isinstance(item.value, tuple):
         raise FieldError('expected a block: node_pool "NAME" { … }', item.place)
-    if len(item.keys) == 1:  # as JSON has it, and HCL may: the names are keys of an object
+    if len(item.keys) == 1:  # In JSON, and optionally in HCL, the pools' names are the keys of an object.
         return [_pool(named.name, named.value, named) for named in item.value]
     return [_pool(item.keys[1], item.value, item)]
 

@@ -1,4 +1,4 @@
-"""HCL 1's grammar, as hashicorp/hcl v1 takes it: commas between items, labels, several keys, lists of objects."""
+"""Parses HCL 1 as hashicorp/hcl v1 does, with commas between items, labels, several keys, and lists of objects."""
 
 from __future__ import annotations
 
@@ -13,18 +13,21 @@ from volstore.common.text import syntax_hint
 
 
 DEEPEST = 32
-"""Levels of nesting; a volume file needs five, an API answer with allocations and their events twelve."""
+"""The most levels of nesting.
+
+A volume file needs five, and an API answer with allocations and their events needs twelve.
+"""
 
 Place = tuple[int, int]
 """Line and column, counted from 1."""
 
 
 class HclError(ValueError):
-    """The text can't be read at `place`.
+    """The text can't be parsed at `place`.
 
-    The message says what was found and what would be right, without a part of the text that may be a secret.
-    `reference` is what Nomad's parser says there; `placed` tells whether its parser names the place too. `hint`
-    is the end of the message, if the cause is hard to see.
+    The message says what was found and what would be right. It quotes no part of the text that may be a secret.
+    `reference` is the error that Nomad's parser gives there, and `placed` says whether that error names the place too.
+    `hint` ends the message if the cause is hard to see.
     """
 
     def __init__(self, place: Place, text: str, reference: str, *, placed: bool = True, hint: str = "") -> None:
@@ -48,7 +51,10 @@ class Number:
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """`a "b" { … }` has the keys a and b, `a = …` the key a. A block's value is the tuple of its items."""
+    """An assignment or a block.
+
+    `a "b" { … }` has the keys a and b, and `a = …` has the key a. A block's value is the tuple of its items.
+    """
 
     keys: tuple[str, ...]
     value: Value
@@ -81,8 +87,10 @@ class Lines:
 
 
 class Token(NamedTuple):
-    """`kind` is the name that Nomad's messages use. `text` is the value of a string or heredoc, otherwise the source
-    itself."""
+    """A token of HCL. `kind` is the name that Nomad's messages use.
+
+    `text` is the value of a string or heredoc, and the source text of any other token.
+    """
 
     kind: str
     text: str
@@ -148,7 +156,7 @@ class Lexer:
         return Token(kind, text, at)
 
     def with_slashes(self, name: Token) -> Token:
-        """The name that was scanned last, with the rest of it if slashes follow: `kubernetes.io/zone`."""
+        """Extend the name that was scanned last by any parts that follow with slashes, as in `kubernetes.io/zone`."""
         rest = _SLASHED.match(self._text, self._at)
         if rest is None:
             return name
@@ -156,7 +164,7 @@ class Lexer:
         return name._replace(text=name.text + rest[0])
 
     def _scan_rare(self) -> Token:
-        """The next token where it comes after a comment, is the end, or is a string with more than plain text."""
+        """Scan a token that `_TOKEN` doesn't match: one after a comment, the end, or a string with escapes or `$`."""
         at = self._skip()
         if at >= len(self._text):
             return Token("EOF", "", at)
@@ -290,10 +298,10 @@ class Lexer:
         return self.fault(start, text, "illegal char escape")
 
     def _heredoc(self, start: int, opening: str) -> Token:
-        """The lines up to the one that holds the mark alone.
+        """Scan a heredoc, up to the line that holds only its closing mark.
 
-        The blanks before the closing mark are the last line's of `<<`; `<<-` takes them away from all lines, if all
-        have them, and from none otherwise. An empty line has none.
+        With `<<`, the blanks before the closing mark end the text. With `<<-`, they are removed from the start of every
+        line, but only if every line has them. An empty line doesn't have them.
         """
         indented = opening.startswith("<<-")
         mark = opening.lstrip("<-").rstrip("\r\n")
@@ -335,8 +343,11 @@ _SHOWN = {
 
 
 def parse(text: str, *, hcl2_objects: bool = False) -> Items:
-    """The items of an HCL text, in order. Raises HclError. `hcl2_objects`: an object that is a value may have colons,
-    and numbers as names, as in HCL 2, and names with slashes: `a = { "b" : "c", 1 = "d", e/f = "g" }`."""
+    """Parse an HCL text, and return its items in order. Raises HclError.
+
+    With `hcl2_objects`, an object that is a value may use colons and numbers as names, as in HCL 2, and names with
+    slashes: `a = { "b" : "c", 1 = "d", e/f = "g" }`.
+    """
     try:
         return _Parser(text, hcl2_objects).file()
     except HclError as error:
@@ -357,7 +368,7 @@ class _Parser:
         return self._items("EOF", 0)
 
     def _items(self, end: str, depth: int) -> Items:
-        """Up to the token `end`, which is taken too. One comma may follow each item."""
+        """Parse items up to and including the token `end`. One comma may follow each item."""
         items: list[Item] = []
         while self._next.kind != end:
             items.append(self._item(depth))
@@ -423,7 +434,10 @@ class _Parser:
                 raise self._no_value(token, assigned)
 
     def _no_value(self, token: Token, before: Token) -> HclError:
-        """`before` is the token after which a value should have come, mostly on a line above."""
+        """Return the error for a missing value.
+
+        `before` is the token that the value should follow, which is often on an earlier line.
+        """
         line = self._lexer.place(before.at)[0]
         reference = f"Unknown token: {token.kind} {token.text[:32]}"
         if token.kind == "EOF":
@@ -439,7 +453,7 @@ class _Parser:
         return self._lexer.fault(token.at, text, reference)
 
     def _list(self, depth: int) -> list[Value]:
-        """Commas stand between values; more of them than needed are taken, as Nomad does."""
+        """Parse a list. Surplus commas between its values are accepted, as in Nomad."""
         self._check_depth(depth)
         values: list[Value] = []
         while self._next.kind != "RBRACK":

@@ -27,11 +27,11 @@ from volstore.http.json.replies import Reply
 from volstore.http.limits.capacity import client_of
 
 NAMES_IN_ONE = 100
-"""The most objects in one entry; more are in further ones."""
+"""The most objects that one entry names. A request with more objects gets several entries."""
 MOST_PENDING = 10_000
-"""The most entries waiting for the disk. More are lost, and the log says so."""
+"""The most entries that may wait for the disk. Further entries are lost, and the server's log says so."""
 DENIALS_A_SECOND = 10
-"""Denied requests of one caller with an entry of their own, per second. One more entry stands for all others."""
+"""How many denied requests of one caller get their own entry in a second. One more entry counts all the others."""
 NAMES_OF_DENIED = 10
 """The most objects named for a denied request."""
 
@@ -39,12 +39,15 @@ _log = structlog.get_logger("volstore.audit")
 
 
 class AuditEntry(Struct, kw_only=True, omit_defaults=True):
-    """`time` is RFC 3339. `outcome`: "attempted" (before a write, where it must be noted first), "done", "refused",
-    "denied", "failed" or "unknown" (it may still be done). `object` is the path's IDs, in `namespace`.
+    """One line of the audit log. `time` is in the format of RFC 3339.
 
-    A token calls (`accessor_id`) or a node (`node_id`). `objects`: everything that the request would change, or whose
-    secrets it shows. `part` counts from 1 if there are several entries. `count`: the number of denied requests for
-    which this entry stands.
+    - `accessor_id` or `node_id` names the caller.
+    - `object` has the IDs in the request's path, which belong to `namespace`.
+    - `objects` has everything that the request would change, or whose secrets it shows.
+    - `part` counts from 1 if the request needs several entries.
+    - `count` is the number of denied requests that this entry stands for.
+    - `outcome` is "done", "refused", "denied", "failed", "unknown" if the write may still be applied, or "attempted" if
+      the entry was written before the request ran.
     """
 
     time: str
@@ -69,14 +72,17 @@ class AuditFailed(Exception):
 
 
 class _Denials(Struct):
-    """Denied requests of one caller in this second. `last` stands for those without an entry."""
+    """The denied requests of one caller in this second.
+
+    `last` is the latest of those that got no entry of their own.
+    """
 
     count: int = 0
     last: AuditEntry | None = None
 
 
 class AuditLog:
-    """Appends to `path`. `enforce`: a request fails if its entry can't be written."""
+    """Appends entries to the file `path`. With `enforce`, a request fails if its entry can't be written."""
 
     def __init__(self, path: Path, *, enforce: bool) -> None:
         """Raises OSError if the file can't be opened."""
@@ -99,8 +105,9 @@ class AuditLog:
         self._add(entry)
 
     def note_denied(self, entry: AuditEntry) -> None:
-        """As `note`, but limited per caller, so that nobody can fill the disk with requests that do nothing. Each
-        outcome is counted by itself."""
+        """Like `note`, but with a rate limit for each caller and outcome, so that nobody can fill the disk with
+        requests that do nothing.
+        """
         if (more := len(entry.objects) - NAMES_OF_DENIED) > 0:
             entry.objects = (*entry.objects[:NAMES_OF_DENIED], f"and {more} more")
         if self._second is None:
@@ -120,7 +127,7 @@ class AuditLog:
         await asyncio.shield(self._add(entry))
 
     def reopen(self) -> None:
-        """Begin a new file, as the old one was moved. On failure, continue with the old one."""
+        """Open the file again after it was rotated. If that fails, go on writing to the old file."""
         self._thread.submit(self._reopen)
 
     async def close(self) -> None:
@@ -144,7 +151,8 @@ class AuditLog:
         self._pending.extend(_lines(entry))
         if self._batch is None:
             self._batch = asyncio.get_running_loop().create_future()
-            # Nobody may wait for the batch; its error was logged.
+            # Fetch the exception, so that asyncio doesn't complain if nobody awaits the batch. The error is logged
+            # anyway.
             self._batch.add_done_callback(lambda done: done.exception())
         if self._writer is None or self._writer.done():
             self._writer = asyncio.create_task(self._write_all())
@@ -169,7 +177,7 @@ class AuditLog:
                 batch.set_result(None)
 
     def _reopen(self) -> None:
-        """Runs in the thread."""
+        """Open the file again. This runs in the audit log's thread."""
         try:
             self._file.reopen()
         except OSError as error:
@@ -178,11 +186,16 @@ class AuditLog:
         self._opened("audit_file_reopened")
 
     def _opened(self, event: str) -> None:
-        """Log the last hash: somebody who changes the file and all its hashes can't change the log."""
+        """Write the file's last hash to the server's log, where somebody who rewrites the whole audit file can't change
+        it.
+        """
         _log.info(event, file=str(self._file.path), last_hash=self._file.last)
 
     def _lost(self, count: int, reason: str) -> None:
-        """Log this once, and once more when writing works again: a full disk must not fill the log, too."""
+        """Report lost entries in the server's log.
+
+        Only the first loss in a row is reported, so that a full disk doesn't flood that log too.
+        """
         if not self._failing:
             _log.error("audit_entries_lost", file=str(self._file.path), count=count, reason=reason)
         self._failing = True
@@ -193,7 +206,7 @@ def _lines(entry: AuditEntry) -> Iterator[bytes]:
     for part, start in enumerate(range(0, max(len(names), 1), NAMES_IN_ONE), 1):
         if len(names) > NAMES_IN_ONE:
             entry = replace(entry, objects=names[start : start + NAMES_IN_ONE], part=part)
-        # Not msgspec's encoder: it doesn't escape DEL, C1 and bidirectional controls, which a terminal would execute.
+        # msgspec's encoder doesn't escape DEL, C1 and bidirectional controls, which a terminal would act on.
         yield json.dumps(msgspec.to_builtins(entry), sort_keys=True, separators=(",", ":")).encode()
 
 
@@ -207,7 +220,7 @@ _DENIED = (401, 403)
 
 
 class AuditedRequest:
-    """One request, which may need an entry. `address` is its client's."""
+    """Collects what the audit log needs to know about one request. `address` is the client's address."""
 
     def __init__(self, log: AuditLog | None, request_id: str, method: str, address: str) -> None:
         self._log = log
@@ -219,19 +232,23 @@ class AuditedRequest:
         self._objects: tuple[str, ...] = ()
         self._always = False
         self._is_outside = False
-        """Whether access control has yet to let the request do anything."""
+        """Whether the request hasn't passed access control yet.
+
+        Until it has, its entries count against the limit on denials.
+        """
 
     def begins(self, action: str, caller: HttpCaller, ids: tuple[str, ...], query: Parameters, *, always: bool) -> None:
-        """`always`: the request gets an entry in any case; otherwise only if it is denied."""
+        """Note the request's endpoint and caller. With `always`, the request gets an entry even if it isn't denied."""
         if self._log is None:
             return
         self._action, self._caller, self._always = action, caller, always
         self._is_outside = caller.restricted
-        named = "/".join(ids) or query.text("id") or query.text("address")  # the query names members
+        # Requests about members name them in the query.
+        named = "/".join(ids) or query.text("id") or query.text("address")
         self._object, self._namespace = shortened(named, LONGEST_NAME), shortened(query.namespace, LONGEST_NAME)
 
     def concerns(self, names: Iterable[str]) -> None:
-        """The request would change `names`, or show their secrets. So it gets an entry in any case."""
+        """Note that the request would change `names` or show their secrets, so that it gets an entry in any case."""
         if self._log is not None:
             self._objects = tuple(shortened(name, LONGEST_NAME) for name in names)
             self._always = True
@@ -261,7 +278,7 @@ class AuditedRequest:
             self._log.note(entry)
 
     def left(self) -> None:
-        """The client hung up before the answer, so the outcome is unknown."""
+        """Note that the client hung up before the answer, so the outcome is unknown."""
         if self._log is not None and self._always:
             note = self._log.note_denied if self._is_outside else self._log.note
             note(self._entry("unknown"))
@@ -284,7 +301,7 @@ class AuditedRequest:
 
 
 NOT_AUDITED = AuditedRequest(None, "", "", "")
-"""Used for all requests without an audit log. It does nothing."""
+"""All requests share this object if there is no audit log. It does nothing."""
 
 
 def _outcome(status: int, error: Exception | None) -> str:

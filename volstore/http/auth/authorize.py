@@ -1,4 +1,4 @@
-"""Checks a caller's rights against the needs that an endpoint declares, and names a missing one."""
+"""Checks a caller's rights against what an endpoint declares, and names the missing right in a 403."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from volstore.http.server.declaration import Endpoint, Write
 
 
 def admit(call: Call, endpoint: Endpoint, state: State) -> None:
-    """Check before the body is read. Raises ApiError (403) if the caller lacks the right for any body."""
+    """Check the caller before the body is read. Raises ApiError 403 if no body could make the request allowed."""
     authorize(call, endpoint, state)
     if not isinstance(endpoint, Write) or endpoint.body is None or not call.caller.restricted:
         return
@@ -23,8 +23,10 @@ def admit(call: Call, endpoint: Endpoint, state: State) -> None:
 
 
 def authorize(call: Call, endpoint: Endpoint, state: State) -> None:
-    """Raises ApiError (403) unless the caller has the right in `state`. For a write it depends on the command:
-    `core.acl.check` decides, here and again in `apply`.
+    """Raise ApiError 403 unless the caller has the endpoint's right in `state`.
+
+    For a write, only the token is checked here. The rights depend on the command, so `commit` checks them, and so does
+    the state machine.
     """
     if not call.caller.restricted or endpoint.need is nothing:
         return
@@ -35,7 +37,7 @@ def authorize(call: Call, endpoint: Endpoint, state: State) -> None:
         raise permission_denied()
 
 
-# The texts of 403: they name the missing right as a policy would grant it.
+# The text of a 403 names the missing right as a policy would grant it.
 
 
 _GONE = "404"
@@ -51,8 +53,11 @@ def text_of(error: ApiError, endpoint: Endpoint, query: Parameters) -> str:
 
 
 def never_as_gone(text: str) -> str:
-    """The text of an error other than 404. Terraform's provider forgets a volume if a failed read of it has these
-    digits anywhere, as in a name, an index or a request's ID."""
+    """Break up the digits "404" in the text of another error.
+
+    Terraform's provider forgets a volume if the error of a read has these digits anywhere, even in a name, an index or
+    a request's ID.
+    """
     return text.replace(_GONE, "4.0.4")
 
 

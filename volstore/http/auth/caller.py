@@ -16,11 +16,11 @@ TOKEN_HEADER = "X-Nomad-Token"
 _BEARER = "bearer "
 
 Clock = Callable[[], int]
-"""Returns nanoseconds of log time, as measured by this server (`Registry.log_now`)."""
+"""A function that returns log time in nanoseconds, as this server measures it (`Registry.log_now`)."""
 
 
 class Denied(ApiError):
-    """403: the caller lacks a right, or its token is unknown."""
+    """A 403: the caller lacks a right, or its token is unknown."""
 
 
 def permission_denied() -> Denied:
@@ -28,8 +28,10 @@ def permission_denied() -> Denied:
 
 
 def hash_secret(secret: str) -> bytes:
-    """The SHA-256 of a secret; nothing else of it is stored. Surrogates stand for bytes of a header that aren't
-    UTF-8."""
+    """Return the SHA-256 of a secret, which is all that is stored of it.
+
+    Bytes of a header that aren't UTF-8 arrive as surrogates, and are hashed as they were sent.
+    """
     return hashlib.sha256(secret.encode(errors="surrogateescape")).digest()
 
 
@@ -46,7 +48,7 @@ class HttpCaller:
     """The caller of one request. Its rights are looked up in the state each time.
 
     `restricted` is False while access control is off. `address` is the client's. A token expires by `clock` or by the
-    state's log time, whichever is later. The repr hides the fields, as one is the hash of a secret.
+    state's log time, whichever is later. The repr hides the fields, because they include the hash of a secret.
     """
 
     __slots__ = ("_accessor_id", "_clock", "_secret_hash", "_shown", "address", "node_id", "restricted")
@@ -59,27 +61,30 @@ class HttpCaller:
         self._accessor_id = ""
         self._shown = b""
         self.node_id = ""
-        """The node with the caller's secret, set by `identity`; "" for tokens and anonymous callers."""
+        """The ID of the node whose secret the caller showed, once `identity` has run. It is "" for other callers."""
 
     @property
     def anonymous(self) -> bool:
         return not self._secret_hash
 
     def may_wait(self, state: State) -> bool:
-        """Whether blocking queries wait for this caller. Without a token and without the policy `anonymous` there is
-        nothing to wait for, and strangers could take the places of all others."""
+        """Whether this caller's blocking queries may wait.
+
+        A caller without a token can read nothing unless the policy `anonymous` exists. Letting it wait would only let
+        strangers take up all places for waiters.
+        """
         return not (self.restricted and self.anonymous) or state.access.policies.get(ANONYMOUS) is not None
 
     @property
     def accessor_id(self) -> str:
-        """The token's accessor, set by `identity`; "" for nodes and anonymous callers."""
+        """The accessor ID of the caller's token, once `identity` has run. It is "" for nodes and anonymous callers."""
         return self._accessor_id
 
     def now(self, state: State) -> int:
         return max(self._clock(), state.log_time)
 
     def rights(self, state: State) -> Rights:
-        """Raises Denied if the token is unknown, removed or expired."""
+        """Return the caller's rights in `state`. Raises Denied if the token is unknown, removed or expired."""
         rights = rights_of(state, self.identity(state), self.now(state) if self.restricted else 0)
         if rights is None:
             raise Denied(*TOKEN_NOT_FOUND)
@@ -106,8 +111,10 @@ class HttpCaller:
         raise Denied(*TOKEN_NOT_FOUND)
 
     def shows(self, state: State, secret_hash: bytes) -> None:
-        """The body has a node's secret. An anonymous caller then counts as that node in limits and in the audit log.
-        Its rights stay the same."""
+        """Note that the request's body has a node's secret.
+
+        An anonymous caller then counts as that node in limits and in the audit log, but its rights stay the same.
+        """
         if self.restricted and self.anonymous and (node_id := state.access.node_of(secret_hash)):
             self.node_id, self._shown = node_id, secret_hash
 
@@ -134,8 +141,12 @@ class HttpCaller:
             return True
 
     def name(self, state: State) -> str:
-        """The caller's key for limits: the token, otherwise the node, otherwise the client's address. A session counts
-        as its token, and all tokens of one user's logins as one: otherwise a caller could multiply its limits."""
+        """Return the name under which the caller's limits are counted: its token, or else its node, or else its
+        address.
+
+        A session counts as its token, and all tokens of one user's logins count as one caller. Otherwise a caller could
+        multiply its limits.
+        """
         try:
             identity = self.identity(state)
         except Denied:
@@ -148,4 +159,4 @@ class HttpCaller:
 
 
 ANYBODY = HttpCaller(restricted=False)
-"""The caller while access control is off, and of calls without a request."""
+"""The caller of all requests while access control is off, and of commands that the server sends for itself."""

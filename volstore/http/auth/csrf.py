@@ -29,11 +29,12 @@ BOOTSTRAP = "/v1/acl/bootstrap"
 
 
 def refuse_strangers(headers: Mapping[str, str], names: frozenset[str], path: str, access: Access | None) -> None:
-    """Raises ApiError 403 for a request from another site's page, and for one to a name that isn't this server's. Call
-    it for requests without a token, and for each bootstrap, which ignores a made-up one. `names`: the server's names in
-    lower case, besides its addresses. `access` is None without access control. Other names are refused only to
-    browsers, and only where no token is needed. Links from other sites to the console are allowed, as its files have no
-    secrets.
+    """Raise ApiError 403 for a request from another site's page, or to a host name that isn't this server's.
+
+    Call this for requests without a token, and for each bootstrap, since a bootstrap ignores a made-up token. `names`
+    has the server's host names in lower case, and `access` is None while access control is off. Other host names are
+    refused only to browsers, and only where no token is needed. Links from other sites to the console are allowed, as
+    its files have no secrets.
     """
     if not _is_browser(headers):
         return
@@ -61,8 +62,11 @@ def _needs_no_token(path: str, access: Access | None) -> bool:
 
 
 def _is_browser(headers: Mapping[str, str]) -> bool:
-    """Over plain HTTP, a page's reads from its own origin show only by `Accept-Language`. The `fetch` of Node.js sends
-    that too, but with `Sec-Fetch-Mode`, which no page can add. A headless Chromium names no language, but its engine.
+    """Whether the request comes from a browser.
+
+    Over plain HTTP, a page's reads from its own origin can be recognised only by `Accept-Language`. The `fetch` of
+    Node.js sends that header too, but together with `Sec-Fetch-Mode`, which no page can add. A headless Chromium sends
+    no language, but names its engine in `User-Agent`.
     """
     agent = headers.get("User-Agent", "")
     return (
@@ -90,8 +94,9 @@ def _is_foreign(host: str, names: frozenset[str]) -> bool:
     return False
 
 
-# The opposite case (CORS, Fetch standard §3.2): the console that one member served may send requests to another member,
-# so that it still works when the first is down. A browser shows it the answers only if they carry these headers.
+# The rest of this file allows some requests from other origins (CORS, Fetch standard §3.2). A console that one member
+# served may send requests to another member, so that it still works when the first member is down. A browser shows it
+# the answers only if they carry these headers.
 
 
 _SHARED = {

@@ -19,15 +19,21 @@ from volstore.http.server.call import Call
 LIST_VOLUMES = ("csi-list-volume", "csi-read-volume", "csi-mount-volume", "list-jobs")
 READ_VOLUME = ("csi-read-volume", "csi-mount-volume", "read-job")
 EVERY = "*"
-"""The namespace of a request for everything that the caller may see."""
+"""A request names this namespace to ask for everything that the caller may see."""
 
 Rule = Callable[[Call, State, Rights], bool]
-"""Whether these rights allow the call. Not called for management tokens, which may do everything."""
+"""A function that says whether these rights allow the call.
+
+It isn't called for management tokens, which may do everything.
+"""
 
 
 class Need(Struct, frozen=True):
-    """Requires a right: one of `one_of` in the request's namespace, or the level of an area (any of them, if both are
-    given). `node_secret`: any node's secret is enough, too. `own_node`: that of the node in the path is.
+    """A rule that allows a call if the caller has any of the rights that it names.
+
+    `one_of` lists capabilities in the request's namespace, and `area` is an area with its level, such as ("node",
+    "read"). With `node_secret`, any node's secret is enough. With `own_node`, the secret of the node in the path is
+    enough.
     """
 
     one_of: tuple[str, ...] = ()
@@ -61,7 +67,9 @@ def speaks_for_nodes(call: Call, state: State, rights: Rights) -> bool:
 
 
 def must_be_on(call: Call) -> None:
-    """Raises ApiError while access control is off: users would expect rules written then to have an effect."""
+    """Raise ApiError while access control is off, because users would expect the rules that they write to have an
+    effect.
+    """
     if not call.service.settings.acl_enabled:
         raise ApiError(400, "ACL support disabled: start the servers with --acl-enabled")
 
@@ -74,7 +82,7 @@ def allows_somewhere(state: State, acl: Acl, capabilities: tuple[str, ...], name
 
 
 class _Sorted(tuple[str, ...]):
-    """Sorted names. Lists ask it about each volume's namespace."""
+    """A sorted tuple with a binary search for `in`, because a list tests the namespace of each of its volumes."""
 
     __slots__ = ()
 
@@ -84,7 +92,10 @@ class _Sorted(tuple[str, ...]):
 
 
 def visible_namespaces(state: State, acl: Acl, capabilities: tuple[str, ...]) -> tuple[str, ...] | None:
-    """The namespaces in which one of `capabilities` is granted; None: all, also future ones."""
+    """Return the namespaces in which any of `capabilities` is granted.
+
+    None means all namespaces, including future ones.
+    """
     if acl.management:
         return None
     return _Sorted(row.name for row in state.namespaces() if acl.allows_one(capabilities, row.name))
@@ -96,17 +107,20 @@ def sees_namespace(acl: Acl, name: str) -> bool:
 
 
 async def prepare_rights(caller: HttpCaller, state: Callable[[], State], turn: Callable[[], Awaitable[None]]) -> None:
-    """Match the caller's rules against all namespaces, a slice in each of its turns. Checks of rights can't yield, and
-    with many of both one of them would hold the loop for longer than followers wait for their leader."""
+    """Match the caller's rules against all namespaces in advance, in slices. `turn` waits for the caller's next slice.
+
+    A check of rights can't yield to the event loop. With many rules and namespaces, an unprepared check would block the
+    loop for longer than followers wait for their leader.
+    """
     while caller.restricted:
         try:
             acl = caller.rights(state()).acl
         except Denied:
-            return  # The check itself refuses.
+            return  # The real check will refuse the caller.
         if acl.is_prepared(state().namespace_count()):
             return
         await turn()
-        if acl.is_prepared(state().namespace_count()):  # by another request
+        if acl.is_prepared(state().namespace_count()):  # Another request has prepared the rights meanwhile.
             continue
         steps, end = acl.prepare([row.name for row in state().namespaces()]), time.perf_counter() + SLICE
         for _ in steps:

@@ -17,7 +17,7 @@ from volstore.http.json.schema import printable
 WAIT_DEFAULT = 300.0
 WAIT_LONGEST = 600.0
 WAIT_JITTER = 1 / 16
-"""Jitter: a wait is longer by up to this share of it, so that waiters that came together don't leave together."""
+"""A wait is made longer by up to this share of it, so that waiters that came together don't all return together."""
 
 MOST_PARAMETERS = 64
 _UINT64_MAX = 2**64 - 1
@@ -71,7 +71,10 @@ class Parameters:
 
     @property
     def stale(self) -> bool:
-        """Whether an answer of any age will do. If `consistent` is also given, it wins, as the safer one."""
+        """Whether the client accepts an answer of any age.
+
+        If it also gives `consistent`, that wins, because it is safer.
+        """
         given = self._members.get("stale")
         try:
             wanted = given is not None and (not given or parse_bool(given))
@@ -81,8 +84,10 @@ class Parameters:
 
     @property
     def max_stale(self) -> float | None:
-        """The longest time since this server heard from the leader for which its own state will do, in seconds; None if
-        not given."""
+        """The oldest state that the client accepts, in seconds since this server heard from the leader.
+
+        None if it isn't given.
+        """
         if "max_stale" not in self._members or "consistent" in self._members:
             return None
         try:
@@ -92,7 +97,7 @@ class Parameters:
 
     @property
     def index(self) -> int:
-        """The index to wait beyond; 0 for an answer at once."""
+        """The index after which a blocking query waits for a change. 0 asks for an answer at once."""
         return self.index_in("index")
 
     def index_in(self, name: str) -> int:
@@ -153,7 +158,10 @@ class Parameters:
         raise ApiError(400, f'Invalid {name}: "{printable(text, 32)}"; expected true or false')
 
     def field_flag(self, name: str, absent: bool = False, doing: str = "") -> bool:
-        """A boolean that selects fields. The error for an invalid value is Nomad's text, with `doing` before it."""
+        """Parse a boolean that selects fields of the answer.
+
+        The error for an invalid value is Nomad's text, with `doing` before it.
+        """
         text = self.text(name)
         try:
             return parse_bool(text) if text else absent
@@ -226,4 +234,8 @@ NARROWING = (
     *("plugin_id", "node", "node_id", "node_pool", "job", "job_id", "task_group", "allocation_id", "alloc_id"),
     *("volume", "volume_id", "volume_name", "snapshot_id", "access_mode", "policy", "role", "global"),
 )
-"""Parameters that select some of the rows. A list or a change that lacks one can't ignore it."""
+"""The parameters that select some of the rows.
+
+An endpoint that lists or changes rows must refuse those that it doesn't know, because ignoring them would affect too
+many rows.
+"""

@@ -20,16 +20,18 @@ from volstore.http.json.typed import has_repeated_keys
 # The scan before decoding finds a document's depth, its number of values, and the places of a list's members.
 #
 # A decoder makes objects of up to thirty times the size of their text, and can't be interrupted. So the text is scanned
-# first, by the fast searches of `bytes`, in pieces of CHUNK bytes with turns for other tasks in between. This doesn't
-# check whether the text is valid JSON.
+# first, by the fast searches of `bytes`, in pieces of CHUNK bytes and other tasks run in between. This doesn't check
+# whether the text is valid JSON.
 
 
 DEEPEST = 32
 """The most levels of objects and arrays in a document."""
 CONTAINER_WEIGHT = 3
-"""The weight of an object or array, in values: it takes some 200 bytes of memory, a short string 50."""
+"""An object or array counts as so many values, because it takes about 200 bytes of memory and a short
+string takes 50.
+"""
 CHUNK = 8 * 1024
-"""Bytes scanned in one turn of the loop: 2 ms in the worst case."""
+"""How many bytes are scanned without yielding to the event loop. That takes 2 ms in the worst case."""
 
 _WEIGHTLESS = bytes(range(256)).translate(None, b",[{")
 _BRACKET = re.compile(rb"[\[\]{}]")
@@ -48,7 +50,10 @@ def too_deep() -> SchemaError:
 
 
 def weight_at_most(body: bytes) -> int:
-    """An upper bound of what `Outline.weight` would be, much faster: it counts inside strings too."""
+    """Return an upper bound of `Outline.weight`.
+
+    This is much faster than a scan, because it also counts the commas and brackets inside strings.
+    """
     marks = body.translate(None, _WEIGHTLESS)
     commas = marks.count(b",")
     return commas + CONTAINER_WEIGHT * (len(marks) - commas) + 1
@@ -56,9 +61,11 @@ def weight_at_most(body: bytes) -> int:
 
 @dataclass(slots=True)
 class Outline:
-    """The result of a scan. `weight` counts the values, an object or array as CONTAINER_WEIGHT. `list_start` and
-    `list_end`: the places of the searched list (-1 if it isn't there). `members`: those of the objects and arrays in
-    it.
+    """The result of a scan.
+
+    `weight` counts the values, with CONTAINER_WEIGHT for each object or array. `list_start` and `list_end` are the
+    offsets of the wanted list, or -1 if it isn't there. `members` has the start and end of each object and array in
+    that list.
     """
 
     weight: int = 1
@@ -68,8 +75,10 @@ class Outline:
 
 
 def outline(body: bytes, found: Outline, most: int, name: str = "", most_members: int = 0) -> Iterator[None]:
-    """Fill `found`; yields after each CHUNK. `name`: find this member of the outermost object, an array. Raises
-    SchemaError if the document is deeper than DEEPEST or heavier than `most`, or if the array has more than
+    """Scan `body` into `found`, and yield after each CHUNK. `name` is the key of the wanted list in the outermost
+    object.
+
+    Raises SchemaError if the document is deeper than DEEPEST or heavier than `most`, or if the list has more than
     `most_members`.
     """
     # If the name is spelled differently or repeated, the second list isn't found here; the reader handles it.
@@ -78,7 +87,7 @@ def outline(body: bytes, found: Outline, most: int, name: str = "", most_members
     while start < len(body):
         chunk = body[start : start + CHUNK]
         if (len(chunk) - len(chunk.rstrip(b"\\"))) % 2:
-            chunk = body[start : start + CHUNK + 1]  # skip the escaped character after the backslash
+            chunk = body[start : start + CHUNK + 1]  # Don't cut between a backslash and the character that it escapes.
         blank, inside, quotes = without_texts(chunk, inside)
         found.weight += blank.count(b",") + CONTAINER_WEIGHT * (blank.count(b"[") + blank.count(b"{"))
         strings += (quotes + 1) // 2
@@ -100,7 +109,8 @@ def outline(body: bytes, found: Outline, most: int, name: str = "", most_members
                     found.list_start = at
             else:
                 depth -= 1
-                if depth < 0:  # No decoder reads beyond it, and closing brackets have no weight that would stop us.
+                # No decoder reads beyond a surplus bracket, and the limit on weight wouldn't end the scan.
+                if depth < 0:
                     start = len(body)
                     break
                 if found.list_start < 0 or found.list_end >= 0:
@@ -119,8 +129,11 @@ def outline(body: bytes, found: Outline, most: int, name: str = "", most_members
 
 
 def places(body: bytes, found: Outline, name: str, longest: int) -> Iterator[tuple[int, int]]:
-    """The places of all members of the list: those in `found`, and the strings, numbers and words of up to `longest`
-    bytes between them. Raises SchemaError for anything else."""
+    """Yield the start and end of each member of the list.
+
+    These are the objects and arrays in `found`, and the strings, numbers and words of up to `longest` bytes between
+    them. Anything else raises SchemaError.
+    """
     ends, last = dict(found.members), found.list_end - 1
     at, number = _after_space(body, found.list_start + 1), 0
     while at < last:
@@ -142,12 +155,13 @@ def _after_space(body: bytes, at: int) -> int:
 _LIST, _MEMBER = 2, 3
 """The depths of a list in the outermost object, and of the list's members."""
 _MOST_SPACE = 64
-"""Bytes around the colon before the list."""
+"""How many bytes the colon and the white space between a list's key and the list may take."""
 
 
 def without_texts(chunk: bytes, inside: bool) -> tuple[bytes, bool, int]:
-    """`chunk` with zeros in place of strings, whether it ends inside a string, and its number of quotes. `inside`:
-    whether it begins inside one.
+    """Blank out the strings in `chunk` with zero bytes. `inside` says whether the chunk begins inside a string.
+
+    Returns the blanked chunk, whether it ends inside a string, and its number of quotes.
     """
     if b"\\" in chunk:
         chunk = chunk.replace(b"\\\\", b"__").replace(b'\\"', b"__")
@@ -168,25 +182,31 @@ LONGEST_TEXT = 1000
 """The most characters of an error about a body."""
 PIECE_BYTES = 256 * 1024
 PIECE_WEIGHT = 10_000
-"""The bounds of a body, or of one member of a batch, which is read in one turn of the loop (20 ms at most). So they
-also bound each row of the state. `reader.py` defines the weight."""
+"""The limits of a body, or of one member of a batch.
+
+Such a piece is read without yielding to the event loop, in at most 20 ms. These limits therefore also bound each row of
+the state. `Outline` defines the weight.
+"""
 BODY_WEIGHT = 200_000
-"""The bound of a whole batch. `tests.bench.costs` has the memory that follows from it."""
+"""The most that a whole batch may weigh. `tests.bench.costs` measures how much memory that takes."""
 BATCH_BYTES, BATCH_VALUES = 1024 * 1024, 20_000
-"""The most bytes that a batch stores, and the most values in its maps and lists. Every member of the cluster decodes
-them in one turn of its loop. Text beyond ASCII takes longer there, and up to four bytes a character, so its row counts
-twice."""
+"""The most bytes that a batch stores, and the most values in its maps and lists.
+
+Every server decodes them without yielding to its event loop. Text beyond ASCII takes longer there, and up to four bytes
+a character, so a row with such text counts twice.
+"""
 BULK_MEMBERS, BULK_WEIGHT = 50_000, 2_000_000
-"""The bounds of a batch that is written in pieces."""
+"""The most members and the most weight of a batch that is written as several commands (pieces)."""
 _PIECES_OF_A_BATCH = 4
-"""A piece ends once it has this fraction (1/n) of any bound of a batch."""
+"""A piece ends once it reaches a quarter of any limit of a batch."""
 _SURELY_LIGHT = PIECE_WEIGHT // 4
 """The length up to which a body can't weigh more than PIECE_WEIGHT."""
 
 
 class InvalidBody(ApiError):
-    """An invalid body. `validation:` in the text keeps Terraform's provider from repeating the request. `head`: the
-    text of Go's decoder for the same error, if clients may look for it.
+    """An invalid body. The word `validation:` in the text keeps Terraform's provider from repeating the request.
+
+    `head` is the text of Go's decoder for the same error, if clients may look for it.
     """
 
     def __init__(self, text: str, head: str = "") -> None:
@@ -194,7 +214,7 @@ class InvalidBody(ApiError):
 
 
 class _NotJson(SchemaError):
-    """`head` as in InvalidBody."""
+    """The body isn't valid JSON. InvalidBody explains `head`."""
 
     def __init__(self, text: str, head: str = "") -> None:
         super().__init__(text)
@@ -217,7 +237,10 @@ class _Repeated(Exception):
 
 
 class _RepeatedKey(dict[str, object]):
-    """An object with a repeated `key`. Only the second, slow reading makes these, to find the place."""
+    """An object in which `key` is repeated.
+
+    Only the slow decoder makes these, in a second reading that finds the place of the repeat.
+    """
 
     key = ""
 
@@ -243,17 +266,18 @@ def is_small_batch(body: bytes, schema: Batch[Any]) -> bool:
 
 
 def read_batch(body: bytes, schema: Batch[T], cuts: list[int] | None = None) -> Generator[None, None, tuple[T, ...]]:
-    """Read the members of a large body one by one. It yields after each, so that other tasks can run. The body without
-    its list must be a valid document, too, and each member a small one. So the result is the same as from `read_json`.
-    Raises InvalidBody, and ApiError 413 as soon as the members exceed BATCH_BYTES or BATCH_VALUES.
+    """Read the members of a large batch one by one, and yield after each so that other tasks can run.
 
-    With `cuts`, a batch beyond the bounds of one command is read, too. `cuts` then gets the places where its further
-    pieces begin.
+    The body without its list must be a valid document too, and each member must be small. So the result is the same as
+    from `read_json`. Raises InvalidBody, or ApiError 413 as soon as the members exceed BATCH_BYTES or BATCH_VALUES.
+
+    With `cuts`, a batch that is too large for one command is read too. `cuts` then gets the positions at which its
+    further pieces begin.
     """
     found, name = Outline(), schema.list_name
     most, weight = (schema.most, BODY_WEIGHT) if cuts is None else (BULK_MEMBERS, BULK_WEIGHT)
     size = values = 0
-    begins = [(0, 0, 0)]  # of each piece: the members, bytes and values before it
+    begins = [(0, 0, 0)]  # For each piece, the number of members, bytes and values before it.
     try:
         body = as_utf8(body)
         yield from outline(body, found, weight, name, most)
@@ -294,7 +318,7 @@ def read_batch(body: bytes, schema: Batch[T], cuts: list[int] | None = None) -> 
 
 
 def at_once(steps: Generator[None, None, T]) -> T:
-    """The result of all steps, without turns between them."""
+    """Run a generator to its end without yielding to the event loop, and return its result."""
     try:
         while True:
             next(steps)
@@ -313,7 +337,7 @@ def _member(body: bytes, start: int, end: int, schema: Batch[T]) -> T:
 
 
 def _around(body: bytes, found: Outline, name: str) -> bytes:
-    """`body` with an empty list."""
+    """Return `body` with its list emptied, so that the fields around the list can be read as a small document."""
     around = body
     if found.list_start >= 0:
         if found.list_end < 0:
@@ -338,7 +362,7 @@ AS_IT_IS = _AsItIs()
 
 
 def _read(body: bytes, schema: Schema[T]) -> T:
-    """Raises SchemaError; _NotJson where it is none."""
+    """Read a small body as `schema`. Raises SchemaError, which is a _NotJson if the body isn't JSON."""
     try:
         value = _read_quickly(body)
     except _NotQuickly:
@@ -422,7 +446,7 @@ def _parse(text: str, start: int) -> tuple[object, int]:
         try:
             return _decoder.raw_decode(text, start)
         except _Repeated:
-            # Errors after the repeated key are only found now.
+            # Read again to find the place of the repeated key. This may also find a syntax error after it.
             value, _ = _slow_decoder.raw_decode(text, start)
             raise _repeated(value) from None
     except json.JSONDecodeError as error:
@@ -455,7 +479,10 @@ def _marked(pairs: list[tuple[str, object]]) -> dict[str, object]:
 
 
 def _repeated(value: object) -> SchemaError:
-    """Raises the error for the first object in `value` with a repeated key. Keeps only the present path in memory."""
+    """Return the error for the first object in `value` that has a repeated key.
+
+    Only the current path is kept in memory.
+    """
     path: list[str | int] = []
     todo: list[Iterable[tuple[str | int, object]]] = [iter(((0, value),))]
     while todo:

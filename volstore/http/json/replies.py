@@ -18,7 +18,7 @@ from volstore.http.json.reader import without_texts
 JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"
 WARNING = "X-Volstore-Warning"
-"""Header that names the parts of the request that were ignored."""
+"""This header names the parts of the request that were ignored."""
 
 
 class Json:
@@ -30,12 +30,12 @@ class Json:
         self.raw = raw
         self._packed: bytes | None = None
         self.packing: asyncio.Future[bytes] | None = None
-        """The running compression in a thread, which all requests for it await."""
+        """The compression that is running in a thread. All requests for this answer await it."""
 
     def packed(self) -> bytes:
         """The gzipped bytes. Takes about 10 ms a megabyte the first time."""
         if self._packed is None:
-            # Level 1 shrinks lists of volumes fifteenfold; the next levels take twice the time.
+            # Level 1 shrinks lists of volumes fifteenfold, and the next levels take twice as long.
             self._packed = gzip.compress(self.raw, compresslevel=1, mtime=0)
         return self._packed
 
@@ -51,8 +51,10 @@ class Stream(Protocol):
 
 
 class Reply(Struct, kw_only=True):
-    """An answer: JSON, plain `text`, `content` or a `stream` with the type in `headers`, or an empty body. `packed`:
-    gzipped `content`, for clients that accept it."""
+    """An endpoint's answer. Its body is `json`, plain `text`, `content`, a `stream`, or empty.
+
+    For `content` and `stream`, `headers` has the type. `packed` is the gzipped `content`, for clients that accept it.
+    """
 
     status: int = 200
     json: Json | None = None
@@ -75,7 +77,8 @@ def refusal(error: ApiError) -> Reply:
     return Reply(status=error.status, text=printable(error.text, also="\n\t"), headers=headers)
 
 
-# JSON is indented for `?pretty` piece by piece: a long list at once would stop the loop, also from a thread.
+# JSON is indented for `?pretty` piece by piece. Indenting a long list at once would block the event loop, even from a
+# thread, because it holds the GIL.
 #
 # The text is cut at commas. Each piece is wrapped in the brackets that are open around it, which makes it a document.
 # That is indented, and the lines of the wrapping are dropped.
@@ -101,7 +104,7 @@ def indented(document: bytes) -> Iterator[bytes]:
 
 
 def _piece(document: bytes, start: int) -> tuple[bytes, bytes]:
-    """The text from `start` to a comma or the end, and its brackets."""
+    """Return about PIECE bytes from `start`, up to a comma or the end, and the brackets among them."""
     size = PIECE
     while True:
         text = bytes(document[start : start + size])

@@ -23,14 +23,19 @@ INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
 MOST_MEMBERS = 1000
 """The most members of an object with free keys, or of an array. Nomad's own have a few dozen."""
 REQUESTS = ("Region", "SecretID")
-"""Fields that Go's clients add to requests (WriteRequest). The region is checked in the query, and a token in a body is
-ignored."""
+"""The fields that Go's clients add to every request (WriteRequest).
+
+Both are ignored: only the query's region is checked, and a token in a body doesn't count.
+"""
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 
 
 class SchemaError(Exception):
-    """A value that doesn't fit its schema; `path` grows from the inside out while the reader unwinds."""
+    """A value doesn't fit its schema.
+
+    `path` leads to the value, and each enclosing schema adds its step as the error passes.
+    """
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
@@ -51,7 +56,10 @@ class TooLarge(SchemaError):
 
 
 def path_text(path: tuple[str | int, ...]) -> str:
-    """`("Volumes", 0, "ID")` as `Volumes[0].ID`. Keys are cut and made printable, as clients choose them."""
+    """Format `("Volumes", 0, "ID")` as `Volumes[0].ID`.
+
+    Keys are shortened and made printable, because clients choose them.
+    """
     text = ""
     for step in path:
         if isinstance(step, int):
@@ -71,8 +79,9 @@ class Names:
     both spellings are there. `unknown.py` has the rule for other keys. Those with null, zero or empty values are
     ignored without a warning, as Go's clients send every field that they know.
 
-    `members` are read. `passed` are ignored: the registry computes them, and clients send them back.
-    `with_namespace`: the object may name the namespace of its whole request, as Go's WriteRequest does.
+    `members` names the keys that are read. The keys in `passed` are ignored, because the registry computes them and
+    clients send them back. With `with_namespace`, the object may name the namespace of its whole request, as Go's
+    WriteRequest does.
     """
 
     __slots__ = ("_by_fold", "_expected", "_members", "_near", "_passed", "_with_namespace")
@@ -151,12 +160,12 @@ def _name(value: object) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """A string of at most `longest` bytes of UTF-8. `one_line` forbids control characters: names and IDs."""
+    """A string of at most `longest` bytes of UTF-8. `one_line` forbids control characters, as names and IDs need."""
 
     longest: int = 65_536
     one_line: bool = False
     one_of: tuple[str, ...] = ()
-    """Only for the schema. The rules check the values."""
+    """The valid values, only for the OpenAPI document. The appliers check them."""
 
     def read(self, value: object) -> str:
         if value is None:
@@ -274,8 +283,10 @@ class ListOf(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class Object(Generic[T]):
-    """An object with known members: JSON name → (argument of `build`, schema). Absent ones get `build`'s default.
-    `passed`: ignored names (schema.py); None: ignore all others.
+    """An object with known members.
+
+    `members` maps each JSON name to the name of an argument of `build` and to a schema. An absent member gets the
+    default of `build`. `passed` lists the names to ignore (see `Names`), and None ignores all unknown names.
     """
 
     build: Callable[..., T]
@@ -324,7 +335,7 @@ class Object(Generic[T]):
 
 @dataclass(frozen=True, slots=True)
 class Nullable(Generic[T]):
-    """`inner`, but null is read as None."""
+    """A value of the schema `inner`, except that null is read as None."""
 
     inner: Schema[T]
 
@@ -381,4 +392,6 @@ class Batch(Schema[tuple[T, ...]], Protocol[T]):
         ...
 
     def too_large(self, error: SchemaError) -> T:
-        """The placeholder for a member that is too large to be read. Raises `error` if that refuses the whole body."""
+        """Return the placeholder for a member that is too large to be read, or raise `error` to refuse the
+        whole body.
+        """

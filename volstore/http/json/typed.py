@@ -1,7 +1,7 @@
 """Decodes bodies directly into structs: msgspec checks the types of the members while it parses.
 
-Reading by a schema takes seven times as long. So the schema reads only the bodies that a struct can't: with text
-beyond ASCII, escapes or unknown members, and invalid ones, for which it makes the error text.
+Reading by a schema takes seven times as long. So the schema reads only the bodies that a struct can't: those with text
+beyond ASCII, escapes or unknown members, and invalid bodies, for which it makes the error text.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from volstore.http.json.schema import Boolean, Integer, ListOf, MapOf, Nullable,
 T = TypeVar("T")
 
 _Take = Callable[[Any], Any] | None
-"""Converts a decoded value to that of its schema; None if they are the same."""
+"""A function that converts a decoded value to what its schema would return, or None if no conversion is needed."""
 _BACKSLASH, _DELETE = b"\\\x7f"
 
 
 class Untypable(Exception):
-    """A schema that has no struct."""
+    """No struct can be made for this schema."""
 
 
 def has_repeated_keys(body: bytes, encoded: bytes) -> bool:
@@ -39,10 +39,12 @@ def has_repeated_keys(body: bytes, encoded: bytes) -> bool:
 
 
 class Typed(Generic[T]):
-    """Reads `{name: [member, ...]}` with the result of `schema` for the members. `sent` and `around`: the fields that
-    clients send in a member and beside the list, in their order. Those unknown to `schema` are ignored and may have any
-    scalar value; those in `empty` must be empty. Bodies with other names are left to the schema. `interned`: the
-    fields whose values repeat from body to body; each value is converted once.
+    """Reads `{name: [member, ...]}`, with the same result as `schema` gives for each member.
+
+    `sent` lists the fields that clients send in a member, and `around` those beside the list, in the clients' order.
+    Fields that `schema` doesn't know are ignored and may have any scalar value, except that those in `empty` must be
+    empty. A body with other names is left to the schema. The values of the `interned` fields repeat from body to body,
+    so each is converted only once.
     """
 
     def __init__(
@@ -63,17 +65,21 @@ class Typed(Generic[T]):
         self._take = take
 
     def read(self, body: bytes) -> tuple[T, ...] | None:
-        """Read a body; None if the table must read it, valid or not. The body must be small enough for one turn of the
-        loop."""
+        """Read a body, or return None if the schema must read it, whether it is valid or not.
+
+        The body must be small enough to be read without yielding to the event loop.
+        """
         try:
             found = self._decoder.decode(body)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return None
         encoded = _encode(found)
-        # Text of printable ASCII has one byte per character and is a single line.
+        # Only printable ASCII is accepted here. It has one byte for each character, and no line breaks, as the schema's
+        # limits need.
         if _BACKSLASH in encoded or _DELETE in encoded or not encoded.isascii():
             return None
-        # A body from Go's client, with its newline at the end, is identical to the bytes encoded here.
+        # A body from Go's client equals the bytes encoded here, but for its final newline. Such a body has no repeated
+        # key.
         if not (body.startswith(encoded) and len(body) <= len(encoded) + 1) and has_repeated_keys(body, encoded):
             return None
         try:
@@ -84,13 +90,16 @@ class Typed(Generic[T]):
 
 _encode = msgspec.json.Encoder().encode
 _IGNORED = ""
-"""Stands for an ignored field instead of an argument's name."""
+"""This takes the place of an argument's name for a field that is ignored."""
 _SCALAR = bool | int | str | None
 _EMPTY = Literal["", None]
 
 
 def _typed(schema: Schema[Any]) -> tuple[Any, _Take]:
-    """The struct's type for a member of this schema. Absent members and null both give the schema's empty value."""
+    """Return the type of a struct's field for this schema, and its conversion.
+
+    Absent members and null both give the schema's empty value.
+    """
     match schema:
         case Text():
             return Annotated[str, Meta(max_length=schema.longest)], None

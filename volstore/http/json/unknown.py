@@ -12,9 +12,9 @@ from contextvars import ContextVar
 from typing import Protocol
 
 MOST_UNKNOWN = 100
-"""The most unknown names in one request. Each takes time to judge."""
+"""The most unknown names in one request, because each takes time to check."""
 _SHORTEST_MISS = 4
-"""Shorter names are all close to each other."""
+"""Shorter names aren't checked for near misses, because they are all close to each other."""
 _LONGEST_NAME = 64
 
 _WORD = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[0-9]+")
@@ -58,7 +58,7 @@ class NearMisses:
         self._parts |= {plain(name): name for name in names}
 
     def meant_by(self, name: str) -> str:
-        """The known name; "" if none is near."""
+        """Return the known name that `name` is a near miss of, or "" if there is none."""
         if len(name) > _LONGEST_NAME:
             return ""
         short = plain(name)
@@ -66,8 +66,10 @@ class NearMisses:
 
 
 def _slips(name: str) -> Iterator[str]:
-    """`name`, and it without each letter. Two names share one of these if a letter is added, left out, changed or
-    moved."""
+    """Yield `name`, and `name` with each one letter removed.
+
+    Two names share one of these if they differ by a letter that was added, left out, changed or moved.
+    """
     if len(name) >= _SHORTEST_MISS:
         yield name
         for place in range(len(name)):
@@ -86,5 +88,7 @@ class Lenience(Protocol):
 
 
 LENIENCE: ContextVar[Lenience | None] = ContextVar("lenience", default=None)
-"""That of the request whose body is being read; None: every unknown field is refused. Schemas are shared by all
-requests, and nest deeply, so it is no argument of theirs."""
+"""The `Lenience` of the request whose body is being read. With None, every unknown field is refused.
+
+It is a context variable and not an argument, because schemas are shared by all requests and nest deeply.
+"""

@@ -1,4 +1,4 @@
-"""Capacity: how much is held now, in all and by each caller.
+"""Limits how much of something is held at a time, in all and by each caller.
 
 `Capacity` counts. Each subclass counts one thing, and says what happens at its limit:
 
@@ -33,7 +33,10 @@ _SHORTEST_SLEEP = 0.001
 
 
 class Capacity:
-    """`held`: the sum of `of_callers`, which has only those that hold something."""
+    """Counts what each caller holds.
+
+    `held` is the sum of `of_callers`, which lists only callers that hold something.
+    """
 
     def __init__(self) -> None:
         self.held = 0
@@ -43,7 +46,7 @@ class Capacity:
         return self.of_callers.get(caller, 0)
 
     def add(self, caller: str, amount: int) -> None:
-        """A negative amount is given back."""
+        """Add `amount` to what the caller holds. A negative amount gives something back."""
         self.held += amount
         if left := self.of_callers.pop(caller, 0) + amount:
             self.of_callers[caller] = left
@@ -51,7 +54,10 @@ class Capacity:
 
 @lru_cache(maxsize=4096)
 def client_of(address: str) -> str:
-    """Who counts for an address: an IPv4 address itself, the network of an IPv6 address, anything else unchanged."""
+    """Return the client that an address counts as.
+
+    An IPv6 address counts as its network, and any other address as itself.
+    """
     if ":" not in address:
         return address
     try:
@@ -75,8 +81,11 @@ class TurnedAway(NamedTuple):
 
 
 class Admission(Capacity):
-    """At most `most` connections, and `most_of_client` of each client: None for the default, 0 for any number. Both may
-    be changed; open connections stay."""
+    """Limits the connections to `most` in all, and to `most_of_client` for each client.
+
+    For `most_of_client`, None means the default and 0 means no limit. Both limits may be changed, which closes no open
+    connection.
+    """
 
     def __init__(self, most: int, most_of_client: int | None) -> None:
         super().__init__()
@@ -115,7 +124,7 @@ class Admission(Capacity):
 
 
 class Ticket:
-    """An admitted connection, given back once."""
+    """The place of an admitted connection. Giving it back a second time does nothing."""
 
     __slots__ = ("_admission", "client")
 
@@ -159,7 +168,7 @@ class WaitersOfCallers(Capacity):
 
 
 class _Waiter(NamedTuple):
-    """A generator in its place would take several times the memory, for each waiter."""
+    """A context manager that counts one waiter. One made with `contextmanager` would take several times the memory."""
 
     waiters: Capacity
     caller: str
@@ -193,12 +202,12 @@ class Bodies(Capacity):
         self.most = most
 
     def share(self, caller: str) -> Share:
-        """The share of one request, which gives it back at its end."""
+        """Return an empty share for one request's body. The request must give the share back when it ends."""
         return Share(self, caller)
 
 
 class Share:
-    """What one body holds."""
+    """The bytes that one request's body counts for in `Bodies`."""
 
     __slots__ = ("_bodies", "_caller", "_length", "_weight", "size")
 
@@ -208,16 +217,22 @@ class Share:
         self.size = self._length = self._weight = 0
 
     def add(self, piece: bytes) -> None:
-        """Count the next piece of the body, and its values. Raises as `grow` does, but never for the values of the only
-        body: no later try would succeed."""
+        """Count the next piece of the body, and the memory that its values will take. Raises ApiError as `grow` does.
+
+        The charge for values is capped, so that a body that is alone on the server always fits. Otherwise no retry
+        could succeed.
+        """
         self._length += len(piece)
         self._weight = min(self._weight + weight_at_most(piece) - 1, BODY_WEIGHT)
         alone = self._bodies.most - self._bodies.most // table.RESERVED_FOR_SMALL
         self.grow(max(self._length, min(self._length + table.VALUE_BYTES * self._weight, alone)))
 
     def grow(self, size: int) -> None:
-        """Grow the share to `size` bytes. Raises ApiError 503 if the capacity is used up, and 429 if the caller's
-        bodies would take more than half of it, or three quarters for a small one. A single body is allowed."""
+        """Grow the share to `size` bytes.
+
+        Raises ApiError 503 if the capacity is used up. Raises ApiError 429 if the caller's bodies would take more than
+        half of it, or three quarters if this body is small. A caller's only body never gets a 429.
+        """
         bodies, is_small = self._bodies, size <= table.SMALL_BODY
         reserved, others = bodies.most // table.RESERVED_FOR_SMALL, bodies.of(self._caller) - self.size
         if others and others + size > bodies.most // 2 + (reserved if is_small else 0):
@@ -257,14 +272,16 @@ class _Unsent:
 
     @property
     def holder(self) -> str:
-        """The only client that receives it; "" for several."""
+        """The client that this answer is charged to: its only receiver, or "" if it has several."""
         return next(iter(self.clients.of_callers)) if len(self.clients.of_callers) == 1 else ""
 
 
 class Outgoing(Capacity):
-    """At most `most` bytes of large answers are being sent. Beyond that, the client with most of them loses the
-    connection that has been receiving longest. So slow clients are tolerated while the memory lasts. `turn` waits until
-    a client may be sent a piece, so that hundreds with a long list don't block the loop.
+    """Limits the large answers that are being sent to `most` bytes.
+
+    Beyond that, the client with the most bytes loses the connection that has been receiving longest. So slow clients
+    are tolerated while the memory lasts. `turn` waits until the scheduler lets a client be sent another piece, so that
+    hundreds of long lists don't block the event loop.
     """
 
     def __init__(self, turn: Callable[[str], Awaitable[None]], most: int = table.UNSENT_BYTES) -> None:
@@ -272,9 +289,9 @@ class Outgoing(Capacity):
         self.most = most
         self.closed = 0
         """The number of connections that were closed at the limit."""
-        self._turn = turn
+        self._wait_for_slice = turn
         self._unsent: dict[int, _Unsent] = {}
-        """By the `id` of their content, in the order of the latest start."""
+        """The answers by the `id` of their content. The answer that a client began to receive last comes last."""
 
     async def send(
         self,
@@ -295,7 +312,7 @@ class Outgoing(Capacity):
         try:
             pieces = memoryview(content)
             for start in range(0, len(pieces), table.ANSWER_PIECE):
-                await self._turn(client)
+                await self._wait_for_slice(client)
                 await write(pieces[start : start + table.ANSWER_PIECE])
         finally:
             if self._unsent.get(key) is unsent:  # Otherwise it was evicted.
@@ -305,7 +322,7 @@ class Outgoing(Capacity):
                     del self._unsent[key]
 
     def _count(self, unsent: _Unsent, client: str, readers: int) -> None:
-        """A reader comes or goes, which may change the holder."""
+        """Add or remove a receiver of an answer, which may change the client that the answer is charged to."""
         if unsent.clients.held:
             self.add(unsent.holder, -len(unsent.content))
         unsent.clients.add(client, readers)
@@ -313,7 +330,10 @@ class Outgoing(Capacity):
             self.add(unsent.holder, len(unsent.content))
 
     def _evict(self) -> None:
-        """Never the last answer, which somebody has just begun to receive."""
+        """Close connections until the answers fit.
+
+        The newest answer stays, because a client has just begun to receive it.
+        """
         while self.held > self.most and len(self._unsent) > 1:
             evicted = self._unsent.pop(max(list(self._unsent)[:-1], key=lambda key: self.of(self._unsent[key].holder)))
             self.add(evicted.holder, -len(evicted.content))
@@ -335,8 +355,11 @@ class _Queue:
 
 
 class _Queued(Capacity):
-    """A caller holds at most `share`, or one larger amount. Its further tasks wait in order. Each holds at least
-    `least`, and also waits for the caller's `rate`."""
+    """A capacity that callers wait for, in order of arrival.
+
+    A caller may hold up to `share`, or a single larger amount. Each task counts as at least `least`, and also waits for
+    the caller's `rate`.
+    """
 
     def __init__(self, share: int, least: int, rate: Rate) -> None:
         super().__init__()
@@ -346,7 +369,7 @@ class _Queued(Capacity):
         self._queues: dict[str, _Queue] = {}
 
     async def _take(self, caller: str, weigh: Callable[[], int]) -> Callable[[], None]:
-        """Wait until the amount that `weigh` returns then fits. Returns the function that gives it back."""
+        """Wait until the amount that `weigh` returns fits, and take it. Returns the function that gives it back."""
         queue = self._queues.get(caller) or self._queues.setdefault(caller, _Queue())
         queue.length += 1
         try:
@@ -393,11 +416,12 @@ class LongAnswers(_Queued):
 
 
 class Lanes(_Queued):
-    """The writes of each ordinary caller have a lane to the log, so that it can't take every member's loop.
+    """Limits each ordinary caller's writes in the log, so that one caller can't block every member's event loop.
 
-    A member applies all commands of an entry in one turn. Each of them keeps the budget of a turn, but hundreds at once
-    would hold a leader for longer than its followers wait. So a caller's writes wait for each other here. Each is
-    weighed when it is the first: the writes before it may have made its rows larger. `clock` is the event loop's.
+    A member applies all commands of an entry without yielding. Each command is short enough by itself, but hundreds at
+    once would block a leader for longer than its followers wait. So a caller's writes wait for each other here, in its
+    *lane*. A write's cost is computed when it reaches the front, because the writes before it may have made its rows
+    larger. `clock` is the event loop's clock.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:

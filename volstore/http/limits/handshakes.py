@@ -1,8 +1,8 @@
-"""Bounds the time of one turn of the loop that goes into TLS handshakes.
+"""Limits how much of one pass of the event loop goes into TLS handshakes.
 
-A handshake takes some milliseconds, and anybody can ask for one. A few hundred at once would hold up a leader for
-longer than its followers wait. Handshakes begin in turns (`Scheduler.handshake`), so honest clients don't meet this
-bound. It stops those that hold back the last byte of many handshakes, and then send them all.
+A handshake takes some milliseconds, and anybody can ask for one. A few hundred at once would block a leader for longer
+than its followers wait. The scheduler spaces out the starts of handshakes (`Scheduler.handshake`), so honest clients
+don't reach this limit. It stops clients that hold back the last byte of many handshakes, and then send them all.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from volstore.http.limits.table import HANDSHAKES_IN_A_TURN
 
 
 def bounded(context: ssl.SSLContext) -> ssl.SSLContext:
-    """Give the bound to `context`, and return it. Its connections must belong to one event loop."""
+    """Apply the limit to `context`, and return the context. Its connections must belong to one event loop."""
     if not issubclass(context.sslobject_class, _Bounded):
         context.sslobject_class = type("Bounded", (_Bounded, context.sslobject_class), {"spent": []})
     return context
@@ -24,7 +24,7 @@ def bounded(context: ssl.SSLContext) -> ssl.SSLContext:
 
 class _Bounded(ssl.SSLObject):
     spent: ClassVar[list[float]]
-    """The seconds of each step of a handshake in this turn."""
+    """The seconds that each step of a handshake has taken in this pass of the event loop."""
 
     def do_handshake(self) -> None:
         asyncio.get_running_loop().call_soon(self.spent.clear)

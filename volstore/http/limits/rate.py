@@ -1,4 +1,4 @@
-"""Rate: how much may happen in a second. Token buckets meter requests, written bytes, warnings and wake-ups."""
+"""Limits how much may happen in a second. Token buckets meter requests, written bytes, warnings and wake-ups."""
 
 from __future__ import annotations
 
@@ -16,12 +16,15 @@ Cause = TypeVar("Cause")
 Item = TypeVar("Item")
 
 _STEP_SECONDS = 0.02
-"""The time between two steps while wake-ups are owed."""
+"""The seconds between two batches of postponed wake-ups."""
 
 
 @dataclass(slots=True)
 class Bucket:
-    """Gains `rate` tokens a second, and holds at most `size`. Fewer than none are a debt."""
+    """A token bucket that gains `rate` tokens a second, and holds at most `size`.
+
+    A negative number of tokens is a debt.
+    """
 
     rate: float
     size: float
@@ -34,8 +37,9 @@ class Bucket:
 
 
 class Rate:
-    """A bucket for each caller, which holds `burst` seconds of `rate`. Rate 0: no limit. `clock` returns monotonic
-    seconds. `what` names what is counted.
+    """A token bucket for each caller, which holds `burst` seconds of `rate`. A rate of 0 means no limit.
+
+    `clock` returns monotonic seconds. `what` names the counted things in a refusal.
     """
 
     def __init__(
@@ -54,8 +58,10 @@ class Rate:
             raise ApiError(429, text, retry_after=math.ceil(seconds))
 
     def wait_for(self, caller: str, amount: float = 1.0) -> float:
-        """The seconds until `amount` is allowed; 0 if it is now, and then it is counted. If the bucket holds less than
-        `amount`, a full one is enough, and a debt stays."""
+        """Count `amount` and return 0 if it is allowed now. Otherwise return the seconds until it is allowed.
+
+        An amount that is larger than the whole bucket is allowed when the bucket is full, and leaves a debt.
+        """
         if not self._rate:
             return 0
         now = self._clock()
@@ -92,7 +98,10 @@ class WakeUps(Generic[Cause, Item]):
             self._step()
 
     def defers(self, cause: Cause) -> bool:
-        """Take a token for an answer that needs no wake-up. Without one, return True and owe `cause` later."""
+        """Whether an answer that is ready must wait, because the bucket is empty.
+
+        If so, the items of `cause` are woken later. If not, a token is taken.
+        """
         self._bucket.fill(asyncio.get_running_loop().time())
         if self._timer is None and self._bucket.tokens >= 1:
             self._bucket.tokens -= 1
@@ -102,7 +111,7 @@ class WakeUps(Generic[Cause, Item]):
         return True
 
     def clear(self) -> None:
-        """Owe nothing any more: everybody was woken."""
+        """Drop all postponed wake-ups, because every waiter has been woken."""
         self._causes.clear()
         self._round.clear()
         if self._timer is not None:

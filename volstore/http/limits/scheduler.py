@@ -1,12 +1,12 @@
-"""The scheduler: shares the event loop between costly work and everything else, and that part between its callers.
+"""Shares the event loop's time between costly work and everything else, and the costly part between its callers.
 
-A write needs about ten turns of the loop. If each of them also ran a slice of every long list and large body, the write
-would wait for all of those ten times. So costly work waits here. It runs in rounds of about a millisecond of measured
-time, callers alternate, and the loop rests from it between two rounds. Light requests pass freely until they have had
-their part of a turn of the loop. Health checks never wait.
+A write needs about ten passes of the event loop. If each pass also ran a slice of every long list and large body, the
+write would wait for all of those ten times. So costly work waits here. It runs in *rounds* of about a millisecond of
+measured time, in which callers alternate. Between two rounds there is a *rest*, in which no costly work runs. Light
+requests don't wait until they have used up their part of a pass. Health checks never wait.
 
-A request waits with `Call.turn` before costly work. Long work runs within `Call.in_slices`, and awaits `next_slice`
-between its pieces.
+A request awaits `Call.turn` before costly work. Long work runs within `Call.in_slices`, and awaits `next_slice` between
+its pieces.
 """
 
 from __future__ import annotations
@@ -39,25 +39,31 @@ from volstore.http.limits.table import (
 T = TypeVar("T")
 
 _PARSER = "parser"
-"""Takes turns as a caller of its own: a complete body frees its memory sooner if it doesn't wait behind pieces."""
+"""The parser is scheduled as a caller of its own.
+
+A complete body frees its memory sooner if it needn't wait behind the pieces of other bodies.
+"""
 _SWITCH_SECONDS = 0.0001
 
 
 class Scheduler:
-    """Schedules the loop of one server.
+    """Schedules the costly work on one server's event loop.
 
-    Large bodies and TLS handshakes have queues of their own, as they come in crowds and need other rests. In a common
-    queue a new connection or a list waits for every piece of the crowd, and for each rest: beside the 200 uploads of
-    `tests.bench.hostile`, a write on a new connection then takes several times as long.
+    Large bodies and TLS handshakes have their own queues, because they come in crowds and need other rests. In a shared
+    queue, a new connection or a list would wait for every piece of the crowd, and for each rest. Beside the 200 uploads
+    of `tests.bench.hostile`, a write on a new connection then takes several times as long.
     """
 
     def __init__(self) -> None:
         self.writes = 0
-        """Writes with light bodies that wait for the log."""
+        """The number of writes with small bodies that are waiting for the log."""
         self.work = FairQueue(lambda waiting: min(max(waiting, 1), 2) if self.writes else 0)
-        """For lists, large answers, new connections, and requests that aren't light. It rests only for writes."""
+        """The queue for lists, large answers, new connections, and requests that aren't light.
+
+        It rests only while writes are waiting.
+        """
         self.bulk = FairQueue(lambda waiting: min(waiting + 1 if self.writes else waiting - 1, 8))
-        """For receiving and parsing large bodies. The more there are, the less of the loop they get together."""
+        """The queue for receiving and parsing large bodies. The more of them wait, the less time they get together."""
         self._handshakes = FairQueue(lambda waiting: 2 if self.writes else 0)
         self._long_answers = LongAnswers()
         self._parsing = asyncio.Lock()
@@ -65,25 +71,34 @@ class Scheduler:
         self._free_until = 0.0
 
     def is_used_up(self) -> bool:
-        """Whether light requests have had their part of this turn of the loop. Some of them take milliseconds, and
-        hundreds may come or be woken at once."""
+        """Whether light requests have used up their part of this pass of the event loop.
+
+        Some of them take milliseconds, and hundreds may arrive or be woken at once.
+        """
         if self._free_until:
             return time.perf_counter() > self._free_until
         self._free_until = time.perf_counter() + FREE_SECONDS
-        asyncio.get_running_loop().call_soon(self._next_turn)
+        asyncio.get_running_loop().call_soon(self._next_pass)
         return False
 
-    def _next_turn(self) -> None:
+    def _next_pass(self) -> None:
         self._free_until = 0.0
 
     @property
     def accepts(self) -> int:
-        """The most connections to accept in one turn of the loop. Few join those that wait for their welcome: if the
-        first of a crowd make the server busy, the others would be stuck in that queue."""
+        """The most connections to accept in one pass of the event loop.
+
+        Only a few may wait in `welcome` at a time. If the first connections of a crowd made the server busy, the others
+        would be stuck in that queue.
+        """
         return max(16 - self._unwelcomed, 1) if self.writes < BUSY_WRITES else 64
 
     async def welcome(self, client: str) -> None:
-        """Wait for a new connection's turn. On a busy server it would wait for many writes, and spare them little."""
+        """Wait until a new connection may be set up.
+
+        On a server that is busy with writes it doesn't wait, because the wait would be long and would hardly help the
+        writes.
+        """
         if self.writes < BUSY_WRITES:
             self._unwelcomed += 1
             try:
@@ -92,11 +107,14 @@ class Scheduler:
                 self._unwelcomed -= 1
 
     def handshake(self, client: str) -> Awaitable[None]:
-        """Wait for a TLS handshake's turn."""
+        """Wait until a TLS handshake may begin."""
         return self._handshakes.wait(client, HANDSHAKE_SECONDS)
 
     def send(self, client: str) -> Awaitable[None]:
-        """Wait for the turn of a large answer's next piece. The client's new connections don't wait behind those."""
+        """Wait until the next piece of a large answer may be sent.
+
+        The client's new connections don't queue behind such pieces.
+        """
         return self.work.wait(f"answers {client}")
 
     async def parse(self, steps: Generator[None, None, T]) -> T:
@@ -133,7 +151,7 @@ class _Answer:
     long_answers: LongAnswers
     caller: str
     leave: Callable[[], None] | None = None
-    """Set once it counts as a long answer."""
+    """Gives back the answer's place in `long_answers`. It is None until the answer needs a second slice."""
 
 
 _answer: contextvars.ContextVar[_Answer | None] = contextvars.ContextVar("answer", default=None)
@@ -152,14 +170,17 @@ async def next_slice() -> None:
 
 
 async def apart(work: Callable[[], T]) -> T:
-    """Run Python code that can't be sliced in a thread, one at a time. Raises ApiError as `next_slice` does."""
-    await next_slice()  # So one caller can't fill the thread's queue.
+    """Run Python code that can't be cut into slices in a thread, one job at a time.
+
+    Raises ApiError as `next_slice` does.
+    """
+    await next_slice()  # This keeps one caller from filling the thread's queue.
     in_context = partial(contextvars.copy_context().run, work)
     return await asyncio.get_running_loop().run_in_executor(_thread, _giving_way, in_context)
 
 
 def _giving_way(work: Callable[[], T]) -> T:
-    # After each system call the loop waits for the interpreter's lock: by default 5 ms for each busy thread.
+    # After each system call, the event loop waits for the GIL. By default, a busy thread keeps the GIL for 5 ms.
     usual = sys.getswitchinterval()
     sys.setswitchinterval(_SWITCH_SECONDS)
     try:
@@ -169,13 +190,19 @@ def _giving_way(work: Callable[[], T]) -> T:
 
 
 class FairQueue:
-    """`rest` gets the number of waiting tasks, and returns the rest after a round in lengths of that round. Belongs to
-    one event loop."""
+    """Runs the tasks of all callers in rounds, and lets the callers alternate. It belongs to one event loop.
+
+    `rest` gets the number of waiting tasks, and returns how long to rest after a round, as a multiple of that round's
+    length.
+    """
 
     def __init__(self, rest: Callable[[int], int]) -> None:
         self._rest = rest
         self._queue: list[tuple[int, int, asyncio.Future[None]]] = []
-        """A heap by rank and arrival. Each further task of one caller has the next rank."""
+        """The waiting tasks, as a heap by rank and arrival.
+
+        Each further task of a caller gets the next rank, so callers alternate.
+        """
         self._arrivals = count()
         self._rank = 0
         self._callers: dict[str, tuple[int, int]] = {}
@@ -189,12 +216,14 @@ class FairQueue:
 
     @property
     def callers(self) -> Collection[str]:
-        """Those whose tasks wait."""
+        """The callers that have waiting tasks."""
         return self._callers
 
     async def wait(self, caller: str, later_seconds: float = 0.0) -> None:
-        """Return when the task may work until it next waits; at once if the round has time. `later_seconds`: an
-        estimate of the work that it causes in later turns of the loop."""
+        """Wait until the task may work, up to its next await. This returns at once if the current round has time left.
+
+        `later_seconds` estimates the work that the task causes in later passes of the event loop.
+        """
         if self._waiting or not self._pass(later_seconds):
             await self.wait_again(caller, later_seconds)
         elif not self._is_planned:
@@ -202,7 +231,7 @@ class FairQueue:
             asyncio.get_running_loop().call_soon(self._end)
 
     async def wait_again(self, caller: str, later_seconds: float = 0.0) -> None:
-        """As `wait`, but other tasks always run first."""
+        """Like `wait`, but always let other tasks run first."""
         loop, arrival = asyncio.get_running_loop(), next(self._arrivals)
         last, tasks = self._callers.get(caller, (0, 0))
         rank = max(self._rank, last) + 1
@@ -246,13 +275,15 @@ class FairQueue:
             self._took = self._ended - self._began
         self._is_planned = bool(self._queue)
         if self._is_planned:
-            # Not at once: the loop first reads its sockets, so that a write that has arrived counts for the rest.
+            # Begin the next round only after the loop has read its sockets, so that a new write can lengthen the rest.
             asyncio.get_running_loop().call_soon(self._begin, max(2 * self._passed, 2), time.thread_time())
         self._passed, self._slice = 0, SLICE
 
     def _begin(self, most: int, used: float) -> None:
-        """Wake `most` tasks; those that don't fit into the round return to their places. `used`: the loop's processor
-        time at the end of the last round."""
+        """Begin a round by waking `most` tasks. Those that don't fit into the round go back to their places.
+
+        `used` is the thread's processor time at the end of the last round.
+        """
         loop = asyncio.get_running_loop()
         if self._rests(time.perf_counter()):
             loop.call_later(SLICE, self._begin, most, used)
@@ -260,7 +291,7 @@ class FairQueue:
         self._slice = min(max(SLICE, (time.thread_time() - used) * LEAST_SHARE), LONGEST_SLICE)
         while self._queue and most:
             _, _, woken = heappop(self._queue)
-            if not woken.done():  # otherwise its client has left
+            if not woken.done():  # A task whose client has left is cancelled.
                 woken.set_result(None)
                 most -= 1
         loop.call_soon(self._end)

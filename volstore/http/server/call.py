@@ -77,8 +77,10 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     origin: Origin = NO_ORIGIN
     caller: HttpCaller = ANYBODY
     batch: tuple[Any, ...] | None = None
-    """If the body is a batch that was already read in turns, these are its members. With None, the endpoint reads
-    `body` itself."""
+    """If the body is a batch that was already read in slices, these are its members.
+
+    With None, the endpoint reads `body` itself.
+    """
     drawn: list[str] = msgspec.field(default_factory=list)
     """These are the secrets that were drawn for this request. Only its own answer may show them."""
     audited: AuditedRequest = NOT_AUDITED
@@ -97,12 +99,12 @@ class Call(msgspec.Struct, frozen=True, gc=False):
         return self.service.registry.barrier(stale=False, deadline=_now() + self.service.settings.deadline)
 
     def turn(self) -> Awaitable[None]:
-        """Wait for the caller's turn. Call this before costly work."""
+        """Wait until the scheduler gives the caller a slice of the event loop's time. Call this before costly work."""
         return self.service.scheduler.work.wait(self.caller.name(self.service.registry.state))
 
     def is_in_a_crowd(self, *, queues: bool = True) -> bool:
-        """Tell whether even light work must wait for a turn. That is so once this turn of the event loop is used up
-        and, with `queues`, while the caller has earlier work waiting.
+        """Tell whether even light work must wait for the scheduler. That is so once this pass of the event loop is used
+        up and, with `queues`, while the caller has earlier work waiting.
 
         A management token never waits here, and nobody does without access control, because such callers could do worse
         anyway.

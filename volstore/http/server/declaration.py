@@ -81,9 +81,9 @@ class Endpoint:
     largest_body: int = 0
     """A body that isn't JSON may have so many bytes. 0 means that the endpoint takes no such body."""
     batch: Batch[Any] | None = None
-    """This is `body` again, if that is a batch. A large batch is read in turns before the endpoint runs."""
+    """This is `body` again, if that is a batch. A large batch is read in slices before the endpoint runs."""
     stepwise: Callable[[bytes], Generator[None, None, Any]] | None = None
-    """This reads a large body that is no batch in turns. Its result becomes the only member of the call's `batch`."""
+    """This reads a large body that is no batch in slices. Its result becomes the only member of the call's `batch`."""
     takes_secrets: bool = False
     """True if the endpoint reads the header with secrets for a plugin, which it finds in the call's `origin`."""
     reveals: bool = False
@@ -104,7 +104,8 @@ class Endpoint:
 
     def body_limit(self, most: int) -> int:
         """Return how many bytes this endpoint's body may have, given the general limit `most`. 0 means that it takes no
-        body. A body that isn't read in turns has a lower limit, because it is read without a pause."""
+        body. A body that isn't read in slices has a lower limit, because it is read without a pause.
+        """
         if self.largest_body or self.body is None:
             return self.largest_body
         return most if self.batch is not None or self.stepwise is not None else min(most, PIECE_BYTES)
@@ -121,7 +122,10 @@ class Read(Endpoint):
     """True if the answer must be current when it leaves. After a long wait, an answer that is only linearizable could
     be old."""
     is_costly: bool = field(init=False)
-    """True for a list or a search. Their cost grows with the state, so they take turns; see `limits/scheduler.py`."""
+    """True for a list or a search.
+
+    Their cost grows with the state, so they wait for the scheduler; see `limits/scheduler.py`.
+    """
 
     def __post_init__(self) -> None:
         Endpoint.__post_init__(self)
@@ -150,7 +154,7 @@ class Local(Endpoint):
     always: ClassVar[tuple[Parameter, ...]] = (*EVERYWHERE, *READS)
     reply: Callable[[Call], Reply]
     is_costly: bool = False
-    """True if the answer takes a millisecond or more, and so must wait for its caller's turn."""
+    """True if the answer takes a millisecond or more, and so must wait for the scheduler."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -21,12 +21,16 @@ from volstore.http.server.declaration import Endpoint, Read, Streaming
 _NAMED = 8
 """The most names in one warning or refusal."""
 _NOTHING = (b"", b"{}", b"null")
-"""Bodies that count as empty, from clients that always send one."""
+"""These bodies count as empty. Some clients send a body with every request."""
 _GENERAL = frozenset(parameter.name for parameter in (*BLOCKING, *LISTING, *WRITING, PREFIX))
-"""Nomad's clients send these with any request, if they are set in the options that a program reuses."""
+"""Nomad's clients send these parameters with any request, if they are set in options that a program reuses."""
 _NARROWING = frozenset(map(plain, NARROWING))
 _NEVER_IGNORED = ("asof", "token", "xnomadtoken")
-"""The answer would be of another moment, or for the anonymous caller, who may have more rights than the token."""
+"""These parameters are refused rather than ignored.
+
+Without them, the answer would be of another moment, or for the anonymous caller, who may have more rights than the
+token.
+"""
 _NAMESPACE = Text(longest=256, one_line=True)
 _FORM_KEY = re.compile(rb"(?:^|&)([\w-]{1,64})=")
 _BEFORE_JSON = b" \t\r\n\v\f\0\xef\xbb\xbf\xfe\xff"
@@ -35,7 +39,10 @@ _COUNT = re.compile(r"(\d+) warning\(s\):\n\n")
 
 
 class Ignored:
-    """What is ignored of one request. `route` is the path of its route, `ids` are its variable segments."""
+    """Collects the ignored parts of one request.
+
+    `route` is the path of its route, and `ids` has the variable segments.
+    """
 
     __slots__ = ("_endpoint", "_fields", "_ids", "_method", "_query", "_route", "_texts")
 
@@ -51,7 +58,10 @@ class Ignored:
 
     @property
     def _grants(self) -> bool:
-        """Whether the request may give rights. Any part of it could be meant as a limit of them."""
+        """Whether the request may give rights.
+
+        Nothing in such a request is ignored, as any part could be meant to limit them.
+        """
         return self._changes and self._route.startswith(("/v1/acl/", "/v1/operator/snapshot"))
 
     def parameters(self, unknown: list[str]) -> None:
@@ -75,7 +85,7 @@ class Ignored:
             return narrows or (self._grants and parameter not in _GENERAL)
         if self._lists():
             return plain(parameter) in _NARROWING
-        return parameter == "filter" and self._endpoint.body is not None  # a search
+        return parameter == "filter" and self._endpoint.body is not None  # The endpoint is a search.
 
     def _lists(self) -> bool:
         return "per_page" in self._endpoint.known or isinstance(self._endpoint, Streaming)
@@ -93,7 +103,7 @@ class Ignored:
         return True
 
     def namespace(self, value: object) -> None:
-        """The query's namespace wins, as in Nomad."""
+        """Use the namespace that the body names, unless the query names one. The query wins, as in Nomad."""
         if self._query.text("namespace"):
             self._stray_namespace(value)
         else:
@@ -132,7 +142,9 @@ class Ignored:
         return self._route.removeprefix("/v1/").partition("/")[0]
 
     def _said(self, document: Mapping[str, object]) -> Iterator[tuple[str, object]]:
-        """The fields with a value: those of the body, and of the objects that it wraps, as in `{"Volumes": […]}`."""
+        """Yield the fields that have a value: those of the body, and those of the objects that it wraps, as in
+        `{"Volumes": […]}`.
+        """
         noun = self._noun
         for name, value in document.items():
             if plain(name) not in (noun, f"{noun}s", f"{noun}ids"):
@@ -200,7 +212,7 @@ def _has_warnings(answer: Any) -> bool:
 
 
 def _joined(earlier: str | list[str], texts: list[str]) -> str | list[str]:
-    """More warnings, in the form of the earlier ones: sentences, or Nomad's layout."""
+    """Add `texts` to the `earlier` warnings, in the same form: a list of sentences, or one text in Nomad's layout."""
     if isinstance(earlier, list):
         return [*texts, *earlier]
     counted = _COUNT.match(earlier)

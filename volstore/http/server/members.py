@@ -29,13 +29,18 @@ class MemberAnswer(Struct, frozen=True):
 
 
 class MembersClient:
-    """One session for all requests to other members. It follows no redirects: requests contain tokens, which
-    only members may get. It reuses no connections: aiohttp repeats a request on a closed reused connection, and a
-    change of the cluster must not be sent twice.
+    """The client for all requests to other members.
+
+    It follows no redirects, because requests contain tokens, which only members may get. It reuses no connections,
+    because aiohttp repeats a request if a reused connection was closed, and a change of the cluster must not be sent
+    twice.
     """
 
     def __init__(self, tls: ssl.SSLContext | None = None, host: str = "") -> None:
-        """`tls` presents our certificate; every member's certificate proves the name `host`. Without `tls`: HTTP."""
+        """`tls` presents this member's certificate, and every member's certificate must have the name `host`.
+
+        Without `tls`, plain HTTP is used.
+        """
         self._tls = tls
         self._host = host
         self._session: aiohttp.ClientSession | None = None
@@ -60,7 +65,8 @@ class MembersClient:
         `seconds` bounds the whole request, `connect_seconds` the connection. Raises MemberUnreachable.
         """
         if self._session is None:
-            # No limit of its own: each request here is made for one request that the server has let in.
+            # The session needs no limit on connections, as each request here serves one request that the server has
+            # admitted.
             self._session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0, force_close=True))
         try:
             async with self._session.request(

@@ -1,4 +1,4 @@
-"""A public path of a server's metrics. Nothing in volstore imports it: they are made in `api/operator/metrics.py`."""
+"""Exports a server's metrics for programs that import them from here. They are made in `api/operator/metrics.py`."""
 
 from prometheus_client.core import Metric
 from prometheus_client.exposition import CONTENT_TYPE_LATEST

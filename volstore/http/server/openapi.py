@@ -42,7 +42,7 @@ def document_route(version: str, served: tuple[Route, ...]) -> Route:
     """The route of the document, which describes all routes in `served` and itself."""
     made = asyncio.Lock()
     held: dict[bool, Json] = {}
-    """Plain and indented: anybody may ask for both."""
+    """The document in both forms, plain and indented. Both are cached, because anybody may ask for them."""
 
     def make(pretty: bool) -> Json:
         text = msgspec.json.encode(document((*served, route), version), order="deterministic")
@@ -139,12 +139,12 @@ def _operation(route: Route, method: str, endpoint: Endpoint, schema_of: dict[st
 def statuses(endpoint: Endpoint) -> tuple[int, ...]:
     """Every status of the endpoint's answers (without 500, which would be a defect)."""
     found = {400, 403, 429, *endpoint.statuses}
-    if endpoint.statuses != (501,):  # otherwise it is refused for everybody
+    if endpoint.statuses != (501,):  # Such an endpoint refuses every request.
         found.add(200)
     if isinstance(endpoint, Read | Write):
         found.add(503)
     if isinstance(endpoint, Write):
-        found.add(409)  # an Idempotency-Key of another request
+        found.add(409)  # The Idempotency-Key may belong to another request.
     if endpoint.body is not None or endpoint.largest_body:
         found |= {408, 413}
     return tuple(sorted(found))
@@ -157,7 +157,7 @@ def _response(status: int, endpoint: Endpoint, schema_of: dict[str, Any]) -> dic
             response["content"] = {JSON: {"schema": schema_of[repr(endpoint.answer)]}}
         if isinstance(endpoint, Read | Write):
             response["headers"] = {
-                # Without a type a list reads no state, and its answer has none of these headers.
+                # The headers aren't required: a list of volumes without a `type` reads no state, and has none of them.
                 name: {"description": describe, "schema": {"type": kind}, "required": False}
                 for name, (kind, describe) in _FRESHNESS.items()
             }

@@ -116,7 +116,7 @@ class Pipeline:
                 with call.in_slices():
                     reply = await query.answer(state, contact)
                     # The indenting is done here, because a rendered list must not hold its memory while it waits for
-                    # another turn.
+                    # the scheduler again.
                     if call.query.pretty:
                         await indent(reply)
             else:
@@ -226,7 +226,8 @@ class Pipeline:
 
 async def _no_older_than(seconds: float, registry: Registry, deadline: float, began: float) -> Contact:
     contact = await registry.barrier(stale=True, deadline=deadline)
-    # 0 means that this server leads. After a pause it may no longer lead, so it must ask.
+    # A last contact of 0 means that this server leads. After a pause it may have lost the leadership, so it must pass a
+    # barrier.
     if contact.known_leader and 0 < contact.last_contact <= seconds * 1000:
         return contact
     return await registry.barrier(stale=False, deadline=deadline, began=began)

@@ -80,11 +80,11 @@ class Heard(Struct, frozen=True, array_like=True):
 
 
 class LeadershipMoved(Exception):
-    """This server doesn't lead: ask the leader."""
+    """This server doesn't lead any more, so the request must go to the new leader."""
 
 
 class Streams(Protocol):
-    """The endless answers of a server. `cut_off`: it has been without a leader for too long to serve them."""
+    """The server's open event streams. `cut_off` is true if the server has had no leader for too long to serve them."""
 
     cut_off: bool
 

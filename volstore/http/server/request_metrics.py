@@ -8,11 +8,17 @@ from bisect import bisect_left
 from typing import Protocol
 
 BOUNDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
-"""Upper bounds of a histogram's buckets, in seconds. One more bucket has the longer ones."""
+"""The upper bounds of a histogram's buckets, in seconds. One more bucket counts all longer durations."""
 _SAMPLED_EVERY = 0.02
-"""Seconds. A single turn of the loop may be so much longer than the delay that it causes."""
+"""The seconds between two samples of the event loop's delay.
+
+A pass of the loop may be this much longer than the delay that is measured.
+"""
 _SAMPLED_AT_REST = 0.1
-"""The same while the loop works for less than `_AT_REST` of its time: most of that work would be the sampling."""
+"""The seconds between two samples while the loop works for less than `_AT_REST` of its time.
+
+Sampling would otherwise be most of an idle server's work.
+"""
 _AT_REST = 0.05
 
 
@@ -62,14 +68,17 @@ async def sample_delays(delays: Histogram) -> None:
 
 
 class RequestFigures:
-    """`counts` by (route, method, status), `durations` by (route, method). Blocking queries count with their wait."""
+    """The figures of all requests: `counts` by route, method and status, and `durations` by route and method.
+
+    The duration of a blocking query includes its wait.
+    """
 
     def __init__(self) -> None:
         self.counts: dict[tuple[str, str, int], int] = {}
         self.durations: dict[tuple[str, str], Histogram] = {}
 
     def answered(self, route: Routed | None, method: str, status: int, seconds: float) -> None:
-        """Count an answer. `route` None: an unknown path. All unsupported methods count as one."""
+        """Count an answer. `route` is None for an unknown path. All unsupported methods are counted together."""
         path = route.path if route is not None else "unknown"
         if route is None or method not in route.allow:
             method = "other"

@@ -52,7 +52,7 @@ _log = structlog.get_logger("volstore.http")
 
 _SANE_REQUEST_ID = re.compile(r"[A-Za-z0-9._:/+=@-]{1,128}")
 _RUN, _numbers = os.urandom(6).hex(), count(1)
-"""The two parts of request IDs: random for this process, and a counter."""
+"""A request's ID has two parts: a random part for this process, and a counter."""
 _SHUTDOWN_TIMEOUT = 2.0
 
 
@@ -69,11 +69,14 @@ class HttpServer:
         why_not: Callable[[str, bool], str],
         draw: Callable[[], float],
     ) -> None:
-        """`pages`: routes that are no API, and so not in its document. `why_not` explains an unknown path."""
+        """`pages` are routes that aren't part of the API, and so aren't in its OpenAPI document.
+
+        `why_not` explains an unknown path.
+        """
         self.requests = RequestFigures()
         self.audit: AuditLog | None = None
         """The audit log. The caller that opens it must close it."""
-        self._log = _log.bind()  # not looked up for every request
+        self._log = _log.bind()  # Binding once saves a look-up for every request.
         self._registry = registry
         self._settings = settings
         self._service = Service(registry, settings)
@@ -91,20 +94,20 @@ class HttpServer:
         self.admission = Admission(room_for(settings.max_connections), settings.max_connections_per_client)
 
     async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> str:
-        """Listen. Returns the bound "HOST:PORT" (for port 0). Raises OSError."""
+        """Start listening, and return the bound "HOST:PORT", which has the real port if `port` is 0. Raises OSError."""
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         listening = listen(family, host, port)
         server = web.Server(
             self._serve,
-            handler_cancellation=True,  # a hang-up cancels the handler, which frees its place among the waiters
+            handler_cancellation=True,  # A hang-up cancels the handler, which frees its place among the waiters.
         )
-        loop, log, turns = asyncio.get_running_loop(), ConnectionLog("volstore.http.connection"), self._scheduler.bulk
+        loop, log, queue = asyncio.get_running_loop(), ConnectionLog("volstore.http.connection"), self._scheduler.bulk
 
         def aiohttps(ticket: Ticket) -> Connection:
             options = {"loop": loop, "access_log": None, "logger": log, "auto_decompress": False, "lingering_time": 2.0}
-            return Connection(server, ticket, self._settings, turns, **options)
+            return Connection(server, ticket, self._settings, queue, **options)
 
-        plain = self._plain = PlainConnections(self.answer, aiohttps, self.outgoing, turns)
+        plain = self._plain = PlainConnections(self.answer, aiohttps, self.outgoing, queue)
 
         def connection(ticket: Ticket) -> PlainConnection:
             return PlainConnection(plain, ticket, self._settings)
@@ -135,7 +138,10 @@ class HttpServer:
         await self._settings.members.close()
 
     def _limit_callers(self) -> None:
-        """Limit callers only if they can be distinguished."""
+        """Set the limits of single callers.
+
+        They apply only with access control, because callers can't be told apart without it.
+        """
         limited = self._settings.acl_enabled
         self._rate = Rate(self._settings.requests_per_second if limited else 0.0, time.monotonic)
         self._waiters.most = self._settings.waiters_per_token if limited else 0
@@ -168,7 +174,8 @@ class HttpServer:
             if error.status == 403 and route is not None:
                 error.text = text_of(error, route.endpoint(request.method), Parameters(raw_query))
             reply, failure = refusal(error), error
-            if "%0a" in request.target.lower():  # Some texts have lines, but a quoted target must not add any.
+            # Some error texts have several lines, but a request that is quoted in one must not add any.
+            if "%0a" in request.target.lower():
                 reply.text = reply.text.replace("\n", "\\n")
         except (asyncio.CancelledError, ConnectionError):
             audited.left()
@@ -186,8 +193,7 @@ class HttpServer:
         if given and given == request_id:
             reply.headers = {**reply.headers, "X-Request-Id": request_id}
         audited.ended(reply, failure)
-        # The traceback refers to this frame and to those with the body, a cycle that would stay until the next
-        # collection.
+        # Break a reference cycle: the traceback refers to this frame and to frames that hold the body.
         failure = None
         if shared:
             reply.headers = {**reply.headers, **shared}
@@ -211,8 +217,10 @@ class HttpServer:
         self._listener.tls = tls
 
     def use(self, settings: HttpSettings) -> None:
-        """Apply new settings; limits of connections only to new ones. Version, region and access control can't
-        change."""
+        """Apply new settings.
+
+        New limits on connections affect only new connections. Version, region and access control can't change.
+        """
         self._settings = settings = replace(settings, acl_enabled=self._settings.acl_enabled)
         self._limit_callers()
         self._bodies.most = settings.max_bodies_bytes
@@ -269,7 +277,7 @@ class HttpServer:
                         await self._scheduler.work.wait(caller.name(self._registry.state))
                     ignored.body(unread)
             elif request.is_plain and len(request.body) <= LIGHT_BODY:
-                body = request.body  # It needs no share: the limits of connections bound these.
+                body = request.body  # Such small bodies aren't counted, because the limit on connections bounds them.
                 if len(body) > limit:
                     raise too_large(limit)
             else:
@@ -319,13 +327,15 @@ class HttpServer:
 
 
 def _has_costly_head(request: Request, path: str) -> bool:
-    """Whether it may take long to find out who calls, and what for."""
+    """Whether it may take long to find the request's caller and endpoint."""
     return len(request.target) > LIGHT_QUERY or not (request.is_plain or path.startswith(HEALTH))
 
 
 def _waits_first(call: Call, endpoint: Endpoint, path: str) -> bool:
-    """Whether a light request waits for a turn before it begins. A cheap read does so after its barrier, and a write
-    has a lane of its own."""
+    """Whether a light request must wait for the scheduler before it begins.
+
+    A cheap read waits after its barrier instead, and a write has its caller's lane.
+    """
     if path.startswith(HEALTH) or (isinstance(endpoint, Read) and not endpoint.is_costly):
         return False
     return call.is_in_a_crowd(queues=not isinstance(endpoint, Write))

@@ -28,18 +28,23 @@ class Caches:
 
 @dataclass(frozen=True, slots=True)
 class HttpSettings:
-    """Times are in seconds, sizes in bytes.
+    """The settings of the HTTP server. Times are in seconds, and sizes in bytes.
 
-    `deadline`: how long a read or write waits for a leader. `body_deadline`: the time for a request's body.
-    `head_deadline`: the time for its head, and for a TLS handshake. `send_deadline`: the time without progress of an
-    answer. `idle_timeout`: the time without a request. `max_header_bytes` is for all headers of a request,
-    `max_bodies_bytes` for the bodies of all requests in progress. `max_connections_per_client` counts by address: None
-    is the default, 0 no limit. Answers from `gzip_from` on are compressed for clients that accept it. `ui`: the web
-    console is served. `data_dir`: on the disk whose size and free space are shown. `bootstrap_reset`: the file by which
-    an operator allows another bootstrap of access control. `requests_per_second` and `waiters_per_token` bound each
-    caller while access control is on; 0: no limit. `members` sends requests to other members; the server closes it.
-    `names`: this server's names in lower case, besides its addresses. `caches` last until the settings are read again.
-    `token_secrets` encrypts copies of tokens' secrets; None: none are stored.
+    - `deadline` is how long a read or a write waits for a leader.
+    - `head_deadline` is the time for a request's head or a TLS handshake, and `body_deadline` the time for its body.
+    - `send_deadline` is how long an answer may make no progress, and `idle_timeout` how long a connection may be
+      unused.
+    - `max_header_bytes` limits all headers of a request, and `max_bodies_bytes` the bodies of all requests in progress.
+    - `max_connections_per_client` counts by address. None means the default, and 0 means no limit.
+    - Answers of at least `gzip_from` bytes are compressed for clients that accept it.
+    - `ui` says whether the web console is served.
+    - `names` has this server's host names in lower case.
+    - `bootstrap_reset` is the file by which an operator allows another bootstrap of access control.
+    - `data_dir` lies on the disk whose size and free space are shown.
+    - `requests_per_second` and `waiters_per_token` limit each caller while access control is on. 0 means no limit.
+    - `members` sends requests to other members. The server closes it.
+    - `caches` last until the settings are read again.
+    - `token_secrets` encrypts copies of tokens' secrets. With None, no copies are stored.
     """
 
     region: str = "global"
@@ -59,20 +64,20 @@ class HttpSettings:
     gzip_from: int = 1024
     ui: bool = True
     strict_register: bool = False
-    """It is an error to register an existing volume."""
+    """Whether registering an existing volume is an error."""
     names: frozenset[str] = frozenset()
     acl_enabled: bool = False
     metrics_require_token: bool = False
     bootstrap_hash: bytes = b""
-    """The SHA-256 of the only secret that the first bootstrap accepts; empty: any."""
+    """The SHA-256 of the only secret that the first bootstrap accepts. If it is empty, any secret is accepted."""
     bootstrap_reset: Path | None = None
     reset_text: Callable[[int], str] = str
-    """What that file must hold to allow the bootstrap after the one of this index."""
+    """Returns the text that the file `bootstrap_reset` must hold, given the index of the previous bootstrap."""
     data_dir: Path = Path("/")
     requests_per_second: float = 0.0
     waiters_per_token: int = 0
     namespace_bytes: int = 0
-    """The bound of core/quota.py while access control is on; 0: none."""
+    """The quota of each namespace in bytes (core/quota.py), while access control is on. 0 means no quota."""
     members: MembersClient = field(default_factory=MembersClient)
     caches: Caches = field(default_factory=Caches)
     token_secrets: TokenSecrets | None = None

@@ -1,5 +1,7 @@
-"""Ends the streams and waiting reads of a server that has lost the cluster. To their clients it would look as if
-nothing changed, while the other members go on."""
+"""Ends the streams and blocking queries of a server that has lost contact with the cluster.
+
+Otherwise their clients would believe that nothing changes, while the other members go on.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +13,18 @@ from volstore.core.store.errors import NoLeader
 from volstore.http.server.registry import Registry
 
 LOOK_EVERY = 1.0
-"""Seconds between two looks at the age of the state. An older state makes the server ask for the leader."""
+"""The seconds between two checks of the state's age. If the state is older than this, the server asks the leader."""
 PATIENCE = 5.0
-"""The least seconds without a leader that count: many times what an election takes."""
+"""A server counts as cut off only after at least so many seconds without a leader, which is many times what an election
+takes.
+"""
 
 
 async def watch_for_leader(registry: Registry, deadline: Callable[[], float]) -> NoReturn:
-    """Keep `cut_off` of the registry's waiters and streams true while no leader confirms a read. `deadline`: the
-    seconds for which requests wait for a leader."""
+    """Keep `cut_off` true on the registry's waiters and streams while no leader confirms a read.
+
+    `deadline` returns the seconds for which requests wait for a leader.
+    """
     loop = asyncio.get_running_loop()
     while True:
         if not registry.watch.cut_off:

@@ -34,14 +34,17 @@ Member = TypeVar("Member")
 
 
 class RowTopic(Struct, frozen=True):
-    """One row of the resource `kind`, existing or not."""
+    """The topic of one row of the resource `kind`. The row needn't exist."""
 
     kind: str
     id: str
 
 
 class ListTopic(Struct, frozen=True):
-    """The rows of the resource `kind` whose ID begins with `prefix`, in one namespace or (None) in all."""
+    """The topic of the rows of the resource `kind` whose IDs begin with `prefix`.
+
+    A `namespace` of None means all namespaces.
+    """
 
     kind: str
     prefix: str = ""
@@ -52,12 +55,13 @@ Topic = Hashable
 """What a query waits for: a `RowTopic`, a `ListTopic`, or a topic that a subclass of `Watch` knows."""
 
 NOTHING: Topic = RowTopic("", "")
-"""No event wakes its waiters."""
+"""A topic whose waiters no event wakes."""
 
 
 class ByPrefixes(Generic[Member]):
-    """Members by prefixes, one for each text of a search. The cost of a search depends on the lengths of its texts and
-    the matches, not on the number of other members.
+    """Stores members under one or more prefixes, and finds those whose prefixes begin the given texts.
+
+    The cost of a search depends on the lengths of its texts and on the matches, not on the number of other members.
     """
 
     __slots__ = ("_inner", "_lengths", "_members")
@@ -117,7 +121,7 @@ class ByPrefixes(Generic[Member]):
 
 
 class InNamespaces(Generic[Member]):
-    """Members by prefixes, each for one namespace or (None) for all."""
+    """A `ByPrefixes` for each namespace. Members under the namespace None match in all namespaces."""
 
     __slots__ = ("_by_namespace",)
 
@@ -154,7 +158,7 @@ class InNamespaces(Generic[Member]):
 
 
 BUCKETS_PER_SECOND = 32
-"""The resolution of deadlines."""
+"""Deadlines are rounded up to this fraction of a second."""
 
 Waiter = asyncio.Future[None]
 
@@ -185,15 +189,15 @@ class Deadlines:
         members[waiter] = None
 
     def discard(self, until: float, waiter: Waiter) -> None:
-        # An empty bucket stays until its time: it is only one entry, and most get new waiters before.
+        # An empty bucket stays until its time. It is only one entry, and most buckets get new waiters before then.
         members = self._buckets.get(_bucket(until))
         if members is not None:
             members.pop(waiter, None)
             if not members:
-                members.clear()  # This frees its table.
+                members.clear()  # An emptied dictionary keeps its memory until it is cleared.
 
     def close(self) -> None:
-        """Wake nobody any more."""
+        """Stop the timer, so that no further waiter is woken."""
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()
@@ -225,7 +229,7 @@ def _bucket(until: float) -> int:
 
 
 class _Group:
-    """The waiters of one topic. `parent`: as in `Watch.wait`."""
+    """The waiters of one topic. `Watch.wait` explains `parent`."""
 
     __slots__ = ("parent", "waiters")
 
@@ -239,7 +243,7 @@ class Watch:
 
     def __init__(self, limit: int = MAX_WAITERS) -> None:
         self.cut_off = False
-        """This server has had no leader for some seconds (leaderless.py)."""
+        """Whether this server has had no leader for some seconds (leaderless.py)."""
         self._limit = limit
         self._count = 0
         self._closed = False
@@ -258,11 +262,13 @@ class Watch:
         return self._closed
 
     async def wait(self, topic: Topic, until: float, parent: str = "", sources: tuple[Source, ...] = ()) -> None:
-        """Wait for the next change that may concern `topic`, or until soon after `until` (seconds of the loop's clock).
-        `parent`: the ID of another row whose changes show in the answer, for a subclass. `sources`: the rows
-        on which the reader's rights depend; a change there may reveal or hide objects. The caller is registered
-        before this first yields, so that no change after its check of the state is missed. A cancelled waiter (its
-        client hung up) leaves at once. Raises `Overloaded` at the limit.
+        """Wait for the next change that may concern `topic`, or until soon after `until` on the loop's clock.
+
+        `parent` is the ID of another row whose changes show in the answer, and only subclasses use it. `sources` are
+        the rows on which the reader's rights depend, because a change there may reveal or hide objects.
+
+        The waiter is registered before this first yields, so no change after the caller's check of the state is missed.
+        A waiter whose client hangs up is cancelled, and leaves at once. Raises `Overloaded` at the limit.
         """
         if self._closed:
             return
@@ -295,7 +301,10 @@ class Watch:
                 wake(self._readers.get((event.kind, event.id), ()))
 
     def defers(self, state: State, topic: Topic, parent: str, index: int) -> bool:
-        """Whether a query whose answer has changed since `index` must `wait` all the same."""
+        """Whether a query must wait although its answer has changed since `index`.
+
+        A subclass uses this to spread out answers that aren't urgent.
+        """
         return False
 
     def wake_all(self) -> None:
@@ -310,7 +319,7 @@ class Watch:
         self._deadlines.close()
 
     def _notice(self, event: Event) -> None:
-        """Gets each event, also while nobody waits."""
+        """Handle an event. This is called for each event, even while nobody waits."""
         if type(event) is Restored:
             self.wake_all()
 
@@ -323,17 +332,17 @@ class Watch:
                         yield from lists.matching(getattr(row, "namespace", ""), event.id)
 
     def _index(self, topic: Topic, parent: str) -> None:
-        """A topic gets its first waiter."""
+        """Index a topic that has got its first waiter."""
         if isinstance(topic, ListTopic):
             self._lists.setdefault(topic.kind, InNamespaces()).add(topic, topic.namespace, topic.prefix)
 
     def _unindex(self, topic: Topic, parent: str) -> None:
-        """A topic has no waiter any more."""
+        """Remove a topic from the index, because it has no waiters any more."""
         if isinstance(topic, ListTopic):
             self._lists[topic.kind].discard(topic, topic.namespace, topic.prefix)
 
     def _wake(self, topic: Topic) -> int:
-        """Returns the number of waiters."""
+        """Wake the waiters of a topic, and return their number."""
         group = self._groups.get(topic)
         if group is None:
             return 0
@@ -355,7 +364,7 @@ class Watch:
     def _leave(self, topic: Topic, waiter: asyncio.Future[None]) -> None:
         group = self._groups.get(topic)
         if group is None or waiter not in group.waiters:
-            return  # it was woken with its group, which has been removed or replaced
+            return  # The waiter was woken with its group, which has been removed or replaced.
         del group.waiters[waiter]
         if not group.waiters:
             self._forget(topic, group)

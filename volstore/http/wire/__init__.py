@@ -1,1 +1,1 @@
-"""Bytes to requests and back: connections, the two parsers, and answers."""
+"""Converts between bytes on a connection and requests and answers, with a fast parser and with aiohttp's."""

@@ -1,4 +1,4 @@
-"""Turns replies into answers: headers, a body that is compressed if the client accepts it, and the encoded head."""
+"""Converts replies into answers: headers, a body that is compressed if the client accepts it, and the encoded head."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from volstore.http.limits.scheduler import next_slice
 from volstore.http.limits.table import LARGE_ANSWER
 
 FAREWELL = 1.0
-"""Seconds for a refused client to read the reason."""
+"""The seconds that a refused client gets to read the reason before its connection is closed."""
 _LONG_WORK = 64 * 1024
 """The size of an answer from which compressing takes more than a millisecond."""
 _JSON_HEADERS = {"Server": "volstore", "Content-Type": JSON, "Vary": "Accept-Encoding"}
 _TEXT_HEADERS = {"Content-Type": TEXT, "X-Content-Type-Options": "nosniff"}
-"""Headers that keep a browser from showing a text as a page: it may quote the request."""
+"""These headers keep a browser from showing an error's text as a page, because the text may quote the request."""
 _REASONS = {status.value: status.phrase for status in HTTPStatus}
 
 
@@ -39,7 +39,10 @@ class Answer(Struct, frozen=True):
 
 
 async def answer_to(reply: Reply, asked: Mapping[str, str], gzip_from: int) -> Answer:
-    """`asked`: the request's headers. JSON from `gzip_from` bytes on is compressed if they accept it."""
+    """Make the answer for `reply`.
+
+    JSON of at least `gzip_from` bytes is compressed if the request's headers, `asked`, accept that.
+    """
     packs = reply.json is not None and len(reply.json.raw) >= gzip_from
     if packs and (accepted := asked.get("Accept-Encoding")) and _takes_gzip(accepted):
         return await _packed(reply)
@@ -69,7 +72,7 @@ async def _compressed(json: Json) -> bytes:
         return json.packed()
     if json.packing is None or (json.packing.done() and json.packing.exception() is not None):
         json.packing = asyncio.get_running_loop().run_in_executor(None, json.packed)
-    return await asyncio.shield(json.packing)  # shielded: other requests may wait for it, too
+    return await asyncio.shield(json.packing)  # The shield protects other requests that wait for the same result.
 
 
 def _unpacked(reply: Reply) -> Answer:
@@ -103,7 +106,7 @@ async def indent(reply: Reply) -> None:
         if text:
             await next_slice()
         text += piece
-    # A long copy would stop the loop.
+    # A large answer isn't copied, because the copy would block the event loop.
     reply.json = Json(cast(bytes, text) if len(text) >= LARGE_ANSWER else bytes(text))
 
 
@@ -139,6 +142,9 @@ def encode_head(answer: Answer) -> bytes:
 
 
 def last_words(status: int, phrase: str, text: str, more: str = "") -> bytes:
-    """A complete answer before the connection is closed. `more`: header lines, each with its line end."""
+    """Encode a complete answer after which the connection is closed.
+
+    `more` has further header lines, each with its line end.
+    """
     head = f"HTTP/1.1 {status} {phrase}\r\nServer: volstore\r\nContent-Type: text/plain; charset=utf-8\r\n{more}"
     return f"{head}Content-Length: {len(text.encode())}\r\nConnection: close\r\n\r\n{text}".encode()

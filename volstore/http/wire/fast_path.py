@@ -1,8 +1,9 @@
 """The fast path for HTTP connections: handles plain requests, and leaves all others to aiohttp.
 
-Parsing and answering a request with aiohttp costs as much as a register itself. Most requests are small and arrive at
-once; they don't need it. A request is plain if HTTP parsers can't read it in different ways. Nothing is refused here:
-aiohttp takes over the connection from the first other request on. Both paths hand a `Request` to `HttpServer.answer`.
+Parsing and answering a request with aiohttp costs as much as a register itself. Most requests are small and arrive in
+one piece, so they don't need aiohttp. A request is plain if HTTP parsers can't read it in different ways. Nothing is
+refused here: aiohttp takes over the connection from the first other request on. Both paths hand a `Request` to
+`HttpServer.answer`.
 """
 
 from __future__ import annotations
@@ -40,21 +41,26 @@ _UNUSUAL = (
 )
 """Headers about the framing of the request or its connection: requests with these go to aiohttp."""
 _LONGEST_FOLLOWING = 8 * 1024
-"""Bytes of the largest body that may come after its head."""
+"""The largest body, in bytes, that the fast path waits for if it arrives after its head."""
 _LONGEST_HEAD = 4096
 _MOST_HELD = 64 * 1024
-"""Bytes (and one read more) accepted after a request while it is being answered: a hang-up is only noticed while
-reading."""
+"""Reading pauses once so many bytes have arrived behind the request being answered.
+
+It doesn't pause at once, because the event loop notices a hang-up only while it reads.
+"""
 _BODY_FOLLOWS = 0.05
-"""Seconds for a small body to follow its head, in one piece: Python's clients send them apart."""
+"""The seconds to wait for a small body to follow its head, in one piece.
+
+Python's clients send head and body separately.
+"""
 _LOOK = 1.0
 """Seconds between two checks for a hang-up while reading is paused."""
 
 
 Serve = Callable[[Request], Awaitable[Answer]]
-"""Answers a request. Raises only CancelledError."""
+"""A function that answers a request. It raises only CancelledError."""
 Other = Callable[[Ticket], asyncio.Protocol]
-"""Makes aiohttp's protocol, which takes over a connection."""
+"""A function that makes aiohttp's protocol, which takes over a connection."""
 
 
 class _Head(NamedTuple):
@@ -127,20 +133,22 @@ class PlainConnections:
         self._handed: dict[asyncio.Task[None], asyncio.Transport] = {}
 
     def hand_over(self, transport: asyncio.Transport, data: bytes, ticket: Ticket) -> None:
-        """Let aiohttp take over a connection that has just received `data`. With the start of a large body it waits for
-        its turn, as hundreds may come at once.
+        """Let aiohttp take over a connection that has just received `data`.
+
+        If that is the start of a large body, the connection first waits for the scheduler, as hundreds may come at
+        once.
         """
         if len(data) < LARGE_INPUT:
             self._hand_over(transport, data, ticket)
             return
-        transport.pause_reading()  # aiohttp's protocol resumes it when it has handled so much data.
+        transport.pause_reading()  # aiohttp's protocol resumes reading once it has handled the data.
 
-        async def in_turn() -> None:
+        async def when_scheduled() -> None:
             await self._queue.wait(ticket.client)
             if not transport.is_closing():
                 self._hand_over(transport, data, ticket)
 
-        task = asyncio.create_task(in_turn())
+        task = asyncio.create_task(when_scheduled())
         self._handed[task] = transport
         task.add_done_callback(self._handed.pop)
 
@@ -193,7 +201,7 @@ class PlainConnection(asyncio.Protocol):
     # Callbacks of the event loop.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # A cast, not a check: uvloop's transports don't inherit from asyncio's.
+        # isinstance() would fail here, because uvloop's transports don't inherit from asyncio's.
         self._transport = cast(asyncio.Transport, transport)
         address = transport.get_extra_info("peername")
         self._remote = str(address[0]) if address else ""
@@ -304,7 +312,7 @@ class PlainConnection(asyncio.Protocol):
             self.data_received(held)
 
     def _look(self) -> None:
-        """Reading is paused, so the loop notices no hang-up: ask the kernel."""
+        """Ask the kernel whether the client has hung up. The event loop can't notice that while reading is paused."""
         if self._transport is None:
             return
         poll = select.poll()
@@ -319,7 +327,7 @@ class PlainConnection(asyncio.Protocol):
     def finish(self) -> asyncio.Task[None] | None:
         """Accept no more requests. Closes at once, or after the present answer, whose task is returned."""
         if self._body_timer is not None:
-            self.data_received(b"")  # aiohttp waits for the body of a request that has begun
+            self.data_received(b"")  # The request has begun, so let aiohttp wait for its body.
         self._finishing = True
         if self._answering is None and self._transport is not None:
             self._transport.close()
@@ -330,7 +338,10 @@ class PlainConnection(asyncio.Protocol):
             self._transport.abort()
 
     def _check_idle(self) -> None:
-        """One timer for the connection, not one for each request."""
+        """Close the connection if it has been idle for too long.
+
+        It has one such timer, because one for each request would be slower.
+        """
         now, wait = self._loop.time(), self._limits.idle_timeout
         busy = self._answering is not None or self._body_timer is not None
         if not busy and now >= self._idle_since + wait:

@@ -25,7 +25,9 @@ _ACCEPT_PAUSE = 1.0
 _MOST_FAREWELLS = 64
 """The most refused connections that stay open at a time, until their clients have read the reason."""
 _OTHER_DESCRIPTORS = 256
-"""Descriptors that a server needs besides its HTTP connections: members, journal, snapshots, logs."""
+"""How many file descriptors a server needs besides its HTTP connections, for members, the journal,
+snapshots and logs.
+"""
 # With keep-alives the kernel notices within about a minute that a client's machine is gone.
 _DEAD_AFTER = (("TCP_KEEPIDLE", 30), ("TCP_KEEPINTVL", 10), ("TCP_KEEPCNT", 3), ("TCP_USER_TIMEOUT", 60_000))
 
@@ -37,7 +39,9 @@ _log = structlog.get_logger("volstore.http")
 
 
 def room_for(most: int) -> int:
-    """`most`, or fewer if the process may not have so many descriptors."""
+    """Return how many connections the server can take: `most`, or fewer if the process may not open so many
+    descriptors.
+    """
     descriptors = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     if descriptors == resource.RLIM_INFINITY:
         return most
@@ -88,7 +92,7 @@ class HttpListener:
         sock.setblocking(False)
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         for name, value in _DEAD_AFTER:
-            if hasattr(socket, name):  # accepted sockets inherit it
+            if hasattr(socket, name):  # Accepted sockets inherit these options.
                 sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
         self._listen()
 
@@ -119,8 +123,8 @@ class HttpListener:
             except ConnectionAbortedError:
                 continue
             except OSError as error:
-                # Out of descriptors or memory: the connection stays in the kernel's queue, and would wake this loop at
-                # once.
+                # The process is out of descriptors or memory. Pause, because the connection stays in the kernel's queue
+                # and would wake this loop again at once.
                 _log.warning("http_accept_failed", reason=str(error))
                 self._loop.remove_reader(self._sock)
                 self._loop.call_later(_ACCEPT_PAUSE, self._listen)
@@ -157,7 +161,7 @@ class HttpListener:
                     ssl_shutdown_timeout=FAREWELL,
                 )
         except OSError as error:
-            # No TLS, an untrusted certificate, or a lost connection: the client's problem, so only a debug line.
+            # The client has no TLS or an untrusted certificate, or has left. That is no fault of the server.
             ticket.give_back()
             connection.close()
             _log.debug("http_tls_refused", reason=str(error))
@@ -188,7 +192,7 @@ class HttpListener:
         if ticket is not None and (task.cancelled() or failure is not None):
             ticket.give_back()
         if task.cancelled():
-            connection.close()  # a task cancelled before its first step hasn't closed it
+            connection.close()  # A task that was cancelled before its first step hasn't closed the socket.
         elif failure is not None:
             self._loop.call_exception_handler({"message": "accepting an HTTP connection failed", "exception": failure})
 

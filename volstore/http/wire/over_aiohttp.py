@@ -37,7 +37,7 @@ def _has_many_lines(data: bytes) -> bool:
 
 
 def _drop_cancellation(task: asyncio.Task[None]) -> None:
-    """A task keeps its CancelledError, with the frames, until somebody asks for it."""
+    """Fetch a task's CancelledError. The task would otherwise keep that error, with all its frames and their memory."""
     if task.cancelled():
         with suppress(asyncio.CancelledError):
             task.result()
@@ -48,34 +48,40 @@ class _Handler(web.RequestHandler):
 
     Limiting the time and size of a head needs to know when it is complete and whether aiohttp waits for one. aiohttp
     has no public API for either. `test_connection.py` fails when a name changes its meaning. Two private methods are
-    also used: `_pause_transport_reading`, and `_resume_transport_reading`, which `Connection` overrides to take turns.
+    also used: `_pause_transport_reading`, and `_resume_transport_reading`, which `Connection` overrides to wait for the
+    scheduler.
     """
 
     __slots__ = ()
 
     @property
     def heads_read(self) -> int:
-        """Complete heads parsed so far (`_request_count`: counted in `data_received`, before a handler runs)."""
+        """The number of complete heads so far. aiohttp counts them in `data_received`, before a handler runs."""
         return self._request_count
 
     @property
     def waits_for_head(self) -> bool:
-        """Whether no request is being handled (`_waiter`: what the handler's task waits for between two requests)."""
+        """Whether no request is being handled. Between two requests, the handler's task waits for `_waiter`."""
         return self._request_count == 0 or (self._waiter is not None and not self._waiter.done())
 
     @property
     def is_closing(self) -> bool:
-        """Whether further input is ignored (`_close`: set by `close()`)."""
+        """Whether further input is ignored, because `close()` was called."""
         return self._close
 
     @property
     def pauses_reading(self) -> bool:
-        """Whether aiohttp has paused reading (`_reading_paused`: by a body, `_buffer_paused`: by requests)."""
+        """Whether aiohttp has paused reading, for an unread body (`_reading_paused`) or for queued requests
+        (`_buffer_paused`).
+        """
         return self._reading_paused or self._buffer_paused
 
     def break_cycles(self) -> None:
-        """For a lost connection. What its client sent would wait for the garbage collector (server/gc_policy.py), in
-        requests that nobody has begun (`_messages`), and in the frame of the handler's task (`_task_handler`)."""
+        """Free what the client of a lost connection has sent.
+
+        Reference cycles would keep that data until the next garbage collection (server/gc_policy.py). It lies in
+        requests that were never begun (`_messages`), and in the frame of the handler's task (`_task_handler`).
+        """
         for message, _ in self._messages:
             if (fault := getattr(message, "exc", None)) is not None:
                 fault.__traceback__ = None
@@ -85,12 +91,12 @@ class _Handler(web.RequestHandler):
 
 
 class Connection(_Handler):
-    """Returns its ticket at the end.
+    """A connection that aiohttp serves, with limits on time and size. It gives back its ticket when it ends.
 
     The head of a request must be complete within `head_deadline` after its first byte (the first one: after the
     connection began), and within the size limits. The connection is closed after `idle_timeout` without a request, or
-    after `send_deadline` without progress of an answer. aiohttp itself limits only the idle time. Large pieces wait
-    in `queue`, and reading pauses meanwhile.
+    after `send_deadline` without progress of an answer. aiohttp itself limits only the idle time. Large pieces wait in
+    `queue`, and reading pauses meanwhile.
     """
 
     __slots__ = ("_head_bytes", "_head_timer", "_limits", "_queue", "_send_timer", "_taking", "_ticket", "_untaken")
@@ -101,7 +107,7 @@ class Connection(_Handler):
         super().__init__(
             server,
             keepalive_timeout=limits.idle_timeout,
-            # The two limits must differ, as an error has only the number of the exceeded one.
+            # The two limits must differ, because aiohttp's error tells only by its number which limit was exceeded.
             max_line_size=limits.max_url_bytes,
             max_field_size=limits.max_header_bytes + (limits.max_header_bytes == limits.max_url_bytes),
             max_headers=MOST_HEADERS,
@@ -132,10 +138,10 @@ class Connection(_Handler):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        # Empty: aiohttp continues with its buffer.
+        # aiohttp calls this with empty data to continue with its own buffer.
         if data and (self._untaken or self._is_costly(data)) and not self.is_closing:
             if not self._untaken:
-                self._taking = asyncio.create_task(self._take_turns())
+                self._taking = asyncio.create_task(self._take_in_slices())
             self._untaken.append(data)
             self._pause_transport_reading()
         else:
@@ -145,11 +151,12 @@ class Connection(_Handler):
         is_long_head = len(data) > SMALL_INPUT and self.waits_for_head and data.find(b"\r\n\r\n", 0, SMALL_INPUT) < 0
         return is_long_head or len(data) >= LARGE_INPUT or _has_many_lines(data)
 
-    async def _take_turns(self) -> None:
+    async def _take_in_slices(self) -> None:
         while self._untaken:
             await self._queue.wait(self._ticket.client, INPUT_SECONDS)
             if len(data := self._untaken[0]) > SMALL_INPUT and _has_many_lines(data):
-                # A chunk of one byte costs as much as kilobytes in one piece.
+                # A chunk of one byte costs as much to parse as kilobytes in one chunk, so cut such input into small
+                # pieces.
                 self._untaken.popleft()
                 self._untaken.extendleft(
                     reversed([data[start : start + SMALL_INPUT] for start in range(0, len(data), SMALL_INPUT)])
@@ -198,7 +205,7 @@ class Connection(_Handler):
         """Answer bytes that aiohttp can't parse with our own status and a text of one line."""
         response = super().handle_error(request, status, exc, message)
         if isinstance(exc, HttpProcessingError):
-            exc.__traceback__ = None  # It is a cycle, with the bytes.
+            exc.__traceback__ = None  # The traceback is part of a reference cycle that holds the request's bytes.
         if isinstance(exc, LineTooLong) and exc.args[1] == self.max_line_size:
             status, text = 414, _url_too_long(self._limits)
         elif isinstance(exc, LineTooLong) or (isinstance(exc, BadHttpMessage) and "many headers" in exc.message):
@@ -251,7 +258,7 @@ class Connection(_Handler):
             self._send_timer = None
 
     def _abort(self) -> None:
-        """Not close(): it would wait for a client that doesn't read."""
+        """Drop the connection at once. close() would wait for a client that doesn't read."""
         self._send_timer = None
         if self.transport is not None:
             self.transport.abort()
@@ -291,9 +298,9 @@ class AiohttpRequest(Request):
         self._request = request
 
     def check_head(self, settings: HttpSettings) -> None:
-        """aiohttp's parser doesn't enforce the limits exactly: it checks headers one by one."""
+        """Check the size of the head exactly. aiohttp's parser checks only each header by itself."""
         request = self._request
-        if request.version < HttpVersion10:  # HTTP/0.9 has no headers, so nothing else would work
+        if request.version < HttpVersion10:  # HTTP/0.9 has no headers, so nothing else would work.
             raise ApiError(400, "validation: HTTP/1.1 is spoken here")
         if len(request.raw_path) > settings.max_url_bytes:
             raise ApiError(414, _url_too_long(settings))
@@ -304,8 +311,11 @@ class AiohttpRequest(Request):
         return self._request.body_exists
 
     async def receive(self, endpoint: Endpoint, limit: int, body_deadline: float, share: Share) -> bytes:
-        """A backup has more time and isn't counted: few callers may send one, and it is larger than all other bodies
-        together."""
+        """Receive the whole body.
+
+        A backup gets more time and isn't counted in `share`. Few callers may send one, and it is larger than all other
+        bodies together.
+        """
         request = self._request
         is_backup = endpoint.largest_body > PIECE_BYTES
         within = _LARGE_BODY_DEADLINE if is_backup else body_deadline
@@ -344,7 +354,7 @@ def _expects_continue(request: BaseRequest) -> bool:
 
 
 async def respond(request: BaseRequest, answer: Answer, outgoing: Outgoing) -> web.StreamResponse:
-    """Send `answer`; a large one through `outgoing`, which limits the memory for all large ones."""
+    """Send `answer`. A large answer goes through `outgoing`, which limits the memory of all large answers."""
     status, headers, body, stream = answer.status, answer.headers, answer.body, answer.stream
     if stream is not None:
         return await _pour(request, web.StreamResponse(status=status, headers=headers), stream)
@@ -358,7 +368,7 @@ async def respond(request: BaseRequest, answer: Answer, outgoing: Outgoing) -> w
         response.force_close()
     if large:
         response.content_length = len(body)
-        with suppress(ConnectionError):  # aiohttp notices that the client has left; that is no error
+        with suppress(ConnectionError):  # aiohttp notices by itself that the client has left.
             await response.prepare(request)
             await outgoing.send(body, response.write, partial(_abort, request), request.remote or "")
     return response
@@ -367,8 +377,8 @@ async def respond(request: BaseRequest, answer: Answer, outgoing: Outgoing) -> w
 def _can_skip_body(request: BaseRequest) -> bool:
     """Whether the connection is good for another request, although this one's body wasn't read.
 
-    A client that waits for "100 Continue" may or may not send its body. A large body waits for turns, and aiohttp
-    closes the connection if that takes long.
+    A client that waits for "100 Continue" may or may not send its body. A large body waits for the scheduler, and
+    aiohttp closes the connection if that takes long.
     """
     return (
         not _expects_continue(request) and request.content_length is not None and request.content_length < LARGE_INPUT

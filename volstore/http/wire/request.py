@@ -26,7 +26,8 @@ _HOW_TO_ANSWER = ("Accept", "Last-Event-ID", "User-Agent", LAYOUT_HEADER)
 
 
 class Request:
-    """`target`: path and query as sent. `remote`: the client's address, without its port.
+    """An HTTP request. `target` is its path and query as they were sent, and `remote` is the client's address without
+    its port.
 
     A plain request is complete, has its `body`, and has each header once. The others are a subclass
     (`over_aiohttp.py`), and `receive` reads their bodies.
@@ -43,7 +44,10 @@ class Request:
         self.remote = remote
 
     def check_head(self, settings: HttpSettings) -> None:
-        """Raises ApiError if the head exceeds a limit. The fast path takes none that does."""
+        """Raise ApiError if the head exceeds a limit.
+
+        The fast path never accepts such a head, so there is nothing to check here.
+        """
 
     def has_body(self) -> bool:
         return bool(self.body)
