@@ -1,1 +1,1 @@
-"""Backups as files: the archive, and its encryption."""
+"""Backups of the registry as files: the archive, its encryption, and where the files are kept."""

@@ -1,12 +1,12 @@
-"""A backup as one file: the gzipped tar that Nomad's `operator snapshot` commands read, made and checked here.
+"""Makes and checks a backup's file, which is the gzipped tar that Nomad's `operator snapshot` commands read.
 
 It holds `meta.json`, `state.bin` and `SHA256SUMS`. `state.bin` has the state as `volstore.core.store.snapshot` writes
-it, secrets included, or that state encrypted by `volstore.backup.sealed`. Packing and unpacking hash and
-compress the whole state: don't do it on the event loop.
+it, secrets included, or that state encrypted by `volstore.backup.sealed`. Packing and unpacking hash and compress the
+whole state, so don't do them on the event loop.
 
-`Layout` in `meta.json` says how the state lies in `state.bin`. In layout 1 it is alone. In layout 2 it is the one row
-of a snapshot of Nomad's, because `nomad operator snapshot inspect` of Nomad 1.11 decodes the file. Where `Layout` is
-missing, the first bytes tell.
+`Layout` in `meta.json` says how the state is stored in `state.bin`. In layout 1 the file is just the state. In layout 2
+the state is wrapped as the only row of a Nomad snapshot, because `nomad operator snapshot inspect` of Nomad 1.11
+decodes the file. If `Layout` is missing, the first bytes show which layout it is.
 """
 
 from __future__ import annotations
@@ -24,35 +24,43 @@ from hashlib import sha256
 from typing import Any
 
 FORMAT, SEALED_FORMAT = 1, 2
-"""A sealed backup has its own version, so that an older volstore refuses it clearly."""
+"""The values of `Version` in `meta.json`.
+
+An encrypted backup has a version of its own, so that an older volstore refuses it with a clear message.
+"""
 BARE_LAYOUT, LAYOUT = 1, 2
-"""The layout that every release reads, and the newest."""
+"""The layout that every release can read, and the newest layout."""
 LAYOUT_HEADER = "X-Volstore-Backup-Layout"
-"""In a request, the newest layout that the client reads. In the answer, that of the file."""
+"""In a request, this header names the newest layout that the client can read.
+
+In the answer, it names the layout of the file.
+"""
 LARGEST_STATE = (4 << 30) - 1
-"""The most bytes that a backup's state may unpack to; more is an attack."""
+"""A backup's state may unpack to at most this many bytes. A larger one is treated as a decompression bomb."""
 HEAD_BYTES = 4096
-"""So many bytes of a file hold its meta."""
+"""The first this many bytes of a backup's file are enough to read its `meta.json`."""
 _LARGEST_TEXT = 1 << 20
 _META, _STATE, _SUMS = "meta.json", "state.bin", "SHA256SUMS"
 _ROW = b"\x80v\xc6"
-"""How a snapshot of Nomad's begins: an empty map, in MessagePack; then for each row a byte for its type ("v" is none of
-Nomad's) and its value. Our state is one row: a byte string, whose length follows.
+"""The first bytes of `state.bin` in layout 2. A Nomad snapshot begins with an empty MessagePack map, and then has a
+type byte and a value for each row. Our state is a single row of type "v", which Nomad doesn't use. Its value is a byte
+string, whose length follows these bytes.
 """
 _FOREIGN = "the archive holds something that doesn't belong to a backup"
 _length = struct.Struct(">I")
 
 
 class BadBackup(ValueError):
-    """The file is no complete backup; the text says what is wrong with it."""
+    """The file isn't a complete backup. The message says what is wrong with it."""
 
 
 @dataclass(frozen=True, slots=True)
 class BackupMeta:
-    """A backup's `meta.json`. `index` is the FSM's, `time` is RFC 3339, `size` counts the bytes of the state.
+    """A backup's `meta.json`. `index` is the state machine's index, `time` is in the format of RFC 3339, and `size`
+    counts the bytes of the state.
 
-    `key` is the name of the backup key that encrypts the state, "" if the state is not encrypted. `origin` is
-    the date at which its cluster began, in nanoseconds since 1970; 0 if the backup doesn't say.
+    `key` is the name of the backup key that encrypts the state, or "" if the state isn't encrypted. `origin` is the
+    time at which the backup's cluster began, in nanoseconds since 1970, or 0 if the backup doesn't say.
     """
 
     id: str
@@ -79,14 +87,14 @@ class BackupMeta:
             "Version": self.version,
         }
         if self.origin:
-            said["Origin"] = str(self.origin)  # as text: it has more digits than a double holds
+            said["Origin"] = str(self.origin)  # as text, because a JSON reader that uses doubles would lose digits
         if self.key:
             said |= {"KeyID": self.key, "Sealed": True}
         return json.dumps(said, sort_keys=True).encode()
 
 
 def pack(meta: BackupMeta, chunks: Iterable[bytes], layout: int = LAYOUT) -> bytes:
-    """The whole file. `meta.size` must be the total size of the chunks."""
+    """Return the bytes of a backup's file. `meta.size` must be the total size of the chunks."""
     state = bytearray(b"" if layout == BARE_LAYOUT else _ROW + _length.pack(meta.size))
     before = len(state)
     for chunk in chunks:
@@ -96,15 +104,15 @@ def pack(meta: BackupMeta, chunks: Iterable[bytes], layout: int = LAYOUT) -> byt
     described = meta.encode(layout)
     sums = f"{sha256(described).hexdigest()}  {_META}\n{sha256(state).hexdigest()}  {_STATE}\n".encode()
     packed = io.BytesIO()
-    # mtime 0 and fixed owners: the same state gives the same file.
+    # The mtime is 0 and the owners are fixed, so that the same state always gives the same file.
     with gzip.GzipFile(fileobj=packed, mode="wb", compresslevel=6, mtime=0) as compressed:
         archive = tarfile.TarFile(fileobj=compressed, mode="w", format=tarfile.USTAR_FORMAT)
         for name, data in ((_META, described), (_STATE, state), (_SUMS, sums)):
             entry = tarfile.TarInfo(name)
             entry.size, entry.mode = len(data), 0o600
             archive.addfile(entry, io.BytesIO(data))
-        # Write the end mark ourselves: tarfile pads to 10 KiB, and `nomad operator snapshot inspect` accepts nothing
-        # after the mark.
+        # Write tar's end mark ourselves, because tarfile pads to 10 KiB, and `nomad operator snapshot inspect` accepts
+        # nothing after the mark.
         compressed.write(bytes(2 * tarfile.BLOCKSIZE))
     return packed.getvalue()
 
@@ -115,9 +123,11 @@ def digest_header(packed: bytes) -> str:
 
 
 def unpack(packed: bytes) -> tuple[BackupMeta, bytes]:
-    """A file's meta and state, checked against its SHA256SUMS. Raises BadBackup.
+    """Return the meta and the state of a backup's file, checked against its SHA256SUMS. Raises BadBackup if the file is
+    damaged or is no backup.
 
-    The file is read twice. A small one can unpack to gigabytes, so the state takes memory only after all checks.
+    The file is read twice. A small file can unpack to gigabytes, so the state is loaded into memory only after all
+    checks.
     """
     try:
         with _Unpacked(fileobj=io.BytesIO(packed)) as unpacked:
@@ -132,7 +142,10 @@ def unpack(packed: bytes) -> tuple[BackupMeta, bytes]:
 
 
 def peek(head: bytes) -> BackupMeta:
-    """The meta in the first HEAD_BYTES of a file. Nothing is checked against its sums. Raises BadBackup."""
+    """Return the meta from the first HEAD_BYTES of a file, without checking any checksum.
+
+    Raises BadBackup if it can't be read.
+    """
     try:
         plain = zlib.decompressobj(wbits=31).decompress(head, _LARGEST_TEXT)
         entry = tarfile.TarInfo.frombuf(plain[: tarfile.BLOCKSIZE], "ascii", "replace")
@@ -144,11 +157,12 @@ def peek(head: bytes) -> BackupMeta:
 
 
 class _Unpacked(gzip.GzipFile):
-    """Refuses long reads: tarfile holds an extended header, however long it claims to be. Older versions read it at
-    once, newer ones in pieces."""
+    """A gzip reader that refuses long reads, to limit memory: tarfile loads an extended header whole, however long that
+    claims to be. Older Pythons read the header at once, and newer ones in pieces.
+    """
 
     end = _LARGEST_TEXT
-    """No read begins after this place."""
+    """A read that begins after this offset is refused."""
 
     def read(self, size: int | None = -1) -> bytes:
         if size is None or not 0 <= size <= _LARGEST_TEXT or self.tell() > self.end:
@@ -158,7 +172,10 @@ class _Unpacked(gzip.GzipFile):
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
-    """A file in the archive. `head`: its first _LARGEST_TEXT bytes. `start`: its place in the unpacked archive."""
+    """A file in the archive.
+
+    `head` has its first _LARGEST_TEXT bytes, and `start` is its offset in the unpacked archive.
+    """
 
     head: bytes
     start: int
@@ -167,7 +184,7 @@ class _Entry:
 
 
 def _checked(entries: dict[str, _Entry]) -> tuple[BackupMeta, int]:
-    """The meta, and the state's place in the unpacked archive."""
+    """Check the archive's files against each other. Return the meta, and the state's offset in the unpacked archive."""
     missing = [name for name in (_META, _STATE, _SUMS) if name not in entries]
     if missing:
         raise BadBackup(f"the backup has no {' and no '.join(missing)} in it")
@@ -201,7 +218,7 @@ def _entries(unpacked: _Unpacked) -> dict[str, _Entry]:
             while piece := content.read(_LARGEST_TEXT):
                 digest.update(piece)
             found[entry.name] = _Entry(head, entry.offset_data, entry.size, digest.hexdigest())
-    # Read to the end: gzip's checksum is there. After the end of the tar there is only padding.
+    # Read to the end, so that gzip verifies its checksum. Only padding may follow the end of the tar.
     if len(unpacked.read(_LARGEST_TEXT)) == _LARGEST_TEXT:
         raise BadBackup(_FOREIGN)
     return found
@@ -216,7 +233,7 @@ def _sums(text: bytes) -> dict[str, str]:
 
 
 def _meta(text: bytes) -> tuple[BackupMeta, int | None]:
-    """The meta, and the layout if it names one."""
+    """Parse `meta.json`. Return the meta, and the layout if the file names one."""
     try:
         value: Any = json.loads(text)
         version = value["Version"]

@@ -3,11 +3,16 @@
     python -m volstore.backup.deposit DESTINATION [--cluster ID --origin N --index N]
         [--name NAME --size N --keep SECONDS]
 
-With a name, standard input is a backup of that size, to be written there; then the cluster's old ones go
-(`pruning.py`). Standard output gets lines of JSON: `newest` (the date of the cluster's newest backup in seconds since
-1970, 0 without one) with `problems`, then `removed` for each backup that went, and `stay` with the reason why one
-can't. If there is no answer, or nothing was written, the exit code is 1, and standard error says why. So the
-library for the storage takes memory only while it is used, and never the server's time.
+With `--name`, standard input is a backup of `--size` bytes, which is written to the destination. Then the cluster's
+old backups are removed (see `pruning.py`). Without `--name` the destination is only examined.
+
+Standard output gets lines of JSON. The first has `newest` (the date of the cluster's newest backup in seconds since
+1970, or 0 if there is none) and `problems`. Then comes `removed` for each backup that was removed, and `stay` with the
+reason if the removal failed. If the destination can't be examined or the backup can't be written, the exit code is 1,
+and standard error says why.
+
+This is a separate process so that the library for the storage takes memory only while it is used, and never holds up
+the server.
 """
 
 from __future__ import annotations
@@ -40,7 +45,7 @@ def main() -> int:
             _look_after(where, owner)
             return 0
         content = sys.stdin.buffer.read()
-        if len(content) != asked.size:  # the server was killed
+        if len(content) != asked.size:  # the server was killed while it was sending
             raise DestinationError(f"{len(content)} bytes of a backup of {asked.size} came: nothing is written")
         where.write(asked.name, content)
     except DestinationError as error:

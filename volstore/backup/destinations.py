@@ -1,6 +1,6 @@
-"""Where backups lie: in a folder of this machine, or in a bucket of S3-compatible storage.
+"""The destinations of backups: a folder on this machine, or a bucket of S3-compatible storage.
 
-An address of the latter is `s3://BUCKET/FOLDER`, or `s3://BUCKET/FOLDER/NAME.snap` for one backup.
+The address of a destination in a bucket is `s3://BUCKET/FOLDER`, and that of one backup `s3://BUCKET/FOLDER/NAME.snap`.
 """
 
 from __future__ import annotations
@@ -25,19 +25,22 @@ _DECISIVE_VARIABLES = ("AWS_ACCESS_KEY_ID", "AWS_ENDPOINT_URL", "AWS_PROFILE", "
 SUFFIX = ".snap"
 _OURS = re.compile(rf"volstore-[0-9TZ-]+{re.escape(SUFFIX)}", re.ASCII)
 _NAMED_TIME = re.compile(rf"volstore-(?:\d{{8}}-(\d{{1,11}})|(\d{{8}}T\d{{6}}Z)){re.escape(SUFFIX)}", re.ASCII)
-"""The time in a name: as `new_name` writes it, or as the shipped timer and job do."""
+"""Matches the time in a backup's name, in the form that `new_name` writes or in that of the shipped timer and job."""
 CLOCKS = 900.0
-"""Seconds by which the clocks of two machines may differ."""
+"""The clocks of two machines may differ by this many seconds."""
 _BUCKET = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{1,62}", re.ASCII)
 
 
 class DestinationError(Exception):
-    """A destination can't be reached, or refuses; the text says which one, and why."""
+    """A destination can't be reached, or refuses a request. The message names the destination, and says why."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredBackup:
-    """A backup in a destination. `written` is the destination's own time, in seconds since 1970."""
+    """A backup in a destination.
+
+    `written` is when the destination stored it, by the destination's clock, in seconds since 1970.
+    """
 
     name: str
     address: str
@@ -46,7 +49,10 @@ class StoredBackup:
 
     @property
     def date(self) -> float:
-        """When it was saved. A copy is written later than its name says."""
+        """When the backup was taken.
+
+        This is the earlier of `written` and the time in its name, because a copy is written later than its name says.
+        """
         return min(self._dates())
 
     def is_ahead(self, now: float) -> bool:
@@ -54,25 +60,25 @@ class StoredBackup:
 
     def _dates(self) -> list[float]:
         if named := _NAMED_TIME.fullmatch(self.name):
-            with suppress(ValueError):  # digits that are no date
+            with suppress(ValueError):  # the digits aren't a valid date
                 return [self.written, float(named[1]) if named[1] else datetime.fromisoformat(named[2]).timestamp()]
         return [self.written]
 
 
 class Destination(Protocol):
-    """All methods block, and raise DestinationError."""
+    """A place that keeps backups. All methods block, and raise DestinationError if they fail."""
 
     def address(self, name: str) -> str:
-        """That of a backup here."""
+        """Return the address of the backup `name` in this destination."""
 
     def write(self, name: str, content: bytes) -> None:
         """Write a backup whole, or not at all."""
 
     def read(self, name: str, most: int | None = None) -> bytes:
-        """A backup, or its first `most` bytes."""
+        """Return the content of a backup, or its first `most` bytes."""
 
     def kept(self) -> list[StoredBackup]:
-        """The backups here, the newest first."""
+        """List the backups in this destination, the newest first."""
 
     def remove(self, name: str) -> None: ...
 
@@ -104,7 +110,7 @@ class Folder:
                 about = path.stat()
                 found.append(StoredBackup(path.name, str(path), about.st_mtime, about.st_size))
             if not found:
-                next(self._path.iterdir(), None)  # glob finds nothing in a folder that isn't there
+                next(self._path.iterdir(), None)  # Raise if the folder is missing, which glob doesn't do.
         except OSError as error:
             raise DestinationError(f"Error reading {self._path}: {error.strerror}") from None
         return newest_first(found)
@@ -121,8 +127,10 @@ def newest_first(found: Sequence[StoredBackup]) -> list[StoredBackup]:
 
 
 def located(address: str) -> tuple[Destination, str]:
-    """The destination that an address names, and the backup's name in it, "" if it names a destination only. Raises
-    DestinationError."""
+    """Return the destination that an address names, and the name of the backup in it.
+
+    The name is "" if the address names only a destination. Raises DestinationError for an invalid address.
+    """
     if not address.lower().startswith(S3):
         path = Path(address)
         return (Folder(path), "") if path.is_dir() else (Folder(path.parent), path.name)
@@ -137,7 +145,10 @@ def located(address: str) -> tuple[Destination, str]:
 
 
 def destination_at(address: str) -> Destination:
-    """Raises DestinationError if the address is that of one backup."""
+    """Return the destination at `address`.
+
+    Raises DestinationError if the address is invalid, or names a single backup.
+    """
     found, name = located(address)
     if name:
         raise DestinationError(f"{address} is no folder")
@@ -145,7 +156,7 @@ def destination_at(address: str) -> Destination:
 
 
 def has_s3_variables(names: Iterable[str]) -> bool:
-    """Whether these variables say where a bucket is, or give the keys for it."""
+    """Whether any of these environment variables says where a bucket is, or gives the keys for it."""
     return any(name.startswith(_DECISIVE_VARIABLES) for name in names)
 
 
@@ -154,20 +165,22 @@ def new_name(now: datetime) -> str:
 
 
 def ours(where: Destination) -> list[StoredBackup]:
-    """The backups there with a name that volstore gave, the newest first. Other files may be another program's, so they
-    are neither removed nor counted. Raises DestinationError."""
+    """List the backups in `where` whose names volstore gave, the newest first.
+
+    Other files may belong to another program, so they are neither removed nor counted. Raises DestinationError.
+    """
     return [backup for backup in where.kept() if _OURS.fullmatch(backup.name)]
 
 
 # A folder in a bucket of S3-compatible storage.
 #
-# Keys, endpoint and authorities are looked for where Amazon's own tools look: in `AWS_*` variables, in `~/.aws`, and in
-# the role of the machine.
+# Access keys, endpoint and certificate authorities are looked for where Amazon's own tools look: in `AWS_*` variables,
+# in `~/.aws`, and in the machine's IAM role.
 
 
 CONNECT_SECONDS = 10
 SILENT_SECONDS = 60
-"""How long the storage may say nothing."""
+"""A request fails if the storage sends nothing for this many seconds."""
 TRIES = 3
 _WHY = {
     "NoSuchBucket": "there is no such bucket",
@@ -178,22 +191,25 @@ _WHY = {
 }
 
 _USER = re.compile(r"//[^/\s]*@")
-"""Name and password in an endpoint's address."""
+"""Matches the user name and password in an endpoint's URL, which errors must not show."""
 _NO_STORAGE = "that server is no S3-compatible storage"
 _REDIRECTS = f"{_NO_STORAGE}: it redirects (AWS_ENDPOINT_URL)"
 
 
 def _check(answer: dict[str, Any], field: str) -> None:
-    """ValueError without a field that all such storage sends: a proxy or a website may answer anything with 200."""
+    """Raise ValueError if the answer lacks a field that all S3-compatible storage sends.
+
+    A proxy or a website may answer any request with status 200.
+    """
     if field not in answer:
         raise ValueError(_NO_STORAGE)
 
 
 class Bucket:
-    """A `Destination`."""
+    """The `Destination` for a folder in an S3 bucket."""
 
     def __init__(self, bucket: str, folder: str) -> None:
-        """Raises DestinationError if the library isn't installed. It is loaded when the storage is first asked."""
+        """Raises DestinationError if botocore isn't installed. That library is imported only at the first request."""
         if find_spec("botocore") is None:
             raise DestinationError(f"{S3} needs the library botocore: pip install 'volstore[s3]'")
         self._bucket = bucket
@@ -204,8 +220,8 @@ class Bucket:
         from botocore.config import Config
         from botocore.session import Session
 
-        # Storage that isn't Amazon's may not know the newer checksums. Each write has its MD5 instead, and each backup
-        # sums of its own.
+        # Storage that isn't Amazon's may not know the newer checksums. Instead each write carries its MD5, and each
+        # backup contains checksums of its own.
         config = Config(
             connect_timeout=CONNECT_SECONDS,
             read_timeout=SILENT_SECONDS,
@@ -219,7 +235,7 @@ class Bucket:
         return f"{S3}{self._bucket}/{self._folder}{name}"
 
     def write(self, name: str, content: bytes) -> None:
-        # One request, which the storage takes whole or not at all.
+        # The backup goes in a single request, which the storage takes whole or not at all.
         digest = b64encode(md5(content, usedforsecurity=False).digest()).decode()
         with self._asking(name):
             answer = self._client.put_object(
@@ -259,7 +275,9 @@ class Bucket:
 
     @contextmanager
     def _asking(self, name: str = "") -> Iterator[None]:
-        """Say in words what goes wrong. No word of a key is among them."""
+        """Turn botocore's errors into a DestinationError with a plain message, which never contains any part of an
+        access key.
+        """
         from botocore.exceptions import BotoCoreError, ClientError, HTTPClientError, NoCredentialsError
         from botocore.parsers import ResponseParserError
 
@@ -273,13 +291,16 @@ class Bucket:
             why = _WHY.get(code) or f"the storage answers {' '.join(filter(None, (str(status), text or code)))}"
         except ResponseParserError:
             why = _NO_STORAGE
-        except RecursionError:  # botocore asks a redirection that names no region where the bucket is, without an end.
+        except RecursionError:
+            # After a redirection that names no region, botocore asks for the bucket's region again and again.
             why = _REDIRECTS
-        except (BotoCoreError, ValueError) as error:  # ValueError: an endpoint that is no URL
+        except (BotoCoreError, ValueError) as error:
+            # The ValueError comes from an endpoint that isn't a URL, or from `_check`.
             why = _USER.sub("//", str(error))
             if isinstance(error.__context__, RecursionError):
                 why = _REDIRECTS
-            elif type(error) is HTTPClientError:  # It quotes the headers that can't be sent.
+            elif type(error) is HTTPClientError:
+                # Its text quotes the headers that can't be sent, which may hold a key.
                 why = "the request can't be sent: is there a line break in a key (AWS_*)?"
         else:
             return

@@ -16,18 +16,22 @@ from volstore.core.volumes.rows import Volume
 ADDED, REMOVED, CHANGED, CLAIMED, RELEASED = "added", "removed", "changed", "claimed", "released"
 _MOVING = frozenset(("create_index", "modify_index", "touch_index", "modify_time", "create_time"))
 _FORM = frozenset(("top_level", "own_modes", "empty", "has_controller"))
-"""Fields that say how others were given, and that only some rows have."""
+"""Fields that only record in which form other fields were given, and that only some rows have.
+
+They aren't shown as changes.
+"""
 _CLAIMS = frozenset(("read_claims", "write_claims", "past_claims"))
 _SECRET = frozenset(
     ("secrets", "secret_hash", "sealed", "config", "key", "mount_flags", "volume_context", "publish_context", "options")
 )
-"""Fields whose values are never shown, only that they changed."""
+"""The values of these fields are never shown. A difference only says that they changed."""
 _LONGEST = 120
 
 
 class Difference(NamedTuple):
-    """One difference: the object's `kind` and `name` (`NAMESPACE/ID` if it is in a namespace), and `detail` in
-    words."""
+    """One difference: the object's `kind` and `name` (`NAMESPACE/ID` if it is in a namespace), and a `detail` for
+    people.
+    """
 
     kind: str
     name: str
@@ -49,13 +53,14 @@ def differences(before: State, after: State) -> Iterator[Difference]:
 
 
 def _title(row: object) -> str:
-    """Nobody recognises a token by its accessor ID, so its name is shown too."""
+    """Return a token's name, because nobody recognises a token by its accessor ID. Other rows need no title."""
     return row.name if isinstance(row, AclToken) else ""
 
 
 def _changes(kind: str, key: str, old: Any, new: Any) -> Iterator[Difference]:
     before, after = asdict(old), asdict(new)
-    after = {name: None for name in before if name not in after and before[name]} | after  # of an earlier form of row
+    # Include the fields that only the old row has, because it is in an earlier form.
+    after = {name: None for name in before if name not in after and before[name]} | after
     fields = [
         f"{name}: changed" if name in _SECRET else f"{name}: {_short(before.get(name))} → {_short(value)}"
         for name, value in after.items()
@@ -77,7 +82,7 @@ def _changes(kind: str, key: str, old: Any, new: Any) -> Iterator[Difference]:
 
 
 def _claims(volume: Volume) -> dict[str, str]:
-    """Each allocation's claim, in words."""
+    """Describe each claim on the volume, by its allocation's ID."""
     uses = (("read", volume.read_claims), ("write", volume.write_claims))
     return {
         id: f"to {use} by allocation {id} on node {claim.node_id}"

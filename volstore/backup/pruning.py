@@ -1,7 +1,7 @@
 """Decides which backups in a destination are a cluster's own, and removes the old ones among them.
 
 A cluster that is made again with the same settings has the same ID. So a backup also names its cluster's origin: the
-moment at which that cluster began. What can't be shown to be a cluster's own and old stays.
+moment at which that cluster began. A backup is removed only if it is certainly the cluster's own, and certainly old.
 """
 
 from __future__ import annotations
@@ -16,11 +16,13 @@ from volstore.backup.archive import HEAD_BYTES, BackupMeta, BadBackup, peek
 from volstore.backup.destinations import Destination, DestinationError, StoredBackup, ours
 
 NEWEST_KEPT = 3
-"""So many of a cluster's backups stay, however old they are."""
+"""This many of a cluster's newest backups are always kept, however old they are."""
 
 
 class Owner(NamedTuple):
-    """A cluster: its ID, its origin (nanoseconds since 1970, 0 if unknown), and the index that it has reached."""
+    """The cluster that owns backups: its ID, its origin (nanoseconds since 1970, or 0 if unknown), and the index that
+    it has reached.
+    """
 
     cluster_id: str
     origin: int
@@ -29,7 +31,10 @@ class Owner(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """The backups with a name that volstore gave, each list the newest first. `unreadable` has the reasons."""
+    """The backups in a destination whose names volstore gave, sorted into the cluster's own, other clusters', and those
+    dated in the future. Each list has the newest first. `unreadable` has an error message for each backup that can't be
+    read.
+    """
 
     own: list[StoredBackup] = field(default_factory=list)
     foreign: list[StoredBackup] = field(default_factory=list)
@@ -37,7 +42,7 @@ class Survey:
     unreadable: list[str] = field(default_factory=list)
 
     def problems(self) -> list[str]:
-        """What stays for ever unless somebody looks after it."""
+        """Describe the backups that pruning never removes, so that an operator can deal with them."""
         found = []
         if self.foreign:
             found.append(
@@ -55,7 +60,11 @@ class Survey:
 
 
 def survey(where: Destination, now: float, owner: Owner | None = None) -> Survey:
-    """Sort the backups there. Without an `owner`, the cluster of the newest one is. Raises DestinationError."""
+    """Sort the backups in `where` by their owner.
+
+    If no `owner` is given, the cluster of the newest backup counts as the owner. Raises DestinationError if they can't
+    be listed.
+    """
     found = Survey()
     read: list[tuple[StoredBackup, BackupMeta]] = []
     for backup in ours(where):
@@ -83,8 +92,11 @@ def survey(where: Destination, now: float, owner: Owner | None = None) -> Survey
 
 
 def _without_origin(read: list[tuple[StoredBackup, BackupMeta]], owner: Owner) -> set[str]:
-    """The names of the owner's backups among those that name no origin. They are from after its beginning, and a
-    cluster's index never falls: going back in time, the first higher one is of the cluster before it."""
+    """Return the names of the owner's backups among those that name no origin.
+
+    The owner's backups were made after its origin. Also, a cluster's index never falls. So, going back in time, the
+    first backup with a higher index than the one after it belongs to an earlier cluster.
+    """
     unnamed = [(_made(meta), meta.index, backup.name) for backup, meta in read if not meta.origin]
     own, reached = set(), owner.reached
     for made, index, name in sorted(unnamed, reverse=True):
@@ -96,16 +108,20 @@ def _without_origin(read: list[tuple[StoredBackup, BackupMeta]], owner: Owner) -
 
 
 def _made(meta: BackupMeta) -> float:
-    """The date of a backup's state in seconds since 1970; before every origin if it has none."""
+    """Return the date of a backup's state in seconds since 1970. A backup without a date gets -1, which is before every
+    origin.
+    """
     with suppress(ValueError):
         return datetime.fromisoformat(meta.time).timestamp()
     return -1.0
 
 
 def prune(where: Destination, found: Survey, seconds: float, written: str = "") -> Iterator[StoredBackup]:
-    """Remove the own backups that are more than `seconds` older than the newest one, and yield each when it is gone.
+    """Remove the cluster's own backups that are more than `seconds` older than its newest, and yield each once it is
+    gone.
 
-    The newest few stay, and the one named `written`; without a name, the one that came last. Raises DestinationError.
+    The NEWEST_KEPT newest backups stay. So does the backup named `written` or, without a name, the backup that was
+    written last. Raises DestinationError if a removal fails.
     """
     if not found.own:
         return

@@ -1,9 +1,9 @@
-"""Encrypts the state in a backup: compressed, in authenticated blocks that are bound to their place and their backup.
+"""Encrypts ("seals") the state in a backup, in authenticated blocks that are bound to their position and their backup.
 
 A sealed state is `magic, salt`, then blocks of nonce, AES-256-GCM ciphertext and tag. Each backup has its own key,
 derived from the backup key and the salt (`Keys`). The associated data of each block are its number, whether it is the
-last, and the fields of `meta.json`: blocks of another backup, a truncated state, or another index don't decrypt. The
-state is compressed first, because ciphertext can't be.
+last, and the fields of `meta.json`. So decryption fails for blocks of another backup, for a truncated state, and for a
+changed index. The state is compressed first, because ciphertext can't be compressed.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ from typing import Protocol
 from volstore.backup.archive import LARGEST_STATE, SEALED_FORMAT, BackupMeta, BadBackup
 
 BLOCK_BYTES = 1 << 20
-"""Compressed bytes in each block except the last."""
+"""Each block except the last holds this many bytes of the compressed state."""
 
 _MAGIC = b"VSBACKUP"
 _SALT_BYTES = 16
 _HEADER_BYTES = len(_MAGIC) + _SALT_BYTES
 NONCE_BYTES = 12
 _OVERHEAD = NONCE_BYTES + 16
-"""AES-GCM's nonce and tag."""
+"""The bytes that encryption adds to each block: AES-GCM's nonce and tag."""
 _place = struct.Struct("<Q?")
 
 
 class Keys(Protocol):
-    """A keyring. Without a key nothing is sealed, and `current` is 0."""
+    """The interface of a keyring. If it has no key, `current` is 0 and nothing is sealed."""
 
     @property
     def current(self) -> int: ...
@@ -43,17 +43,23 @@ class Keys(Protocol):
         """The key's name for people."""
 
     def seal(self, key_id: int, scope: bytes, plain: bytes, place: bytes) -> tuple[bytes, bytes]:
-        """Encrypt `plain` with the key derived for `scope`;
+        """Encrypt `plain` with the key that is derived for `scope`, and return the nonce and the ciphertext.
 
-        `place` is associated data. Returns nonce and ciphertext.
+        `place` is the associated data.
         """
 
     def open(self, key_id: int, scope: bytes, nonce: bytes, sealed: bytes, place: bytes) -> bytes:
-        """Decrypt. Raises ValueError if key, scope, place or content differ."""
+        """Decrypt what `seal` returned.
+
+        Raises ValueError if the key, scope, place or content isn't the same as then.
+        """
 
 
 class BackupKeys:
-    """Seals and opens the states in backups. The current key seals, every key opens. Without keys nothing is sealed."""
+    """Seals and opens the states in backups.
+
+    The current key seals, and every key can open. Without keys nothing is sealed.
+    """
 
     def __init__(self, keys: Keys | None = None) -> None:
         self._keys = keys

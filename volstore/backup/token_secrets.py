@@ -1,8 +1,8 @@
-"""Encrypts copies of tokens' secrets, for tools that must read a secret again (Terraform).
+"""Encrypts copies of tokens' secrets, for tools that must read a secret again, such as Terraform.
 
-The backup key seals them, so that every cluster that can restore a backup can read them. Without one, a key that the
-members share does. Each copy is bound to its token's accessor, so it can't pass for another token's. Old keys still
-decrypt after a rotation.
+The backup key encrypts them, so that every cluster that can restore a backup can read them. Without a backup key, a key
+that the members share is used. Each copy is bound to its token's accessor ID, so it can't pass for another token's. Old
+keys still decrypt after a rotation.
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ _ID_BYTES = 8
 
 
 class SecretUnreadable(Exception):
-    """This server can't decrypt the copy; the text says why."""
+    """This server can't decrypt the copy of a secret. The message says why."""
 
 
 class SharedKeys(Protocol):
     def opening(self) -> Keys:
-        """Those that this member has."""
+        """Return the shared keys that this member has, for decrypting."""
 
     def sealing(self) -> Keys:
-        """The same, if the current one may be used. Raises ApiError otherwise."""
+        """Return the shared keys for encrypting. Raises ApiError if the current key may not be used yet."""
 
 
 class TokenSecrets:
@@ -33,13 +33,16 @@ class TokenSecrets:
         self._shared = shared
 
     def seal(self, accessor_id: str, secret: str) -> bytes:
-        """Raises ApiError."""
+        """Return an encrypted copy of a token's secret. Raises ApiError if there is no key to encrypt it with."""
         keys = self._keys if self._keys.current or self._shared is None else self._shared.sealing()
         nonce, sealed = keys.seal(keys.current, _SCOPE, secret.encode(), accessor_id.encode())
         return keys.current.to_bytes(_ID_BYTES, "big") + nonce + sealed
 
     def open(self, accessor_id: str, copy: bytes) -> str:
-        """Raises SecretUnreadable."""
+        """Decrypt a copy that `seal` made.
+
+        Raises SecretUnreadable if this server lacks the key, or the copy was changed.
+        """
         key_id = int.from_bytes(copy[:_ID_BYTES], "big")
         nonce, sealed = copy[_ID_BYTES : _ID_BYTES + NONCE_BYTES], copy[_ID_BYTES + NONCE_BYTES :]
         try:

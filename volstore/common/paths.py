@@ -25,15 +25,15 @@ def _mode(path: Path) -> int | None:
 
 
 def exists(path: Path) -> bool:
-    """Raises OSError."""
+    """Whether something exists at `path`. Raises OSError if that can't be found out."""
     return _mode(path) is not None
 
 
 def is_dir(path: Path) -> bool:
-    """Raises OSError."""
+    """Whether `path` is a directory. Raises OSError if that can't be found out."""
     return stat.S_ISDIR(_mode(path) or 0)
 
 
 def is_file(path: Path) -> bool:
-    """Raises OSError."""
+    """Whether `path` is a regular file. Raises OSError if that can't be found out."""
     return stat.S_ISREG(_mode(path) or 0)

@@ -1,8 +1,8 @@
 """The reasons of refusals, as codes that programs decide by.
 
 An error's text is for people: the server rewords it when it answers, and a later release may word it better. A program
-that matched such a text would take the wrong turn without anybody noticing. So an error that a program must tell from
-others also has a code, in the header `X-Volstore-Reason`.
+that matched such a text would decide wrongly without anybody noticing. So an error that a program must tell from others
+also has a code, in the header `X-Volstore-Reason`.
 
 To give a refusal a code, add the code here and to docs/api.md, and pass it as the third argument of `Refusal` or
 `ApiError`. It arrives as `reason` in the client's `Answer` and `HttpError`, in the node agent's `Refused`, and in the

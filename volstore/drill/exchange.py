@@ -19,7 +19,10 @@ from volstore.drill.targets.target import Access
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """An answer. If `status` is None, none came: `error` says why, and `sent` whether the request may have arrived."""
+    """A server's answer.
+
+    If `status` is None, no answer came: `error` says why, and `sent` says whether the request may have arrived.
+    """
 
     status: int | None
     body: bytes = b""
@@ -41,7 +44,10 @@ class Answer:
 
     @property
     def staleness(self) -> float | None:
-        """The seconds in X-Nomad-LastContact; None if the server knows no leader, because then it claims nothing."""
+        """X-Nomad-LastContact in seconds.
+
+        None if the server knows no leader, because it then makes no claim about the age of its data.
+        """
         contact = self._number("X-Nomad-LastContact")
         return contact / 1000 if contact is not None and self.headers.get("X-Nomad-KnownLeader", "") == "true" else None
 
@@ -57,7 +63,7 @@ class Answer:
 class Exchange:
     """An HTTP client for the servers of one cluster, with connections that stay open.
 
-    Create it on the loop that uses it.
+    Create it on the event loop that uses it.
     """
 
     def __init__(self, access: Access) -> None:
@@ -78,9 +84,10 @@ class Exchange:
         key: str = "",
         within: float,
     ) -> Answer:
-        """Send a request; a failure is an Answer too. `key` is its Idempotency-Key, `within` its time-out in seconds.
+        """Send a request. A failure is returned as an Answer too. `key` is the Idempotency-Key, and `within` the
+        time-out in seconds.
 
-        If a reused connection turns out closed, aiohttp retries once, as Nomad's Go clients do.
+        If a reused connection turns out to be closed, aiohttp retries once, as Nomad's Go clients do.
         """
         query = f"?{urlencode(parameters)}" if parameters else ""
         headers = self._headers | ({"Idempotency-Key": key} if key else {})
@@ -94,7 +101,7 @@ class Exchange:
 
 
 def outcome_of(kind: Kind, answer: Answer) -> Outcome:
-    """The request's outcome: a write may have had an effect unless the answer says that it had none."""
+    """Return the request's outcome. A failed write may have had an effect, unless the answer says that it had none."""
     if answer.status == 200:
         return Outcome.DONE
     if kind.writes:
@@ -102,7 +109,7 @@ def outcome_of(kind: Kind, answer: Answer) -> Outcome:
             return Outcome.UNKNOWN if answer.sent else Outcome.REFUSED
         none = 400 <= answer.status < 500 or answer.reason == NOT_APPLIED
         return Outcome.REFUSED if none else Outcome.UNKNOWN
-    # "Not found" is a valid read if the answer has an index.
+    # A 404 with an index is a successful read, which says that the volume doesn't exist.
     if answer.status == 404 and answer.index is not None:
         return Outcome.DONE
     return Outcome.UNKNOWN if answer.status is None and answer.sent else Outcome.REFUSED

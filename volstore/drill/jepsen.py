@@ -3,7 +3,7 @@
     python -m volstore.drill.jepsen REPORT FOLDER
 
 REPORT is a drill's folder. A volume is a register that begins as `:absent`: deregistering writes that value, and
-finding no volume reads it. Requests without an answer are `:info`, stale reads and refused writes are left out.
+finding no volume reads it. Requests without an answer are `:info`. Stale reads and refused writes are left out.
 """
 
 from __future__ import annotations
@@ -36,8 +36,10 @@ def read(recording: Path) -> list[Request]:
 
 
 def edn(history: Iterable[Operation]) -> Iterator[str]:
-    """A register's history, one event a line, in the order of time. Operations that touch in time count as
-    concurrent."""
+    """Yield a register's history as EDN, one event a line, in the order of time.
+
+    If one operation begins just when another ends, they count as concurrent.
+    """
     for kind in ("invoke", "ok"):
         yield _event(kind, 0, "write", _ABSENT)
     events: list[tuple[float, bool, int, str]] = []
@@ -51,7 +53,7 @@ def edn(history: Iterable[Operation]) -> Iterator[str]:
         did, value = _did(operation)
         asked = "nil" if did == "read" else value
         events.append((operation.start, False, number, _event("invoke", process, did, asked)))
-        if operation.end is None:  # its process never does anything again
+        if operation.end is None:  # In Jepsen's model, a process whose operation got no answer is never used again.
             events.append((float("inf"), True, number, _event("info", process, did, value)))
         else:
             heappush(busy, (operation.end, process))

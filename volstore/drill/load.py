@@ -15,7 +15,7 @@ from volstore.drill.scenario import LoadSettings
 from volstore.drill.targets.target import Access, TargetServer
 from volstore.drill.volumes import NAMESPACE, VolumePool, prepare, value_of, volume_body
 
-# Watches the leader by polling every server, for faults that target it and for the report.
+# Finds the leader by polling every server. The report shows the leader, and some faults target it.
 
 
 _EVERY = 0.1
@@ -23,7 +23,10 @@ _WITHIN = 0.5
 
 
 class Leaders:
-    """Each server's role. `changed` is called with an event for every new leader, and when there is none."""
+    """Tracks each server's role.
+
+    `changed` is called with an event whenever there is a new leader, or no leader any more.
+    """
 
     def __init__(self, now: Callable[[], float], changed: Callable[[Event], None]) -> None:
         self._now = now
@@ -32,7 +35,7 @@ class Leaders:
         self._leader: str | None = None
 
     async def follow(self, server: TargetServer, exchange: Exchange, ended: asyncio.Event) -> None:
-        """Poll `server` until `ended`. A server that doesn't answer counts as no leader."""
+        """Poll `server` until `ended` is set. A server that doesn't answer doesn't count as the leader."""
         while not ended.is_set():
             answer = await exchange.ask("GET", server.url, "/v1/operator/node", within=_WITHIN)
             self._roles.pop(server.name, None)
@@ -43,7 +46,10 @@ class Leaders:
             await rest(_EVERY, ended)
 
     def _look(self) -> None:
-        """If two servers claim to lead, the one with the later term leads."""
+        """Work out the leader, and report a change.
+
+        If two servers claim to lead, the one with the later term counts.
+        """
         leading = [(term, name) for name, (role, term) in self._roles.items() if role == "leader"]
         term, leader = max(leading, default=(0, None))
         if leader != self._leader:
@@ -53,7 +59,7 @@ class Leaders:
 
 
 async def rest(seconds: float, ended: asyncio.Event) -> None:
-    """Wait for `seconds`, or until `ended`."""
+    """Wait for `seconds`, or until `ended` is set."""
     try:
         async with asyncio.timeout(max(seconds, 0)):
             await ended.wait()
@@ -65,24 +71,26 @@ async def rest(seconds: float, ended: asyncio.Event) -> None:
 
 
 WRITES_PER_SECOND = 140.0
-"""The most writes per second of all clients, at first."""
+"""All clients together send at most this many writes per second, until FIRST_WRITES is reached."""
 FIRST_WRITES = 6000
-"""After so many writes the rate halves: the servers store 50,000 Idempotency-Keys of one caller, each for ten
-minutes."""
+"""The rate halves after this many writes, because the servers store at most 50,000 Idempotency-Keys of one caller, each
+for ten minutes.
+"""
 REPEATED = 0.05
-"""The share of acknowledged writes that are sent again under their key, as by a client that lost the answer."""
+"""The share of acknowledged writes that are sent again with the same key, as a client does that lost the answer."""
 _ATTEMPTS = 3
 _STALE_EVERY = 0.2
 
 
 class LoadFailed(Exception):
-    """The load can't run; the text says why and what would be right."""
+    """The load can't run. The message says why, and what would be right."""
 
 
 class Load:
-    """The clients of all `nodes`. `now` returns seconds since the drill began; `seed` determines all random choices.
+    """The clients of all `servers`. `now` returns the seconds since the drill began, and `seed` determines all random
+    choices.
 
-    `note` is called with every request and event as it ends.
+    `note` is called with every request when it ends, and with every event.
     """
 
     def __init__(
@@ -105,7 +113,10 @@ class Load:
         self.ended: float | None = None
         """The time when the drill stopped its clients. Requests in flight were waited for."""
         self.prefix = f"drill-{secrets.token_hex(3)}"
-        """Prefix of the volumes' IDs and the Idempotency-Keys; it differs in every drill, whatever the seed."""
+        """The prefix of the volumes' IDs and of the Idempotency-Keys.
+
+        It differs in every drill, even with the same seed.
+        """
         self._servers = {server.name: server for server in servers}
         self._access = access or Access()
         self._seed = seed
@@ -129,7 +140,9 @@ class Load:
 
     @property
     def pause(self) -> float:
-        """Seconds between two requests of a client: as configured, or longer to stay below WRITES_PER_SECOND."""
+        """The seconds between two requests of a client: the configured pause, or a longer one that keeps the load below
+        WRITES_PER_SECOND.
+        """
         share = sum(self.settings.mix[kind] for kind in self._kinds if kind.writes) / sum(self._weights)
         rate = WRITES_PER_SECOND if self.writes < FIRST_WRITES else WRITES_PER_SECOND / 2
         return max(self.settings.pause, len(self._servers) * self.settings.clients * share / rate)
@@ -137,7 +150,10 @@ class Load:
     # Life cycle.
 
     async def start(self, seconds: float = 30.0) -> None:
-        """Create namespace and plugin within `seconds`, and start the clients. Raises LoadFailed."""
+        """Create the drill's namespace and plugin within `seconds`, and start the clients.
+
+        Raises LoadFailed if the servers don't allow that.
+        """
         self._exchange = Exchange(self._access)
         why = await prepare(self._exchange, list(self._servers.values()), seconds, self.settings.filling)
         if why:
@@ -160,7 +176,10 @@ class Load:
             self._tasks.append(asyncio.create_task(client, name=f"client {number} of {server.name}"))
 
     async def steady(self, seconds: float = 15.0) -> None:
-        """Wait until, for a second, a server led and all servers that should answer did. Raises LoadFailed."""
+        """Wait until, for a whole second, there was a leader and every server that should answer did so.
+
+        Raises LoadFailed after `seconds`.
+        """
         end = self._now() + seconds
         since = self._now()
         while self._now() - since < 1:
@@ -175,7 +194,7 @@ class Load:
             await asyncio.sleep(0.05)
 
     def _goes(self, name: str) -> bool:
-        """Whether the server did most requests of the last second."""
+        """Whether more than two thirds of the server's requests in the last second succeeded."""
         rate = self._rate(name)
         return rate.done > 2 * (rate.refused + rate.unknown)
 
@@ -202,18 +221,21 @@ class Load:
                 raise result
 
     def raise_defects(self) -> None:
-        """Raise the error that ended a client, if any: our own defect must not look like a silent server."""
+        """Raise the error that ended a client, if there is one.
+
+        A bug in the drill must not look like a silent server.
+        """
         for task in self._tasks:
             if task.done() and not task.cancelled() and (error := task.exception()) is not None:
                 raise error
 
-    # Expectations.
+    # Which servers are expected to answer.
 
     def expect_down(self, server: str, *, restarts: bool = True) -> None:
-        """From now on `server` is broken on purpose: its clients go on, but their failures don't count.
+        """Record that `server` is broken on purpose from now on. Its clients go on, but their failures don't count.
 
-        `restarts` False: its process survives, for example when it is cut off or stands still. A second
-        call before `expect_up` adds to the first.
+        `restarts` is False if the server's process survives, for example when it is cut off or paused. A second call
+        before `expect_up` extends the same absence.
         """
         if server not in self._servers:
             raise KeyError(f"{server} is not a server of this load")
@@ -221,7 +243,7 @@ class Load:
         self._absent[server] = before[0], before[1] or restarts
 
     def expect_up(self, server: str) -> None:
-        """The server is healthy again, and must answer from now on."""
+        """Record that `server` is healthy again, and must answer from now on."""
         if server in self._absent:
             start, restarts = self._absent.pop(server)
             self.absences.append(Absence(server, start, self._now(), restarts))
@@ -264,8 +286,11 @@ class Load:
             await rest(self.pause * (0.5 + random.random()), self._stopping)
 
     async def _stale_reader(self, server: TargetServer, client: int, random: Random) -> None:
-        """Read stale only: on a server that is cut off other clients just wait, but the claimed age of stale reads
-        matters."""
+        """Send only stale reads.
+
+        While a server is cut off, its other clients are stuck waiting, and that is just when the claimed age of stale
+        reads must be checked.
+        """
         while not self._stopping.is_set():
             await self._send(server, client, Kind.READ_STALE, self._volumes.draw(random))
             await rest(_STALE_EVERY, self._stopping)
@@ -284,7 +309,7 @@ class Load:
             await self._send(self._other(server, random), client, kind, volume, first.number)
 
     def _other(self, server: TargetServer, random: Random) -> TargetServer:
-        """Any other server that should answer; the same server if there is none."""
+        """Choose another server that should answer, or `server` itself if there is none."""
         others = [target for name, target in self._servers.items() if name not in self._absent and name != server.name]
         return random.choice(others) if others else server
 

@@ -13,17 +13,18 @@ from volstore.common.text import printable
 from volstore.drill.record import Event, Moment
 
 _PLAIN_INTERVAL = 5.0
-"""Seconds between two lines of rates when the output is no terminal."""
+"""The seconds between two lines of rates when the output isn't a terminal."""
 _SHOWN_EVENTS = 8
 _NOTICEABLE = 0.25
-"""Seconds without an answer that count as an outage."""
+"""A silence of this many seconds is shown as an outage."""
 _STYLES = {"fault": "bold red", "heal": "green", "leader": "magenta", "note": "yellow"}
 
 
 class Progress:
-    """Redraws in place on a terminal and prints lines otherwise; without a console (`--json`) it prints nothing.
+    """Shows the drill's progress. It redraws in place on a terminal, and prints lines otherwise. Without a console
+    (`--json`) it prints nothing.
 
-    It needs no thread, because it only draws when called; call `tick` several times per second.
+    It has no thread, and only draws when it is called, so call `tick` several times per second.
     """
 
     def __init__(self, console: Console | None, title: str) -> None:
@@ -33,7 +34,7 @@ class Progress:
         self._moment: Moment | None = None
         self._events: list[Event] = []
         self._longest = {"writes": 0.0, "reads": 0.0}
-        """Silences since the last fault, in seconds."""
+        """The longest silences since the last fault, in seconds."""
         self._next_line = 0.0
         self._live: Live | None = None
 

@@ -1,6 +1,7 @@
-"""The record of a drill and its result: plain values for load, checks and report.
+"""The record of a drill and its result, as plain values that the load, the checks and the report share.
 
-Times are seconds since the drill began, on its own monotonic clock; the report adds the wall clock's start.
+Times are seconds since the drill began, on the drill's monotonic clock. The report adds the wall-clock time of the
+start.
 """
 
 from __future__ import annotations
@@ -16,16 +17,19 @@ import msgspec
 
 
 class Outcome(StrEnum):
-    """The outcome of a request. `UNKNOWN`: no answer came, and the request may have taken effect or not."""
+    """The outcome of a request.
+
+    `UNKNOWN` means that the request may or may not have taken effect, for example because no answer came.
+    """
 
     DONE = "done"
     REFUSED = "refused"
-    """The answer says that it had no effect: a 4xx, or a 5xx that says so."""
+    """The answer shows that the request had no effect: a 4xx, or a 5xx that says so."""
     UNKNOWN = "unknown"
 
 
 class Kind(StrEnum):
-    """REGISTER and DEREGISTER are writes; the reads differ in their consistency mode."""
+    """The kind of a request. REGISTER and DEREGISTER are writes, and the reads differ in their consistency mode."""
 
     REGISTER = "register"
     DEREGISTER = "deregister"
@@ -53,24 +57,24 @@ class Request:
     status: int | None = None
     """The HTTP status; None if no answer came."""
     value: str | None = None
-    """The value that it writes or has read; None for a missing volume."""
+    """The value that the request writes or has read. None stands for a missing volume."""
     index: int | None = None
     """X-Nomad-Index of the answer."""
     staleness: float | None = None
-    """X-Nomad-LastContact of a stale read in seconds: its claimed maximal age.
+    """X-Nomad-LastContact of a stale read, in seconds: the server claims that its data is at most this old.
 
-    None: no claim, its server knew no leader.
+    None if the server knew no leader, and so made no claim.
     """
     error: str = ""
     repeats: int | None = None
-    """The number of the first request of this write. Both have the same Idempotency-Key."""
+    """For a repeated write, the number of its first request. Both requests have the same Idempotency-Key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Absence:
     """A time in which the drill had broken a server, so that nothing was expected of it.
 
-    `restarts`: its process ended, and lost everything that is only in memory.
+    `restarts` says that the server's process ended, and lost everything that it had only in memory.
     """
 
     node: str
@@ -110,7 +114,7 @@ class Rate:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """The load at one moment, for the display. `rates` has every server of the cluster, in order."""
+    """The load at one moment, for the progress display. `rates` has every server of the cluster, in order."""
 
     at: float
     rates: Mapping[str, Rate]
@@ -128,16 +132,19 @@ class Outage:
 
     fault: str
     what: str
-    """"writes" or "reads"."""
+    """Either "writes" or "reads"."""
     start: float
     seconds: float
     node: str | None = None
-    """The server whose clients felt it; None: the clients of all servers."""
+    """The server whose clients saw the outage, or None if the clients of all servers did."""
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One promise, and whether it held. `history` is the shortest history with a violation, as lines."""
+    """One promise, and whether it held.
+
+    If it didn't, `history` has the lines of a short history that shows the violation.
+    """
 
     name: str
     passed: bool
@@ -177,8 +184,8 @@ class Result:
 class Recording:
     """A file of JSON lines: first {"drill": …} about the drill, then {"request": …} and {"event": …} as they end.
 
-    Their fields are those of volstore/drill/record.py. Each line goes to the kernel at once. Raises OSError if that
-    fails: a drill without its record proves nothing.
+    Their fields are those of Request and Event. Each line goes to the kernel at once. Raises OSError if that fails,
+    because a drill without its record proves nothing.
     """
 
     def __init__(self, path: Path, about: Mapping[str, object]) -> None:

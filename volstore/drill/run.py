@@ -1,4 +1,6 @@
-"""Runs a drill: start, load, break, heal, read the final state, check. Whatever happens, it heals and stops."""
+"""Runs a drill: it starts the cluster and the load, injects and heals faults, reads the final state, and checks the
+record. Whatever happens, it heals and stops the cluster.
+"""
 
 from __future__ import annotations
 
@@ -79,7 +81,10 @@ def _wrong(name: str, said: dict[str, Any], least: int, names: set[str]) -> list
 
 @dataclass(frozen=True, slots=True)
 class Recovery:
-    """The seconds from the healing of a fault until the cluster was healthy; `wrong` says what stayed wrong."""
+    """The seconds from the healing of a fault until the cluster was healthy.
+
+    If it never was, `wrong` says what stayed wrong.
+    """
 
     fault: str
     seconds: float
@@ -99,9 +104,9 @@ def conclude(
     recoveries: Sequence[Recovery],
     ended_early: str,
 ) -> Result:
-    """The result of a drill whose load has ended. `target` is a description of the cluster.
+    """Return the result of a drill whose load has ended. `target` is a description of the cluster.
 
-    `ended_early` says why the drill ended early, "" if it didn't.
+    `ended_early` says why the drill ended early, and is "" if it didn't.
     """
     faults = [event for event in events if event.what == "fault"]
     assert load.ended is not None
@@ -180,10 +185,11 @@ async def rehearse(
     minutes: float | None = None,
     note: Callable[[Request | Event], None] = lambda _: None,
 ) -> Result:
-    """Run `scenario` on `target`. `minutes` overrides a gauntlet's. `note` is called with each request and event.
+    """Run `scenario` on `target`. `minutes` overrides the duration of a gauntlet. `note` is called with each request
+    and event.
 
-    Raises TargetError and LoadFailed if the drill can't begin; later failures are in the result. In each case, and when
-    it is cancelled, it heals and stops everything.
+    Raises TargetError or LoadFailed if the drill can't begin. Later failures are part of the result. In every case,
+    including cancellation, all faults are healed and the cluster is stopped.
     """
     drill = _Drill(scenario, target, seed, progress, note)
     try:
@@ -198,7 +204,7 @@ async def rehearse(
 
 
 def possible(gauntlet: Gauntlet, target: Target) -> list[FaultKind]:
-    """The kinds of faults of a gauntlet that are possible on `target`, for every server."""
+    """Return those of the gauntlet's kinds of faults that `target` can inject into each of its servers."""
     return [
         kind
         for kind in gauntlet.kinds
@@ -207,7 +213,9 @@ def possible(gauntlet: Gauntlet, target: Target) -> list[FaultKind]:
 
 
 async def _finish(ending: Coroutine[Any, Any, T]) -> T:
-    """Finish despite cancellation: a second Ctrl-C must not leave anything broken."""
+    """Run `ending` to its end even if this task is cancelled, because a second Ctrl-C must not leave
+    anything broken.
+    """
     task = asyncio.create_task(ending, name="ending")
     cancelled: asyncio.CancelledError | None = None
     while not task.done():
@@ -289,7 +297,7 @@ class _Drill:
         return result
 
     async def end(self) -> list[str]:
-        """Heal and stop, each even if the other fails. Returns what could not be healed."""
+        """Heal all faults and stop the cluster, each even if the other fails. Returns what could not be healed."""
         if self._ticking is not None:
             self._ticking.cancel()
         failures: list[str] = []
@@ -309,7 +317,7 @@ class _Drill:
     # Steps.
 
     def _steps(self, minutes: float | None) -> Iterator[Step]:
-        """The steps of the file, then drawn steps until the time is over."""
+        """Yield the steps of the scenario's file, and then the random steps of its gauntlet until the time is over."""
         yield from self.scenario.steps
         gauntlet = self.scenario.gauntlet
         if gauntlet is not None:
@@ -383,7 +391,7 @@ class _Drill:
                 load.expect_up(name)
 
     async def _heal_standing(self, load: Load, *, at_last: bool = False) -> None:
-        """Heal what the steps left broken. `at_last`: leave failures to `end`, which tries once more."""
+        """Heal what the steps left broken. With `at_last` a failure is only noted, because `end` tries once more."""
         for fault, names in list(self._standing):
             try:
                 await self._heal(load, fault, names)

@@ -22,16 +22,18 @@ from volstore.server.config.settings import BY_NAME
 
 
 CHOICES = ("leader", "follower", "minority", "all", "each")
-"""The targets of a step, besides the names of servers. `minority`: as many followers as may fail; `each`: one server
-after the other, the leader last."""
+"""The targets that a step may name instead of a server.
+
+`minority` is as many followers as may fail, and `each` is one server after the other, with the leader last.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class LoadSettings:
-    """The load: `clients` on each server, and the share of each kind of request in `mix`.
+    """The settings of the load: the number of `clients` on each server, and the share of each kind of request in `mix`.
 
-    `filling` additional volumes exist from the start and stay unused, to make lists and snapshots long. `timeout` of a
-    request and `pause` between two requests of a client are in seconds.
+    `filling` is a number of additional volumes that exist from the start and stay unused, to make lists and snapshots
+    long. The `timeout` of a request and the `pause` between two requests of a client are in seconds.
     """
 
     clients: int = 3
@@ -52,9 +54,11 @@ class LoadSettings:
 
 @dataclass(frozen=True, slots=True)
 class Objective:
-    """The objectives: the longest outages in seconds, and the number of failed requests. Lost writes always fail.
+    """What a drill may cost at most: outages in seconds, and a number of failed requests. A lost write always fails the
+    drill.
 
-    None: no objective, for example with all servers down. The verdict shows the reason, `why`.
+    None means that there is no limit, for example when all servers are down. `why` is the reason for these values,
+    which the verdict shows.
     """
 
     write_outage: float | None
@@ -65,7 +69,8 @@ class Objective:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """A fault; with `kind` None, load without faults for `lasts` seconds. The other fields are those of `target.Fault`.
+    """One step of a scenario: a fault or, if `kind` is None, `lasts` seconds of load without faults. The other fields
+    are those of `target.Fault`.
 
     A fault with `lasts` is healed after that time. Otherwise it stays until a step `heals` it, or until the end.
     """
@@ -88,7 +93,10 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Gauntlet:
-    """Random faults from `kinds`, each lasting from `shortest` to `longest` seconds, for `minutes` by default."""
+    """A series of random faults from `kinds`, each of which lasts from `shortest` to `longest` seconds.
+
+    By default the series runs for `minutes`.
+    """
 
     kinds: tuple[FaultKind, ...]
     shortest: float
@@ -98,9 +106,10 @@ class Gauntlet:
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """A drill. A throw-away cluster has `nodes` by default, and `settings` are those of its servers, by name.
+    """One drill. `nodes` is the default number of servers in a throw-away cluster, and `settings` are their settings,
+    by name.
 
-    `steps` contains repeated steps as often as they repeat.
+    A repeated step is in `steps` once for each repetition.
     """
 
     name: str
@@ -113,7 +122,7 @@ class Scenario:
     gauntlet: Gauntlet | None = None
 
     def faults(self) -> set[FaultKind]:
-        """All kinds of faults in it."""
+        """All kinds of faults that the scenario may inject."""
         drawn = self.gauntlet.kinds if self.gauntlet else ()
         return {step.kind for step in self.steps if step.kind is not None} | set(drawn)
 
@@ -126,9 +135,12 @@ class Scenario:
 MOST_SERVERS = 7
 MOST_REPEATS = 1000
 _SHIPPED = "shipped"
-"""The folder in this package that contains deploy/drills (a link in the tree, files in a wheel)."""
+"""The folder in this package that has the scenarios of deploy/drills.
 
-# The drill itself decides these settings of a throw-away cluster's servers.
+It is a link in the source tree, and a copy in a wheel.
+"""
+
+# A scenario may not set these settings, because the drill chooses them for the servers of a throw-away cluster.
 _OWN_SETTINGS = frozenset(
     (
         *("name", "data_dir", "region", "servers", "join", "cluster_id", "insecure_bind", "acl_enabled"),
@@ -137,7 +149,7 @@ _OWN_SETTINGS = frozenset(
         *("encryption_key_file", "backup_key_file"),
     )
 )
-# The keys that a fault needs besides target and lasts, and its optional ones.
+# The keys that each fault requires besides `target` and `lasts` (_NEEDS), and its optional keys (_MAY).
 _NEEDS: Mapping[FaultKind, tuple[str, ...]] = {
     FaultKind.SLOW_LINK: ("delay",),
     FaultKind.SLOW_DISK: ("delay",),
@@ -153,7 +165,7 @@ _OF_SEVERAL = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.PARTITION, FaultKind.C
 
 
 class ScenarioError(Exception):
-    """The scenario is invalid; the text names the file, the key, and what would be right."""
+    """The scenario is invalid. The message names the file and the key, and says what would be right."""
 
 
 def shipped() -> list[str]:
@@ -162,7 +174,10 @@ def shipped() -> list[str]:
 
 
 def find(name_or_path: str) -> Scenario:
-    """A shipped scenario by its name, or another by its file. Raises ScenarioError."""
+    """Return the shipped scenario of that name, or read the scenario in that file.
+
+    Raises ScenarioError if it is missing or invalid.
+    """
     for file in _shipped_files():
         if file.name == f"{name_or_path}.toml":
             return read(name_or_path, file.name, file.read_text(encoding="utf-8"))
@@ -184,7 +199,7 @@ def _shipped_files() -> Iterable[Traversable]:
 
 
 def read(name: str, file: str, text: str) -> Scenario:
-    """The scenario in `text`; `file` is how errors name it. Raises ScenarioError."""
+    """Parse the scenario in `text`. Raises ScenarioError, whose message names `file`, if it is invalid."""
     try:
         content = parse_toml(text, file)
     except Unreadable as error:
@@ -210,7 +225,10 @@ def read(name: str, file: str, text: str) -> Scenario:
 
 
 class _Table:
-    """A table of the file with typed access to its keys. `where` is its path with a dot at the end, "" at the top."""
+    """A TOML table with typed access to its keys.
+
+    `where` is the table's path with a dot at the end, or "" for the top level.
+    """
 
     def __init__(self, file: str, where: str, content: Mapping[str, Any]) -> None:
         self.file = file
@@ -237,7 +255,7 @@ class _Table:
         return " ".join(value.split())
 
     def time(self, key: str, default: float | None = None, *, signed: bool = False) -> float:
-        """A duration in seconds; required without a default."""
+        """Read a duration, in seconds. The key is required unless there is a `default`."""
         value = self.content.get(key)
         if value is None and default is not None:
             return default
@@ -350,7 +368,7 @@ def _gauntlet(table: _Table) -> Gauntlet:
 
 
 def _steps(table: _Table, names: list[str]) -> list[Step]:
-    """One step of the file, as often as it repeats."""
+    """Read one step of the file, and return it once for each repetition."""
     repeat = table.count("repeat", 1, least=1, most=MOST_REPEATS)
     said = [key for key in ("fault", "load_for", "heal") if table.given(key)]
     if len(said) != 1:
@@ -412,11 +430,14 @@ _READ: Mapping[str, Callable[[_Table, str], Any]] = {
 
 # Selects the servers that a step breaks, draws the steps of a gauntlet, and guards the quorum.
 #
-# Pure: chance is seeded.
+# These functions do no I/O, and the seed determines their random choices.
 
 
 LAG = 1000
-"""Log entries that a voter may lack and still count; `operator health` calls it lagging beyond that."""
+"""A voter that lacks more than this many log entries doesn't count for the majority.
+
+`operator health` calls it lagging.
+"""
 
 
 def fault_of(step: Step, servers: Sequence[str]) -> Fault:
@@ -456,7 +477,7 @@ def chosen(target: str, nodes: Sequence[str], leader: str, random: Random) -> li
 
 
 def why_impossible(scenario: Scenario) -> str:
-    """Why a step is impossible with the scenario's number of servers; "" if every step is possible."""
+    """Return why a step is impossible with the scenario's number of servers, or "" if every step is possible."""
     names = [f"s{n + 1}" for n in range(scenario.nodes)]
     for step in scenario.steps:
         if step.kind is None or step.heals:
@@ -469,9 +490,9 @@ def why_impossible(scenario: Scenario) -> str:
 
 
 def draw(gauntlet: Gauntlet, kinds: Sequence[FaultKind], servers: int, random: Random) -> Step:
-    """Draw the next step of a gauntlet from `kinds`. It breaks one of `servers`, or as many as may fail.
+    """Draw the next step of a gauntlet from `kinds`. The step breaks one server, or as many of `servers` as may fail.
 
-    Leader and followers are equally likely.
+    The leader is chosen as often as a follower.
     """
     kind = random.choice(kinds)
     targets = ["leader", "follower"]
@@ -495,9 +516,10 @@ def draw(gauntlet: Gauntlet, kinds: Sequence[FaultKind], servers: int, random: R
 
 
 def too_few(health: Mapping[str, Any], gone: Iterable[str]) -> str | None:
-    """Why the voters without `gone` are no majority; None if they are. `health` is the answer of /v1/operator/health.
+    """Return why the voters that remain without `gone` are no majority, or None if they are a majority.
 
-    A voter counts if it answers, has no fault, is connected to the leader, and lacks at most LAG entries.
+    `health` is the answer of /v1/operator/health. A voter counts if it answers, has no fault, is connected to the
+    leader, and lacks at most LAG entries.
     """
     said = {server["Name"]: server["Node"] for server in health["Nodes"] if server["Node"] is not None}
     leader = next((server for server in said.values() if server["role"] == "leader"), None)

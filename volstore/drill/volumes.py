@@ -17,7 +17,9 @@ NAMESPACE = "volstore-drill"
 PLUGIN = "volstore-drill"
 NODE = "d0011d00-0000-4000-8000-000000000001"
 OPERATIONS = 60
-"""Operations on one volume before another takes its place: the checker's time grows faster than a history."""
+"""After this many operations a volume is replaced by a new one, because the time to check a history grows faster than
+its length.
+"""
 _VALUE = "value"
 _TIMEOUT = 5.0
 _TRY_EVERY = 0.1
@@ -26,7 +28,10 @@ _IN_ONE_BODY = 1000
 
 
 class VolumePool:
-    """`count` volumes at a time, each for OPERATIONS operations. An ID is `prefix`, the slot, and the generation."""
+    """The volumes that the load uses: `count` at a time, each for OPERATIONS operations.
+
+    An ID consists of `prefix`, the slot and the generation.
+    """
 
     def __init__(self, prefix: str, count: int) -> None:
         self._prefix = prefix
@@ -44,7 +49,10 @@ class VolumePool:
 
 
 def volume_body(volume: str, value: str) -> bytes:
-    """The body that registers `volume`. Its context holds the value, as a volume that exists keeps its name."""
+    """Return the request body that registers `volume`.
+
+    The value goes into the volume's context, because the name of an existing volume can't change.
+    """
     return msgspec.json.encode({"Volumes": [_volume(volume, value)]})
 
 
@@ -61,15 +69,16 @@ def _volume(volume: str, value: str) -> dict[str, Any]:
 
 
 def value_of(volume: Answer) -> str | None:
-    """The value that a read volume has."""
+    """Return the value from the answer to a read of a volume."""
     value = volume.json()["Context"].get(_VALUE)
     return value if isinstance(value, str) else None
 
 
 async def prepare(exchange: Exchange, servers: Sequence[TargetServer], seconds: float, filling: int = 0) -> str:
-    """Create namespace, plugin and `filling` volumes, through any server, each request within `seconds`.
+    """Create the drill's namespace, its plugin and `filling` unused volumes, through any server. Each request is
+    retried for `seconds`.
 
-    Returns "" or the reason of the failure.
+    Returns "", or the reason why it failed.
     """
     fingerprint = {"PluginID": PLUGIN, "Healthy": True, "Provider": PLUGIN, "ProviderVersion": "1"}
     report = {"ID": NODE, "Name": PLUGIN, "Status": "ready", "CSINodePlugins": {PLUGIN: fingerprint}}
@@ -86,11 +95,11 @@ async def prepare(exchange: Exchange, servers: Sequence[TargetServer], seconds: 
 
 
 async def remove_volumes(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> str:
-    """Remove all volumes of drills, the namespace and the plugin. Returns "" or what is left and why.
+    """Remove all volumes of drills, the namespace and the plugin. Returns "", or what is left and why.
 
-    This also removes what a killed drill left behind. A write that the load gave up may still arrive, as from a server
-    that stood still. The cluster deletes only an empty namespace, and then refuses such writes. So this is repeated
-    until the namespace is gone.
+    This also removes what a killed drill left behind. A write that the load gave up may still arrive, for example from
+    a server that was paused. The cluster deletes only an empty namespace, and refuses such writes afterwards. So the
+    removal is repeated until the namespace is gone.
     """
     loop, end = asyncio.get_running_loop(), math.inf
     while True:
@@ -99,7 +108,8 @@ async def remove_volumes(exchange: Exchange, servers: Sequence[TargetServer], se
             return f"the volumes in namespace {NAMESPACE}: listing them was answered {_said(listed)}"
         removed = await _remove(exchange, servers, [volume["ID"] for volume in listed.json()], seconds)
         removed.append(await _retry(exchange, servers, "DELETE", f"/v1/namespace/{NAMESPACE}", seconds))
-        end = min(end, loop.time() + seconds)  # from here: many volumes take long to remove
+        # The time counts from the end of the first round, because many volumes take long to remove.
+        end = min(end, loop.time() + seconds)
         if removed[-1].status != 409 or loop.time() > end:
             break
         await asyncio.sleep(_TRY_EVERY)
@@ -128,9 +138,8 @@ async def _retry(
     seconds: float,
     body: dict[str, Any] | None = None,
 ) -> Answer:
-    """Try one server after the other until an answer is final (no 5xx, no 429), for `seconds`.
-
-    Returns the last answer.
+    """Try one server after the other, for at most `seconds`, until an answer is neither a 5xx nor a 429. Returns the
+    last answer.
     """
     loop = asyncio.get_running_loop()
     end, attempt = loop.time() + seconds, 0

@@ -26,7 +26,7 @@ OLD_AFTER = 1_000_000
 GROWTH = 1.25
 """That collection is made only if the process's blocks of memory have grown by this factor since the last."""
 FREED_AT_ONCE = 10_000
-"""When a state is replaced, so many of its keys and rows are freed in one turn of the event loop."""
+"""When a state is replaced, this many of its keys and rows are freed in one pass of the event loop."""
 _PAUSE = 0.001
 _NEVER = 1 << 30
 

@@ -1,4 +1,6 @@
-"""The cluster's authority as a server has it: the certificates that it trusts, and perhaps the key that signs."""
+"""The cluster's certificate authority as one server has it: the certificates that the server trusts, and perhaps the
+key that signs.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +26,11 @@ from volstore.tls.certificates import (
 
 @dataclass(frozen=True, slots=True)
 class Authority:
-    """Its files are read at each use, which is rare. `key_file` is None if the key is kept offline. `lifetime` is that
-    of the certificates that it signs. All methods raise CertificateError."""
+    """The authority's files, which are read at each use because uses are rare.
+
+    `key_file` is None if the key is kept offline. `lifetime` is the lifetime of the certificates that it signs. The
+    methods raise CertificateError if a file can't be used.
+    """
 
     ca_file: Path
     key_file: Path | None
@@ -37,7 +42,7 @@ class Authority:
         return "".join(pem_of(certificate).decode() for certificate in read_certificates(self.ca_file))
 
     def key(self, now: datetime.datetime) -> str:
-        """The key as PEM, for another server; "" if it is kept offline."""
+        """Return the authority's key as PEM, to hand it to another server, or "" if the key is kept offline."""
         return "" if self.key_file is None else key_pem(self.signer(now)[1]).decode()
 
     def signer(self, now: datetime.datetime) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
@@ -49,8 +54,9 @@ class Authority:
         return certificate.not_valid_after_utc - now < self.lifetime / 2
 
     def is_due(self, certificate: x509.Certificate, now: datetime.datetime) -> bool:
-        """Whether a new certificate would be better: it is old, another authority signed it, or the lifetime was
-        shortened."""
+        """Whether `certificate` should be replaced, because it is old, another authority signed it, or the lifetime was
+        shortened.
+        """
         end, is_old = certificate.not_valid_after_utc, self.is_old(certificate, now)
         if self.key_file is None:
             return is_old
@@ -61,7 +67,7 @@ class Authority:
     def sign(
         self, public_key: ec.EllipticCurvePublicKey, role: Role, name: str, hosts: Sequence[str], now: datetime.datetime
     ) -> bytes:
-        """A certificate, as PEM."""
+        """Issue a certificate for `public_key`, and return it as PEM."""
         signer = self.signer(now)
         return pem_of(
             sign(public_key, role, name, signer, region=self.region, hosts=hosts, lifetime=self.lifetime, now=now)

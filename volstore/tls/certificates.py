@@ -1,7 +1,8 @@
 """Creates a cluster's certificates: its authority, and certificates for servers, clients and the command line.
 
-A certificate's role is one of its DNS names, `ROLE.REGION.volstore`. Only the authority can give it: without the role
-`server` nobody takes part in the log. Keys are EC P-256; only their owner can read the files.
+A certificate's role is one of its DNS names, `ROLE.REGION.volstore`. Only the authority can grant a role, and only a
+holder of the role `server` may take part in the replicated log. Keys are EC P-256, and only their owner can read their
+files.
 """
 
 from __future__ import annotations
@@ -24,28 +25,30 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from volstore.common.private_files import create_private
 
 DOMAIN = "volstore"
-"""Names under it state a role and can't be requested."""
+"""DNS names under this domain state a role, so they can't be requested as a holder's name or host."""
 ROLES = f".{DOMAIN}"
 """The suffix of names that state a role."""
 CA_DAYS = 3650
 CERTIFICATE_DAYS = 365
 MOST_DAYS = 36_500
 
-# Clocks differ: a new certificate must be valid at once on a machine whose clock is a little behind.
+# A new certificate is backdated, so that it is valid at once on a machine whose clock is a little behind.
 _BACKDATED = datetime.timedelta(hours=1)
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", re.ASCII)
 _HOST = re.compile(r"(\*\.)?[A-Za-z0-9_]([A-Za-z0-9._-]{0,251}[A-Za-z0-9_])?", re.ASCII)
 
 
 class CertificateError(Exception):
-    """The certificate can't be created, or a file can't be used; the text says why and what would be right."""
+    """A certificate can't be created, or a file can't be used. The message says why, and what would be right."""
 
 
 class Role(enum.Enum):
     """The role of a certificate's holder."""
 
     SERVER = "server"
-    """A member: it takes part in the log, serves HTTPS, and sends requests to other members."""
+    """A member of the cluster, which takes part in the replicated log, serves HTTPS, and sends requests to other
+    members.
+    """
     CLIENT = "client"
     """A program that uses the HTTP API."""
     CLI = "cli"
@@ -58,7 +61,7 @@ def role_name(role: Role, region: str) -> str:
 
 
 def identifies(name: str) -> bool:
-    """Whether `name` identifies one holder. Roles and `localhost` are in many certificates."""
+    """Whether `name` can identify one holder. Role names and `localhost` can't, because many certificates have them."""
     plain = name.lower().rstrip(".")
     return plain != "localhost" and not plain.endswith(ROLES)
 
@@ -73,7 +76,10 @@ class Made:
 
 
 def create_authority(folder: Path, *, days: int = CA_DAYS, now: datetime.datetime) -> Made:
-    """Write `ca.pem` and `ca-key.pem`. Raises CertificateError if one exists or can't be written."""
+    """Create an authority, and write `ca.pem` and `ca-key.pem`.
+
+    Raises CertificateError if either file exists or can't be written.
+    """
     key = new_key()
     certificate = new_authority(key, days=days, now=now)
     return _write(folder, "ca", certificate, key, certificate.not_valid_after_utc)
@@ -81,7 +87,7 @@ def create_authority(folder: Path, *, days: int = CA_DAYS, now: datetime.datetim
 
 def new_authority(key: ec.EllipticCurvePrivateKey, *, days: int = CA_DAYS, now: datetime.datetime) -> x509.Certificate:
     serial = x509.random_serial_number()
-    # The name contains the serial number: while one authority replaces another, the two need different names.
+    # The name contains the serial number, because two authorities need different names while one replaces the other.
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"volstore authority {serial:x}"[:64])])
     until = now + lifetime(days)
     return (
@@ -113,8 +119,9 @@ def create_certificate(
 ) -> Made:
     """Write `ROLE-NAME.pem` and `ROLE-NAME-key.pem`, signed by the authority in the files `ca` and `ca_key`.
 
-    For a server `name` is the member's name, otherwise any. `hosts` are names and addresses of a server. The
-    certificate expires with the authority at the latest. Raises CertificateError.
+    For a server, `name` must be the member's name, and `hosts` are its DNS names and addresses. For other roles any
+    name will do. The certificate expires with the authority at the latest. Raises CertificateError if a name is invalid
+    or a file can't be used.
     """
     key, signer = new_key(), read_authority(ca, ca_key, now)
     certificate = sign(
@@ -134,7 +141,10 @@ def sign(
     lifetime: datetime.timedelta,
     now: datetime.datetime,
 ) -> x509.Certificate:
-    """A certificate for a key that is elsewhere. `signer` is from `read_authority`. Raises CertificateError."""
+    """Issue a certificate for `public_key`, whose private key may be on another machine.
+
+    `signer` comes from `read_authority`. Raises CertificateError for an invalid name or host.
+    """
     for what, value in (("name", name), ("region", region)):
         if not NAME.fullmatch(value):
             raise CertificateError(f"the {what} {value!r} must be 1 to 64 letters, digits, dots, dashes, underscores")
@@ -186,7 +196,10 @@ def fingerprint(certificate: x509.Certificate) -> bytes:
 
 
 def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
-    """Raises CertificateError."""
+    """Read a private EC key from a PEM file.
+
+    Raises CertificateError if the file has no such key, or the key has a password.
+    """
     try:
         key = serialization.load_pem_private_key(path.read_bytes(), None)
     except OSError as error:
@@ -199,7 +212,7 @@ def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
 
 
 def read_public_key(path: Path) -> ec.EllipticCurvePublicKey:
-    """As `public_key_in`, of a file."""
+    """Read a public key from a file, as `public_key_in` does from bytes."""
     try:
         return public_key_in(path.read_bytes(), path)
     except OSError as error:
@@ -207,7 +220,10 @@ def read_public_key(path: Path) -> ec.EllipticCurvePublicKey:
 
 
 def public_key_in(pem: bytes, source: object) -> ec.EllipticCurvePublicKey:
-    """A public key, or that of a certificate. Raises CertificateError, which names `source`."""
+    """Return the public key in `pem`, which holds a key or a certificate.
+
+    Raises CertificateError, which names `source`, unless the key is EC P-256.
+    """
     try:
         is_certificate = b"-----BEGIN CERTIFICATE-----" in pem
         key = x509.load_pem_x509_certificate(pem).public_key() if is_certificate else load_pem_public_key(pem)
@@ -239,7 +255,10 @@ def issued_by(chain: Sequence[x509.Certificate], authorities: Iterable[x509.Cert
 def paths_of(
     certificate: x509.Certificate, between: Sequence[x509.Certificate], authorities: Sequence[x509.Certificate]
 ) -> Iterator[list[x509.Certificate]]:
-    """Each path from `certificate` to a root in `authorities`. There are several if an authority was renewed."""
+    """Yield each chain from `certificate` to a root in `authorities`, using the intermediates in `between`.
+
+    There are several if an authority was renewed.
+    """
     if certificate in authorities and certificate.issuer == certificate.subject:
         yield [certificate]
         return
@@ -325,7 +344,10 @@ def _usage(*, authority: bool) -> x509.KeyUsage:
 def read_authority(
     ca: Path, ca_key: Path, now: datetime.datetime
 ) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
-    """An authority and its key, which can sign now. Raises CertificateError."""
+    """Read the authority's key and the certificate that belongs to it.
+
+    Raises CertificateError if they don't match, or if the authority has expired.
+    """
     authorities, key = read_certificates(ca), read_key(ca_key)
     own = [authority for authority in authorities if authority.public_key() == key.public_key()]
     if not own:

@@ -1,7 +1,7 @@
 """Lists of revoked certificates (CRLs, RFC 5280): revokes certificates, and reads which are revoked.
 
-A list is signed by its authority, so servers needn't trust the one who copies it. Its date of renewal is ignored: an
-outdated list must not lock everybody out, and revoked certificates stay revoked.
+A list is signed by its authority, so servers needn't trust whoever copies it to them. Its `nextUpdate` date is ignored:
+an outdated list must not lock everybody out, and revoked certificates stay revoked.
 """
 
 from __future__ import annotations
@@ -46,10 +46,11 @@ def holder_of(certificate: x509.Certificate) -> str:
 
 
 def read_revoked(path: Path, authorities: Sequence[x509.Certificate]) -> frozenset[CertificateId]:
-    """All revoked certificates in the lists of a PEM file. Raises CertificateError, also for a list in the name of one
-    of `authorities` that it didn't sign.
+    """Return all certificates that the lists in a PEM file revoke.
 
-    Lists of other authorities are ignored: nobody accepts their certificates anyway.
+    Raises CertificateError if the file can't be read, or if a list names one of `authorities` as its issuer but lacks
+    that authority's signature. Lists of other authorities are ignored, because nobody accepts their certificates
+    anyway.
     """
     found = set()
     for crl in _lists(path):
@@ -65,9 +66,11 @@ def read_revoked(path: Path, authorities: Sequence[x509.Certificate]) -> frozens
 
 
 def revoke(path: Path, given: Iterable[str], *, ca: Path, ca_key: Path, now: datetime.datetime) -> list[int]:
-    """Add certificates to the list of the authority in `ca` and `ca_key`, in the file `path`, which is made if it isn't
-    there. `given` are files, or serial numbers in hexadecimal. Returns all serial numbers in the list. Raises
-    CertificateError; then nothing has changed."""
+    """Add certificates to the revocation list in the file `path`, which is created if it is missing.
+
+    The list is that of the authority in `ca` and `ca_key`. Each of `given` is a certificate's file, or a serial number
+    in hexadecimal. Returns all serial numbers in the list. If this raises CertificateError, nothing has changed.
+    """
     authority, key = read_authority(ca, ca_key, now)
     serials = dict.fromkeys(_serial(text, authority) for text in given)
     others: list[x509.CertificateRevocationList] = []
@@ -137,14 +140,15 @@ def _serial(given: str, authority: x509.Certificate) -> int:
     return certificate.serial_number
 
 
-# Refuses revoked certificates, of servers and of clients, also on connections that are open already.
+# The rest of this file refuses revoked certificates of servers and of clients, also on connections that are already
+# open.
 #
-# OpenSSL can check lists itself, but refuses everybody once a list is missing or outdated. This checks at the same
-# moment, the end of the handshake, before any data is exchanged.
+# OpenSSL can check lists itself, but it refuses everybody once a list is missing or outdated. This code checks at the
+# same moment as OpenSSL would: at the end of the handshake, before any data is exchanged.
 
 
 REMEMBERED = 3600.0
-"""Seconds for which a refused certificate counts as a problem in this server's health."""
+"""For this many seconds after a revoked certificate was refused, this server's health reports it as a problem."""
 
 _REVOKED = 23
 """OpenSSL's X509_V_ERR_CERT_REVOKED."""
@@ -155,21 +159,24 @@ class Revocations:
 
     def __init__(self, revoked: frozenset[CertificateId] = frozenset()) -> None:
         self.revoked = revoked
-        """May be replaced at any time. A connection with a revoked certificate ends with its next byte."""
+        """This set may be replaced at any time.
+
+        A connection with a newly revoked certificate ends at its next read or write.
+        """
         self._refused: dict[CertificateId, tuple[str, float]] = {}
 
     def refused(self) -> tuple[str, ...]:
-        """The names in the revoked certificates refused in the last hour."""
+        """The holders of the revoked certificates that were refused in the last hour."""
         since = time.monotonic() - REMEMBERED
         return tuple(sorted({holder for holder, last in self._refused.values() if last > since}))
 
     def guard(self, context: ssl.SSLContext) -> None:
-        """Check the peer of each connection with this `context`."""
+        """Make every connection that uses `context` check that its peer's certificate isn't revoked."""
         context.sslobject_class = type("Guarded", (_Guarded,), {"revocations": self})
         context.sslsocket_class = type("GuardedSocket", (_GuardedSocket,), {"revocations": self})
 
     def check(self, id: CertificateId | None, holder: str) -> None:
-        """Raises ssl.SSLCertVerificationError for a revoked certificate, and notes that it was used."""
+        """If the certificate is revoked, record the attempt and raise ssl.SSLCertVerificationError."""
         if id is None or id not in self.revoked:
             return
         if id not in self._refused:
@@ -189,7 +196,10 @@ def _shown(certificate: bytes | None) -> tuple[CertificateId | None, str]:
 
 
 class _Guarded(ssl.SSLObject):
-    """A connection of an event loop: those call these methods, and close it when one raises an SSLError."""
+    """A TLS connection on an event loop.
+
+    The loop calls these methods, and closes the connection when one raises an SSLError.
+    """
 
     revocations: ClassVar[Revocations]
     _who: tuple[CertificateId | None, str] = None, ""
@@ -209,7 +219,10 @@ class _Guarded(ssl.SSLObject):
 
 
 class _GuardedSocket(ssl.SSLSocket):
-    """A connection that blocks, for one request: its certificate is checked once."""
+    """A blocking TLS connection.
+
+    It serves a single request, so the peer's certificate is checked only at the handshake.
+    """
 
     revocations: ClassVar[Revocations]
 

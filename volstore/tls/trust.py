@@ -1,4 +1,6 @@
-"""A client's trust over HTTPS: it accepts its authorities' certificates, except revoked ones."""
+"""Builds the TLS context of an HTTPS client, which accepts the certificates of its authorities unless they
+are revoked.
+"""
 
 from __future__ import annotations
 
@@ -10,16 +12,17 @@ _PEM = re.compile(b"-----BEGIN (CERTIFICATE|X509 CRL)-----")
 
 
 def trusting(*files: Path) -> ssl.SSLContext:
-    """Trusts the authorities in PEM files, and heeds the lists of revoked certificates in them, too. Without a file it
-    trusts the system's.
+    """Return a context that trusts the authorities in the PEM `files`, and obeys the revocation lists in them. Without
+    a file it trusts the system's authorities.
 
-    Raises OSError for a file that can't be used, ValueError for such lists.
+    Raises OSError if a file can't be used, and ValueError if a revocation list is invalid.
     """
     context = ssl.create_default_context(cafile=files[0] if files else None)
     for file in files[1:]:
         context.load_verify_locations(file)
     if lists := [file for file in files if b"-----BEGIN X509 CRL-----" in file.read_bytes()]:
-        # Here: most files have no list, and these take longer to import than a request takes.
+        # The imports are here because most files have no list, and these modules take longer to import than a request
+        # takes.
         from volstore.tls.certificates import CertificateError, read_certificates
         from volstore.tls.revocation import Revocations, read_revoked
 
@@ -34,7 +37,10 @@ def trusting(*files: Path) -> ssl.SSLContext:
 
 
 def pem_files(folder: Path) -> list[Path]:
-    """The files with certificates or lists in a folder and below it. Raises OSError, and ValueError without any."""
+    """Return the files in and below `folder` that have certificates or revocation lists.
+
+    Raises OSError if a file can't be read, and ValueError if there is no such file.
+    """
     found = [file for file in folder.rglob("*") if file.is_file() and _PEM.search(file.read_bytes())]
     if not found:
         raise ValueError(f"{folder} is no folder with certificates in PEM files")

@@ -1,4 +1,6 @@
-"""The final state of every server: its digest at an index that all have reached, and the drill's volumes."""
+"""Reads the final state of every server: its digest at an index that all servers have reached, and the
+drill's volumes.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ _TRIES = 3
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """A volume on a server. `index` is its ModifyIndex."""
+    """A volume as one server has it. `index` is the volume's ModifyIndex."""
 
     value: str
     index: int
@@ -40,10 +42,11 @@ class Final:
 async def read_finals(
     servers: Sequence[TargetServer], access: Access, prefix: str, seconds: float = 30.0
 ) -> list[Final]:
-    """Wait until all servers have applied the same index, at most `seconds`; then read each server's volumes,
-    linearizably.
+    """Wait at most `seconds` until all servers have applied the same index, and then read each server's volumes with
+    consistent reads.
 
-    `prefix` is the prefix of the load's volumes. A server that still lags is returned as it is; promises.py judges it.
+    `prefix` is the prefix of the IDs of the load's volumes. A server that still lags is returned as it is, and
+    promises.py judges it.
     """
     exchange = Exchange(access)
     try:
@@ -56,7 +59,9 @@ async def read_finals(
 
 
 async def _level(exchange: Exchange, servers: Sequence[TargetServer], seconds: float) -> dict[str, Answer]:
-    """Each server's answer about itself, once all have the same index."""
+    """Return each server's answer to /v1/operator/node, once all have applied the same index or `seconds`
+    have passed.
+    """
     loop = asyncio.get_running_loop()
     end = loop.time() + seconds
     while True:
@@ -69,7 +74,10 @@ async def _level(exchange: Exchange, servers: Sequence[TargetServer], seconds: f
 
 
 async def _read(exchange: Exchange, server: TargetServer, path: str, parameters: Mapping[str, str]) -> Answer:
-    """A busy machine may be late with a connection or an election. That must not count as a lost write."""
+    """Read `path`, with retries.
+
+    A busy machine may be late with a connection or an election, and that must not count as a lost write.
+    """
     for _ in range(_TRIES):
         answer = await exchange.ask("GET", server.url, path, parameters, within=_LIST_WITHIN)
         if answer.sent and answer.status != 503:

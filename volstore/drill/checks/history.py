@@ -1,4 +1,4 @@
-"""Combines requests into operations (a write and its repeats are one), and formats them for people."""
+"""Combines a write and its retries into one operation, and formats requests for people."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from volstore.drill.record import Absence, Kind, Outcome, Request
 
 
 class Effect(StrEnum):
-    """The known effect of a write: done, nothing to deregister, none, or unknown."""
+    """What is known about the effect of a write: it was done, it found no volume to deregister, it had no effect, or
+    nobody knows.
+    """
 
     DONE = "done"
     NOTHING_THERE = "nothing there"
@@ -21,9 +23,10 @@ class Effect(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """All requests under one Idempotency-Key, in the order of their starts.
+    """One write, which consists of all requests with the same Idempotency-Key, in the order in which they started.
 
-    `end`: the time of the first answer that states the effect; None if there is none. `index`: the index of the effect.
+    `end` is the time of the first answer that states the effect, or None if no answer does. `index` is the Raft index
+    at which the write took effect.
     """
 
     requests: tuple[Request, ...]
@@ -41,7 +44,7 @@ class Write:
 
     @property
     def value(self) -> str | None:
-        """The value that it writes; None for a deregister."""
+        """The value that is written, or None for a deregistration."""
         return self.requests[0].value
 
     @property
@@ -61,7 +64,7 @@ def writes(requests: Iterable[Request]) -> list[Write]:
 
 def _write(requests: list[Request]) -> Write:
     done = [request for request in requests if request.outcome is Outcome.DONE]
-    # All requests with this idempotency key have one outcome, so any answer settles the others.
+    # All requests with this idempotency key have the same outcome, so the answer to any of them holds for the others.
     absent = [request for request in requests if found_nothing(request)]
     effect, known = Effect.NONE, done or absent
     if done:
@@ -75,7 +78,7 @@ def _write(requests: list[Request]) -> Write:
 
 
 def found_nothing(request: Request) -> bool:
-    """Whether a deregister found no such volume, which is a valid outcome."""
+    """Whether `request` is a deregistration that found no such volume, which is a valid outcome."""
     return request.kind is Kind.DEREGISTER and request.status == 404 and request.outcome is Outcome.REFUSED
 
 
@@ -92,7 +95,7 @@ def failed(requests: Iterable[Request], absences: Sequence[Absence]) -> list[Req
 
 
 class Absent:
-    """An index of absences by server and time."""
+    """Looks up whether the drill had broken a server during a span of time."""
 
     def __init__(self, absences: Iterable[Absence]) -> None:
         self._starts: dict[str, list[float]] = {}
@@ -117,7 +120,10 @@ _DID = {
 
 
 def line(request: Request) -> str:
-    """`    3.476 s to    3.481 s  client 2 at s1 registers drill-1 as v282: done, index 45`."""
+    """Format a request as one line of a history.
+
+    Example: `3.476 s to 3.481 s client 2 at s1 registers drill-1 as v282: done, index 45`.
+    """
     what = f"{_DID[request.kind]} {request.volume}"
     if request.kind is Kind.REGISTER:
         what += f" as {request.value}"

@@ -1,7 +1,7 @@
 """Checks whether a history is linearizable, by Wing and Gong's search with Lowe's memoization, object by object.
 
-Pure: the simulator checks histories of simulated servers with it, drills those of real servers.
-(J. Wing, C. Gong, "Testing and verifying concurrent objects", 1993; G. Lowe, "Testing for linearizability", 2017.)
+The module does no I/O, so the simulator can use it for simulated servers, and drills for real ones. (J. Wing, C. Gong,
+"Testing and verifying concurrent objects", 1993; G. Lowe, "Testing for linearizability", 2017.)
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ from typing import Any, Generic, TypeVar
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One operation of one client on one object, between two instants of any one clock.
+    """One operation of one client on one object. `start` and `end` may be on any clock, if the whole history uses the
+    same.
 
-    `end` None: no answer came; the operation may have taken effect at any time after `start`, or never, and `output`
-    means nothing. A history omits operations that are known to have had no effect.
+    If `end` is None, no answer came: the operation may have taken effect at any time after `start`, or never, and
+    `output` means nothing. A history omits operations that are known to have had no effect.
     """
 
     start: float
@@ -27,17 +28,23 @@ class Operation:
 
 
 Step = Callable[[Hashable, Any, Any, bool], tuple[bool, Hashable]]
-"""`step(state, input, output, answered)`: whether the object could give this output in that state; and its next
-state."""
+"""The model of an object: `step(state, input, output, answered)` returns whether the object could give this output in
+that state, and the object's next state.
+"""
 
 
 class TooManyStates(Exception):
-    """The search was given up; the history is undecided."""
+    """The search reached its limit, so it is unknown whether the history is linearizable."""
 
 
 def register(state: Hashable, input: Any, output: Any, answered: bool) -> tuple[bool, Hashable]:
-    """A register that may be empty (None): ("write", v) → True; ("delete",) → whether there was anything;
-    ("cas", old, new) → whether it happened; ("read",) → the value."""
+    """The model of a register, which may be empty (None). Its inputs and their outputs are:
+
+    - ("write", value): True
+    - ("delete",): whether the register had a value
+    - ("cas", old, new): whether the value was `old`, and so was replaced
+    - ("read",): the value
+    """
     kind = input[0]
     if kind == "read":
         return not answered or output == state, state
@@ -88,16 +95,17 @@ def linearizable(
                 first += 1
             after = _Place(done, state, first, place, i)
             best = max(best, (count, after), key=lambda pair: pair[0])
-            # The operation that ends first is usually the right one.
+            # The last candidate is tried first. That is the operation that ends first, which is usually the right one.
             heappush(ways, (used.bit_count(), -count, -steps, after))
     return None if not must else best[1].way(operations)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Place:
-    """A server of the search: a bit for each placed operation, and the state.
+    """A node of the search tree. `done` has a bit for each operation that is placed in the order, and `state` is the
+    object's state after them.
 
-    All operations before `first` are placed.
+    All operations before the position `first` are placed.
     """
 
     done: int
@@ -116,7 +124,7 @@ class _Place:
 
 
 def _next(operations: list[Operation], ends: list[float], place: _Place, step: Step) -> list[tuple[int, Hashable]]:
-    """The operations that may be placed next, with the states that follow; those that end last come first."""
+    """Return the operations that may be placed next, each with the state after it. Those that end last come first."""
     found: list[tuple[int, Hashable]] = []
     horizon = float("inf")
     for i in range(place.first, len(operations)):
@@ -134,11 +142,11 @@ def _next(operations: list[Operation], ends: list[float], place: _Place, step: S
     return sorted(found, key=lambda choice: -ends[choice[0]])
 
 
-# Shrinks a volume's history that can't be explained to a small one that still can't.
+# Shrinking: reduces a history that isn't linearizable to a small part that still isn't, so that people can read it.
 #
-# A removal must never make the rest unexplainable by itself. So it may remove reads; the end of the history; its
-# beginning, if the initial value is then unknown; and a write together with the reads that saw it, if no deregister
-# depends on whether the volume existed.
+# Removing an operation must never be the cause of a violation. So only these may be removed: reads; the end of the
+# history; its beginning, if the initial value then counts as unknown; and a write together with the reads that saw it,
+# if no deregistration depends on whether the volume existed.
 
 
 T = TypeVar("T")
@@ -146,14 +154,17 @@ T = TypeVar("T")
 _ANYTHING = "\0anything"
 """The state of a register with an unknown value."""
 LIMIT = 100_000
-"""Steps before a search is given up: some seconds. Real drills take about one step per operation."""
+"""A search is given up after this many steps, which take some seconds.
+
+Real drills need about one step per operation.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Known(Generic[T]):
-    """An operation on one volume, and the `source` that represents it in the result.
+    """An operation on one volume, and the `source` that stands for it in the result of `shrink`.
 
-    ("forget",) is a delete whose output is ignored.
+    The input ("forget",) is a delete whose output is ignored.
     """
 
     operation: Operation
@@ -179,7 +190,7 @@ def _step(state: Hashable, input: Any, output: Any, answered: bool) -> tuple[boo
 
 
 def shrink(history: Sequence[Known[T]]) -> list[T]:
-    """The sources of a small part of `history` that can't be explained, in the order of their starts."""
+    """Return the sources of a small part of `history` that still isn't linearizable, in the order of their starts."""
     left = _cut_end(sorted(history, key=lambda known: known.operation.start))
     left, free = _cut_beginning(left)
     left = _loosen(left, free)
@@ -195,7 +206,10 @@ def shrink(history: Sequence[Known[T]]) -> list[T]:
 
 
 def _broken(history: Sequence[Known[T]], free: bool) -> bool:
-    """Whether it certainly can't be explained. A search that takes too long counts as explained."""
+    """Whether `history` is certainly not linearizable.
+
+    With `free` the volume may have had any value at the start. A search that takes too long finds no violation.
+    """
     operations = [known.operation for known in history]
     try:
         return linearizable(operations, _step, _ANYTHING if free else None, limit=LIMIT) is not None
@@ -204,7 +218,10 @@ def _broken(history: Sequence[Known[T]], free: bool) -> bool:
 
 
 def _cut_end(history: list[Known[T]]) -> list[Known[T]]:
-    """Cut after the first answer that breaks the history. Operations in flight at that time count as unanswered."""
+    """Cut the history after the first answer that no order explains.
+
+    Operations in flight at that time count as unanswered.
+    """
 
     def until(instant: float) -> list[Known[T]]:
         begun = (known for known in history if known.operation.start < instant)
@@ -223,7 +240,8 @@ def _cut_end(history: list[Known[T]]) -> list[Known[T]]:
 
 
 def _cut_beginning(history: list[Known[T]]) -> tuple[list[Known[T]], bool]:
-    """Remove the early answers, if the rest is broken whatever the volume was before. Returns whether that worked.
+    """Remove the early operations, if no value that they could have left explains the rest. Return the rest, and
+    whether anything was removed.
 
     An operation that began before the cut may have happened among the removed ones, so it counts as unanswered.
     """
@@ -245,7 +263,10 @@ def _cut_beginning(history: list[Known[T]]) -> tuple[list[Known[T]], bool]:
 
 
 def _unanswered_unless(history: Iterable[Known[T]], stays: Callable[[Operation], bool]) -> list[Known[T]]:
-    """Mark every operation that doesn't stay as unanswered, and remove such reads."""
+    """Mark every operation for which `stays` is false as unanswered.
+
+    Unanswered reads say nothing, so they are removed.
+    """
     return [
         known if stays(known.operation) else replace(known, operation=replace(known.operation, end=None, output=None))
         for known in history
@@ -254,7 +275,7 @@ def _unanswered_unless(history: Iterable[Known[T]], stays: Callable[[Operation],
 
 
 def _loosen(history: list[Known[T]], free: bool) -> list[Known[T]]:
-    """Ignore the output of deregisters where the history is broken without it."""
+    """Ignore the output of each deregistration, if the history is not linearizable even without that output."""
     left = list(history)
     for place, known in enumerate(left):
         if known.operation.input == ("delete",) and known.operation.output is not False:
@@ -266,7 +287,9 @@ def _loosen(history: list[Known[T]], free: bool) -> list[Known[T]]:
 
 
 def _without(history: list[Known[T]], known: Known[T]) -> list[Known[T]] | None:
-    """The history without `known` and what depends on it; None if it may not be removed."""
+    """Return the history without `known` and the operations that depend on it, or None if `known` may not
+    be removed.
+    """
     input = known.operation.input
     if input[0] == "read" or (input[0] == "delete" and known.operation.output is False):
         return [other for other in history if other is not known]

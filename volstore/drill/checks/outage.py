@@ -1,4 +1,4 @@
-"""Measures outages: the longest silence around each fault, as clients felt it. Pure."""
+"""Measures outages: the longest time after each fault in which clients got no answer. It does no I/O."""
 
 from __future__ import annotations
 
@@ -16,12 +16,14 @@ WRITES = frozenset({Kind.REGISTER, Kind.DEREGISTER})
 def outages(
     requests: Sequence[Request], faults: Sequence[Event], absences: Sequence[Absence], until: float
 ) -> list[Outage]:
-    """For each fault the longest silence of writes and of reads before the next fault; the last fault lasts to `until`.
+    """Return, for each fault, the longest silence of writes and of reads before the next fault. The last fault lasts to
+    `until`.
 
-    A silence is the time between two successful requests. It begins when a client waits: a client's pause between two
-    requests doesn't count. Silences are measured on each server while it should answer, and on all servers together
-    while none should, until one answered. The longest counts; its server is None if all servers were silent. A write in
-    flight at the fault that is answered at once doesn't end the outage: the next silence is measured too.
+    A silence is the time between two successful requests. It begins when a client waits, so a client's pause between
+    two requests doesn't count. Silences are measured on each server while it should answer. While no server should,
+    they are measured on all servers together, until one of them answers. The longest silence counts, and its server is
+    None if all servers were silent. A write that is in flight at the fault and is answered at once doesn't hide the
+    outage, because the next silence is measured too.
     """
     found = []
     servers = sorted({request.node for request in requests})
@@ -55,14 +57,14 @@ _Span = tuple[float, float]
 
 
 class _Lane:
-    """Requests of which any success ends the silence."""
+    """A group of requests, such as those to one server. A success of any of them ends the group's silence."""
 
     def __init__(self, requests: Sequence[Request]) -> None:
         ordered = sorted(requests, key=lambda request: request.end)
         self._ends = [request.end for request in ordered]
         self._done = [request.end for request in ordered if request.outcome is Outcome.DONE]
         self._earliest = [float("inf")] * (len(ordered) + 1)
-        """At each place, the earliest start among the requests that end there or later."""
+        """For each position in `_ends`, the earliest start of the requests that end there or later."""
         for place in range(len(ordered) - 1, -1, -1):
             self._earliest[place] = min(ordered[place].start, self._earliest[place + 1])
 
@@ -71,7 +73,7 @@ class _Lane:
         return self._done[place] if place < len(self._done) else float("inf")
 
     def longest(self, since: float, to: float) -> tuple[float, float]:
-        """Length in seconds and start of the longest silence between two instants."""
+        """Return the length in seconds and the start of the longest silence between `since` and `to`."""
         done = self._done[bisect_left(self._done, since) : bisect_right(self._done, to)]
         longest, start = 0.0, since
         for before, after in pairwise([since, *done, to]):

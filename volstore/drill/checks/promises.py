@@ -1,4 +1,4 @@
-"""All checks of a drill's record: one for each promise and each objective. Pure."""
+"""All checks of a drill's record: one for each promise and each objective. They do no I/O."""
 
 from __future__ import annotations
 
@@ -13,21 +13,24 @@ from volstore.drill.checks.linearizability import Known, Operation, TooManyState
 from volstore.drill.record import Absence, Check, Kind, Outage, Outcome, Request
 from volstore.drill.scenario import Objective
 
-# Checks the order of requests by X-Nomad-Index, over all volumes: the state never goes back in time. Pure.
+# Checks across all volumes: X-Nomad-Index must show that the state never goes back in time.
 
 
 STALE_SLACK = 4.0
-"""Seconds by which the claimed age of a stale read may be too low.
+"""A stale read may be this many seconds older than it claims.
 
-It counts from the arrival of the leader's message. That message may have been in flight until the connection was given
-up, and its sender may have been a leader that didn't know yet that it was deposed.
+A server counts the age from the arrival of the leader's last message. That message may have been in flight for as long
+as a connection may be silent, and its sender may have been a leader that didn't know yet that it was deposed.
 """
 _LINEARIZABLE = (Kind.READ_DEFAULT, Kind.READ_CONSISTENT)
 
 
 @dataclass(frozen=True, slots=True)
 class _Seen:
-    """The state was at `index` at some time between `start` and `end`. `moved`: this request brought it there."""
+    """An observation that the state was at `index` at some time between `start` and `end`.
+
+    `moved` says that the request is the write with that index.
+    """
 
     start: float
     end: float
@@ -51,7 +54,10 @@ def _seen(asked: Sequence[Write], requests: Iterable[Request]) -> list[_Seen]:
 
 
 class _Floor:
-    """The highest index seen by requests that had ended before an instant. Successive instants must not decrease."""
+    """Finds the highest index among the requests that had ended before an instant.
+
+    The instants of successive calls must not decrease.
+    """
 
     def __init__(self, seen: Sequence[_Seen]) -> None:
         self._by_end = sorted(seen, key=lambda sighting: sighting.end)
@@ -68,8 +74,9 @@ class _Floor:
 
 
 def in_order(asked: Sequence[Write], requests: Sequence[Request]) -> Check:
-    """A request that begins after another has ended sees its effect: a write has a higher index, a read no lower
-    one."""
+    """Check that a request sees the effect of every request that ended before it began: a write must get a higher
+    index, and a read at least the same index.
+    """
     name = "Later requests see no earlier state"
     seen = _seen(asked, requests)
     floor = _Floor(seen)
@@ -84,8 +91,10 @@ def in_order(asked: Sequence[Write], requests: Sequence[Request]) -> Check:
 
 
 def as_fresh_as_claimed(asked: Sequence[Write], requests: Sequence[Request], absences: Sequence[Absence]) -> Check:
-    """A stale read shows everything that was answered before its claimed age. On one server reads never go back, except
-    after a restart."""
+    """Check that a stale read shows every write that is older than the age that the read claims.
+
+    Also check that the index of one server's reads never decreases, except across a restart.
+    """
     name = "Stale reads are no older than they say, and never go back"
     stale = sorted(
         (r for r in requests if r.kind is Kind.READ_STALE and r.outcome is Outcome.DONE and r.index is not None),
@@ -110,7 +119,9 @@ def as_fresh_as_claimed(asked: Sequence[Write], requests: Sequence[Request], abs
 
 
 def _back(requests: Sequence[Request], absences: Sequence[Absence]) -> Iterator[tuple[Request, Request]]:
-    """Pairs of reads of one server where the second began after the first had ended, and has a lower index."""
+    """Yield the pairs of reads on one server in which the second began after the first had ended, but has a lower
+    index.
+    """
     for server in {request.node for request in requests}:
         restarts = sorted(
             (absence.start, absence.end) for absence in absences if absence.node == server and absence.restarts
@@ -138,7 +149,7 @@ def _back(requests: Sequence[Request], absences: Sequence[Absence]) -> Iterator[
             heappush(ended, (read.end, read.number, read))
 
 
-# Checks each volume: no acknowledged write is lost, each took effect once, and the history is linearizable. Pure.
+# Checks of each volume: no acknowledged write is lost, each write took effect once, and the history is linearizable.
 
 
 _SHOWN = 20
@@ -147,7 +158,9 @@ _CLASHES = (400, 404, 409)
 
 
 def kept(asked: Sequence[Write], finals: Sequence[Final]) -> Check:
-    """On every server each volume is as its last acknowledged write, or a later write without an answer, left it."""
+    """Check that on every server each volume has the value of its last acknowledged write, or of a later write that got
+    no answer.
+    """
     name = "No acknowledged write is lost"
     acknowledged = sum(write.effect is Effect.DONE for write in asked)
     lost: list[tuple[Write, str]] = []
@@ -180,7 +193,9 @@ def _explains(last: Write, of_volume: Sequence[Write], held: Held | None) -> boo
 
 
 def once(asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]) -> Check:
-    """No write took effect twice, no refused write took effect, and every value was written by somebody."""
+    """Check that no write took effect twice, that no refused write took effect, and that some client wrote every value
+    that was seen.
+    """
     name = "Every write takes effect once, or not at all where it was refused"
     for detail, history in _strange(asked, requests, finals):
         return Check(name, False, detail, history)
@@ -226,7 +241,7 @@ def _strange(
 
 
 def _impossible(value: str, volume: str, writers: dict[str, Write]) -> str:
-    """Why `volume` can't have had `value`; "" if it may have had it."""
+    """Return why `volume` can't have had `value`, or "" if it may have had it."""
     writer = writers.get(value)
     if writer is None or writer.volume != volume:
         return f"{volume} shows {value}, which nobody wrote there"
@@ -234,7 +249,7 @@ def _impossible(value: str, volume: str, writers: dict[str, Write]) -> str:
 
 
 def linearizable(asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]) -> Check:
-    """For each volume, some order of its operations within their times explains every answer."""
+    """Check that, for each volume, some order of its operations fits their times and explains every answer."""
     name = "Every volume's history is linearizable"
     histories = operations_by_volume(asked, requests, finals)
     undecided = []
@@ -257,7 +272,7 @@ def linearizable(asked: Sequence[Write], requests: Sequence[Request], finals: Se
 def operations_by_volume(
     asked: Sequence[Write], requests: Sequence[Request], finals: Sequence[Final]
 ) -> dict[str, list[Known[str]]]:
-    """The history of each volume; the final state of each server counts as a read at the end."""
+    """Return the history of each volume. The final state of each server counts as a read at the end."""
     found: dict[str, list[Known[str]]] = defaultdict(list)
     end = 0.0
     for write in asked:
@@ -299,7 +314,7 @@ def _index(write: Write) -> int:
 
 
 def _answered(write: Write) -> Request:
-    """The request that shows a write's outcome best: the first that was answered, otherwise the last."""
+    """Return the request that shows a write's outcome best: the first that was answered, or else the last."""
     return next((request for request in write.requests if request.end == write.end), write.requests[-1])
 
 
@@ -313,11 +328,11 @@ def _holds(server: Final, volume: str) -> str:
     return f"at the end {server.node} {what}"
 
 
-# The checks together.
+# The verdict, which combines all checks.
 
 
 SHOWN = 12
-"""The most requests that a check shows."""
+"""A failed check shows at most this many requests."""
 
 
 def judge(
@@ -327,10 +342,10 @@ def judge(
     objective: Objective,
     absences: Sequence[Absence],
 ) -> list[Check]:
-    """One check for each promise, then one for each objective.
+    """Return one check for each promise, then one for each objective.
 
-    `requests` are all requests of a drill whose load has ended, `finals` the final state of every server, `absences`
-    the times in which the drill had broken a server on purpose.
+    `requests` are all requests of a drill whose load has ended. `finals` has the final state of every server, and
+    `absences` the times in which the drill had broken a server on purpose.
     """
     asked = writes(requests)
     return [
@@ -370,7 +385,10 @@ def _same_state(finals: Sequence[Final]) -> Check:
 
 
 def _outage(what: str, outages: Sequence[Outage], most: float | None, why: str) -> Check:
-    """Check the longest outage against the objective. If it is missed, show the reason for the objective."""
+    """Check that the longest outage took at most `most` seconds.
+
+    A failure shows `why`, the reason for that objective.
+    """
     longest = max(
         (outage for outage in outages if outage.what == what), key=lambda outage: outage.seconds, default=None
     )

@@ -1,4 +1,4 @@
-"""Disk faults: slow syncs, a full disk, and one of the logs that is full."""
+"""Disk faults: slow syncs, a full disk, and a log file that can't be written."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from volstore.drill.targets.namespaces import run
 from volstore.drill.targets.target import Access, Fault, TargetError
 
 DISK_BYTES = 512 << 20
-"""Size of each server's own disk in a drill with DISK_FULL: an hour of load leaves 100 MiB."""
+"""The size of each server's own disk in a drill with DISK_FULL. An hour of load leaves 100 MiB on the disk."""
 _ATTACHED_WITHIN = 10.0
 _NOTICED_WITHIN = 60.0
 _LOOK_EVERY = 0.05
@@ -26,7 +26,7 @@ _WITHIN = 2.0
 
 
 def no_strace() -> str | None:
-    """Why strace can't inject faults into system calls; None if it can."""
+    """Return why strace can't inject faults into system calls here, or None if it can."""
     if shutil.which("strace") is None:
         return "there is no strace; on Debian: apt-get install strace"
     scope = Path("/proc/sys/kernel/yama/ptrace_scope")
@@ -47,7 +47,10 @@ class DiskTracer:
         self._tracers: dict[str, asyncio.subprocess.Process] = {}
 
     async def attach(self, name: str, *inject: str, only: Path | None = None) -> None:
-        """Attach strace; with `only`, to system calls about this file. Raises TargetError."""
+        """Attach strace to the server `name`.
+
+        With `only`, it touches only system calls on that file. Raises TargetError if strace can't attach.
+        """
         pid = self._servers[name].pid
         # These are thread ids, not paths.
         threads = [thread for thread in os.listdir(f"/proc/{pid}/task") if thread != str(pid)]  # noqa: PTH208
@@ -81,7 +84,7 @@ class DiskTracer:
 
 
 class SlowDisk:
-    """Slows down each sync."""
+    """Delays each fsync and fdatasync of a server."""
 
     def __init__(self, servers: Mapping[str, LocalServer], started: Callable[[int], None]) -> None:
         self._tracer = DiskTracer(servers, started)
@@ -103,7 +106,10 @@ class SlowDisk:
 
 
 class LogDiskFull:
-    """Makes each write to the server's log fail, as on a full disk. The server must keep working."""
+    """Makes each write to the server's log file (its messages, not the Raft log) fail, as on a full disk.
+
+    The server must keep working.
+    """
 
     def __init__(self, servers: Mapping[str, LocalServer], started: Callable[[int], None]) -> None:
         self._servers = servers
@@ -125,7 +131,7 @@ class LogDiskFull:
 
 
 def can_mount() -> bool:
-    """Whether it is likely that file systems can be created and mounted."""
+    """Whether this process can probably create and mount file systems."""
     return os.geteuid() == 0 and shutil.which("mkfs.ext4") is not None
 
 
@@ -138,10 +144,10 @@ class SmallDisk:
         self._ballast = self.path / "ballast"
 
     async def make(self) -> None:
-        """Raises TargetError."""
+        """Create and mount the file system. Raises TargetError if a command fails."""
         with self._image.open("wb") as image:
             image.truncate(DISK_BYTES)
-        # Without reserved blocks: a server that runs as root could use them.
+        # Reserve no blocks for root: a server that runs as root could use them, and wouldn't find the disk full.
         await run(["mkfs.ext4", "-q", "-m", "0", str(self._image)])
         self.path.mkdir()
         await run(["mount", "-o", "loop", str(self._image), str(self.path)])
@@ -195,13 +201,16 @@ class DiskFull:
             await self._noticed(name)
 
     async def _noticed(self, name: str) -> None:
-        """Keep the disk full until the server reports it: its reserved space lasts for a while. Raises TargetError."""
+        """Keep the disk full until the server reports the fault, which takes a while because the server has reserved
+        space. Raises TargetError if it doesn't in time.
+        """
         end = time.monotonic() + _NOTICED_WITHIN
         exchange = Exchange(self._access())
         try:
             while True:
                 if name in self._disks:
-                    # Again and again: the server makes room by removing old files and unfinished snapshots.
+                    # Fill the disk repeatedly, because the server makes room by removing old files and unfinished
+                    # snapshots.
                     await asyncio.to_thread(self._disks[name].fill)
                 answer = await exchange.ask("GET", self._servers[name].node.url, "/v1/operator/node", within=_WITHIN)
                 if answer.status == 200 and answer.json()["fault"]:

@@ -2,8 +2,9 @@
 
     python -m volstore.drill.faults.herd WATCHERS URL...
 
-Each begins at the first URL, and switches to the next one when that fails. It prints "ready" once all have the list,
-and never ends by itself. The token and the authority's certificate come from the environment, as for the command line.
+Each client begins at the first URL, and switches to the next URL when a query fails. The process prints "ready" once
+all clients have the list, and never ends by itself. The token and the authority's certificate come from the
+environment, as for the command line.
 """
 
 from __future__ import annotations
@@ -24,13 +25,17 @@ from volstore.drill.volumes import NAMESPACE
 
 _READY_WITHIN = 60.0
 _REST = 1.0
-"""Seconds from an answer to the next query, so that all wait again when the next write wakes them."""
+"""A client pauses this many seconds after an answer, so that all clients are waiting again when the next write wakes
+them.
+"""
 _TIMEOUT = 90.0
 
 
 class Herd:
-    """Starts `fault.watchers` clients that watch the list of the drill's volumes, at first all at the fault's first
-    server."""
+    """Starts `fault.watchers` clients that watch the list of the drill's volumes.
+
+    All of them begin at the fault's first server.
+    """
 
     def __init__(
         self,
@@ -38,7 +43,10 @@ class Herd:
         environment: Callable[[], Mapping[str, str]],
         started: Callable[[int], None],
     ) -> None:
-        """`environment` has the variables for the cluster. `started` is called with the id of each process."""
+        """`environment` returns the variables with which a client reaches the cluster.
+
+        `started` is called with the id of each new process.
+        """
         self._servers = servers
         self._environment = environment
         self._started = started
@@ -92,7 +100,10 @@ async def _why_ended(herd: asyncio.subprocess.Process) -> str:
 async def _watch(
     transport: Transport, connection: Connection, urls: Sequence[str], has_list: Callable[[], None]
 ) -> None:
-    """Watch for ever. A failed query goes to the next server, without a pause in the first round."""
+    """Watch the list for ever.
+
+    A failed query goes to the next server at once, and the client pauses only after it has tried all servers.
+    """
     index = failed = 0
     while True:
         where = {"type": "csi", "namespace": NAMESPACE, "index": str(index), "wait": "60s"}
@@ -120,7 +131,7 @@ async def main(watchers: int, urls: Sequence[str]) -> None:
             sys.stdout.flush()
 
     connection = from_environment()
-    # Request compressed lists, as browsers do, but don't decompress them: leave the machine's time to the servers.
+    # Request compressed lists, as browsers do, but don't decompress them, so that the servers get the processor time.
     transport = OverAiohttp(tls_context(connection), decompress=False)
     try:
         async with asyncio.TaskGroup() as herd:

@@ -1,4 +1,6 @@
-"""The protocol of faults on a throw-away cluster, and the injectors of one process: signals, and its clock."""
+"""The interface that injects a fault into a throw-away cluster, and the faults of a single process: signals and clock
+jumps.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError
 class Injector(Protocol):
     """Injects one kind of fault.
 
-    `do` and `heal` raise TargetError; `heal` also accepts a fault that `do` left half done.
+    `do` and `heal` raise TargetError if they fail. `heal` must also accept a fault that `do` left half done.
     """
 
     def cannot(self, fault: Fault) -> str | None: ...
@@ -34,7 +36,7 @@ class Injector(Protocol):
 
 
 class _Process:
-    """Base of faults by signals, which are possible everywhere."""
+    """The base class of faults that only send signals, which works on every machine."""
 
     def __init__(self, servers: Mapping[str, LocalServer]) -> None:
         self._servers = servers
@@ -44,7 +46,7 @@ class _Process:
 
 
 class Kill(_Process):
-    """Kills all its servers with SIGKILL at once. Healing starts them again from their disks."""
+    """Kills all of the fault's servers at once with SIGKILL. Healing starts them again from their disks."""
 
     def plan(self, fault: Fault) -> list[str]:
         return [f"kill -KILL (process of {name}); later: start it again" for name in fault.nodes]
@@ -96,7 +98,9 @@ _SHOWS_WITHIN = 15.0
 _LOOK_EVERY = 0.1
 _WITHIN = 2.0
 _EXACT = 2.0
-"""Seconds: the server shows whole seconds, and libfaketime reads its file once per second."""
+"""A clock within this many seconds of its target counts as set: the server shows whole seconds, and libfaketime reads
+its file once per second.
+"""
 
 
 def faketime_library() -> Path | None:
@@ -118,13 +122,16 @@ def faketime_environment(file: Path) -> dict[str, str]:
         "FAKETIME_TIMESTAMP_FILE": str(file),
         "FAKETIME_CACHE_DURATION": "1",
         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-        # Otherwise threads that wait by the monotonic clock, as Python's lock does, wake at once or far too late.
+        # Otherwise threads that wait by the monotonic clock, as they do for Python's GIL, wake at once or far too late.
         "FAKETIME_FORCE_MONOTONIC_FIX": "0",
     }
 
 
 class ClockJump:
-    """Sets a server's clock. `file_of` returns the file that libfaketime reads."""
+    """Sets a server's wall clock.
+
+    `file_of` returns, for a server's name, the file from which libfaketime reads the offset.
+    """
 
     def __init__(
         self, servers: Mapping[str, LocalServer], file_of: Callable[[str], Path], access: Callable[[], Access]
@@ -153,7 +160,10 @@ class ClockJump:
                 await self._jump(name, 0.0)
 
     async def _jump(self, name: str, offset: float) -> None:
-        """Set the clock, and wait until the server itself shows it. Raises TargetError."""
+        """Set the clock's offset, and wait until the server shows the new time.
+
+        Raises TargetError if it doesn't in time.
+        """
         self._file_of(name).write_text(f"{offset:+.3f}\n")
         exchange = Exchange(self._access())
         end = time.monotonic() + _SHOWS_WITHIN
@@ -166,7 +176,9 @@ class ClockJump:
             await exchange.close()
 
     async def _ahead(self, exchange: Exchange, name: str) -> float:
-        """The seconds by which the server's clock is ahead of ours; infinity without an answer."""
+        """Return the seconds by which the server's clock is ahead of the drill's, or infinity if the server doesn't
+        answer.
+        """
         answer = await exchange.ask("GET", self._servers[name].node.url, "/v1/metrics", within=_WITHIN)
         if answer.status != 200:
             return float("inf")
@@ -197,7 +209,7 @@ _NEEDED: Mapping[FaultKind, tuple[str, ...]] = {
 def provide(faults: Iterable[FaultKind]) -> list[str]:
     """Install the missing packages for `faults`, as root on Debian and its derivatives. Returns what was installed.
 
-    A failure is no error here: `Target.cannot` reports what is missing.
+    A failed installation raises nothing, because `Target.cannot` later reports what is missing.
     """
     needed = {package for kind in faults for package in _NEEDED.get(kind, ())}
     missing = sorted(package for package in needed if not _INSTALLED[package]())

@@ -27,7 +27,7 @@ _LONGEST_QUEUE = 10_000
 """The most packets in flight; beyond that the link drops packets, as real links do."""
 
 _LONGEST_BACKLOG = 0.5
-"""Seconds of traffic queued for a link with a limit; beyond that it drops packets."""
+"""A link with limited bandwidth queues at most this many seconds of traffic, and drops further packets."""
 
 
 def main(interface: str, address: str, delay: float, jitter: float, loss: float, megabits: float) -> None:
@@ -36,7 +36,8 @@ def main(interface: str, address: str, delay: float, jitter: float, loss: float,
     sys.stdout.write("ready\n")
     sys.stdout.flush()
     own = socket.inet_aton(address)
-    free = {True: 0.0, False: 0.0}  # when the link will have sent its queue, to the address and from it
+    # For each direction (True is towards the address), the time at which the link will have sent its queue.
+    free = {True: 0.0, False: 0.0}
     in_flight: deque[tuple[float, bytes]] = deque()
     while True:
         wait = max(in_flight[0][0] - time.monotonic(), 0) if in_flight else None
@@ -46,7 +47,7 @@ def main(interface: str, address: str, delay: float, jitter: float, loss: float,
             _give(descriptor, in_flight.popleft()[1])
         if readable:
             packet = os.read(descriptor, _LARGEST)
-            inward = packet[16:20] == own  # the place of the destination in an IPv4 header
+            inward = packet[16:20] == own  # the destination address in an IPv4 header
             start = max(free[inward], now)
             if random.random() >= loss and len(in_flight) < _LONGEST_QUEUE and start - now < _LONGEST_BACKLOG:
                 free[inward] = start + (len(packet) * 8e-6 / megabits if megabits else 0.0)

@@ -16,7 +16,10 @@ NO_NETWORK = "links between servers on loopback can't be broken"
 
 
 class Links:
-    """Base of network faults. `why` says why there is no own network, "" if there is one; `names` are the servers."""
+    """The base class of network faults.
+
+    `names` are all servers. If the cluster has no network of its own, `network` is None and `why` gives the reason.
+    """
 
     def __init__(self, network: Network | None, names: Sequence[str], why: str) -> None:
         self._there = network
@@ -32,7 +35,7 @@ class Links:
         return f"{NO_NETWORK}: {self._why}" if self._there is None else None
 
     def pairs(self, fault: Fault) -> Pairs:
-        """The cut directions: the first of each pair doesn't reach the second."""
+        """Return the directions that the fault cuts, as pairs of sender and receiver."""
         rest = [name for name in self._names if name not in fault.nodes]
         return [pair for node in fault.nodes for other in rest for pair in ((node, other), (other, node))]
 
@@ -41,7 +44,7 @@ class Links:
 
 
 class Partition(Links):
-    """Cuts the servers off from all others."""
+    """Cuts the fault's servers off from all other servers."""
 
     async def do(self, fault: Fault) -> None:
         await self.network.cut(self.pairs(fault))
@@ -59,7 +62,7 @@ class OneWay(Partition):
 
 
 class Flap(Links):
-    """Cuts and restores links in turn until it is healed."""
+    """Alternately cuts and restores links until the fault is healed."""
 
     def __init__(self, network: Network | None, names: Sequence[str], why: str) -> None:
         super().__init__(network, names, why)
@@ -93,7 +96,10 @@ class Flap(Links):
 
 _READY_WITHIN = 10.0
 _RULES = 200
-"""Preference of the rules that route into emulators: after those that cut, before the main table."""
+"""The preference of the routing rules that send packets into emulators.
+
+They come after the rules that cut links, and before the main table.
+"""
 
 
 class SlowLink(Links):
@@ -128,13 +134,14 @@ class SlowLink(Links):
                 await run([*self.network.router(), "tc", "qdisc", "delete", "dev", name, "root"])
             else:
                 await self.network.route(*(f"rule delete {rule}" for rule in self._rules(name)))
-                with contextlib.suppress(ProcessLookupError):  # it ended already, and removed its interface
+                # The emulator has ended already, and its interface is gone with it.
+                with contextlib.suppress(ProcessLookupError):
                     emulator.kill()
                 await emulator.wait()
             self._slowed.remove(name)
 
     async def _by_kernel(self, name: str, fault: Fault) -> bool:
-        """Slow down a link with netem. False if the kernel has none."""
+        """Slow down a server's link with netem. Return False if the kernel has no netem."""
         netem = ["netem", "delay", f"{1e6 * fault.delay:.0f}us"]
         netem += [f"{1e6 * fault.jitter:.0f}us"] if fault.jitter else []
         netem += ["loss", f"{100 * fault.loss:.4f}%"] if fault.loss else []
@@ -174,7 +181,9 @@ class SlowLink(Links):
         )
 
     def _rules(self, name: str) -> list[str]:
-        """Packets from the emulator take the main table; all others from or to the server go into the emulator."""
+        """Return the routing rules of a slow link: packets from the emulator use the main table, and all other packets
+        from or to the server go into the emulator.
+        """
         address, table = self.network.address(name), self._table(name)
         return [
             f"pref {_RULES} iif {self._interface(name)} lookup main",

@@ -20,7 +20,10 @@ _WITHIN = 2.0
 
 
 class Operator:
-    """Runs `volstore` commands as an operator does. `environment` has the variables for the cluster."""
+    """Runs `volstore` commands as an operator does.
+
+    `environment` returns the variables with which they reach the cluster.
+    """
 
     def __init__(self, environment: Callable[[], Mapping[str, str]]) -> None:
         self.environment = environment
@@ -48,8 +51,10 @@ class Operator:
 
 
 class Replace:
-    """Kills a server and wipes its disk. Healing replaces it with an empty server of its name, as in
-    docs/backups.md."""
+    """Kills a server and wipes its disk.
+
+    Healing replaces it with an empty server of the same name, as in docs/backups.md.
+    """
 
     def __init__(self, servers: Mapping[str, LocalServer], operator: Operator) -> None:
         self._servers = servers
@@ -89,15 +94,17 @@ class Replace:
 
 
 class DiskWentBack(Replace):
-    """Makes a server continue with data from `age` seconds before, like a restored snapshot of a machine. The server
-    must report it, unless a new leader accepts it meanwhile and sends the missing entries. Healing replaces the server.
+    """Restarts a server with its data of `age` seconds ago, as if a snapshot of its machine had been restored.
+
+    The server must report that, unless a new leader accepts it meanwhile and sends the missing entries. Healing
+    replaces the server.
     """
 
     def __init__(self, servers: Mapping[str, LocalServer], operator: Operator, access: Callable[[], Access]) -> None:
         super().__init__(servers, operator)
         self._access = access
         self._old: set[str] = set()
-        """The servers whose disks went back and weren't replaced yet."""
+        """The servers that were restarted with old data, and haven't been replaced yet."""
 
     def plan(self, fault: Fault) -> list[str]:
         copied = [
@@ -109,8 +116,8 @@ class DiskWentBack(Replace):
     async def do(self, fault: Fault) -> None:
         for name in fault.nodes:
             server = self._servers[name]
-            copy = server.folder / "before"  # not on its own disk, which may be small
-            server.pause()  # so that the copy is of one moment
+            copy = server.folder / "before"  # not on the server's own disk, which may be small
+            server.pause()  # so that the copy shows a single moment
             try:
                 await asyncio.to_thread(shutil.copytree, server.data, copy)
             finally:
@@ -134,7 +141,10 @@ class DiskWentBack(Replace):
             await self._replace(server)
 
     async def _noticed(self, server: LocalServer) -> None:
-        """Wait until the server reports the reason, or is ready. Raises TargetError."""
+        """Wait until the server reports that its disk went back in time, or is ready.
+
+        Raises TargetError if neither happens in time.
+        """
         end = time.monotonic() + _NOTICED_WITHIN
         exchange = Exchange(self._access())
         try:
@@ -152,7 +162,7 @@ class DiskWentBack(Replace):
 
 
 class AddressChange:
-    """Restarts a server with its disk at another raft address, and tells the others the address."""
+    """Restarts a server with its data at another Raft address, and tells the other servers the new address."""
 
     def __init__(self, servers: Mapping[str, LocalServer], operator: Operator, free_port: Callable[[], int]) -> None:
         self._servers = servers

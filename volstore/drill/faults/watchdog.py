@@ -22,10 +22,13 @@ _TRIES = 3
 
 
 class Watchdog:
-    """The drill's handle. Raises TargetError if the process can't start or has died: no fault without a watchdog."""
+    """Starts the watchdog process and talks to it.
+
+    Raises TargetError if the process can't start or has died, because no fault may be injected without a watchdog.
+    """
 
     def __init__(self, seconds: float) -> None:
-        # Its own session: a signal from the drill's terminal must not end it.
+        # The watchdog gets its own session, because a signal from the drill's terminal must not end it.
         command = [sys.executable, "-P", "-m", "volstore.drill.faults.watchdog", f"{seconds:g}"]
         try:
             self._process = subprocess.Popen(command, stdin=subprocess.PIPE, start_new_session=True)
@@ -34,7 +37,10 @@ class Watchdog:
         self._next = 0
 
     def breaks(self, heal: Sequence[Sequence[str]]) -> int:
-        """Announce a fault with its heal commands. Returns a number for `healed`."""
+        """Tell the watchdog about a coming fault, and the commands that heal it.
+
+        Returns the number to pass to `healed`.
+        """
         self._next += 1
         self._tell({"id": self._next, "heal": [list(command) for command in heal]})
         return self._next
@@ -43,7 +49,7 @@ class Watchdog:
         self._tell({"id": number})
 
     def close(self) -> None:
-        """End the process; it heals what is left first. May be called again."""
+        """End the watchdog process, which first heals the remaining faults. May be called more than once."""
         if self._process.stdin is not None and not self._process.stdin.closed:
             self._process.stdin.close()
         self._process.wait()

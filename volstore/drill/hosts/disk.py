@@ -1,4 +1,4 @@
-"""A disk whose storage can die on one host. A directory of this machine can't: it lies on the machine's own disk.
+"""A disk image that can be made to hang on one host, unlike a directory, which lies on the machine's own disk.
 
     python -m volstore.drill.hosts.disk serve FOLDER IMAGE    in a host: the plugin `dir`, with IMAGE as every volume
     python -m volstore.drill.hosts.disk freeze PATH IMAGE     outside: writes to PATH hang until the input ends

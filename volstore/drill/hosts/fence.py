@@ -1,7 +1,7 @@
-"""The drill's fence program: `python -m volstore.drill.hosts.fence SOCKET` asks the drill's power switch there.
+"""The drill's fence program: `python -m volstore.drill.hosts.fence SOCKET` talks to the drill's power switch at SOCKET.
 
-It is called as ClusterLabs' fence agents are: `plug` and `action` on standard input, and exit code 2 for a host that
-`status` finds off.
+It follows the convention of ClusterLabs' fence agents: it reads `plug` and `action` from standard input, and exits with
+2 if `status` finds the host off.
 """
 
 from __future__ import annotations

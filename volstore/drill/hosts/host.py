@@ -1,4 +1,6 @@
-"""A throw-away host: its own processes, mounts, network and /run, on this machine's programs."""
+"""A throw-away host: namespaces for processes, mounts and network, with a /run of its own, that run this machine's
+programs.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +20,19 @@ mount -t tmpfs -o mode=755 tmpfs /run
 echo on
 read off
 """
-"""The host's first process. It ends with its input, so also with the drill, and the kernel then kills all the others.
-It hides the machine's sockets and cgroups: a host without power couldn't clean up there."""
+"""The script of the host's first process.
+
+It ends when its input is closed, so also when the drill ends, and the kernel then kills the host's other processes. It
+hides the machine's sockets and cgroups, because a host without power couldn't clean up there.
+"""
 
 
 class Host:
-    """`network` is the prefix of a command in the host's network. Its programs' logs are `logs`/NAME-PROGRAM.log."""
+    """One throw-away host.
+
+    `network` is the command prefix that enters the host's network namespace. Each of its programs logs to
+    `logs`/NAME-PROGRAM.log.
+    """
 
     def __init__(self, name: str, network: Sequence[str], logs: Path) -> None:
         self.name = name
@@ -38,18 +47,18 @@ class Host:
 
     @property
     def inside(self) -> list[str]:
-        """The prefix of a command on this host."""
+        """The prefix that makes a command run on this host."""
         assert self._init is not None
         spaces = f"/proc/{self._init.pid}/ns"
         return ["nsenter", f"--mount={spaces}/mnt", f"--net={spaces}/net", f"--pid={spaces}/pid_for_children"]
 
     def from_outside(self, path: str) -> Path:
-        """How the drill reaches a path of this host."""
+        """Return the path by which the drill reaches `path` of this host."""
         assert self._init is not None
         return Path(f"/proc/{self._init.pid}/root{path}")
 
     async def power_on(self) -> None:
-        """Raises TargetError."""
+        """Create the host's namespaces and its first process. Raises TargetError if that fails."""
         unshare = ("unshare", "--mount", "--propagation=private", "--pid", "--fork", "--kill-child", "--mount-proc")
         self._init = await asyncio.create_subprocess_exec(
             *(*self._network, *unshare, "sh", "-ec", _INIT),
@@ -87,7 +96,7 @@ class Host:
                 raise TargetError(f"a program of host {self.name} has ended; the end of {self.log(program)} says why")
 
     async def power_off(self) -> None:
-        """Returns when all of its processes are gone."""
+        """Kill all processes of the host, and wait until they are gone."""
         if self._init is not None and self._init.stdin is not None:
             self._init.stdin.close()
             for process in (self._init, *self._programs.values()):

@@ -13,7 +13,7 @@ _SHOWN = 5
 
 
 class Record(NamedTuple):
-    """`writer` is HOST/PID; `at` is in seconds on the machine's monotonic clock."""
+    """One record of a writer. `writer` is HOST/PID, and `at` is in seconds on the machine's monotonic clock."""
 
     writer: str
     number: int
@@ -25,7 +25,10 @@ class Record(NamedTuple):
 
 
 def read(file: Path) -> list[Record]:
-    """The whole lines of a file; none if it is missing. A damaged line is left out, so it counts as lost."""
+    """Return the records in the file's complete lines, or none if the file is missing.
+
+    A damaged line is left out, so it counts as lost.
+    """
     found = []
     for line in file.read_text(errors="replace").split("\n")[:-1] if file.exists() else ():
         try:
@@ -37,7 +40,9 @@ def read(file: Path) -> list[Record]:
 
 
 def outage(synced: Sequence[Record], host: str, since: float) -> float | None:
-    """The seconds from `since` to the first record of another host than `host`; None if there is none."""
+    """Return the seconds from `since` to the first record of a host other than `host`, or None if there is no such
+    record.
+    """
     return min((record.at - since for record in synced if record.at > since and record.host != host), default=None)
 
 
@@ -47,7 +52,7 @@ def lost(synced: Sequence[Record], stored: Sequence[Record]) -> list[Record]:
 
 
 def overlaps(records: Sequence[Record]) -> list[str]:
-    """Each pair of writers of which one began before the other had ended, in words."""
+    """Describe each pair of writers of which one began before the other had ended."""
     spans: dict[str, tuple[float, float]] = {}
     for record in records:
         first, last = spans.get(record.writer, (record.at, record.at))
@@ -60,7 +65,9 @@ def overlaps(records: Sequence[Record]) -> list[str]:
 
 
 def checks(synced: Sequence[Record], stored: Sequence[Record], seconds: float | None, most: float) -> list[Check]:
-    """`seconds`: the outage; `most`: its limit."""
+    """Check that the outage of `seconds` took at most `most`, that no synced record is lost, and that no two writers
+    overlapped.
+    """
     missing, both = lost(synced, stored), overlaps([*synced, *stored])
     took = "no other host wrote" if seconds is None else f"{seconds:.1f} s"
     return [

@@ -32,8 +32,9 @@ _PATH = "/run/volume"
 _FENCE_PROGRAM = "fence_drill"
 _LOOK_EVERY = 0.1
 _WRITES_SECONDS = 2.0
-"""Each holder of the volume writes for so many seconds, which is long enough to show if an earlier holder hasn't
-stopped."""
+"""Each holder of the volume writes for this many seconds, which is long enough to show whether an earlier holder is
+still writing.
+"""
 _PATIENCE = 3
 """A drill gives up after this many times the outage that it allows."""
 
@@ -59,8 +60,11 @@ class HostResult(NamedTuple):
 async def rehearse(
     scenario: HostScenario, logs: Path, tell: Callable[[str], None], run_options: Sequence[str] = ()
 ) -> HostResult:
-    """Run the drill. `tell` gets each step in words, and `run_options` are passed to `volstore run`. Raises TargetError
-    if the drill can't run."""
+    """Run the drill.
+
+    `tell` is called with a description of each step, and `run_options` are passed to `volstore run`. Raises TargetError
+    if the drill can't run.
+    """
     remove_leftovers()
     fleet = _Fleet(logs, on_image=scenario.loses_storage)
     async with fleet.started():
@@ -102,8 +106,11 @@ async def rehearse(
 
 
 class _Fleet:
-    """The drill's hosts, with default settings. The volume is a directory that all of them see, or with `on_image` an
-    ext4 in a file. The methods raise TargetError."""
+    """The drill's hosts, with default settings.
+
+    The volume is a directory that all of them see, or with `on_image` an ext4 file system in an image file. The methods
+    raise TargetError if they fail.
+    """
 
     def __init__(self, logs: Path, *, on_image: bool) -> None:
         self._logs = logs.resolve()

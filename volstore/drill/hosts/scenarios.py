@@ -6,9 +6,13 @@ from typing import NamedTuple
 
 
 class HostScenario(NamedTuple):
-    """`leads`: the service's host also runs the leader. `survives`: only its link is cut, so it writes on until it is
-    fenced. `outage`: the most seconds from the fault to the first record on another host. `loses_storage`: only its
-    storage dies, and it is still heard."""
+    """One drill of hosts.
+
+    - `leads`: the service's host also runs the leader.
+    - `survives`: only the host's network is cut, so the service keeps writing until the host is fenced.
+    - `outage`: the limit for the seconds from the fault to the first record on another host.
+    - `loses_storage`: only the host's storage dies, and the servers still hear from the host.
+    """
 
     name: str
     about: str

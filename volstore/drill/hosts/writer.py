@@ -1,6 +1,7 @@
 """The drill's service: `python -m volstore.drill.hosts.writer HOST LOG` appends records to its volume.
 
-Once a record is synced, it is noted in LOG, which lies outside the host, as a client would have its answer.
+Once a record is synced, it is also appended to LOG, which lies outside the host. LOG stands for the answers that a
+client would have received.
 """
 
 from __future__ import annotations
@@ -16,7 +17,10 @@ _APART_SECONDS = 0.02
 
 
 def write(host: str, volume: Path, log: Path) -> None:
-    """Until killed. A record is the writer's name, a number, and the time on the machine's monotonic clock."""
+    """Write records until the process is killed.
+
+    A record is the writer's name, a number, and the time on the machine's monotonic clock.
+    """
     writer = f"{host}/{os.getpid()}"
     with (volume / RECORDS).open("ab", buffering=0) as records, log.open("ab", buffering=0) as synced:
         for number in itertools.count(1):

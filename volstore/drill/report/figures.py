@@ -15,7 +15,10 @@ SCHEMA = "volstore.drill/1"
 
 @dataclass(frozen=True, slots=True)
 class Felt:
-    """Counts and latencies of some requests. Latencies are of successful ones, in seconds; None if there is none."""
+    """The counts and latencies of a group of requests.
+
+    The latencies are those of the successful requests, in seconds, or None if none succeeded.
+    """
 
     done: int
     refused: int
@@ -73,7 +76,7 @@ def summary(result: Result) -> dict[str, Any]:
 
 
 def started(result: Result) -> str:
-    """The wall clock at the drill's start, UTC, as RFC 3339."""
+    """The wall-clock time of the drill's start, in UTC and in the format of RFC 3339."""
     return datetime.fromtimestamp(result.started, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
@@ -83,7 +86,7 @@ def longest(outages: Iterable[Outage], what: str) -> float | None:
 
 
 def by_fault(outages: Iterable[Outage]) -> list[list[Outage]]:
-    """Group the outages by fault, in order: at most one of writes and one of reads each."""
+    """Group the outages by fault, in order. A group has at most one outage of writes and one of reads."""
     together: list[list[Outage]] = []
     for outage in outages:
         last = together[-1] if together else []
@@ -103,7 +106,7 @@ def by_kind(result: Result) -> dict[Kind, Felt]:
 
 
 def by_node(result: Result) -> dict[str, Felt]:
-    """The figures of every server of the cluster, also without requests."""
+    """The figures of every server of the cluster, including servers that got no requests."""
     parts: dict[str, list[Request]] = {server: [] for server in result.nodes}
     for request in result.requests:
         parts.setdefault(request.node, []).append(request)
@@ -154,12 +157,15 @@ def _rounded(seconds: float | None, digits: int = 3) -> float | None:
 
 
 _SHORTEST = 0.1
-"""The shortest interval in seconds: rates over less are noise."""
+"""The shortest interval of a series, in seconds. Rates over a shorter time are mostly noise."""
 
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """Figures of equal intervals, by the end of each request. Latencies are of successful requests, in seconds."""
+    """Figures for intervals of equal length.
+
+    A request counts in the interval in which it ended. Latencies are those of successful requests, in seconds.
+    """
 
     start: float
     width: float
@@ -174,12 +180,12 @@ class Series:
         return self.start + (point + 0.5) * self.width
 
     def rates(self) -> list[float]:
-        """Requests done a second."""
+        """The successful requests per second, for each interval."""
         return [count / self.width for count in self.done]
 
 
 def span(result: Result) -> tuple[float, float]:
-    """The time to draw: from the first request or fault to the last request or heal."""
+    """The time span that the charts show: from the first request or fault to the last request or heal."""
     marks = [event.at for event in result.events if event.what in ("fault", "heal")]
     start = min([*marks, *(request.start for request in result.requests)], default=0.0)
     end = max([*marks, *(request.end for request in result.requests)], default=result.seconds)
@@ -187,7 +193,10 @@ def span(result: Result) -> tuple[float, float]:
 
 
 def series(requests: Iterable[Request], start: float, end: float, points: int) -> Series:
-    """At most `points` intervals from `start` to `end`. Requests outside count in the first or last interval."""
+    """Sort the requests into at most `points` intervals from `start` to `end`.
+
+    Earlier and later requests count in the first or last interval.
+    """
     points = max(1, min(points, int((end - start) / _SHORTEST)))
     width = (end - start) / points
     taken: list[list[float]] = [[] for _ in range(points)]
@@ -230,7 +239,11 @@ class Span:
 
 
 def faults(events: Iterable[Event], until: float) -> list[Span]:
-    """The faults. A heal ends the faults with its text, otherwise all on its servers. Unhealed faults last `until`."""
+    """Return the time span of each fault.
+
+    A heal ends the faults whose text it matches or, if there are none, all faults on its servers. A fault that is never
+    healed lasts to `until`.
+    """
     ends: dict[int, float] = {}
     begun: list[Event] = []
     standing: dict[int, Event] = {}
@@ -255,7 +268,7 @@ def _reaches(heal: Event, fault: Event) -> bool:
 
 
 def leaderships(events: Iterable[Event], until: float) -> list[Span]:
-    """The leaderships; times without a known leader are omitted."""
+    """Return the time span of each leader. Times without a known leader are omitted."""
     changes = sorted((event for event in events if event.what == "leader"), key=lambda event: event.at)
     ends = [*(change.at for change in changes[1:]), until]
     return [
@@ -269,11 +282,11 @@ def affects(span: Span, server: str) -> bool:
     return not span.nodes or server in span.nodes
 
 
-# Formats durations, counts and settings for people, in the same way for page and comment.
+# Formats durations, counts and settings for people, in the same way for the HTML page and the Markdown comment.
 
 
 def duration(seconds: float | None) -> str:
-    """A duration with about three digits: 0.4 ms, 12 ms, 0.52 s, 12.3 s, 4 min 10 s. None is "none"."""
+    """Format a duration with about three digits: 0.4 ms, 12 ms, 0.52 s, 12.3 s, 4 min 10 s. None becomes "none"."""
     if seconds is None:
         return "none"
     if seconds < 0.1:
@@ -287,7 +300,7 @@ def duration(seconds: float | None) -> str:
 
 
 def moment(seconds: float) -> str:
-    """A time since the drill began."""
+    """Format a time in seconds since the drill began."""
     return f"{seconds:,.2f} s"
 
 
@@ -310,7 +323,7 @@ def headline(result: Result) -> list[tuple[str, str]]:
 
 
 def plain(value: object) -> str:
-    """The value of a setting."""
+    """Format the value of a setting."""
     if value is None or value == "":
         return "none"
     if isinstance(value, bool):
@@ -321,7 +334,7 @@ def plain(value: object) -> str:
 
 
 def flat(names: object, before: str = "") -> list[tuple[str, str]]:
-    """Nested settings as lines: ("objective: write_outage", "1.2")."""
+    """Flatten nested settings into pairs of name and value, such as ("objective: write_outage", "1.2")."""
     if not isinstance(names, dict):
         return [(before, plain(names))]
     return [

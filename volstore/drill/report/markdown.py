@@ -12,11 +12,14 @@ from volstore.drill.report.figures import by_fault, duration, headline, longest,
 _ROWS = 20
 _LINES = 25
 _LETTERS = 300
-"""The most characters of a cell or line; a whole comment may have 65,536."""
+"""A cell or line has at most this many characters, because GitHub allows a comment only 65,536."""
 
 
 def markdown(result: Result) -> str:
-    """GitHub's Markdown. Text from outside is escaped: it creates no links, mentions, tables or HTML."""
+    """Return the report in GitHub's Markdown.
+
+    Text from outside is escaped, so that it creates no links, mentions, tables or HTML.
+    """
     broken = [check for check in result.checks if not check.passed]
     word = "passed ✓" if result.passed else "FAILED ✗"
     parts = [
@@ -45,7 +48,7 @@ def markdown(result: Result) -> str:
 
 
 def _broken(check: Check) -> str:
-    """A failed check, with the shortest history that shows the violation."""
+    """Format a failed check, with the short history that shows the violation."""
     said = f"**{_text(check.name)}**: {_text(check.detail)}"
     if not check.history:
         return said
@@ -89,5 +92,5 @@ def _text(text: str) -> str:
 
 
 def _line(text: str) -> str:
-    """One printable line of bounded length."""
+    """Turn `text` into one printable line of bounded length."""
     return shortened(printable(text), _LETTERS)

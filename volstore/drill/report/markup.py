@@ -1,4 +1,4 @@
-"""HTML and SVG with escaping by construction: only this file turns text into markup."""
+"""Builds HTML and SVG. Only this file turns text into markup, so no caller can forget to escape it."""
 
 from __future__ import annotations
 
@@ -19,9 +19,11 @@ class Markup(str):
 
 
 def tag(element: str, /, *children: str, **attributes: object) -> Markup:
-    """One element. It escapes attributes, and children that aren't Markup. An attribute of None is omitted.
+    """Build one element. Attributes are escaped, and so are children that aren't Markup. An attribute whose value is
+    None is omitted.
 
-    `class_` is `class`; an underscore within a name is a hyphen (`stroke_width`); numbers are cut to 1/10.
+    `class_` stands for `class`, and an underscore within a name for a hyphen (`stroke_width`). Floats are rounded to
+    tenths.
     """
     written = "".join(
         f' {key.rstrip("_").replace("_", "-")}="{escape(_value(value))}"'
@@ -65,7 +67,8 @@ def table(
 ) -> Markup:
     """A table whose first column names the row.
 
-    `figures` are right-aligned columns, `long` is a column of sentences. `cards`: the table is too wide for a phone.
+    `figures` are the numbers of the right-aligned columns, and `long` is the number of a column of sentences. Set
+    `cards` if the table is too wide for a phone.
     """
 
     def kind(column: int) -> str | None:
@@ -98,7 +101,7 @@ def pairs(lines: Sequence[tuple[str, str]]) -> Markup:
 
 
 _WIDE, _PHONE = 860.0, 350.0
-"""Widths in CSS pixels. One drawing for both would be unreadable on a phone."""
+"""Each chart is drawn in two widths, in CSS pixels, because the wide drawing would be unreadable on a phone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +124,10 @@ class Scale:
 
 
 def ticks(low: float, high: float, most: int) -> list[float]:
-    """Round values from `low` to `high`, about `most` at the most; their distance is 1, 2 or 5 times a power of ten."""
+    """Return round values from `low` to `high`, not many more than `most`.
+
+    Their distance is 1, 2 or 5 times a power of ten.
+    """
     rough = (high - low) / max(1, most)
     power = 10 ** math.floor(math.log10(rough))
     step = next(factor * power for factor in (1, 2, 5, 10) if factor * power >= rough * 0.999)
@@ -138,7 +144,7 @@ def clock_ticks(low: float, high: float, most: int) -> list[tuple[float, str]]:
 
 
 def line(points: Sequence[tuple[float, float | None]], **attributes: object) -> Markup:
-    """A line with gaps where there is no value. A point between two gaps is a short dash."""
+    """Draw a line with gaps where there is no value. A point between two gaps is drawn as a short dash."""
     path = ""
     for position, (x, y) in enumerate(points):
         if y is None:
@@ -167,9 +173,9 @@ def area(points: Sequence[tuple[float, float | None, float | None]], **attribute
 
 
 def columns(spans: Iterable[tuple[float, float]], x: Scale, least: float = 1.0) -> list[tuple[float, float]]:
-    """Convert time spans to spans of the drawing (from, to), at least `least` wide, and merge those that touch.
+    """Convert time spans to pairs of left and right edges, at least `least` wide, and merge those that touch.
 
-    The width of the drawing bounds their number.
+    So the width of the drawing limits their number, however many spans there are.
     """
     merged: list[tuple[float, float]] = []
     for start, end in sorted(spans):
@@ -196,9 +202,9 @@ def label(x: float, y: float, text: str, **attributes: object) -> Markup:
 
 
 def both(draw: Callable[[float, str], Markup], name: str) -> Markup:
-    """Draw a chart for wide screens and paper, and for phones; the style sheet shows one of them.
+    """Draw a chart twice: for wide screens and paper, and for phones. The style sheet shows one of the two.
 
-    `draw` takes the width and a name for ids.
+    `draw` takes the width, and a name from which it makes unique element ids.
     """
     return join(
         tag("div", draw(_WIDE, name), class_="wide"),

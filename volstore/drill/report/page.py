@@ -25,7 +25,7 @@ from volstore.drill.report.figures import (
 from volstore.drill.report.markup import Markup, both, join, key, pairs, table, tag
 from volstore.drill.report.timeline import outage_chart, timeline
 
-# The sections of the page about the drill: verdict, promises, timeline, course and settings.
+# The sections of the page that describe the drill: verdict, promises, timeline, course of events and settings.
 
 
 _ROWS = 60
@@ -49,7 +49,7 @@ def verdict(result: Result) -> Markup:
 
 
 def promises(result: Result) -> Markup:
-    """All checks. Failed ones come first, with the history that shows the violation."""
+    """The section with all checks. Failed checks come first, each with the history that shows the violation."""
     return tag(
         "section",
         tag("h2", "Promises"),
@@ -87,7 +87,10 @@ def timelines(result: Result) -> Markup:
 
 
 def course(result: Result) -> Markup:
-    """All events, with the faults' numbers in the chart. Phases that only announce a fault are omitted."""
+    """The section with all events.
+
+    Faults carry the numbers that they have in the chart. Phases that only announce a fault are omitted.
+    """
     numbers = {(span.start, span.text): span.number for span in faults(result.events, result.seconds)}
     events = sorted(result.events, key=lambda event: event.at)
     rows = [
@@ -127,7 +130,8 @@ def settings(result: Result) -> Markup:
     )
 
 
-# The sections of the page about users: outages, requests by kind and server, slowest requests, failures.
+# The sections of the page that show what clients saw: outages, requests by kind and server, slowest requests and
+# failures.
 
 
 _CHARTS = 4
@@ -136,7 +140,7 @@ _SLOWEST = 10
 
 
 def outages(result: Result) -> Markup:
-    """Each fault's longest silences, with charts of the worst."""
+    """The section with each fault's longest silences, and charts of the worst."""
     together = by_fault(result.outages)
     if not together:
         return tag(
@@ -178,7 +182,7 @@ def outages(result: Result) -> Markup:
 
 
 def _spread(what: str, lengths: Sequence[float]) -> Markup:
-    """Median and maximum of several outages; nothing for a single one."""
+    """A sentence with the median and the maximum of several outages, or nothing if there is only one outage."""
     if len(lengths) < 2:
         return Markup()
     half, most = duration(median(lengths)), duration(max(lengths))
@@ -196,7 +200,7 @@ def _outage_figure(result: Result, group: list[Outage], fault: str, number: int)
 
 
 def _numbered(group: list[Outage], broken: Sequence[Span]) -> str:
-    """The fault with its number in the chart."""
+    """The name of the fault, after the number that it has in the chart."""
     begun = min(part.start for part in group)
     numbers = [fault.number for fault in broken if fault.text == group[0].fault and fault.start <= begun]
     return f"{numbers[-1]} {group[0].fault}" if numbers else group[0].fault
@@ -268,7 +272,7 @@ def _during(broken: list[Span], start: float, end: float) -> str:
 
 
 def failures(result: Result) -> Markup:
-    """Requests that were refused or got no answer, on broken servers too."""
+    """The section with the requests that were refused or got no answer, including those to broken servers."""
     counts = Counter(
         (r.node, r.outcome.value, str(r.status or ""), r.error.replace(r.volume, "VOLUME")[:160])
         for r in result.requests
@@ -297,13 +301,16 @@ def failures(result: Result) -> Markup:
 
 
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'; img-src data:"
-"""The browser loads nothing for this page, whatever it contains; the empty icon prevents a request for one."""
+"""This content security policy makes the browser load nothing, whatever the page contains.
+
+It allows the empty icon, without which the browser would request one.
+"""
 
 
 def html(result: Result) -> str:
-    """One file without network or script.
+    """Return the report as one HTML file that needs neither network nor script.
 
-    Text from outside is escaped; the size is bounded, however long the drill ran.
+    Text from outside is escaped. The size is bounded, however long the drill ran.
     """
     word = "passed" if result.passed else "failed"
     head = tag(

@@ -22,11 +22,14 @@ class _Panel:
     title: str
     series: Series
     node: str | None
-    """None: all servers, without latency."""
+    """None stands for the panel of all servers, which shows no latency."""
 
 
 def timeline(result: Result, width: float, name: str) -> Markup:
-    """An SVG, `width` CSS pixels wide; `name` makes its ids unique. Its size is bounded, however long the drill ran."""
+    """Draw the timeline as an SVG that is `width` CSS pixels wide.
+
+    `name` makes its element ids unique. Its size is bounded, however long the drill ran.
+    """
     start, end = span(result)
     x = Scale(start, end, _LEFT, width - _RIGHT)
     points = int((width - _LEFT - _RIGHT) / 3)
@@ -87,7 +90,9 @@ def _panel(
     broken: Sequence[Span],
     led: Sequence[Span],
 ) -> Markup:
-    """A panel for one server or all servers: faults in the background, rates, failures below, then latency."""
+    """Draw the panel of one server or of all servers: the faults in the background and, from top to bottom, rates,
+    failures and latency.
+    """
     height = _RATE + (_STRIP + _LATENCY if panel.node is not None else 0.0)
     body = top + _TITLE
     hit = [span for span in broken if panel.node is None or affects(span, panel.node)]
@@ -184,7 +189,10 @@ def _lane(broken: Sequence[Span], x: Scale) -> Markup:
 
 
 def _latencies(panels: Sequence[_Panel]) -> tuple[float, float]:
-    """Powers of ten around all latencies, in seconds; from a millisecond to a second if there are none."""
+    """Return the powers of ten below and above all latencies, in seconds.
+
+    Without latencies they are a millisecond and a second.
+    """
     low = [value for panel in panels for value in panel.series.p50 if value]
     high = [value for panel in panels for value in panel.series.slowest if value]
     if not low or not high:
@@ -222,7 +230,7 @@ _BEFORE, _LEAST = 0.5, 2.0
 
 
 def outage_chart(result: Result, outages: Sequence[Outage], width: float, name: str) -> Markup:
-    """An SVG of the time around the outages of one fault (at least one), `width` CSS pixels wide.
+    """Draw the time around the outages of one fault as an SVG, `width` CSS pixels wide. `outages` must not be empty.
 
     Each server has a row of writes and a row of reads (without stale ones), with a stroke for each answer. A frame
     marks each outage.

@@ -37,7 +37,7 @@ class Place:
         (self.folder / _OWNER).write_text(_identity(os.getpid()) or "")
 
     def note(self, pid: int) -> None:
-        """Note a process that must end with the cluster."""
+        """Record a process that must be killed when the cluster is removed."""
         with (self.folder / _PROCESSES).open("a") as noted:
             noted.write(f"{_identity(pid) or ''}\n")
 
@@ -64,7 +64,7 @@ def remove_leftovers() -> list[str]:
 
 
 def in_memory() -> bool:
-    """Whether such folders are in memory, where a sync costs nothing."""
+    """Whether the folders of throw-away clusters are on a file system in memory, where a sync costs nothing."""
     inside = Path(tempfile.gettempdir()).resolve()
     found, kind = -1, ""
     for line in _read(_MOUNTS).splitlines():
@@ -83,7 +83,7 @@ def remove_namespace(name: str) -> None:
 def _remove(folder: Path) -> None:
     for identity in _read(folder / _PROCESSES).splitlines():
         if identity and _runs(identity):
-            with suppress(ProcessLookupError):  # it ended between the look and the signal
+            with suppress(ProcessLookupError):  # The process ended between the check and the signal.
                 os.kill(int(identity.split()[0]), signal.SIGKILL)
     for mounted in reversed(list(_mounts(folder))):
         subprocess.run(["umount", "--lazy", str(mounted)], check=False)
@@ -98,7 +98,7 @@ def _mounts(folder: Path) -> Iterator[Path]:
 
 
 def _identity(pid: int) -> str | None:
-    """A process's id and start time; None if there is no such process."""
+    """Return a process's id and start time as one text, or None if there is no such process."""
     if Path("/proc/self").exists():
         life = life_of(pid)
         return None if life is None else f"{pid} {life.started}"

@@ -1,4 +1,7 @@
-"""An existing cluster: its operator's own commands break and heal it, and the drill cleans up after itself."""
+"""An existing cluster as the target of a drill.
+
+Its operator supplies the commands that break and heal it, and the drill removes what it wrote.
+"""
 
 from __future__ import annotations
 
@@ -75,7 +78,7 @@ class _File(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class ClusterFile:
-    """The checked file. `timeout` bounds each command, in seconds."""
+    """The validated file that describes an existing cluster. `timeout` is the time-out of each command, in seconds."""
 
     nodes: tuple[TargetServer, ...]
     access: Access
@@ -84,7 +87,7 @@ class ClusterFile:
     _faults: Mapping[str, _Commands]
 
     def has(self, fault: Fault) -> str | None:
-        """Why the file has no commands for `fault`; None if it has."""
+        """Return why the file has no commands for `fault`, or None if it has them."""
         known = {server.name for server in self.nodes}
         for name in fault.nodes:
             if name not in known:
@@ -133,7 +136,7 @@ def _values(servers: Mapping[str, _Server], fault: Fault, server: str) -> dict[s
 
 
 def read_cluster_file(path: Path, environment: Mapping[str, str] = os.environ) -> ClusterFile:
-    """Read the file and check everything, also each placeholder. Raises TargetError with the file and the key."""
+    """Read and validate the file, including each placeholder. Raises TargetError, which names the file and the key."""
     try:
         file = msgspec.convert(parse_toml(read_text(path), path), _File)
         timeout = parse_duration(file.command_timeout)
@@ -231,15 +234,15 @@ _CLEAR_WITHIN = 20.0
 
 
 class ExistingTarget:
-    """A `volstore.drill.targets.target.Target`. It refuses every fault that would break the majority, whatever a
-    scenario says.
+    """The `Target` for an existing cluster. It refuses every fault that would break the majority, whatever a scenario
+    says.
 
-    The token must be a management token: the load uses its own namespace and client node, "volstore-drill", and `stop`
-    removes both with their content. `tell` is called with lines for the operator.
+    The token must be a management token, because the load creates a namespace and a client node, both named
+    "volstore-drill". `stop` removes both with their content. `tell` is called with lines for the operator.
     """
 
     def __init__(self, path: Path, tell: Callable[[str], None]) -> None:
-        """Read the cluster file at `path`. Raises TargetError."""
+        """Read the cluster file at `path`. Raises TargetError if it is invalid."""
         self._path = path
         self._file: ClusterFile = read_cluster_file(path)
         self._tell = tell
@@ -260,7 +263,10 @@ class ExistingTarget:
         return f"the cluster of {', '.join(server.name for server in self.nodes)} in {self._path}"
 
     async def start(self) -> None:
-        """Check that the servers are the members of one cluster. Nothing is started."""
+        """Check that the servers are the members of one cluster, and start the watchdog.
+
+        The servers must be running already.
+        """
         self._exchange = Exchange(self.access)
         answers = await asyncio.gather(*(self._ask(server, "/v1/operator/node") for server in self.nodes))
         clusters = set()
@@ -287,9 +293,9 @@ class ExistingTarget:
         for failure in await self.heal_all():
             self._tell(failure)
         if self._exchange is not None:
-            # Without a watchdog the drill hasn't begun: this may be the wrong cluster.
+            # If there is no watchdog, `start` failed. This may be the wrong cluster, so remove nothing from it.
             if self._watchdog is not None:
-                # In a thread: it retries failed heals, which may take long.
+                # Close the watchdog in a thread, because it first retries failed heals, which may take long.
                 await asyncio.to_thread(self._watchdog.close)
                 self._watchdog = None
                 left = await remove_volumes(self._exchange, self.nodes, _CLEAR_WITHIN)
@@ -320,7 +326,7 @@ class ExistingTarget:
         if fault.kind.costs_a_vote:
             await self._must_survive(fault)
         if not fault.kind.momentary:
-            # The watchdog knows before the fault is injected: a half-done fault must be healed too.
+            # Tell the watchdog before the fault is injected, because a half-done fault must be healed too.
             self._broken.append((fault, self._started_watchdog().breaks(self._heals(fault))))
         if fault.kind is FaultKind.FLAP:
             self._flaps[fault] = asyncio.create_task(self._flap(fault), name=str(fault))
@@ -350,7 +356,7 @@ class ExistingTarget:
                 continue
             self._broken.remove((fault, number))
             if self._watchdog is not None:
-                # A dead watchdog needn't know.
+                # If the watchdog has died, there is nobody to tell, and the fault is healed anyway.
                 with contextlib.suppress(TargetError):
                     self._watchdog.healed(number)
         return failed
@@ -376,7 +382,7 @@ class ExistingTarget:
             await run(command, self._file.timeout)
 
     async def _flap(self, fault: Fault) -> None:
-        """Break and heal in turn until cancelled. The time of the commands comes on top."""
+        """Alternately break and heal until cancelled. The time that the commands take is added to `down` and `up`."""
         while True:
             await self._each(fault, self._file.do)
             await asyncio.sleep(fault.down)
@@ -384,7 +390,7 @@ class ExistingTarget:
             await asyncio.sleep(fault.up)
 
     async def _end_flapping(self, fault: Fault) -> None:
-        """Stop flapping. Raises TargetError if a command had failed and ended it."""
+        """Stop flapping. Raises TargetError if a failed command had stopped it already."""
         task = self._flaps.pop(fault, None)
         if task is not None:
             task.cancel()

@@ -26,15 +26,15 @@ from volstore.tls.certificates import Role, create_authority, create_certificate
 
 HTTP_PORT, RAFT_PORT = 4646, 4647
 START_WITHIN = 60.0
-"""Seconds in which every server of a new cluster must become ready. Seven servers on two cores need some."""
+"""Every server of a new cluster must become ready within this many seconds. Seven servers on two cores start slowly."""
 _LOOK_EVERY = 0.05
 
 
 class LocalTarget:
-    """A `volstore.drill.targets.target.Target` with `count` servers. `settings` are the servers', by name.
+    """The `Target` for a throw-away cluster of `count` servers. `settings` are the servers' settings, by name.
 
     The servers' logs are written to the folder `logs`, which must exist. `faults` are the kinds that the drill may
-    inject; `start` prepares what they need.
+    inject, and `start` prepares what they need.
     """
 
     def __init__(
@@ -47,7 +47,7 @@ class LocalTarget:
         own_network: bool = True,
     ) -> None:
         self._names = [f"s{n + 1}" for n in range(count)]
-        self._logs = logs.resolve()  # strace wants to know a server's log by its real path
+        self._logs = logs.resolve()  # strace identifies a server's log by its real path
         self._faults = frozenset(faults)
         self._settings = dict(settings or {})
         self._place: Place | None = None
@@ -122,7 +122,10 @@ class LocalTarget:
             await self._bootstrap()
 
     async def _disk(self, name: str, folder: Path) -> Path:
-        """The folder of a server's data: on its own small disk, if that may be filled."""
+        """Return the folder for a server's data.
+
+        If the drill may fill disks, it is on a small disk of the server's own.
+        """
         if FaultKind.DISK_FULL not in self._faults or not can_mount():
             return folder
         disk = SmallDisk(folder)
@@ -131,7 +134,7 @@ class LocalTarget:
         except TargetError:
             if no_strace() is not None:
                 raise
-            return folder  # mounts are forbidden, as in most containers: strace makes writes fail instead
+            return folder  # Mounts are forbidden, as in most containers, so strace makes the writes fail instead.
         self._disks[name] = disk
         return disk.path
 
@@ -144,7 +147,7 @@ class LocalTarget:
         self._place.note(pid)
 
     def _addresses(self) -> dict[str, tuple[str, str]]:
-        """The addresses of HTTP and Raft, by the server's name."""
+        """Return each server's HTTP address and Raft address, by the server's name."""
         if self._network is not None:
             hosts = {name: self._network.address(name) for name in self._names}
             return {name: (f"{host}:{HTTP_PORT}", f"{host}:{RAFT_PORT}") for name, host in hosts.items()}
@@ -177,7 +180,7 @@ class LocalTarget:
         return files | {"tls_http": "true", "acl_enabled": "true"}
 
     async def _bootstrap(self) -> None:
-        """Create the first token, for clients and operators."""
+        """Create the first ACL token, which the drill's clients and operator commands use."""
         exchange = Exchange(self._access)
         try:
             answer = await exchange.ask("PUT", self.nodes[0].url, "/v1/acl/bootstrap", within=30)
@@ -189,7 +192,7 @@ class LocalTarget:
         self._access = Access(token, self._access.tls)
 
     async def _ready(self) -> None:
-        """Wait until every server is ready. Raises TargetError."""
+        """Wait until every server is ready. Raises TargetError if one ends, or isn't ready in time."""
         end = time.monotonic() + START_WITHIN
         exchange = Exchange(self._access)
         try:

@@ -17,15 +17,15 @@ from volstore.formats.toml import toml
 from volstore.server.config.settings import BY_NAME
 
 STOP_WITHIN = 30.0
-"""Seconds in which a server must transfer its leadership and end after SIGTERM."""
+"""After SIGTERM a server must hand over its leadership and end within this many seconds."""
 
 
 @dataclass(slots=True)
 class LocalServer:
-    """One server. `settings` are the server's, by name; its data directory is `data`, its log the file `log`.
+    """One server process. `settings` are its settings by name, `data` is its data directory, and `log` its log file.
 
-    `prefix` precedes the server's command, for example to enter a network namespace. `environment` extends the
-    server's. `started` is called with the id of each process.
+    `prefix` is put before the server's command, for example to enter a network namespace. `environment` has additional
+    variables for the server. `started` is called with the id of each new process.
     """
 
     node: TargetServer
@@ -55,9 +55,9 @@ class LocalServer:
         return self.process.pid
 
     async def start(self, join: Sequence[str] = (), environment: Mapping[str, str] | None = None) -> None:
-        """Start the server if it doesn't run.
+        """Start the server unless it is running.
 
-        `join` are HTTP addresses of members whose cluster it joins; `environment` then has the token.
+        If it is to join a cluster, `join` has the HTTP addresses of the members, and `environment` has the token.
         """
         if self.runs:
             return
@@ -71,7 +71,8 @@ class LocalServer:
         inherited = {name: text for name, text in os.environ.items() if not name.startswith(("VOLSTORE_", "NOMAD_"))}
         command = [*self.prefix, sys.executable, "-P", "-m", "volstore", "agent", "--config", str(file)]
         with self.log.open("ab") as log:
-            # Its own session: Ctrl-C at the terminal is for the drill, which heals and stops in order.
+            # The server gets its own session, so that Ctrl-C at the terminal reaches only the drill, which then heals
+            # and stops in order.
             self.process = await asyncio.create_subprocess_exec(
                 *command,
                 stdout=log,
@@ -88,7 +89,7 @@ class LocalServer:
         try:
             os.kill(pid, number)
         except ProcessLookupError:
-            # asyncio's thread has reaped the process, but the loop doesn't know yet.
+            # asyncio's thread has reaped the process, but the event loop doesn't know yet.
             raise TargetError(f"{self.name} ended just now; the end of {self.log} says why") from None
 
     def pause(self) -> None:
@@ -101,7 +102,7 @@ class LocalServer:
         self.paused = False
 
     async def ended(self) -> int:
-        """Wait for the end. Returns the exit code."""
+        """Wait until the process has ended, and return its exit code."""
         assert self.process is not None
         return await self.process.wait()
 
@@ -125,5 +126,5 @@ class LocalServer:
             raise TargetError(f"{self.name} ended with code {code} after SIGTERM; see {self.log}")
 
     def wipe(self) -> None:
-        """Remove its data, like the loss of its disk."""
+        """Remove the server's data, as if its disk were lost."""
         shutil.rmtree(self.data)

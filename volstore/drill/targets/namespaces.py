@@ -1,8 +1,9 @@
-"""The own network of a throw-away cluster: each server in a network namespace, behind a router that can cut links.
+"""The private network of a throw-away cluster: each server is in a network namespace, behind a router that can cut
+links.
 
-Every server has its own subnet, and so have the clients. All packets pass the router, in one more namespace. To cut a
-link from A to B, a rule there drops all packets from A to B silently, as a broken fibre does. Nothing outside these
-namespaces changes, so any number of drills can run at the same time.
+Every server has its own subnet, and so have the clients. All packets pass through the router, which has a namespace
+too. To cut a link from A to B, a rule there drops all packets from A to B silently, as a broken fibre does. Nothing
+outside these namespaces changes, so any number of drills can run at the same time.
 """
 
 from __future__ import annotations
@@ -23,11 +24,11 @@ CLIENTS = "clients"
 _ROUTER = "router"
 _CLONE_NEWNET = 0x40000000
 _CUT = 100
-"""Preference of the rules that cut links: before all other rules."""
+"""The preference of the routing rules that cut links. They come before all other rules of the drill."""
 
 
 def missing() -> str | None:
-    """Why network namespaces are impossible here; None if they are possible."""
+    """Return why network namespaces can't be made here, or None if they can."""
     if not sys.platform.startswith("linux"):
         return "network namespaces exist on Linux only"
     if os.geteuid() != 0:
@@ -35,7 +36,7 @@ def missing() -> str | None:
     absent = [program for program in ("ip", "nsenter") if shutil.which(program) is None]
     if absent:
         return f"there is no {' and no '.join(absent)}; on Debian: apt-get install iproute2 util-linux"
-    # Root in a container may lack the capability.
+    # Try it, because root in a container may lack the capability.
     probe = f"{own_prefix()}probe"
     made = subprocess.run(["ip", "netns", "add", probe], capture_output=True, text=True, check=False)
     remove_namespace(probe)
@@ -65,11 +66,11 @@ class Network:
         return self.inside(_ROUTER)
 
     async def make(self) -> None:
-        """Create the namespaces and links. Raises TargetError."""
+        """Create the namespaces and links. Raises TargetError if a command fails."""
         router = self._namespace(_ROUTER)
         await _ip(["netns add " + self._namespace(name) for name in (_ROUTER, *self._places)])
-        # Without the reverse path filter: packets of slow links come back through another interface
-        # (network.py).
+        # Turn the reverse path filter off, because packets of slow links come back through another interface (see
+        # faults/network.py).
         settings = "echo 1 > ip_forward; for filter in conf/*/rp_filter; do echo 0 > $filter; done"
         await run([*self.router(), "sh", "-c", f"cd /proc/sys/net/ipv4; {settings}"])
         for name in self._places:
@@ -88,7 +89,7 @@ class Network:
         )
 
     def enter(self) -> None:
-        """Move this thread to the clients' namespace. Open connections stay in theirs."""
+        """Move this thread to the clients' namespace. Connections that are already open stay in their old namespace."""
         self._own = os.open("/proc/thread-self/ns/net", os.O_RDONLY | os.O_CLOEXEC)
         descriptor = os.open(self._path(CLIENTS), os.O_RDONLY | os.O_CLOEXEC)
         try:
@@ -111,7 +112,7 @@ class Network:
     # Cuts.
 
     async def cut(self, pairs: Iterable[tuple[str, str]]) -> None:
-        """Drop all packets from the first to the second of each pair."""
+        """For each pair of sender and receiver, drop all packets in that direction."""
         new = [pair for pair in pairs if pair not in self._cut]
         self._cut.update(new)
         await self._in(_ROUTER, *(f"rule add {self._rule(*pair)}" for pair in new))
@@ -119,7 +120,7 @@ class Network:
     async def join(self, pairs: Iterable[tuple[str, str]]) -> None:
         """Undo `cut`. Pairs that aren't cut stay as they are."""
         old = [pair for pair in pairs if pair in self._cut]
-        # Record it before the command: a cancelled command still runs to its end.
+        # Record the change before the command runs, because a cancelled command still runs to its end.
         self._cut.difference_update(old)
         try:
             await self._in(_ROUTER, *(f"rule delete {self._rule(*pair)}" for pair in old))
@@ -151,7 +152,7 @@ async def _ip(commands: Sequence[str], *options: str) -> None:
 
 
 async def run(command: Sequence[str], given: str = "") -> None:
-    """Run a command; `given` is its input. Raises TargetError if it fails.
+    """Run a command with `given` as its input. Raises TargetError if it fails.
 
     A cancelled command still runs to its end with all of its input, so that undoing it works.
     """

@@ -1,4 +1,6 @@
-"""The target of a drill: the protocol of a cluster that can be broken and healed, and the faults."""
+"""The interface of a drill's target, which is a cluster that can be broken and healed, and the types that describe
+faults.
+"""
 
 from __future__ import annotations
 
@@ -36,33 +38,33 @@ class FaultKind(StrEnum):
 
     @property
     def momentary(self) -> bool:
-        """Whether it ends by itself, so that there is nothing to heal."""
+        """Whether the fault ends by itself, so that there is nothing to heal."""
         return self in (FaultKind.RESTART, FaultKind.BACKUP, FaultKind.ADDRESS_CHANGE)
 
     @property
     def ends_process(self) -> bool:
-        """Whether the process ends, so that its memory is lost."""
+        """Whether the fault ends the server's process, so that its memory is lost."""
         stopped = (FaultKind.KILL, FaultKind.RESTART, FaultKind.ADDRESS_CHANGE)
         return self in stopped or self in (FaultKind.REPLACE, FaultKind.DISK_WENT_BACK)
 
     @property
     def silences(self) -> bool:
-        """Whether clients of its servers can't expect answers meanwhile."""
+        """Whether clients can't expect answers from the affected servers during the fault."""
         lonely = (FaultKind.PARTITION, FaultKind.ONE_WAY, FaultKind.FLAP)
         return self.ends_process or self in lonely or self in (FaultKind.PAUSE, FaultKind.DISK_FULL)
 
     @property
     def costs_a_vote(self) -> bool:
-        """Whether its servers can't be part of a majority meanwhile."""
+        """Whether the affected servers can't be part of a majority during the fault."""
         return self.silences
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One fault on selected servers. Times are in seconds; only the fields of its kind count.
+    """One fault on selected servers. Times are in seconds, and each kind of fault uses only some of the fields.
 
-    PARTITION cuts `nodes` off from all others, but not from each other or from clients. `direction` of ONE_WAY: with
-    "in" nothing arrives from the other servers, with "out" nothing reaches them.
+    PARTITION cuts `nodes` off from all others, but not from each other or from clients. For ONE_WAY, the `direction`
+    "in" means that nothing arrives from the other servers, and "out" that nothing reaches them.
     """
 
     kind: FaultKind
@@ -74,10 +76,10 @@ class Fault:
     loss: float = 0.0
     """SLOW_LINK: the share of lost packets, 0 to 1."""
     megabits: float = 0.0
-    """SLOW_LINK: the bandwidth in each direction; 0: no limit."""
+    """SLOW_LINK: the megabits per second in each direction, or 0 for no limit."""
     up: float = 0.0
     down: float = 0.0
-    """FLAP: for how long the links are up and down, in turn."""
+    """FLAP: how long the links stay up (`up`) and down (`down`) each time."""
     direction: str = "in"
     jump: float = 0.0
     """CLOCK_JUMP: how far the wall clock jumps forward, or back if negative."""
@@ -92,7 +94,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class TargetServer:
-    """A member, and the URL of its HTTP API: "http://HOST:PORT", or https."""
+    """A server of the cluster, and the URL of its HTTP API, such as "https://HOST:PORT"."""
 
     name: str
     url: str
@@ -111,7 +113,7 @@ class Access:
 
 
 class TargetError(Exception):
-    """The cluster can't be started, broken or healed; the text says why and what would be right."""
+    """The cluster can't be started, broken or healed. The message says why, and what would be right."""
 
 
 class Target(Protocol):
@@ -152,7 +154,7 @@ class Target(Protocol):
         ...
 
     def cannot(self, fault: Fault) -> str | None:
-        """Why this fault is impossible here; None if it is possible."""
+        """Return why this fault is impossible here, or None if it is possible."""
         ...
 
 
@@ -168,7 +170,8 @@ async def run(command: Sequence[str], seconds: float) -> str:
     The command gets no input, and a time-out kills its whole process group: a command that waits for a password or for
     a dead machine must not hold up healing.
     """
-    # A file, not a pipe: a background process may keep it open without making us wait.
+    # The output goes to a file instead of a pipe, so that a background process can keep it open without making the
+    # drill wait.
     with tempfile.TemporaryFile() as output:
         try:
             process = await asyncio.create_subprocess_exec(

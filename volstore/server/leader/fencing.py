@@ -31,7 +31,10 @@ from volstore.server.leader.witness import ColdStarts, WrongDevices
 CHECKERS = 2
 """Each fence device is tested regularly by so many other nodes."""
 EXECUTORS = 3
-"""At most so many nodes take turns at repeating a fence that fails. They are few, as each gets the device's secrets."""
+"""A fence that fails is repeated by at most this many nodes, in rotation.
+
+They are few, because each gets the device's secrets.
+"""
 
 
 class FencePlanner:
@@ -119,12 +122,12 @@ class FencePlanner:
                 continue
             if executors := self._executors(state, node.id):
                 if fencing.others_turn(state, node.id):
-                    # Begin nothing, not even a repeat of that other fence: a program that hangs would keep the turn for
-                    # ever.
+                    # Another host's fence is next. Begin nothing, not even a repeat of that other fence, because a
+                    # program that hangs would otherwise block this fence for ever.
                     return
                 fence = state.failover.fence_of(node.id)
-                turn = 0 if fence is None or fencing.has_cut(state, node.id) else fence.attempt % len(executors)
-                yield BeginFence(node.id, node.modify_index, executors[turn])
+                position = 0 if fence is None or fencing.has_cut(state, node.id) else fence.attempt % len(executors)
+                yield BeginFence(node.id, node.modify_index, executors[position])
 
     def _is_due(self, state: State, node: Node, log_now: int) -> bool:
         """Return whether an attempt to switch this host off would begin now if there were no brakes."""
