@@ -184,6 +184,45 @@ def test_other_users_of_the_volume_and_of_the_host_are_left_alone(host, service)
     service.has_left()
 
 
+def test_monitors_do_not_keep_a_service_from_starting_again_where_its_volume_is_kept(host, service):
+    service.start(service.container("docker", "--rm"))
+    idle = "--network none {} bb sleep 600"
+    host.sh(f"docker run -d --name follower {idle.format('-v /srv:/s:rslave')}")
+    host.sh(f"podman run -d --name copy {idle.format('-v /:/host:ro')}")
+    host.sh(f"systemd-run --unit private -p Type=exec unshare -m sh -c 'exec sleep 600 > {service.path}/kept'")
+    until((service.files.parent / "kept").exists, "a process of the host writes through a copy of the mount")
+    try:
+        service.kill()
+        until(lambda: "is busy" in host.sh("volstore mounts"), "the volume can't leave")
+        service.start(service.container("docker", "--rm"))
+
+        # A container that writes through a copy may be the service itself.
+        host.sh(f"docker exec -d follower sh -c 'exec sleep 600 > /s/{service.name}/followed'")
+        until((service.files.parent / "followed").exists, "the follower writes")
+        service.kill()
+        until(lambda: not host.sh(f"docker ps -aqf name={service.name}"), "the service's container is gone")
+        host.sh(f"systemctl start {service.name}")
+        time.sleep(4)
+        assert service.log() == ["starts", "starts"]
+    finally:
+        host.sh("docker rm -f follower; podman rm -f -t 0 copy; systemctl stop private")
+    service.writes()
+
+
+def test_a_writer_keeps_the_volume_although_blocking_the_path_has_detached_its_mount(host, service):
+    service.start(service.container("docker", "--rm"))
+    script = f"umount -l /var/lib/volstore; exec sleep 600 > {service.path}/kept"
+    host.sh(f"systemd-run --unit detached unshare -m sh -ec '{script}'")
+    until((service.files.parent / "kept").exists, "the file is open")
+    try:
+        service.kill()
+        until(lambda: "lazily unmounted" in host.sh("volstore mounts"), "the writer is found")
+        host.sh(f"test -L {service.path}")
+    finally:
+        host.sh("systemctl stop detached")
+    service.has_left()
+
+
 def test_a_container_is_frozen_after_a_pause_and_killed_after_a_fence(host, service):
     lab = host.lab
 

@@ -213,7 +213,7 @@ def _uses(place: Place, began: int, sources: list[str], mounts: list[Mount], tab
         return False
     # The volume's other users have it through another mount on the host: the plugin, a monitor that sees all of the
     # host, or a container that names the volume itself.
-    points = {mount.point for mount in table if _shows(mount, place) and not _LOCAL_VOLUME.search(mount.point)}
+    points = {mount.point for mount in table if _shows(mount, place) and not is_local_volume(mount.point)}
     others = points if place.is_shared else points - {place.directory}
     return not any(
         any(_is_in(source, other) or _is_in(other, source) for source in sources)
@@ -230,9 +230,14 @@ def _is_in(path: str, directory: str) -> bool:
     return path == directory or path.startswith(directory.rstrip("/") + "/")
 
 
+def is_local_volume(point: str) -> bool:
+    """Return whether this is the mount point of an engine's named volume."""
+    return bool(_LOCAL_VOLUME.search(point))
+
+
 def local_volumes(place: Place) -> list[str]:
     """Return the host's mount points of the engines' named volumes that point into the place."""
-    return [mount.point for mount in mountinfo.read() if _shows(mount, place) and _LOCAL_VOLUME.search(mount.point)]
+    return [mount.point for mount in mountinfo.read() if _shows(mount, place) and is_local_volume(mount.point)]
 
 
 def docker_daemon() -> tuple[int, int] | None:

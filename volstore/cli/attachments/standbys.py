@@ -84,6 +84,7 @@ def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> N
     and ClientError if the servers can't be asked."""
     index, status = "0", command_line("volume status", volume_id)
     tells_at, said, has_held = time.monotonic() + _TELL_SECONDS, "", False
+    keepers: set[str] = set()  # The nodes that were seen to have the volume instead, and "" once it was free.
     while True:
         seconds = max(0.001, min(until - time.monotonic(), _TELL_SECONDS))
         rows, headers = client.ask(
@@ -103,9 +104,14 @@ def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> N
         has_held = mine["State"] == "holding"
         if mine["Obstacle"]:
             raise Failed(f"Error moving volume: the standby can't take it, as {mine['Obstacle']}; see {status}")
-        if other := next((row["NodeName"] for row in rows if row["State"] == "holding" and row is not mine), None):
-            logs = f"see the log of volstore run there, and on node {mine['NodeName']}"
-            raise Failed(f"Error moving volume: node {other} has got it meanwhile; {logs}")
+        if other := next((row for row in rows if row["State"] == "holding" and row is not mine), None):
+            name, log = other["NodeName"], "see the log of volstore run there"
+            if keepers == {other["NodeID"]}:
+                raise Failed(f"Error moving volume: it can't leave node {name}, so the service stays there; {log}")
+            raise Failed(
+                f"Error moving volume: node {name} has got it meanwhile; {log}, and on node {mine['NodeName']}"
+            )
+        keepers.add(mine["HolderID"])
         if time.monotonic() >= until:
             raise Failed(f"Error moving volume: the time is over, and the move goes on; see {status}")
         if time.monotonic() >= tells_at and (why := _why_waiting(client, volume_id, rows, mine)) != said:
@@ -119,7 +125,8 @@ def _why_waiting(client: SyncClient, volume_id: str, rows: list[dict[str, Any]],
     if not target["HolderID"]:
         return f"node {target['NodeName']} hasn't claimed the volume yet"
     problems = client.get(f"/v1/volume/csi/{segment(volume_id)}/problems")
-    if text := next((problem["Text"] for problem in problems if problem["NodeID"] == target["HolderID"]), ""):
+    present = (problem for problem in problems if problem["Kind"] != "service-failing")
+    if text := next((problem["Text"] for problem in present if problem["NodeID"] == target["HolderID"]), ""):
         return str(text)
     holder = next((row["NodeName"] for row in rows if row["NodeID"] == target["HolderID"]), target["HolderID"])
     return f"node {holder} hasn't stopped the service and unmounted the volume yet"

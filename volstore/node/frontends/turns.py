@@ -311,9 +311,10 @@ class ServiceTurns:
 
     async def _is_in_container(self, run: Run) -> bool:
         """Return whether a container has mounted one of the run's volumes. The container of a killed `docker run` goes
-        on running, and may be the service itself."""
+        on running, and may be the service itself. A container that merely sees the host's mounts doesn't count."""
+        paths = [path for path in run.paths.values() if path]
         try:
-            return await self._holds.in_containers(self._targets(self._claims_of(run)))
+            return await self._holds.in_containers(self._targets(self._claims_of(run)), paths)
         except OSError:  # The search failed, so assume the dangerous case.
             return True
 

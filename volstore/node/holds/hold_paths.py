@@ -9,7 +9,7 @@ from volstore.linux.mount_points import AUTOMOUNT
 from volstore.node.holds import hold_containers, hold_users
 from volstore.node.holds.hold_store import Hold
 from volstore.node.holds.hold_users import Process
-from volstore.node.host import user_path
+from volstore.node.host import user_path, users
 from volstore.node.host.host import Host, HostRefused
 
 Origin = tuple[str, str]
@@ -30,8 +30,12 @@ class HoldPaths:
     async def count_users(self, targets: Collection[str]) -> dict[str, int]:
         return await hold_users.count_users(self._host.table(), self._host.paths.base, targets)
 
-    async def in_containers(self, targets: Collection[str]) -> bool:
-        return any((await hold_users.mounted_by(self._host.table(), self._host.paths.base, targets)).values())
+    async def in_containers(self, targets: Collection[str], paths: Collection[str]) -> bool:
+        table = self._host.table()
+        found = await hold_users.mounted_by(table, self._host.paths.base, targets)
+        return not all(
+            users.has_only_copies(table, namespace, target, paths) for target in found for namespace in found[target]
+        )
 
     def is_read_only(self, target: str) -> bool:
         return any(mount.read_only or mount.fs_read_only for mount in self._host.table().at(target)[-1:])

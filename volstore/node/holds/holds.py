@@ -150,9 +150,10 @@ class Holds:
         found = self._claims.find(hold.allocation_id)
         return None if found is None else found.attachment.root
 
-    async def in_containers(self, targets: Collection[str]) -> bool:
-        """Return whether a container has mounted one of these targets. Raises OSError."""
-        return await self._paths.in_containers(targets)
+    async def in_containers(self, targets: Collection[str], paths: Collection[str]) -> bool:
+        """Return whether a container has mounted one of these targets on purpose. `paths` are where the host shows the
+        targets, or has shown them. Raises OSError."""
+        return await self._paths.in_containers(targets, paths)
 
     def problem_of(self, hold: Hold) -> str:
         """Return why the hold's path can't be unmounted, or ""."""
@@ -301,6 +302,9 @@ class Holds:
             raise RequestFailed(f"{key.volume} is mounted there already, {mode}: unmount it first")
         if shown:
             return there.made
+        if there.key == key and key.kind == RUN:
+            # The run takes over a hold that can't end, because a copy of its bind is in use in another mount namespace.
+            return await self._paths.check_place(path, empty=True) or there.made
         await self._clear(there, LINGER_SECONDS)
         return await self._paths.check_place(path, empty=key.kind == RUN)
 

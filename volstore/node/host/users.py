@@ -17,7 +17,7 @@ from pathlib import Path
 
 import structlog
 
-from volstore.linux import mountinfo, namespaces, processes, syscalls
+from volstore.linux import containers, mountinfo, namespaces, processes, syscalls
 from volstore.linux.children import in_child, in_reused_child
 from volstore.linux.mountinfo import Mount, MountTable
 from volstore.linux.namespaces import Namespace
@@ -330,6 +330,31 @@ async def copies(paths: Paths, target: str, path: str, origin: tuple[str, str]) 
             visible = {mount.point: mount for mount in namespace.mounts() if mount.point.endswith(path)}
             found += [(namespace, point) for point, shown in visible.items() if shown.has_origin(origin)]
     return found
+
+
+def has_only_copies(table: MountTable, namespace: Namespace, target: str, paths: Iterable[str]) -> bool:
+    """Return whether a namespace has the volume only because it has copied or follows the host's mounts, as that of a
+    monitoring container does. `paths` are users' paths, which the host may have unmounted already.
+
+    A container that writes through such a copy has the volume on purpose. A writer whose namespace has the host's root
+    directory counts as one of the host's processes.
+    """
+    points = {*paths, *(mount.point for top in table.at(target)[-1:] for mount in _showing(top, table))}
+    mounts = [mount for top in table.at(target)[-1:] for mount in _showing(top, namespace.mounts(top.device))]
+    host_roots = [mount.point.removesuffix(target) for mount in mounts if mount.point.endswith(target)]
+
+    def is_copy(point: str) -> bool:
+        on_host = (point.removeprefix(root) for root in host_roots if point.startswith(root))
+        if any(path in points or containers.is_local_volume(path) for path in on_host):
+            return True
+        return any(_is_propagated(table, path, namespace, point) for path in points)
+
+    if not all(is_copy(mount.point) for mount in mounts):
+        return False
+    own_root = {mount.origin for mount in namespace.mounts() if mount.point == "/"}
+    if any(mount.origin in own_root for mount in table.at("/")):
+        return True
+    return not any(_writes(process, mount.point) for process in namespace.processes for mount in mounts)
 
 
 def _showing(volume: Mount, mounts: Iterable[Mount]) -> list[Mount]:
