@@ -3,7 +3,7 @@
 import pytest
 
 from tests.core.machine import volume
-from tests.core.test_services import SECOND, leave, problems, running, service, tell
+from tests.core.test_services import SECOND, claim, leave, problems, running, service, tell
 from tests.core.test_standbys import KEY, states
 from volstore.common import service_events as events
 from volstore.core.attachments.commands import FenceNode
@@ -32,6 +32,24 @@ def test_a_service_that_does_not_come_up_is_a_problem_after_half_a_minute():
     assert machine.restored().fsm.digest() == machine.fsm.digest()
     stands(machine, "a")
     assert problems(machine, 30) == {}
+
+
+def test_a_failure_is_a_problem_from_the_first_failed_check_until_the_service_works_again():
+    machine = running()
+    stands(machine, "b", unready="its command hasn't started yet")
+    stands(machine, "a", unready="its health check exited with 1 (1 of 3)", is_failing=True)
+    assert "doesn't work on node a: its health check exited with 1 (1 of 3)" in problems(machine)["service-down"]
+    tell(machine, "a", events.FAILED, "its health check exited with 1")
+    stands(machine, "a", unready="its command hasn't started yet")
+    recovering = "has failed on node a, and doesn't work again yet: its health check exited with 1"
+    assert recovering in problems(machine)["service-down"]
+    leave(machine, "a")
+    assert recovering in problems(machine)["service-down"]
+    machine.clock += 20 * SECOND
+    machine.done(claim("b"))
+    assert recovering in problems(machine, 20)["service-down"]
+    stands(machine, "b")
+    assert problems(machine) == {}
 
 
 def test_a_host_with_an_obstacle_of_its_own_is_named_and_passed_over():

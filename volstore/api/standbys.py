@@ -38,6 +38,7 @@ from volstore.http.toolkit import (
     LISTING,
     NAMESPACE,
     READ_VOLUME,
+    Boolean,
     Call,
     Integer,
     ListOf,
@@ -206,6 +207,7 @@ class _Standing(Struct, frozen=True):
     unready: str = ""
     obstacle: str = ""
     addresses: tuple[str, ...] = ()
+    is_failing: bool = False
 
 
 class _Move(Struct, frozen=True):
@@ -242,6 +244,7 @@ _STANDING = Object(
         "Unready": ("unready", NAME),
         "Obstacle": ("obstacle", NAME),
         "Addresses": ("addresses", ListOf(IDENTIFIER)),
+        "IsFailing": ("is_failing", Boolean()),
     },
 )
 _MOVE = Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
@@ -263,7 +266,9 @@ async def _report(call: Call) -> Reply:
 
 async def _report_standing(call: Call) -> Reply:
     body, node_id = read_json(call.body, _STANDING), call.path_id(_MISSING_NODE)
-    standing = Standing(unready=body.unready, obstacle=body.obstacle, addresses=body.addresses)
+    standing = Standing(
+        unready=body.unready, obstacle=body.obstacle, addresses=body.addresses, is_failing=body.is_failing
+    )
     return (await commit(call, ReportStanding(body.namespace, body.volume_id, node_id, body.run_id, standing))).reply()
 
 

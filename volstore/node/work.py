@@ -186,6 +186,7 @@ class Standing(_Shape, frozen=True, kw_only=True):
     unready: str = ""
     obstacle: str = ""
     addresses: tuple[str, ...] = ()
+    is_failing: bool = False
 
 
 class Service(_Shape, frozen=True, kw_only=True):

@@ -7,7 +7,8 @@ queue, which is repeated whenever the node agent restarts.
 from __future__ import annotations
 
 from volstore.run.agent import Agent, Line
-from volstore.run.service import News, Service
+from volstore.run.checks import NOT_PASSED
+from volstore.run.service import NOT_STARTED, News, Service
 
 
 class Standing:
@@ -18,7 +19,14 @@ class Standing:
         self._told: Line = {}
 
     def _present(self) -> Line:
-        return {"Unready": self._news.unready, "Obstacle": self._news.obstacle, "Addresses": self._addresses}
+        news = self._news
+        is_failing = bool(news.unready) and not news.unready.startswith((NOT_STARTED, NOT_PASSED))
+        return {
+            "Unready": news.unready,
+            "IsFailing": is_failing,
+            "Obstacle": news.obstacle,
+            "Addresses": self._addresses,
+        }
 
     def fields(self) -> Line:
         """Return the standing as fields for a request that is being sent to the node agent."""

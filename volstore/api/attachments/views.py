@@ -126,6 +126,7 @@ class StandingWorkView(_View, frozen=True, kw_only=True):
     """What this node has last sent to `PUT /v1/node/{id}/standing`."""
 
     addresses: tuple[str, ...]
+    is_failing: bool
     obstacle: str
     unready: str
 

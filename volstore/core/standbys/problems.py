@@ -93,9 +93,12 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
     elif holder is not None and _is_down(state, holder.node_id):
         text = f"{name} was on node {node_name(state, holder.node_id)}, which is down: start that host again"
         yield SERVICE_DOWN, text + fence_advice(state, holder.node_id), holder.node_id, "", *key
-    elif holder is not None and (why := standing_of(holder).obstacle or _why_long_unready(holder, now)):
+    elif holder is not None and (why := standing_of(holder).obstacle or _why_unready(holder, now)):
         text = f"{name} doesn't work on node {node_name(state, holder.node_id)}: {why}"
         yield SERVICE_DOWN, f"{text}; see the log of volstore run there", holder.node_id, "", *key
+    elif failures and not fails and _is_recovering(service, rows, holder, now):
+        text = f"{name} has failed on node {node_name(state, service.failed_on)}, and doesn't work again yet"
+        yield SERVICE_DOWN, f"{text}: {service.failure}", service.failed_on, "", *key
     elif holder is None and rows and is_late and not fails and not all(row.obstacle for row in rows):
         yield SERVICE_DOWN, f"{name} runs nowhere: {_why_waiting(state, service)}", "", "", *key
     elif not rows and automatic and is_late and not queue.in_the_way_of(state, service.key):
@@ -110,12 +113,21 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
                 yield STANDBY_UNFIT, text, row.node_id, "", *key
 
 
-def _why_long_unready(holder: Standby, now: int) -> str:
-    """Return why the holder's service doesn't work, once that has lasted longer than an ordinary start."""
+def _is_recovering(service: Service, rows: list[Standby], holder: Standby | None, now: int) -> bool:
+    """Whether the service has just failed, and is on its way to the next start. Unlike a move, nobody planned that."""
+    if not rows or (holder is not None and not standing_of(holder).unready):
+        return False
+    # A turn that began soon after the failure counts until the service works, however long that takes.
+    moments = (now,) if holder is None else (now, holder.since)
+    return any(abs(moment - service.failed_at) < HAND_OVER_SECONDS * 10**9 for moment in moments)
+
+
+def _why_unready(holder: Standby, now: int) -> str:
+    """Return why the holder's service doesn't work, unless it is merely starting and may still take that long."""
     if not isinstance(holder, ReportedStandby):
         return ""
     is_late = abs(now - max(holder.since, holder.unready_since)) >= HAND_OVER_SECONDS * 10**9
-    return holder.standing.unready if is_late else ""
+    return holder.standing.unready if is_late or holder.standing.is_failing else ""
 
 
 def _is_down(state: State, node_id: str) -> bool:

@@ -44,6 +44,8 @@ class Standing(Frozen, frozen=True, kw_only=True):
     """Why the host couldn't serve even if it had the volume, or ""."""
     addresses: tuple[str, ...] = ()
     """The IP addresses that move with the service, without the lengths of their prefixes."""
+    is_failing: bool = False
+    """Whether `unready` is a failure, and not merely a service that is still starting."""
 
 
 class ReportedStandby(Standby, frozen=True, kw_only=True):

@@ -37,6 +37,7 @@ def take_standing(run: Run, asked: dict[str, Any]) -> None:
         unready=_line(given.get("Unready", "")),
         obstacle=_line(given.get("Obstacle", "")),
         addresses=tuple(map(str, given.get("Addresses", ())))[:_MOST_ADDRESSES],
+        is_failing=bool(given.get("IsFailing")),
     )
     run.standing_changed.set()
 
@@ -47,7 +48,7 @@ def _line(text: object) -> str:
 
 
 def _gist(standing: Standing) -> tuple[object, ...]:
-    return bool(standing.unready), bool(standing.obstacle), standing.addresses
+    return bool(standing.unready), standing.is_failing, bool(standing.obstacle), standing.addresses
 
 
 async def keep_reporting(run: Run, registry: Registry, listed: Callable[[], Standby | None]) -> None:
