@@ -108,14 +108,22 @@ def remove_cgroup(cgroup: Path) -> None:
 def is_populated(cgroup: Path) -> bool:
     """Return whether the cgroup, or any cgroup below it, has a process."""
     events = ""
-    with _unless_removed():
+    with unless_removed():
         events = (cgroup / "cgroup.events").read_text()
     return "populated 1" in events
 
 
+def members(cgroup: Path) -> list[int]:
+    """Return the processes of this cgroup itself. Those of another PID namespace are listed as 0, and are left out."""
+    words = []
+    with unless_removed():
+        words = _words(cgroup / "cgroup.procs")
+    return [pid for pid in map(int, words) if pid]
+
+
 def kill(cgroup: Path) -> None:
     """Send SIGKILL to all processes in and below the cgroup. A process that waits for dead storage may live on."""
-    with _unless_removed():
+    with unless_removed():
         if (cgroup / "cgroup.kill").exists():
             (cgroup / "cgroup.kill").write_text("1")
             return
@@ -130,18 +138,26 @@ def kill(cgroup: Path) -> None:
 def is_frozen(cgroup: Path) -> bool:
     """Return whether this cgroup itself was told to freeze."""
     words = []
-    with _unless_removed():
+    with unless_removed():
         words = _words(cgroup / "cgroup.freeze")
     return words == ["1"]
 
 
+def stands_still(cgroup: Path) -> bool:
+    """Return whether all processes of a cgroup have stopped for a freeze, or the cgroup is gone."""
+    events = ""
+    with unless_removed():
+        events = (cgroup / "cgroup.events").read_text()
+    return "frozen 0" not in events
+
+
 def freeze(cgroup: Path, *, frozen: bool) -> None:
-    with _unless_removed():
+    with unless_removed():
         (cgroup / "cgroup.freeze").write_text(str(int(frozen)))
 
 
 @contextlib.contextmanager
-def _unless_removed() -> Iterator[None]:
+def unless_removed() -> Iterator[None]:
     """Ignore the errors that mean that the cgroup is gone. The node agent may have removed it."""
     try:
         yield

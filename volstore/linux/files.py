@@ -23,6 +23,7 @@ _AT_STATX_FORCE_SYNC: Final = 0x2000
 _STATX_BASIC_STATS: Final = 0x7FF
 _STATX_BYTES: Final = 256
 _PR_SET_PDEATHSIG: Final = 1
+_UTIME_OMIT: Final = 2**30 - 2
 
 SUBVOLUME_INODE: Final = 256
 """The top directory of every btrfs subvolume has this inode number."""
@@ -55,6 +56,14 @@ def refresh(name: str, directory: int | None) -> None:
     flags, found = _AT_SYMLINK_NOFOLLOW | _AT_STATX_FORCE_SYNC, ctypes.create_string_buffer(_STATX_BYTES)
     start = _AT_FDCWD if directory is None else directory
     _check(_libc.statx(start, os.fsencode(name), flags, _STATX_BASIC_STATS, found), name)
+
+
+def renew_change_time(name: str, directory: int | None, found: os.stat_result) -> None:
+    """Set a file's ctime to the present, by giving it the access time that it was `found` with. `os.utime` would also
+    set the mtime, and so could take back that of a write."""
+    times = (ctypes.c_long * 4)(*divmod(found.st_atime_ns, 10**9), 0, _UTIME_OMIT)
+    start = _AT_FDCWD if directory is None else directory
+    _check(_libc.utimensat(start, os.fsencode(name), times, _AT_SYMLINK_NOFOLLOW), name)
 
 
 def sync_file_system(path: Path) -> None:

@@ -26,7 +26,7 @@ from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.common.libraries import UnfitLibrary, check_node_agent
 from volstore.common.tickets import ticket_directory
 from volstore.csi.sockets import make_room
-from volstore.linux import mountinfo, syscalls, systemd
+from volstore.linux import mountinfo, pause_notes, syscalls, systemd
 from volstore.linux.children import pidfd_open
 from volstore.node import lifeline
 from volstore.node.fencing import FenceWork
@@ -55,6 +55,8 @@ from volstore.node.lifecycle.expansion import Expansions
 from volstore.node.lifecycle.operations import TakenAttempts, VolumeOperations
 from volstore.node.lifecycle.storage import StorageReports
 from volstore.node.lifecycle.usage import Usages
+from volstore.node.moments.access import VolumeAccess
+from volstore.node.moments.pause import Pauses
 from volstore.node.parts import Part, WorkFeed, run_until
 from volstore.node.plugins.fence_programs import FencePrograms
 from volstore.node.plugins.host_volumes import HostVolumePlugins, HostVolumeWork
@@ -178,6 +180,8 @@ async def _parts(node: _Node) -> list[Part]:
     holds = Holds(reconciler, mounting, claiming, hold_table, hold_store, HoldPaths(host), boot_id)
     refused = RefusalKeeper(reconciler, registry, claiming, mounting, settings.state_dir, boot_id)
     standbys = LocalStandbys(reconciler, registry, holds, mounting, refused, boot_id)
+    pauses = Pauses(node_id, pause_notes.directory_of(settings.socket))
+    access = VolumeAccess(reconciler, holds, pauses, standbys.expects_pauses)
     stopping = Stopping(reconciler, holds)
     engines = None
     if node.engine_socket is not None:
@@ -206,6 +210,7 @@ async def _parts(node: _Node) -> list[Part]:
         refused,
         stopping,
         standbys,
+        access,
         Control(settings.socket, mounting, holds, standbys, stopping, refused, turns, usages.shown, status, _ready),
     ]
     if engines is not None:

@@ -9,11 +9,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
 from typing import Any
 
 from volstore.cli.common.output import Failed
+from volstore.linux import pause_notes
 
 Line = dict[str, Any]
 """A request, or one line of an answer. Each is a JSON object."""
@@ -26,6 +28,10 @@ class Agent:
     def __init__(self, socket_path: Path, names: Line) -> None:
         self._socket_path = socket_path
         self._names = names
+
+    def seconds_since_pause(self) -> float:
+        """Return how long ago a backup's pause of this run's service has ended. It is negative during the pause."""
+        return pause_notes.seconds_since(pause_notes.directory_of(self._socket_path), os.getpid())
 
     async def done(self, what: str, more: Line, hear: Callable[[Line], None] = lambda line: None) -> str:
         """Send the request `what` with the fields in `more`, and return the text with which the answer ends.

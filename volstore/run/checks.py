@@ -30,6 +30,8 @@ _SECOND_LOOK = 0.5
 """After an error of the storage, a second check follows so many seconds later. The error counts only if it recurs."""
 _FIRST_HEALTH_INTERVAL = 1.0
 """While the service is starting, the pause between two health checks is at most so many seconds."""
+AFTER_PAUSE_SECONDS = 30.0
+"""A service that a backup has paused gets so many seconds to catch up, and its engine to find it healthy again."""
 NOT_PASSED = "its health check hasn't passed yet"
 
 
@@ -177,22 +179,25 @@ class HealthCheck:
         self.well_seconds = 0.0
         """The time between the first and the last of the checks that have just passed in a row."""
 
-    async def until_failed(self, note: Callable[[str], None], *, is_excused: Callable[[], bool]) -> str:
+    async def until_failed(
+        self, note: Callable[[str], None], *, is_excused: Callable[[], bool], since_pause: Callable[[], float]
+    ) -> str:
         """Check the service until too many checks in a row have failed, and return a description of the last failure.
 
         During the start period, failures don't count until one check has passed. While `is_excused` returns true, no
         check begins, and a check that ends doesn't count. `note` gets the trouble that a check has found, or "" when
-        the checks begin to pass.
+        the checks begin to pass. `since_pause` returns the seconds since a backup's pause has ended. No check begins
+        during that pause, and failures don't count until AFTER_PAUSE_SECONDS after it.
         """
         health, clock, failures = self._health, asyncio.get_running_loop().time, 0
         counts_from, has_passed, passes_since = clock() + health.start_period, False, 0.0
         while True:
             is_starting = not has_passed and clock() < counts_from
             await asyncio.sleep(min(health.interval, _FIRST_HEALTH_INTERVAL) if is_starting else health.interval)
-            if is_excused():
+            if is_excused() or since_pause() < 0:
                 continue
             failure = await self._check()
-            if is_excused():
+            if is_excused() or (failure and since_pause() < AFTER_PAUSE_SECONDS):
                 continue
             if not failure:
                 if failures or not has_passed:

@@ -448,7 +448,9 @@ class Turn:
             self._news.say(f"{self._running}; {trouble or 'its health check passes'}")
             self._news.wake()
 
-        self._failure = await check.until_failed(note, is_excused=lambda: self.may_be_fenced)
+        self._failure = await check.until_failed(
+            note, is_excused=lambda: self.may_be_fenced, since_pause=self._agent.seconds_since_pause
+        )
         self._news.wake()
 
     def _doubt(self) -> str:

@@ -12,7 +12,8 @@ from tests.plugins.dir.small import MIB, MOUNT, Folder, file_system, refusal_of,
 from tests.plugins.dir.test_full import until
 from volstore.common.units import MAX_INT64
 from volstore.csi.storage_report import from_wire
-from volstore.plugins.dir import binds, plugin, report, shared_folder, trees, usage
+from volstore.linux import trees
+from volstore.plugins.dir import binds, plugin, report, shared_folder, usage
 from volstore.plugins.dir.shared_folder import SharedFolder, give_id
 
 

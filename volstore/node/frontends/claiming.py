@@ -58,6 +58,7 @@ class WantedMount:
       `options` are further fields of the request /v1/volume/csi/ID/first-use.
     - `for_holds` asks for the claim that all holds of this boot share.
     - `yields` makes the request fail at once if another host keeps the volume, as a hold does.
+    - `for_job` says that only a job wants the claim. Other nodes wait for such a claim, because it yields to them.
     - `user` says who asks for a hold, as far as that is known yet.
     """
 
@@ -74,6 +75,7 @@ class WantedMount:
     options: tuple[tuple[str, str], ...] = ()
     for_holds: bool = False
     yields: bool = False
+    for_job: bool = False
     patience: float = 0
     user: User | None = None
 
@@ -131,7 +133,7 @@ class OwnAllocations:
         failing. `users` replaces the list of the holds' users.
         """
         users = users or ([wanted.user] if wanted.user else self.users.get(id, []))
-        await self._put(id, wanted, users, running=True, stopping=stopping)
+        await self._put(id, wanted, users, running=True, stopping=stopping or wanted.for_job)
         if users:
             self.users[id] = users
 

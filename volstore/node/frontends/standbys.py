@@ -88,6 +88,10 @@ class LocalStandbys:
         process = hold_users.process(int(pid)) if pid.isdecimal() else None
         return process is not None and self._run_id(process) == run_id
 
+    def expects_pauses(self, owner: Process) -> bool:
+        """Return whether this `volstore run` excuses its health check while its service is paused for a backup."""
+        return any(run.owner == owner and run.expects_pauses for run in self._connected.values())
+
     async def stand_by(self, wanted: WantedMount, owner: Process, asked: dict[str, Any]) -> AsyncGenerator[Update]:
         """Keep a run in its queue until the generator is closed, and yield each change of the run's state.
 
@@ -108,6 +112,7 @@ class LocalStandbys:
         self._connected[key] = run
         self._ended.discard(run.id)
         take_standing(run, asked)
+        run.expects_pauses = "Standing" in asked
         joining = self._tasks.start(self._stay_in_queue(run))
         reporting = self._tasks.start(keep_reporting(run, self._registry, lambda: self._listed().get(key)))
         try:

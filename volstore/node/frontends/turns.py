@@ -57,6 +57,7 @@ class Run:
     - `paths` maps the run's volumes to their mount points. The first volume is the one that has the queue.
     - `turn` counts the turns that the run has ended, so that it can ignore a message about an earlier turn.
     - `has_cgroup` says that the command runs in a cgroup, so that none of its processes can outlast the run.
+    - `expects_pauses` says that the run excuses its health check during a backup's pause, which 0.3.0 doesn't.
     - `problem` says why the run isn't in the queue yet, and `refusal` says why it never will be.
     """
 
@@ -69,6 +70,7 @@ class Run:
     has_cgroup: bool
     problem: str = ""
     refusal: str = ""
+    expects_pauses: bool = False
     standing: Standing = field(default_factory=Standing)
     standing_changed: asyncio.Event = field(default_factory=asyncio.Event)
     changed: asyncio.Event = field(default_factory=asyncio.Event)

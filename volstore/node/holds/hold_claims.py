@@ -7,8 +7,9 @@ leave such a claim behind, where it would keep the volume from all other hosts.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from volstore.common.volume_users import User
 from volstore.node.frontends.claiming import Claiming, WantedMount, wanted_by
@@ -42,12 +43,32 @@ class HoldClaims:
         self._telling: dict[str, asyncio.Task[None]] = {}
         self._names: dict[str, tuple[list[User], float]] = {}
         """By allocation, the users that the servers may not know yet, and when to send them."""
+        self._prolonged: set[str] = set()
+        """The allocations whose claims linger for as long as a job uses them."""
         self.releasing: dict[str, asyncio.Task[None]] = {}
         self.taking_back: dict[str, asyncio.Task[None]] = {}
 
     def keep(self, allocation_id: str, seconds: float) -> None:
-        """Keep a claim for so many seconds after its last hold has ended."""
+        """Keep a claim for so many seconds after its last hold has ended. With 0, not even a job keeps the claim."""
         self._due[allocation_id] = asyncio.get_running_loop().time() + seconds
+        if not seconds:
+            self._prolonged.discard(allocation_id)
+
+    @contextlib.contextmanager
+    def prolonged(self, allocation_id: str) -> Iterator[None]:
+        """Let a claim linger during the block. It counts as unused, so whoever asks for its release gets that."""
+        self._prolonged.add(allocation_id)
+        try:
+            yield
+        finally:
+            self._prolonged.discard(allocation_id)
+            self._wake()
+
+    def note_made_for_job(self, allocation_id: str) -> None:
+        """Note a new claim that the servers know as about to be released. It needn't linger after its job."""
+        self._due[allocation_id] = 0
+        self._stopping.add(allocation_id)
+        self._wake()
 
     def name_users(self, allocation_id: str, users: list[User]) -> None:
         self._names[allocation_id] = users, 0
@@ -64,7 +85,7 @@ class HoldClaims:
             unused = ended or not self._is_used(id)
             if unused:
                 due[id] = self._due.get(id, now if ended else now + LINGER_SECONDS)
-            if unused and due[id] <= now:
+            if unused and due[id] <= now and id not in self._prolonged:
                 due[id] = now + LINGER_SECONDS  # If this release fails, it is tried again then.
                 self.release(claim)
             elif id in self._telling or id in self.releasing or id in self.taking_back or ended:
@@ -77,7 +98,7 @@ class HoldClaims:
                 stopping |= {id} & due.keys()
         self._due, self._stopping = due, stopping
         self._names = {id: names for id, names in self._names.items() if self._is_used(id)}
-        return min(due.values(), default=math.inf)
+        return min((due[id] for id in due.keys() - self._prolonged), default=math.inf)
 
     def _tell_names(self, claim: Claim, now: float) -> None:
         users, due = self._names[claim.allocation_id]

@@ -8,13 +8,14 @@ started here.
 from __future__ import annotations
 
 import json
+import math
 import os
 import re
 import signal
 import time
 from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from volstore.linux import children
 from volstore.linux.containers import DOCKER, Container, cgroup_of
@@ -27,6 +28,9 @@ _ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin
 _FACTS = "[{{json .Name}},{{json .HostConfig.RestartPolicy.Name}},{{json .State.Status}},{{json .State.StartedAt}},"
 _FACTS += "{{json .State.Error}}]"
 _STOP_FACTS = "[{{json .Config.StopSignal}},{{json .Config.StopTimeout}}]"
+_HEALTH_FACTS = "[{{json .Config}},{{json .State}}]"
+_HEALERS = frozenset(("com.docker.swarm.task.id", "autoheal"))
+_SECONDS_OF = {"us": 1e-6, "ms": 1e-3, "s": 1, "min": 60}
 _IN_OWN_UNIT = ("systemd-run", "--quiet", "--collect", "--service-type=oneshot", "--property=KillMode=process")
 _NEEDED_BY = ("RequiredBy", "BoundBy", "RequisiteOf")
 _UNIT_FACTS = ",".join(("Id", "ActiveState", "InactiveExitTimestampMonotonic", "WantedBy", *_NEEDED_BY))
@@ -124,6 +128,24 @@ async def way_to_stop(container: Container) -> tuple[int, float | None]:
     return int(name) if name.isdecimal() else by_name, seconds
 
 
+async def health_limit(container: Container) -> float:
+    """Return for how many seconds a container can stand still before it may be killed as unhealthy. Raises NotAnswered.
+
+    Docker only shows that a container is unhealthy. Swarm, autoheal, and podman's --health-on-failure act on it.
+    """
+    if container.engine == DOCKER and not _docker_runs():
+        return math.inf
+    config, state = (await _inspected(container.engine, _HEALTH_FACTS, [container.id], seconds=5))[0]
+    check, labels = config.get("Healthcheck") or {}, config.get("Labels") or {}
+    is_acted_on = config.get("HealthcheckOnFailureAction", "none") != "none" or labels.keys() & _HEALERS
+    if not is_acted_on or check.get("Test") == ["NONE"] or not check.get("Test"):
+        return math.inf
+    failures = (state.get("Health") or state.get("Healthcheck") or {}).get("FailingStreak") or 0
+    # The first check may fail at once, and the last one that is allowed to fail may do so just after the thaw.
+    intervals = (check.get("Retries") or 3) - failures - 1
+    return float(max(0, intervals - 0.5) * ((check.get("Interval") or 30 * 10**9) / 10**9))
+
+
 # These functions deal with mount units.
 
 
@@ -133,8 +155,8 @@ def mount_unit_of(pid: int) -> str:
     return next((name.removeprefix("_") for name in names if name.endswith(".mount")), "")
 
 
-async def _units(names: set[str]) -> list[dict[str, str]]:
-    shown = await _output("systemctl", "show", "--property", _UNIT_FACTS, "--", *sorted(names)) if names else ""
+async def _units(names: set[str], facts: str = _UNIT_FACTS) -> list[dict[str, str]]:
+    shown = await _output("systemctl", "show", "--property", facts, "--", *sorted(names)) if names else ""
     blocks = (block.splitlines() for block in shown.strip().split("\n\n") if block)
     return [dict(line.partition("=")[::2] for line in block) for block in blocks]
 
@@ -168,6 +190,34 @@ async def start_units(names: list[str]) -> None:
     await _output("systemctl", "start", "--", names[0], seconds=START_SECONDS)
     if names[1:]:
         await _output("systemctl", "start", "--no-block", "--", *names[1:])
+
+
+class RunningService(NamedTuple):
+    """`cgroup` is named as in /proc/PID/cgroup. `watchdog_seconds` is infinite if the service has no watchdog."""
+
+    name: str
+    main_pid: int
+    cgroup: str
+    watchdog_seconds: float
+
+
+async def services_needing(paths: list[str]) -> set[str]:
+    """Return the services that require the mounts at these paths. Raises NotAnswered."""
+    shown = await _output("systemctl", "show", "--property", ",".join(_NEEDED_BY), "--", *paths) if paths else ""
+    names = {name for line in shown.splitlines() for name in _named({"": line.partition("=")[2]}, "")}
+    return {name for name in names if name.endswith(".service")}
+
+
+async def running_services(names: set[str]) -> list[RunningService]:
+    """Return those of the services that have finished starting, and aren't stopping. Raises NotAnswered."""
+    found = []
+    for unit in await _units(names, "Id,SubState,MainPID,ControlGroup,WatchdogUSec"):
+        if unit["SubState"] == "running":
+            # systemctl writes a time span as "100ms" or "1min 30s". A span of hours is as good as no watchdog.
+            parts = re.findall(r"([\d.]+)([a-z]+)", unit["WatchdogUSec"])
+            seconds = sum(float(number) * _SECONDS_OF.get(word, 3600) for number, word in parts)
+            found.append(RunningService(unit["Id"], int(unit["MainPID"]), unit["ControlGroup"], seconds or math.inf))
+    return found
 
 
 # These functions deal with the units of `volstore run`.

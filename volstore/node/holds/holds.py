@@ -23,6 +23,7 @@ from weakref import WeakValueDictionary
 import structlog
 from msgspec.structs import replace
 
+from volstore.common.refusals import NODE_CLOSED
 from volstore.common.tasks import wait_for
 from volstore.linux.cgroups import remove_cgroup
 from volstore.node.frontends.claimed import Claimed
@@ -170,6 +171,11 @@ class Holds:
             return "its claim was released" if found.claim.released else ""
         return "it has left this node" if self._has_left(allocation_id) else ""
 
+    def why_job_must_end(self, allocation_id: str) -> str:
+        """Return why a job must let go of an allocation's mount, or "" if it may go on."""
+        is_releasing = allocation_id in self._shared.releasing
+        return self._why_lost(allocation_id) or self._why_closed() or ("it is being released" if is_releasing else "")
+
     def _why_closed(self) -> str:
         return "this host is shutting down" if self._closing else ""
 
@@ -229,6 +235,45 @@ class Holds:
         except OSError as error:
             raise RequestFailed(f"volume {key.volume} can't be held: {error}") from None
         yield Update("path", hold.path if key.kind == RUN and hold.path else hold.directory)
+
+    @contextlib.asynccontextmanager
+    async def for_job(self, wanted: WantedMount) -> AsyncIterator[str]:
+        """Provide the allocation of a claim that is mounted here, and claim the volume if there is none. Raises
+        RequestFailed.
+
+        A job has no hold, and so keeps the volume from nobody. It only lets the holds' claim linger, and must end when
+        `why_job_must_end` gives a reason. A claim that was made for the job is released with the block, unless a hold
+        has joined it.
+        """
+        deadline = asyncio.get_running_loop().time() + wanted.wait
+        await self._ready.wait()
+        if why := self._why_closed():
+            raise RequestFailed(why, NODE_CLOSED)
+        async for _ in self._mounting.first_work(wanted.wait):
+            pass
+        present = self._claims.of_volume(wanted.namespace, wanted.volume)
+        staying = [
+            found.claim
+            for found in present
+            if _suits(found, wanted, exact=False) and self._mounting.stays(found.claim)
+            if found.claim.allocation_id not in self._shared.releasing
+        ]
+        if staying:
+            allocation_id = min(staying, key=lambda claim: claim.mode == READ).allocation_id
+        else:
+            allocation_id = self.claiming.allocations.id(_claim_for(wanted))
+        with self._shared.prolonged(allocation_id):
+            if staying and (found := self._claims.find(allocation_id, (wanted.namespace, wanted.volume))):
+                async for _ in self._mounting.follow(found, deadline):
+                    pass
+            else:
+                async with contextlib.aclosing(self._mount(wanted, allocation_id, deadline)) as updates:
+                    async for _ in updates:
+                        pass
+                self._shared.note_made_for_job(allocation_id)
+            yield allocation_id
+        if not staying and not self._table.is_used(allocation_id) and (found := self._claims.find(allocation_id)):
+            await asyncio.wait((self._shared.release(found.claim),), timeout=RELEASE_SECONDS)
 
     async def block(self, path: str) -> None:
         """Block the path of a standby that has containers, unless the path is in use. Raises RequestFailed."""

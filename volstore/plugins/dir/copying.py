@@ -1,6 +1,6 @@
 """Copies a volume or a snapshot, and says whether the copy shows a single moment.
 
-`cp` does the work, because it keeps owners, links, attributes and holes. Around it, changes.py finds out whether the
+`cp` does the work, because it keeps owners, links, attributes and holes. Around it, a `Watch` finds out whether the
 files changed meanwhile, and room.py keeps the storage from filling up.
 """
 
@@ -21,8 +21,9 @@ from typing import NamedTuple
 
 from volstore.csi.serving import Refusal
 from volstore.linux import files as kernel
-from volstore.plugins.dir import files, room, threads, trees
-from volstore.plugins.dir.changes import Watch
+from volstore.linux import trees
+from volstore.linux.changes import Watch
+from volstore.plugins.dir import files, room, threads
 from volstore.plugins.dir.room import Room
 
 TRIES = 3
@@ -66,7 +67,7 @@ def _copy(source: Path, target: Path, space: Room, stop: threading.Event) -> Cop
             break
         trees.erase(target)
         if stop.wait(PAUSE_SECONDS):
-            raise threads.Stopped
+            raise trees.Stopped
     if copied.inconsistent:
         log.warning("Warning: files in %s changed while they were copied, so the copy is marked", source)
     kernel.sync_file_system(target.parent)
@@ -81,7 +82,7 @@ def _try(source: Path, target: Path, space: Room, stop: threading.Event) -> Copi
         before = watch.survey()
         watch.arm(before)
         began = time.time_ns()
-        with space.taking(before.size, target.parent):
+        with space.taking(room.Amount(before.size, before.inodes), target.parent):
             is_whole = _run_cp(view, target, space, stop)
         return Copied(began, not is_whole or watch.has_changed(before))
 
@@ -123,7 +124,7 @@ def _complaints(process: subprocess.Popen[bytes], space: Room, stop: threading.E
                 return
             *lines, rest = (rest + read).split(b"\n")
             yield from (line.decode(errors="replace") for line in lines)
-    raise threads.Stopped
+    raise trees.Stopped
 
 
 def _failure(line: str) -> Exception:

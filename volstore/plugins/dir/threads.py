@@ -15,10 +15,6 @@ from typing import TypeVar
 T = TypeVar("T")
 
 
-class Stopped(Exception):
-    """Work raises this when it sees that it was asked to stop."""
-
-
 def start(work: Callable[[], T]) -> Future[T]:
     """Begin the work. It goes on to its end even if the future is cancelled."""
     future: Future[T] = Future()

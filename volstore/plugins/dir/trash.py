@@ -13,7 +13,8 @@ import secrets
 from concurrent.futures import Future
 from pathlib import Path
 
-from volstore.plugins.dir import threads, trees
+from volstore.linux import trees
+from volstore.plugins.dir import threads
 
 PREFIX = ".deleted-"
 FULL = (errno.ENOSPC, errno.EDQUOT)

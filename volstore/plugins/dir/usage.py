@@ -17,7 +17,8 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 
-from volstore.plugins.dir import threads, trees
+from volstore.linux import trees
+from volstore.plugins.dir import threads
 from volstore.plugins.dir.room import Amount
 
 QUICK_SECONDS = 0.25

@@ -19,14 +19,13 @@ import os
 import stat
 import threading
 import zlib
+from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
 from volstore.linux import files as kernel
-from volstore.linux import mountinfo, syscalls
-from volstore.plugins.dir import trees
-from volstore.plugins.dir.room import Amount
-from volstore.plugins.dir.threads import Stopped
+from volstore.linux import mountinfo, syscalls, trees
+from volstore.linux.trees import Stopped
 
 _LOCAL = ("ext2", "ext3", "ext4", "xfs", "btrfs")
 """These file systems cache no attributes, and set the timestamp at the first write to a clean page of a mapped file."""
@@ -40,10 +39,12 @@ _CHUNK = 2**20
 
 
 class Survey(NamedTuple):
-    """`digest` differs between two surveys in one process if any file has changed. `size` is what a copy would take."""
+    """`digest` differs between two surveys in one process if any file has changed. A copy would take `size` bytes and
+    so many `inodes`."""
 
     digest: int
-    size: Amount
+    size: int
+    inodes: int
     has_fractions: bool
     """Whether any timestamp has a fraction of a second."""
 
@@ -57,36 +58,44 @@ class Watch:
         holder = mountinfo.read().holding(str(folder))
         kind = holder.fs_type if holder is not None else ""
         self._is_local, self._is_nfs = kind in _LOCAL, kind in mountinfo.NFS_TYPES
-        self._trusts_timestamps = self._is_local or (self._is_nfs and syscalls.has_statx())
+        self.trusts_timestamps = self._is_local or (self._is_nfs and syscalls.has_statx())
         self._timeless_inode = _BTRFS_STUB if kind == "btrfs" else None
 
-    def survey(self) -> Survey:
+    def survey(self, visit: Callable[[trees.Entry, int], None] | None = None) -> Survey:
+        """`visit` is given each file, and a number that differs between two surveys if that file has changed."""
         digest = size = inodes = fractions = 0
-        reads, is_stopped = not self._trusts_timestamps, self._stop.is_set
+        reads, is_stopped = not self.trusts_timestamps, self._stop.is_set
         for directory, name, found in trees.once_each(trees.walk(self._top, fresh=not self._is_local)):
             if is_stopped():
                 raise Stopped
             # A name needn't be in the digest, because a rename changes the timestamps of its directory.
-            if found.st_ino != self._timeless_inode:
-                digest += hash((found.st_size, found.st_mtime_ns, found.st_ctime_ns))
+            is_timeless = found.st_ino == self._timeless_inode
+            state = 0 if is_timeless else hash((found.st_size, found.st_mtime_ns, found.st_ctime_ns))
             fractions = fractions or found.st_ctime_ns % 10**9
             # Blocks that are only reserved beyond the end of a file aren't copied.
             size, inodes = size + min(found.st_blocks * 512, found.st_size + 4095), inodes + 1
             if reads and stat.S_ISREG(found.st_mode):
-                digest += hash((found.st_ctime_ns, self._checksum(directory, name)))
-        return Survey(digest, Amount(size, inodes), bool(fractions))
+                state += hash((found.st_ctime_ns, self._checksum(directory, name)))
+            digest += state
+            if visit is not None:
+                visit((directory, name, found), state)
+        return Survey(digest, size, inodes, bool(fractions))
+
+    def await_tick(self, before: Survey) -> None:
+        """Wait until a change gets a later timestamp than every earlier change has."""
+        if self._stop.wait(_TICK if before.has_fractions else _COARSE_TICK):
+            raise Stopped
 
     def arm(self, before: Survey) -> None:
         """Make sure that each write from now on shows in the next survey. The tick must pass first: otherwise a mapped
         page could become dirty again without a new timestamp."""
-        if self._stop.wait(_TICK if before.has_fractions else _COARSE_TICK):
-            raise Stopped
+        self.await_tick(before)
         kernel.sync_file_system(self._folder)
 
-    def has_changed(self, before: Survey) -> bool:
+    def has_changed(self, before: Survey, visit: Callable[[trees.Entry, int], None] | None = None) -> bool:
         if self._is_nfs:  # The server sets the timestamp of this host's own writes only when it gets them.
             kernel.sync_file_system(self._folder)
-        return self.survey().digest != before.digest
+        return self.survey(visit).digest != before.digest
 
     def _checksum(self, directory: int | None, name: str) -> int:
         """The checksum of a file's data, without reading its holes. It is -1 for a file that has vanished."""

@@ -2,7 +2,7 @@
 
 A service may change the tree during a walk, and may nest directories deeper than a path can be long. So the walk has no
 recursion, follows no symbolic link, and names each file from the descriptor of its directory. The functions here may
-take long, and belong in a thread (threads.py).
+take long, and belong in a thread or a child process.
 """
 
 from __future__ import annotations
@@ -29,6 +29,10 @@ ANY_FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 
 Entry = tuple[int | None, str, os.stat_result]
 """A file as the descriptor of its directory, its name and its attributes. The top of a tree has None and its path."""
+
+
+class Stopped(Exception):
+    """Long work on a tree raises this when it sees that it was asked to stop."""
 
 
 @dataclass(slots=True)

@@ -1,0 +1,163 @@
+"""Gives a job a mounted volume for as long as nobody else needs it, and reads the volume at one moment."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import NamedTuple, TypeVar
+
+from volstore.common.refusals import NEVER, NODE_CLOSED, TAKEN
+from volstore.common.volume_users import MOUNT_JOB
+from volstore.node.frontends.claimed import Claims
+from volstore.node.frontends.claiming import RequestFailed, WantedMount
+from volstore.node.holds.hold_users import Process
+from volstore.node.holds.holds import Holds
+from volstore.node.moments import surveys, writers
+from volstore.node.moments.passes import Pass as Pass  # Jobs import all that they need from here.
+from volstore.node.moments.passes import Reading, read_live
+from volstore.node.moments.pause import Pauses
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.reconciler import Reconciler
+from volstore.node.reconcile.record import DONE, Target
+
+T = TypeVar("T")
+
+MOUNT_SECONDS = 300.0
+_LOOK_SECONDS = 0.1
+
+
+class Yielded(Exception):
+    """The job has lost the volume, or can't have it now, because somebody else needs it. The text says why."""
+
+
+class _Mounted(NamedTuple):
+    key: VolumeKey
+    target: Target
+    point: str
+
+    @property
+    def directory(self) -> str:
+        return self.target.directory(self.point)
+
+
+class VolumeAccess:
+    """`expects_pauses` says whether a `volstore run` excuses its health check during a pause. The methods raise Yielded
+    and OSError."""
+
+    def __init__(
+        self,
+        reconciler: Reconciler,
+        holds: Holds,
+        pauses: Pauses,
+        expects_pauses: Callable[[Process], bool],
+    ) -> None:
+        self._reconciler = reconciler
+        self._claims = Claims(reconciler)
+        self._holds = holds
+        self._pauses = pauses
+        self._expects_pauses = expects_pauses
+
+    async def run(self) -> None:
+        """Remove what the jobs of an earlier node agent have left."""
+        self._pauses.tidy()
+
+    @contextlib.asynccontextmanager
+    async def held(self, namespace: str, volume: str) -> AsyncIterator[str]:
+        """Provide the directory of a volume for writing. What the block has written is on the storage when it ends."""
+        async with self._mounted(namespace, volume, writes=True) as mounted:
+            yield mounted.directory
+            await surveys.sync(mounted.directory)
+
+    async def read(
+        self, namespace: str, volume: str, one_pass: Callable[[Pass[T]], Awaitable[T]], *, pause_seconds: float = 0
+    ) -> Reading[T]:
+        """Have `one_pass` read the volume, and a second time during a pause if that is allowed and needed."""
+        async with self._mounted(namespace, volume, writes=False) as mounted:
+
+            def find_writers() -> Awaitable[writers.Writers]:
+                return writers.find(self._reconciler, mounted.key, self._holds.every(), self._expects_pauses)
+
+            return await read_live(mounted.directory, one_pass, pause_seconds, self._pauses, find_writers)
+
+    @contextlib.asynccontextmanager
+    async def _mounted(self, namespace: str, volume: str, *, writes: bool) -> AsyncIterator[_Mounted]:
+        """Provide a mount of the volume. The block is cancelled as soon as that mount must go, so that a job never
+        delays an unmount, a move or a fence."""
+        async with contextlib.AsyncExitStack() as stack:
+            allocation_id = await self._claim(stack, namespace, volume, writes=writes)
+            mounted = self._mount_of(allocation_id, namespace, volume)
+            shown = self._reconciler.table().at(mounted.point)
+
+            def why_over() -> str:
+                is_there = self._reconciler.table().at(mounted.point) == shown
+                return self._holds.why_job_must_end(allocation_id) or ("" if is_there else "its mount has changed")
+
+            try:
+                async with _until(why_over):
+                    yield mounted
+            except (Yielded, asyncio.CancelledError):
+                # The unmount may have failed on the job's open files, and would wait before its next try.
+                asyncio.get_running_loop().call_later(_LOOK_SECONDS, self._reconciler.try_again, mounted.key)
+                raise
+
+    async def _claim(self, stack: contextlib.AsyncExitStack, namespace: str, volume: str, *, writes: bool) -> str:
+        """Return the allocation whose mount the job uses.
+
+        Even a reader asks for a writable mount, unless another is there or the volume allows none. Containers can then
+        join that mount, and a file system can replay its journal.
+        """
+        is_here = any(not found.claim.released for found in self._claims.of_volume(namespace, volume))
+        wanted = WantedMount(
+            namespace=namespace,
+            volume=volume,
+            path="",
+            read_only=is_here and not writes,
+            job=MOUNT_JOB,
+            wait=MOUNT_SECONDS,
+            for_job=True,
+        )
+        try:
+            try:
+                return await stack.enter_async_context(self._holds.for_job(wanted))
+            except RequestFailed as error:
+                if writes or wanted.read_only or error.reason != NEVER:
+                    raise
+            return await stack.enter_async_context(self._holds.for_job(dataclasses.replace(wanted, read_only=True)))
+        except RequestFailed as error:
+            if error.reason in (TAKEN, NODE_CLOSED):
+                raise Yielded(str(error)) from None
+            raise OSError(f"volume {volume} can't be mounted: {error}") from None
+
+    def _mount_of(self, allocation_id: str, namespace: str, volume: str) -> _Mounted:
+        for key, target in self._claims.targets(allocation_id).items():
+            if (target.namespace, target.volume_id, target.progress.phase) == (namespace, volume, DONE):
+                return _Mounted(key, target, self._reconciler.paths.target(key, allocation_id))
+        raise Yielded("the volume is being unmounted on this node")
+
+
+@contextlib.asynccontextmanager
+async def _until(why_over: Callable[[], str]) -> AsyncIterator[None]:
+    """Run the block, and raise Yielded if `why_over` gives a reason during the block or at its end."""
+    why = ""
+
+    async def watch(limit: asyncio.Timeout) -> None:
+        nonlocal why
+        while not (why := why_over()):  # noqa: ASYNC110  # Not every reason has an event.
+            await asyncio.sleep(_LOOK_SECONDS)
+        limit.reschedule(0)
+
+    try:
+        async with asyncio.timeout(None) as limit:
+            watching = asyncio.create_task(watch(limit))
+            try:
+                yield
+            finally:
+                watching.cancel()
+    except Exception:
+        # Whatever has failed, the loss of the volume is the likely cause.
+        if not (why := why or why_over()):
+            raise
+    if why := why or why_over():
+        raise Yielded(f"the volume is needed elsewhere: {why}")
