@@ -393,6 +393,11 @@ CALLS: dict[str, Call] = {
         ),
         package="volstore.v1",
     ),
+    # These two are volstore's own too. plugins/lvm/backups.py explains them.
+    "MountBackupSnapshot": Call(
+        "Storage", Message(volume_id=(1, STRING), target_path=(2, STRING)), Message(), package="volstore.v1"
+    ),
+    "RemoveBackupSnapshots": Call("Storage", Message(), Message(), package="volstore.v1"),
 }
 
 

@@ -15,9 +15,11 @@ from volstore.node.frontends.claiming import RequestFailed, WantedMount
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
 from volstore.node.moments import surveys, writers
+from volstore.node.moments.cancelling import cancelled_by
+from volstore.node.moments.passes import SNAPSHOT, Reading, explained, read_live
 from volstore.node.moments.passes import Pass as Pass  # Jobs import all that they need from here.
-from volstore.node.moments.passes import Reading, read_live
 from volstore.node.moments.pause import Pauses
+from volstore.node.moments.snapshots import NoSnapshot, Snapshots
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE, Target
@@ -57,11 +59,13 @@ class VolumeAccess:
         self._claims = Claims(reconciler)
         self._holds = holds
         self._pauses = pauses
+        self._snapshots = Snapshots(reconciler.plugins, reconciler.paths.base)
         self._expects_pauses = expects_pauses
 
     async def run(self) -> None:
-        """Remove what the jobs of an earlier node agent have left."""
+        """Remove what the jobs of an earlier node agent have left, and then each snapshot after its use."""
         self._pauses.tidy()
+        await self._snapshots.run()
 
     @contextlib.asynccontextmanager
     async def held(self, namespace: str, volume: str) -> AsyncIterator[str]:
@@ -73,13 +77,21 @@ class VolumeAccess:
     async def read(
         self, namespace: str, volume: str, one_pass: Callable[[Pass[T]], Awaitable[T]], *, pause_seconds: float = 0
     ) -> Reading[T]:
-        """Have `one_pass` read the volume, and a second time during a pause if that is allowed and needed."""
+        """Have `one_pass` read a snapshot of the volume, or else its live mount (passes.py)."""
         async with self._mounted(namespace, volume, writes=False) as mounted:
 
             def find_writers() -> Awaitable[writers.Writers]:
                 return writers.find(self._reconciler, mounted.key, self._holds.every(), self._expects_pauses)
 
-            return await read_live(mounted.directory, one_pass, pause_seconds, self._pauses, find_writers)
+            def read_snapshot(point: str) -> Awaitable[T]:
+                return one_pass(Pass(mounted.target.directory(point)))
+
+            try:
+                return Reading(await self._snapshots.read(mounted.key, read_snapshot), SNAPSHOT)
+            except NoSnapshot as error:
+                reasons = [f"no snapshot could be used: {error}"] if str(error) else []
+            reading = await read_live(mounted.directory, one_pass, pause_seconds, self._pauses, find_writers)
+            return explained(reading, *reasons)
 
     @contextlib.asynccontextmanager
     async def _mounted(self, namespace: str, volume: str, *, writes: bool) -> AsyncIterator[_Mounted]:
@@ -140,24 +152,18 @@ class VolumeAccess:
 @contextlib.asynccontextmanager
 async def _until(why_over: Callable[[], str]) -> AsyncIterator[None]:
     """Run the block, and raise Yielded if `why_over` gives a reason during the block or at its end."""
-    why = ""
 
-    async def watch(limit: asyncio.Timeout) -> None:
-        nonlocal why
+    async def watch() -> Yielded:
         while not (why := why_over()):  # noqa: ASYNC110  # Not every reason has an event.
             await asyncio.sleep(_LOOK_SECONDS)
-        limit.reschedule(0)
+        return Yielded(f"the job has let go of the volume, because {why}")
 
     try:
-        async with asyncio.timeout(None) as limit:
-            watching = asyncio.create_task(watch(limit))
-            try:
-                yield
-            finally:
-                watching.cancel()
+        async with cancelled_by(watch):
+            yield
     except Exception:
-        # Whatever has failed, the loss of the volume is the likely cause.
-        if not (why := why or why_over()):
+        if not why_over():  # Otherwise the loss of the volume is the likely cause of the failure.
             raise
-    if why := why or why_over():
-        raise Yielded(f"the volume is needed elsewhere: {why}")
+        raise await watch() from None
+    if why_over():
+        raise await watch()

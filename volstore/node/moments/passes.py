@@ -56,12 +56,12 @@ async def read_live(
     writers, second = await find_writers(), Pass(directory, first.result, force=not first.may_be_parent)
     if not writers.cgroups:
         last = await _watched(one_pass, second)  # This pass is of one moment if the writer has ended meanwhile.
-        return _explained(last, *writers.left_out or ["no container or service that writes it runs on this node"])
+        return explained(last, *writers.left_out or ["no container or service that writes it runs on this node"])
     async with pauses.of(writers, pause_seconds) as paused:
         last = await _watched(one_pass, second)
     last = dataclasses.replace(last, how=last.how and PAUSED, paused_seconds=paused.seconds)
     reasons = [*filter(None, [paused.trouble]), *writers.left_out]
-    return _explained(last, *reasons or ["its writer wasn't paused: it is new, on another host, or in no service"])
+    return explained(last, *reasons or ["its writer wasn't paused: it is new, on another host, or in no service"])
 
 
 async def _watched(one_pass: Callable[[Pass[T]], Awaitable[T]], wanted: Pass[T]) -> Reading[T]:
@@ -75,5 +75,6 @@ async def _watched(one_pass: Callable[[Pass[T]], Awaitable[T]], wanted: Pass[T])
     return Reading(result, "", f"{why} while the volume was read", may_be_parent=after.is_marked)
 
 
-def _explained(reading: Reading[T], *reasons: str) -> Reading[T]:
+def explained(reading: Reading[T], *reasons: str) -> Reading[T]:
+    """Add to the reasons why a reading isn't of one moment."""
     return reading if reading.how else dataclasses.replace(reading, why_not="; ".join((reading.why_not, *reasons[:3])))

@@ -12,6 +12,7 @@ from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import devices, file_systems, programs, space
 from volstore.plugins.lvm.declaration import own_tag
 from volstore.plugins.lvm.group import (
+    BACKUP,
     OWN_TAG,
     POOL,
     SNAPSHOT,
@@ -37,12 +38,12 @@ class Changes:
         self.group = group
         self.has_written = False
         self._read = read
-        self._lock = lock
+        self.lock = lock
         self._shared = shared
 
     async def _lvm(self, command: str, *arguments: str) -> None:
         self.has_written = True
-        await programs.lvm(command, *arguments, lock=self._lock, disks=self.group.only_disks)
+        await programs.lvm(command, *arguments, lock=self.lock, disks=self.group.only_disks)
 
     async def read_again(self) -> None:
         self.group = await self._read()
@@ -56,7 +57,7 @@ class Changes:
             raise Refusal("UNAVAILABLE", f"{min(left)} wasn't removed, because a disk of the group was away")
 
     async def _deactivate(self, name: str) -> None:
-        await devices.deactivate(devices.device_of(self.group.name, name), self._lock)
+        await devices.deactivate(devices.device_of(self.group.name, name), self.lock)
 
     async def remove_unfinished(self) -> None:
         """Remove what an interrupted change has left, on this host or another. Nothing can be at work on it any more,
@@ -85,7 +86,7 @@ class Changes:
         """Make an empty volume, and return its name."""
         await self._check_room(size, size)
         unfinished = await self._allocate(size, _tags(requested, content))
-        await file_systems.make(devices.device_of(self.group.name, unfinished), content, self._lock)
+        await file_systems.make(devices.device_of(self.group.name, unfinished), content, self.lock)
         await self._deactivate(unfinished)
         return await self._finish(unfinished, requested)
 
@@ -104,6 +105,20 @@ class Changes:
         name = new_name(SNAPSHOT, requested)
         await self._thin_snapshot(name, requested, source, permission="r")
         return name
+
+    async def backup_snapshot(self, source: LogicalVolume) -> str:
+        """Take a snapshot for a backup, activate it, and return its name. It is writable, so that its file system can
+        replay its journal."""
+        await self._check_room(0, 0)
+        name = new_name(BACKUP)
+        await self._thin_snapshot(name, name, source, permission="rw")
+        await self.read_again()
+        await devices.activate(self.group, name, self.lock)
+        return name
+
+    async def remove_backup_snapshot(self, name: str) -> None:
+        await self._deactivate(name)
+        await self._remove(name)
 
     async def grow(self, volume: LogicalVolume, size: int) -> None:
         """The volume may be in use on another host, so it isn't activated here. Its new extents are erased as a logical
@@ -131,7 +146,7 @@ class Changes:
             plain = ("--type=linear", f"--size={size}b", "--zero=y", "--wipesignatures=y")
             await self._lvm("lvcreate", *options, *plain, self.group.name)
             device = devices.device_of(self.group.name, name)
-            await programs.run("blkdiscard", "--zeroout", str(device), lock=self._lock)
+            await programs.run("blkdiscard", "--zeroout", str(device), lock=self.lock)
         else:
             thin = ("--type=thin", f"--virtualsize={size}b", f"--thinpool={POOL}")
             await self._lvm("lvcreate", *options, *thin, self.group.name)
@@ -149,7 +164,7 @@ class Changes:
 
     async def _check_room(self, more: int, size: int) -> None:
         if not self._shared and self.group.volumes[POOL].data_percent is None:
-            await devices.activate(self.group, POOL, self._lock)  # LVM can only measure a pool that is active.
+            await devices.activate(self.group, POOL, self.lock)  # LVM can only measure a pool that is active.
             await self.read_again()
         space.check_room(self.group, more, size, shared=self._shared)
 

@@ -14,7 +14,7 @@ import msgspec
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import programs
 
-VOLUME, SNAPSHOT, UNFINISHED = "volume", "snapshot", "unfinished"
+VOLUME, SNAPSHOT, UNFINISHED, BACKUP = "volume", "snapshot", "unfinished", "backup"
 """The kinds of our logical volumes. A name begins with its kind, so one rename makes an unfinished volume a volume."""
 OWN_TAG = "volstore"
 POOL = "volstore-pool"
@@ -23,7 +23,7 @@ BLOCK = "block"
 
 GROUP_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,47}")
 """LVM allows more, but a unit's name, a socket's path and a class's name contain the group's name."""
-_OWN_NAME = re.compile(rf"volstore_({VOLUME}|{SNAPSHOT}|{UNFINISHED})_[a-z0-9_]+")
+_OWN_NAME = re.compile(rf"volstore_({VOLUME}|{SNAPSHOT}|{UNFINISHED}|{BACKUP})_[a-z0-9_]+")
 _RESERVED = re.compile(
     "_(?=cdata|cmeta|corig|cpool|cvol|imeta|iorig|mimage|mlog|pmspare|rimage|rmeta|tdata|tmeta|vdata|vorigin|wcorig)"
 )

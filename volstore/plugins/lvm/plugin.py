@@ -10,6 +10,7 @@ from typing import Any
 from volstore.csi import storage_report
 from volstore.csi.serving import Answer, plugin_info, serve
 from volstore.plugins.lvm import NAME, PROPERTIES
+from volstore.plugins.lvm.backups import BackupSnapshots
 from volstore.plugins.lvm.controller import Controller
 from volstore.plugins.lvm.node import Node
 from volstore.plugins.lvm.report import Reporter
@@ -37,6 +38,7 @@ def answers(storage: Storage, node_id: str) -> dict[str, Answer]:
         "Probe": probe,
         **Controller(storage).answers(),
         **Node(storage, node_id).answers(),
+        **BackupSnapshots(storage).answers(),
         **storage_report.answering(Reporter(storage).report),
     }
 

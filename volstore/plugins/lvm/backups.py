@@ -1,0 +1,56 @@
+"""Mounts a private snapshot of a thin volume, from which the node agent reads a backup.
+
+The snapshot is no CSI snapshot: the servers don't know it, and no list shows it. A host reads one backup at a time, so
+each call first removes all such snapshots. The node agent also asks for that whenever it starts, which removes what any
+crash has left.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+from volstore.csi.requests import path_in, required
+from volstore.csi.serving import Answer
+from volstore.csi.targets import remove_target
+from volstore.plugins.lvm import devices, file_systems
+from volstore.plugins.lvm.changes import Changes
+from volstore.plugins.lvm.file_systems import Capability
+from volstore.plugins.lvm.group import BACKUP, VOLUME
+from volstore.plugins.lvm.storage import Storage
+
+
+class BackupSnapshots:
+    def __init__(self, storage: Storage) -> None:
+        self._storage = storage
+
+    def answers(self) -> dict[str, Answer]:
+        """A shared group has no snapshots, and so doesn't serve these calls."""
+        calls: dict[str, Answer] = {"MountBackupSnapshot": self.mount, "RemoveBackupSnapshots": self.remove}
+        return {} if self._storage.shared else calls
+
+    async def mount(self, request: dict[str, Any]) -> dict[str, Any]:
+        name, target = required(request, "volume_id"), path_in(request, "target_path")
+
+        async def mount(changes: Changes) -> None:
+            await _remove_all(changes)
+            volume = changes.group.find(VOLUME, name)
+            snapshot = await changes.backup_snapshot(volume)
+            target.mkdir(mode=0o700, parents=True, exist_ok=True)
+            device, capability = devices.device_of(changes.group.name, snapshot), Capability("", (), read_only=True)
+            await file_systems.mount(device, volume.content, target, capability, changes.lock)
+
+        await self._storage.change(mount)
+        return {}
+
+    async def remove(self, request: dict[str, Any]) -> dict[str, Any]:
+        await self._storage.change(_remove_all)
+        return {}
+
+
+async def _remove_all(changes: Changes) -> None:
+    for name in changes.group.own(BACKUP):
+        for mount in devices.mounts_of(devices.device_of(changes.group.name, name)):
+            await asyncio.to_thread(remove_target, Path(mount.point))
+        await changes.remove_backup_snapshot(name)
