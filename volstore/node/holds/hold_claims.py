@@ -11,15 +11,18 @@ import contextlib
 import math
 from collections.abc import Callable, Iterator
 
+from volstore.common.retry import Backoff, until_done
 from volstore.common.volume_users import User
 from volstore.node.frontends.claiming import Claiming, WantedMount, wanted_by
 from volstore.node.frontends.mounting import Mounting, once
-from volstore.node.work import Claim, is_hold
+from volstore.node.registry import Refused
+from volstore.node.work import Claim, RegistryUnavailable, is_hold
 
 LINGER_SECONDS = 5.0
 """How long a claim outlasts its last hold, so that a service that restarts doesn't lose its volume."""
 NAMES_SECONDS = 30.0
 """How long to wait before sending the names of a claim's users again, if no server has taken them."""
+_RETRY = Backoff(0.5, 5)
 
 
 class HoldClaims:
@@ -45,6 +48,9 @@ class HoldClaims:
         """By allocation, the users that the servers may not know yet, and when to send them."""
         self._prolonged: set[str] = set()
         """The allocations whose claims linger for as long as a job uses them."""
+        self._untold: set[str] = set()
+        """The allocations that a hold has used beside a job, unless the servers have heard of that use. They must hear
+        of it before the release, or they would take the job's copy of the volume for the newest data."""
         self.releasing: dict[str, asyncio.Task[None]] = {}
         self.taking_back: dict[str, asyncio.Task[None]] = {}
 
@@ -64,10 +70,16 @@ class HoldClaims:
             self._prolonged.discard(allocation_id)
             self._wake()
 
+    def note_use(self, allocation_id: str) -> None:
+        if allocation_id in self._prolonged and allocation_id in self._stopping:
+            self._untold.add(allocation_id)
+
     def note_made_for_job(self, allocation_id: str) -> None:
         """Note a new claim that the servers know as about to be released. It needn't linger after its job."""
         self._due[allocation_id] = 0
         self._stopping.add(allocation_id)
+        if self._is_used(allocation_id):
+            self._untold.add(allocation_id)
         self._wake()
 
     def name_users(self, allocation_id: str, users: list[User]) -> None:
@@ -112,8 +124,13 @@ class HoldClaims:
         """Update the allocation on the servers. One try is enough, because the update only changes the names that
         people see, and whether other nodes wait for the volume or fail at once."""
         id, wanted = claim.allocation_id, wanted_by(claim)
-        task = once(self._telling, id, lambda: self._allocations.start(id, wanted, stopping=stopping, users=users))
-        task.add_done_callback(lambda _: self._wake())
+
+        async def tell() -> None:
+            await self._allocations.start(id, wanted, stopping=stopping, users=users)
+            if not stopping:
+                self._untold.discard(id)
+
+        once(self._telling, id, tell).add_done_callback(lambda _: self._wake())
 
     def release(self, claim: Claim) -> asyncio.Task[None]:
         """Start to release a claim. The returned task ends when the node's work shows the release."""
@@ -126,6 +143,10 @@ class HoldClaims:
             if (telling := self._telling.get(id)) is not None:
                 # If that update arrived after the allocation was completed, it would make the allocation run again.
                 await asyncio.wait((telling,))
+            if id in self._untold:
+                with contextlib.suppress(Refused):  # The release that follows reports the refusal.
+                    await until_done(lambda: self._allocations.start(id, wanted_by(claim)), RegistryUnavailable, _RETRY)
+                self._untold.discard(id)
             await self._mounting.release(wanted_by(claim), id)
 
         return once(self.releasing, id, release)

@@ -316,6 +316,7 @@ class Holds:
     def using(self, allocation_id: str) -> Iterator[None]:
         """Keep an allocation's claim from being released, as a hold would, for the duration of the block."""
         self._table.uses[allocation_id] += 1
+        self._shared.note_use(allocation_id)
         try:
             yield
         finally:

@@ -116,7 +116,6 @@ async def _add_container(writers: Writers, container: Running) -> None:
     try:
         seconds = await hold_starters.health_limit(container.container)
     except NotAnswered as error:
-        # Root's podman doesn't know the containers of other users, and an engine that hangs restarts nothing.
         writers.left_out.append(f"the health check of container {container} is unknown: {error}")
     else:
         writers.add(container.cgroup, f"container {container}", seconds, "health check")
