@@ -1,7 +1,8 @@
-"""The endpoints by which a node agent asks for its turn to change a shared LVM volume group, and gives it back.
+"""The endpoints by which a node agent asks for the lock of a shared LVM volume group, and gives it back. Messages call
+holding that lock the node's "turn".
 
 Several hosts see such a group, and two of them that change it at the same moment would corrupt its metadata. So a node
-draws a ticket, waits until its work says that the ticket is granted, makes the change, and returns the ticket.
+draws a ticket, waits until its list of work says that the ticket is granted, makes the change, and returns the ticket.
 """
 
 from __future__ import annotations

@@ -82,7 +82,7 @@ def _read_named(call: Call) -> Query:
 
 
 async def _put(call: Call) -> Reply:
-    """Make a role, or change the one that the body names."""
+    """Make a role, or change the role that the body names."""
     must_be_on(call)
     return await _store(call, read_json(call.body, bodies.ROLE))
 

@@ -86,7 +86,9 @@ TOKENS = Resource[AclToken](
     events=Events(topic="ACLToken", right=MANAGEMENT, summary=access_summary),
     search=None,
 )
-"""Tokens don't use the resource's own reads, because expired tokens must be hidden, and a read may show a secret."""
+"""Tokens don't use the generic reads of `Resource`, because expired tokens must be hidden, and a read may show a
+secret.
+"""
 
 
 def _kept(secrets: TokenSecrets | None, token: AclToken) -> str | None:

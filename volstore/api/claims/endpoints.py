@@ -246,8 +246,10 @@ def _claim_or_release(call: Call, asked: ClaimRequest) -> ClaimVolume | ReleaseC
 
 
 def _foreseen(state: State, command: Command) -> Refusal | None:
-    """Return the refusal that is certain before the command reaches the log. A claim with `as_stored` is checked in
-    full here, because the older command to which it may fall back checks less."""
+    """Return the refusal that the command would certainly get, before it reaches the log.
+
+    A claim with `as_stored` is checked in full here, because the older command to which it may fall back checks less.
+    """
     if isinstance(command, ClaimVolume) and (refusal := _unmountable(state, command)):
         return refusal
     if not (isinstance(command, ClaimVolume) and command.as_stored):

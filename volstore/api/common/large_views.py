@@ -21,7 +21,7 @@ from volstore.core.state import State
 from volstore.http.toolkit import Call, Json, Reply, next_slice
 
 AT_ONCE_BYTES = 256 * 1024
-"""An answer whose other rows weigh up to so many bytes is made in one turn of the event loop."""
+"""An answer whose other rows weigh up to so many bytes is made in one pass of the event loop."""
 ROW_BYTES = 1024
 """Each shown row weighs this much in addition to its stored bytes."""
 _SLICE_BYTES = 32 * 1024

@@ -24,7 +24,7 @@ from volstore.core.store.errors import Overloaded
 from volstore.http.toolkit import Deadlines, Waiter, wake
 
 WOKEN_AT_ONCE = 256
-"""At most so many streams are woken in one turn of the event loop, which is about 5 ms of work."""
+"""At most so many streams are woken in one pass of the event loop, which is about 5 ms of work."""
 
 Subject = tuple[str, str]
 """A subject is a topic together with a key."""
@@ -109,7 +109,7 @@ class Sleepers:
                     del self._by_subject[subject]
 
     def _queue(self, group: _Group) -> None:
-        """Queue the group's streams for waking. They are woken in this order, a few in each turn of the event loop."""
+        """Queue the group's streams for waking. They are woken in this order, a few in each pass of the event loop."""
         if group.woken_at is not None:
             return
         group.woken_at = self.place
@@ -128,9 +128,9 @@ MOST_INDEXES = 100_000
 MOST_BYTES = 64 * 1024 * 1024
 MOST_STREAMS = 20_000
 PIECE_BYTES = 64 * 1024
-"""So many bytes are rendered or sent in one turn of the event loop. A single line may be longer."""
+"""So many bytes are rendered or sent in one pass of the event loop. A single line may be longer."""
 ENTRIES_AT_ONCE = 128
-"""So many entries are handled in one turn of the event loop. Rendering them takes about 5 ms."""
+"""So many entries are handled in one pass of the event loop. Rendering them takes about 5 ms."""
 _ENTRY_BYTES = 1_024
 """An entry with a small row takes about so many bytes before it is rendered."""
 _CLAIM_BYTES = 100
@@ -169,9 +169,10 @@ class Entry(Struct, gc=False):
     line: builtins.bytes = b""
     rendered: tuple[Rendered, ...] | None = None
     slices: Iterator[None] | None = None
-    """This is the rest of a rendering that has begun; while `rests` is set, it waits for the next turn of the event
+    """This is the rest of a rendering that has begun; while `rests` is set, it waits for the next pass of the event
     loop. It refers back to this entry, and no garbage collector breaks that cycle, so the buffer must clear it when it
-    drops the entry."""
+    drops the entry.
+    """
     rests: bool = False
     marks: tuple[str, ...] | None = None
     """The first stream that looks at the entry stores its topics and keys here, so that other streams can skip it

@@ -35,7 +35,7 @@ from volstore.core.volumes.rows import Volume
 from volstore.core.wording import node_name
 
 SLICE_BYTES = 128 * 1024
-"""So many bytes of an entry are rendered in one turn of the event loop. A single event may be longer."""
+"""So many bytes of an entry are rendered in one pass of the event loop. A single event may be longer."""
 CLAIMS_AT_ONCE = 1000
 """The event of a volume with more claims than this is rendered in slices."""
 HEARTBEAT = b"{}\n"
@@ -91,8 +91,8 @@ class _Draft(NamedTuple):
 def render(buffer: EventBuffer, entry: Entry, state: State) -> tuple[Rendered, ...] | None:
     """Render an entry, and return its events in order; there are none if nothing visible changed.
 
-    For a long entry this returns None, and the caller must ask again in the next turn of the event loop. An entry gets
-    one slice of work in each turn, however many listeners ask.
+    For a long entry this returns None, and the caller must ask again in the next pass of the event loop. An entry gets
+    one slice of work in each pass, however many listeners ask.
     """
     if entry.rendered is None and not entry.rests:
         slices, entry.slices = entry.slices or _slices(buffer, entry, state), None

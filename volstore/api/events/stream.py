@@ -21,7 +21,7 @@ from volstore.http.toolkit import INDEX, STALE, Call, Denied, HttpCaller, Parame
 HEARTBEAT_EVERY = 10.0
 """A stream sends a heartbeat after so many seconds without an event."""
 _PASSED_AT_ONCE = 4096
-"""In one turn of the event loop, a stream skips at most so many entries whose marks don't concern it."""
+"""In one pass of the event loop, a stream skips at most so many entries whose marks don't concern it."""
 
 _log = structlog.get_logger("volstore.http")
 
@@ -82,8 +82,10 @@ class EventStream:
         self._turn = turn
         self._is_in_a_crowd = is_in_a_crowd
         self._news = buffer.end
-        """Entries before this place are old, and are sent only when it is the caller's turn. Otherwise a caller could
-        keep the server busy by asking for the whole buffer again and again."""
+        """Entries before this place are old, and are sent only when the scheduler gives the caller a slice.
+
+        Otherwise a caller could keep the server busy by asking for the whole buffer again and again.
+        """
         self._installed = buffer.installed
         self._seen = start - 1 if start else buffer.floor
         """Everything up to this index has been sent or skipped."""
@@ -123,7 +125,7 @@ class EventStream:
                 if self._told or not reader_kept_up or self._next >= self._news:
                     self._say(_log.warning, "its reader is too slow: the next events left the buffer")
                     return b""
-                # The buffer was full and dropped entries while this new stream waited for its turn. So the stream
+                # The buffer was full and dropped entries while this new stream waited for the scheduler. So the stream
                 # begins as if it had been opened now.
                 self._next, missed = buffer.first, self._missed()
             if piece := missed + self._piece():

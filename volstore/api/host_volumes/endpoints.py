@@ -428,7 +428,7 @@ async def _placed(call: Call, command: PutHostVolume) -> PutHostVolume:
     if command.update:
         return command
     if refusal_anywhere(state, command.volume) is not None:
-        return command  # The command is left as it is, so that its applier reports all errors together.
+        return command  # The command is left as it is, so that the state machine reports all errors together.
     with call.in_slices():
         found = await _result(place(state, command.volume, found_in))
     if isinstance(found, str):

@@ -62,7 +62,7 @@ _LOGIN: Object[LoginBody] = Object(
 
 
 class OidcBody(msgspec.Struct, frozen=True):
-    """The body of both steps. In the first, state and code are empty."""
+    """The body of both steps of an OIDC login. In the first step, `state` and `code` are empty."""
 
     method: str = ""
     redirect_uri: str = ""
@@ -91,7 +91,9 @@ class AddressView(View):
 
 
 async def _ready_to_verify(call: Call) -> None:
-    """If many requests are waiting, wait for this caller's turn, because checking a signature is costly."""
+    """If many requests are waiting, wait until the scheduler gives this caller a slice, because checking a signature is
+    costly.
+    """
     if call.is_in_a_crowd():
         await call.turn()
 

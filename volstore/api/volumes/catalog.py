@@ -36,8 +36,11 @@ _key: Callable[[Volume], Key] = attrgetter("namespace", "id")
 
 
 class Turn:
-    """A search's share of the event loop. It is measured by the clock and not in blocks, because a block takes thirty
-    times as long when it is read for the first time."""
+    """A search's slice of time on the event loop.
+
+    It is measured by the clock and not in blocks, because a block takes thirty times as long when it is read for the
+    first time.
+    """
 
     def __init__(self) -> None:
         self._begun = time.perf_counter()
@@ -153,7 +156,7 @@ class VolumeCatalog:
             blocks[place : place + 1] = in_blocks(blocks[place].rows)
 
     def _drop(self) -> None:
-        """Drop the catalog: stop the table from noting changes, and free one block in each turn of the event loop."""
+        """Drop the catalog: stop the table from noting changes, and free one block in each pass of the event loop."""
         self._changed.most, self._changed.rows, self._taken = 0, {}, {}
         if self._blocks:
             self._blocks.pop()

@@ -265,8 +265,8 @@ class VolumeLists:
 
     async def _items(self, volumes: list[Volume], plugins: Plugins, around: tuple[bytes, bytes] = (b"", b"")) -> bytes:
         if len(volumes) > LONG:
-            # Wait for the caller's turn before taking the lock. Its other lists may need the lock, so waiting for them
-            # with the lock held would never end.
+            # Wait for the scheduler before taking the lock. The caller's other lists may need the lock, so waiting for
+            # them with the lock held would never end.
             await next_slice()
         async with self._long if len(volumes) > LONG else contextlib.nullcontext():
             return await rendered(_portions(plugins, volumes), around)

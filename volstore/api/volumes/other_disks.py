@@ -32,7 +32,7 @@ _LOOKED_AT = 1000
 
 
 def used_bytes(call: Call, volume: Volume) -> int | None:
-    """The space that the volume's disk takes, or None if its plugin hasn't said so."""
+    """Return the bytes that the volume's disk takes, or None if its plugin hasn't reported that."""
     return call.service.registry.storage.disk_bytes(volume.plugin_id, volume.external_id, time.monotonic())
 
 

@@ -39,8 +39,11 @@ def snapshots_survive(state: State, volume: Volume) -> bool:
 
 
 def _may_need_its_disk(snapshot: VolumeSnapshot) -> bool:
-    """A snapshot that isn't ready may still be copying from its disk. So may Azure's snapshots with instant access,
-    which can be used before their copy is complete."""
+    """Tell whether the snapshot may still be copying from its disk.
+
+    That is so if it isn't ready, and for Azure's snapshots with instant access, which can be used before their copy is
+    complete.
+    """
     return not snapshot.ready or any(key.lower() == "instantaccessdurationminutes" for key in snapshot.parameters)
 
 

@@ -367,7 +367,7 @@ def claim_views(claims: dict[str, Claim]) -> dict[str, ClaimView]:
     }
 
 
-# The part below renders volumes with so many claims and allocations that one turn of the event loop isn't enough.
+# The part below renders volumes with so many claims and allocations that one pass of the event loop isn't enough.
 
 
 _CLAIMS_AT_ONCE = 100
@@ -450,7 +450,7 @@ class VolumeRenderer:
     """Caches the JSON of volumes, up to VIEW_BYTES. An entry is valid only for the rows from which it was made.
 
     A full cache accepts nothing new until it has had as many misses as it has entries, and is then emptied. With
-    ordinary eviction, a client that reads more volumes in turn than fit would always evict the volumes that it reads
+    ordinary eviction, a client that cycles through more volumes than fit would always evict the volumes that it reads
     next.
     """
 
@@ -460,8 +460,10 @@ class VolumeRenderer:
         self._kept: dict[Key, _Kept] = {}
 
     def view(self, state: State, volume: Volume, rights: Rights) -> bytes | None:
-        """Return the volume's JSON for a caller with these rights, and cache it if the caller sees everything. Returns
-        None if the volume is too large for one turn of the event loop; see `common/large_views.py`."""
+        """Return the volume's JSON for a caller with these rights, and cache it if the caller sees everything.
+
+        Returns None if the volume is too large for one pass of the event loop; see `common/large_views.py`.
+        """
         plugin = state.plugin_row(volume.plugin_id)
         key = volume.namespace, volume.id
         kept = self._kept.get(key)

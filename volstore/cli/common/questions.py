@@ -22,7 +22,7 @@ class _Process(NamedTuple):
 
 
 def _process(id: int) -> _Process:
-    """Raises OSError."""
+    """Read a process's name, parent and process group from /proc. Raises OSError if it can't be seen."""
     head, _, tail = Path(f"/proc/{id}/stat").read_text(errors="replace").rpartition(")")
     _, parent, group, *_ = tail.split()
     return _Process(id, head.partition("(")[2], int(parent), int(group))
@@ -34,8 +34,11 @@ def is_typed_by_hand() -> bool:
 
 
 def _is_part_of_a_script() -> bool:
-    """An interactive shell gives each command line a process group of its own, while a script's commands stay in the
-    script's group. `sudo` counts as a part of the command that it runs."""
+    """Tell whether a script has started this command.
+
+    An interactive shell gives each command line a process group of its own, while a script's commands stay in the
+    script's group. `sudo` counts as a part of the command that it runs.
+    """
     try:
         command = _process(os.getpid())
         while (parent := _process(command.parent)).name in _RUN_AS_ANOTHER_USER:

@@ -1,4 +1,4 @@
-"""How a plugin adds its options to `volstore setup node`."""
+"""Describes the options that a plugin adds to `volstore setup node`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import click
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetupOptions:
-    """The values of the `options` are passed to the function `from_options` in the plugin's setup.py. `help` is a
+    """A plugin's options. Their values are passed to the function `from_options` in the plugin's setup.py. `help` is a
     paragraph of the command's help.
 
     With `by_name`, the plugin can also be asked for as `--plugin FOLDER`. `from_options` then gets the argument

@@ -131,7 +131,7 @@ _Answer = tuple[Any, str]
 
 
 class _Lost(Exception):
-    """The server doesn't answer, or another one may have a better answer."""
+    """The watched server doesn't answer, or answers with an error that another member may not have."""
 
 
 class _Watch:
@@ -140,7 +140,7 @@ class _Watch:
         self._surface = surface
         self._drawn: State | None = None
         self._others: list[Connection] = []
-        """These are the other members, to which the watch turns if its server is lost."""
+        """These are the other members, which the watch tries if its server is lost."""
 
     def follow(self, connection: Connection) -> None:
         client, state = self._run(connection)
@@ -176,7 +176,7 @@ class _Watch:
         self._others = _other_members(client) or self._others
 
     def _find(self, members: Sequence[Connection]) -> tuple[_NotingClient, State]:
-        """Try the members in turn until one answers, and return its client and the command's output."""
+        """Try one member after the other until one answers, and return its client and the command's output."""
         for attempt in count():
             for connection in members:
                 with suppress(_Lost):

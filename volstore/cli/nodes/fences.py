@@ -1,7 +1,7 @@
 """`volstore node fence`: frees the volumes of a host that is off, so that other hosts can have them.
 
-Either the operator vouches that the host is off, or `--power-off` has the host's fence device prove it. A wrong word
-lets two hosts write to one disk, which is why the command asks whoever types it.
+Either the operator vouches that the host is off, or `--power-off` has the host's fence device prove it. If the operator
+is wrong, two hosts write to one disk, so the command asks for confirmation when a person types it.
 """
 
 from __future__ import annotations

@@ -77,7 +77,11 @@ def _check_servers(client: SyncClient) -> None:
 
 
 def _drain_and_remove(client: SyncClient, node_id: str, name: str, timeout: float) -> list[str]:
-    """Return the servers' warnings. Raises _NotRemoved before the drain, and after it Failed, which names the drain."""
+    """Drain the node, remove it, and return the servers' warnings.
+
+    Raises _NotRemoved if nothing was changed. Once the drain has begun, it raises Failed, whose message says how to end
+    the drain.
+    """
     path = f"/v1/node/{segment(node_id)}"
     _volumes_left(client, path, name)  # This raises for a node whose volumes no drain can free.
     client.put(f"{path}/drain", {"DrainSpec": {"Deadline": 0}})
@@ -94,8 +98,8 @@ def _drain_and_remove(client: SyncClient, node_id: str, name: str, timeout: floa
 def _find(client: SyncClient, given: str) -> tuple[str, str, bool]:
     """Return the node's ID and name, and whether the registry still lists it.
 
-    The leader forgets a node that is down for long. But the token with which the node joined stays and keeps its name
-    taken, so such a node is found by its token.
+    The leader forgets a node that has been down for a long time. But the token with which the node joined stays and
+    keeps its name taken, so such a node is found by its token.
     """
     matches = matching_nodes(client, given)
     # A short word must match in full, because a mistyped name such as "db" or "a1" may be the beginning of another

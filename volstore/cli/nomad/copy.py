@@ -147,7 +147,8 @@ class Nomad:
         raw, headers = self._client.transfer("GET", f"{path}?{query}")
         try:
             rows = json.loads(raw)
-            reached = max(1, int(headers["X-Nomad-Index"]))  # A query with index 0 would not wait at all.
+            # Keep the index at 1 or more, because a query with index 0 would not wait at all.
+            reached = max(1, int(headers["X-Nomad-Index"]))
         except (ValueError, TypeError):
             raise BadAnswer(f"{self._client.connection.address} is no Nomad: its list has no index") from None
         # A Nomad that was restored from a backup may go on at a lower index, so the next query starts afresh.

@@ -23,7 +23,7 @@ from volstore.formats.hcl.volume_file import FILE_NAMES, definition
 
 _PAGE = "1000"
 _AT_ONCE = 8
-"""So many requests run in parallel, because reading volumes in turn would mostly wait for the network."""
+"""So many requests run in parallel, because reading one volume after the other would mostly wait for the network."""
 _MANY = 100
 """If at least so many volumes of a namespace are wanted, the whole namespace is read in pages."""
 T = TypeVar("T")
