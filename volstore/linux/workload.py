@@ -201,8 +201,10 @@ class Children:
         self._prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 
     def kill_orphans(self) -> bool:
-        """Kill the adopted processes, and return whether there were any. Their children are adopted in turn, so call
-        this until it returns False."""
+        """Kill the adopted processes, and return whether there were any.
+
+        Their children are then adopted too, so call this until it returns False.
+        """
         self.collect()
         own = (int(process.name) for process in processes.every() if proc_stat.parent_of(process) == os.getpid())
         orphans = [pid for pid in own if pid not in self._running]

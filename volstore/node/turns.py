@@ -1,8 +1,8 @@
-"""Gets a plugin on this host the turn to change a shared LVM volume group, and returns the turn when that is safe.
+"""Gets the lock of a shared LVM volume group for a plugin on this host, and gives the lock back when that is safe.
 
-Two hosts that changed the group at once would corrupt its metadata, so the servers let one host do so at a time. The
-plugin locks a new file with a random name, and asks for a turn with that name as its *ticket*. Each program that it
-starts during the turn inherits the lock.
+Two hosts that changed the group at once would corrupt its metadata, so the servers grant the *group's lock* to one host
+at a time. Messages call it the host's "turn". The plugin locks a new local file with a random name, and asks for the
+group's lock with that name as its *ticket*. Each program that it starts meanwhile inherits the locked file.
 
 A ticket is *alive* while its file is locked, and nobody locks a file a second time. So a ticket that is found dead
 stays dead, and the node agent returns exactly the dead tickets. This one rule covers a plugin that has finished, a
@@ -68,11 +68,12 @@ class GroupTurns:
         await self._tell_of_unlisted_turns()
 
     async def _tell_of_unlisted_turns(self) -> None:
-        """Tell the servers of each turn that a plugin here is using and that they don't list. Raises
+        """Tell the servers of each granted ticket that a plugin here is using and that they don't list. Raises
         RegistryUnavailable.
 
-        Servers that have lost the end of their log may not know that this host has a turn. They grant no turn until
-        every host has reported on the new work. So they must hear of the turn before the reconciler gets that work.
+        Servers that have lost the end of their log may not know that this host holds a group's lock. They grant no lock
+        until every host has reported on the new work. So they must hear of the ticket before the reconciler gets that
+        work.
         """
         for note in sorted(self._directory.glob(f"*{_GRANTED}")):
             listed = self._listed.get(note.stem)

@@ -54,7 +54,7 @@ class EventStream:
         "_state",
         "_told",
         "_topics",
-        "_turn",
+        "_wait_for_slice",
     )
 
     def __init__(
@@ -79,7 +79,7 @@ class EventStream:
         self._framed = framed
         self._stale = stale
         self._next = buffer.place_of(start)
-        self._turn = turn
+        self._wait_for_slice = turn
         self._is_in_a_crowd = is_in_a_crowd
         self._news = buffer.end
         """Entries before this place are old, and are sent only when the scheduler gives the caller a slice.
@@ -110,8 +110,8 @@ class EventStream:
         reader_kept_up, lags = self._next >= buffer.first, False
         while True:
             if self._next < self._news or (self._next < buffer.end and (lags or self._is_in_a_crowd())):
-                await self._turn()
-            await prepare_rights(self._caller, self._state, self._turn)
+                await self._wait_for_slice()
+            await prepare_rights(self._caller, self._state, self._wait_for_slice)
             if buffer.closed or (buffer.cut_off and not self._stale) or not self._may_go_on():
                 return b""
             if self._is_ahead():

@@ -259,9 +259,9 @@ def _wait(
 
     `restarted` has, for each server that should have restarted, the time at which its old process began. Raises Failed.
     """
-    until, turn, said = time.monotonic() + timeout, 0, ""
+    until, attempt, said = time.monotonic() + timeout, 0, ""
     while True:
-        member = asked[turn % len(asked)]
+        member = asked[attempt % len(asked)]
         try:
             health = member.get("/v1/operator/health")
             risk = risk_of_restarting(health, name, restarted) or _not_restarted(health, restarted)
@@ -274,7 +274,7 @@ def _wait(
             said = risk
         if time.monotonic() > until:
             raise Failed(f"the next restart waited for more than {timeout:g} s: {risk}")
-        turn += 1
+        attempt += 1
         time.sleep(_LOOK_EVERY)
 
 

@@ -1,8 +1,8 @@
 """Checks that a volume group is what the operator has declared it to be: one host's own, or shared.
 
-A host that takes a shared group for its own changes the group without the turn, and activates a thin pool that another
-host may have active too. Either destroys data. So the first host tags the group with its declaration, and every other
-host has to agree with that tag.
+A host that takes a shared group for its own changes the group without the group's lock, and activates a thin pool that
+another host may have active too. Either destroys data. So the first host tags the group with its declaration, and every
+other host has to agree with that tag.
 """
 
 from __future__ import annotations

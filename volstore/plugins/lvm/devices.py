@@ -1,4 +1,7 @@
-"""The devices of logical volumes on this host. Nothing here writes LVM's metadata, so nothing here needs the turn."""
+"""The devices of logical volumes on this host.
+
+Nothing here writes LVM's metadata, so nothing needs the group's lock.
+"""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ _MENDED = (0, 1, 2, 3)
 """The exit codes of e2fsck after which a file system that isn't mounted can be mounted."""
 
 # Any host may format a volume, and every other host must be able to check and mount it. So the features are named here,
-# and don't depend on the defaults of the host that happens to have the turn. All of them work with Linux 5.3,
+# and don't depend on the defaults of the host that happens to format the volume. All of them work with Linux 5.3,
 # except that xfs needs 5.10 for `bigtime`, without which its timestamps would end in 2038.
 _EXT4_FEATURES = (
     "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,"

@@ -1,4 +1,4 @@
-"""The calls of CSI's node service. None of them changes the group, so a failover never waits for the turn.
+"""The calls of CSI's node service. None of them changes the group, so a failover never waits for the group's lock.
 
 A volume is active on a host from its stage to its unstage. Unpublish and unstage read nothing from the storage, so a
 volume can leave a host that has lost its way to the storage.

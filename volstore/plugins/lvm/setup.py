@@ -1,7 +1,7 @@
 """`volstore setup node --lvm VG [--shared]`: the LVM plugin on a volume group that the operator has made.
 
-Setup only reads the group. The plugin tags it and makes the thin pool, because a shared group may be changed only with
-the turn, which takes a running node agent.
+Setup only reads the group. The plugin tags it and makes the thin pool, because a shared group may be changed only under
+the group's lock, and getting that needs a running node agent.
 """
 
 from __future__ import annotations

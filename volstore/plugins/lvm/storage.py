@@ -1,7 +1,8 @@
 """Guards the plugin's volume group: who may change it when, and whether this host reaches it.
 
 LVM silently loses a change if two hosts make changes at once. So every change goes through `Storage.change`, which
-first takes the turn for a shared group, or a local lock for a host's own group, and only then reads the group.
+first gets a shared group's lock from the servers, or takes a local lock for a host's own group, and only then reads the
+group.
 """
 
 from __future__ import annotations
@@ -36,8 +37,11 @@ T = TypeVar("T")
 
 
 class Storage:
-    """`locks` is a directory for lock files. `node_socket` is the node agent's, which gives the turn for a shared
-    group. The methods raise Refusal and OSError."""
+    """The plugin's volume group.
+
+    `locks` is a directory for lock files. `node_socket` is the socket of the node agent, through which the plugin gets
+    a shared group's lock. The methods raise Refusal and OSError.
+    """
 
     def __init__(self, name: str, *, shared: bool, locks: Path, node_socket: Path) -> None:
         self.name = name
@@ -111,7 +115,8 @@ class Storage:
             held.callback(self._waits, "")
             if not self.shared:
                 return await held.enter_async_context(locked(self._locks / "group"))
-            # A host that has lost its storage must find that out before it takes the turn from all the others.
+            # A host that has lost its storage must find that out before it takes the group's lock, which would block
+            # all other hosts.
             self._waits(f"the disks of volume group {self.name} don't answer")
             if why := await self._touch():
                 raise Refusal("UNAVAILABLE", why)

@@ -1,6 +1,7 @@
-"""The plugin's side of the turn to change a shared volume group. volstore/node/turns.py has the node agent's side.
+"""Gets a shared volume group's lock for the plugin. Messages call that lock the host's "turn".
 
-The plugin asks for the turn itself, so no caller of its socket can make it change the group without the turn.
+volstore/node/turns.py has the node agent's side. The plugin asks for the lock itself, so no caller of its socket can
+make it change the group without the lock.
 """
 
 from __future__ import annotations
@@ -22,8 +23,11 @@ _REDIAL_SECONDS = 0.5
 
 @asynccontextmanager
 async def turn(node_socket: Path, group: Group, waits: Callable[[str], None]) -> AsyncIterator[int]:
-    """Wait for the turn, and yield the lock that each program must inherit. The turn lasts until this block and all
-    those programs have ended. `waits` is told each reason for waiting. Raises Refusal and OSError."""
+    """Wait for the group's lock, and yield the descriptor of the ticket's file, which each program must inherit.
+
+    The host holds the lock until this block and all those programs have ended. `waits` is told each reason for waiting.
+    Raises Refusal and OSError.
+    """
     ticket_id = secrets.token_hex(16)
     request = {"Do": "turn", "Ticket": ticket_id, "Group": group.uuid, "GroupName": group.name}
 
