@@ -7,6 +7,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import sys
 import time
 from functools import partial
@@ -27,6 +28,8 @@ _PROGRAM = {
 }
 _DRIVERS = {Path(folder): "/opt/drivers" for folder in [os.environ.get("LAB_DRIVERS")] if folder}
 """A folder with CSI drivers that were built elsewhere."""
+_RESTIC = {Path(program).resolve().parent: "/opt/restic" for program in [shutil.which("restic")] if program}
+"""The guests' Debian has too old a restic. This machine's is linked statically."""
 _COMMAND = """#!/opt/volstore/bin/python
 import sys
 from volstore.cli import main
@@ -105,7 +108,7 @@ class Cluster:
         """
         if name not in self._guests:
             number = 11 + ord(name) - ord("a")
-            guest = self.lab.machine(name, number, _PROGRAM | _DRIVERS, self.shared_disks)
+            guest = self.lab.machine(name, number, _PROGRAM | _DRIVERS | _RESTIC, self.shared_disks)
             guest.sh(_INSTALL)
             self._guests[name] = guest
         return _switched_on(self._guests[name])
