@@ -29,6 +29,8 @@ from volstore.csi.sockets import make_room
 from volstore.linux import mountinfo, pause_notes, syscalls, systemd
 from volstore.linux.children import pidfd_open
 from volstore.node import lifeline
+from volstore.node.backups.jobs import BackupJobs
+from volstore.node.backups.program import ResticWatch
 from volstore.node.fencing import FenceWork
 from volstore.node.frontends.claiming import Claiming, OwnAllocations
 from volstore.node.frontends.control import Control
@@ -157,8 +159,6 @@ async def _parts(node: _Node) -> list[Part]:
         held_by=hold_table.held_by,
         is_expected=unmounts.is_expected,
     )
-    attempts = TakenAttempts(settings.state_dir / "attempts.json")
-    operations = VolumeOperations(registry, reconciler.plugins.get, partial(jobs.run, reconciler=reconciler), attempts)
     expansions = Expansions(reconciler, registry.expansion)
     usages = Usages(reconciler, host.table, registry.usage)
     turns = GroupTurns(registry, node_id, ticket_directory(settings.socket))
@@ -167,7 +167,9 @@ async def _parts(node: _Node) -> list[Part]:
     await host_volumes.fingerprint()
 
     refresh = Refresh(settings, registry, node.tls, changed.set)
-    about = partial(_about, settings, attributes(), host_volumes, refresh)
+    restic = ResticWatch(changed.set)
+    await restic.look()
+    about = partial(_about, settings, attributes(), host_volumes, refresh, restic)
     registration = Registration(registry, reconciler.plugins.all, about, changed)
     if node.has_device:
         registration.heartbeats.hurry()
@@ -182,6 +184,10 @@ async def _parts(node: _Node) -> list[Part]:
     standbys = LocalStandbys(reconciler, registry, holds, mounting, refused, boot_id)
     pauses = Pauses(node_id, pause_notes.directory_of(settings.socket))
     access = VolumeAccess(reconciler, holds, pauses, standbys.expects_pauses)
+    backups = BackupJobs(access, settings.state_dir / "restic", settings.name)
+    run_job = partial(jobs.run, reconciler=reconciler, of_backups=backups.functions)
+    attempts = TakenAttempts(settings.state_dir / "attempts.json")
+    operations = VolumeOperations(registry, reconciler.plugins.get, run_job, attempts)
     stopping = Stopping(reconciler, holds)
     engines = None
     if node.engine_socket is not None:
@@ -211,6 +217,7 @@ async def _parts(node: _Node) -> list[Part]:
         stopping,
         standbys,
         access,
+        restic,
         Control(settings.socket, mounting, holds, standbys, stopping, refused, turns, usages.shown, status, _ready),
     ]
     if engines is not None:
@@ -246,7 +253,11 @@ def _plugins(settings: NodeSettings, changed: asyncio.Event, tell_reconciler: Ca
 
 
 def _about(
-    settings: NodeSettings, of_host: Mapping[str, str], host_volumes: HostVolumeWork, refresh: Refresh
+    settings: NodeSettings,
+    of_host: Mapping[str, str],
+    host_volumes: HostVolumeWork,
+    refresh: Refresh,
+    restic: ResticWatch,
 ) -> dict[str, Any]:
     """Return the fields of the node's registration, apart from its plugins."""
     return {
@@ -260,6 +271,7 @@ def _about(
             **of_host,
             **host_volumes.attributes(),
             **refresh.attributes(),
+            **restic.attributes(),
             ATTRIBUTE: str(settings.fence_dir),
             GROUPS_ATTRIBUTE: "true",
         },

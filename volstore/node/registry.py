@@ -225,8 +225,11 @@ class Registry:
         self._must_be_known(answer)
         return True
 
-    async def renew(self, operation_id: str, attempt: int) -> float | None:
-        answer = await self.ask("PUT", f"/v1/operation/{segment(operation_id)}/lease", {"Attempt": attempt})
+    async def renew(self, operation_id: str, attempt: int, progress: tuple[int, int] | None) -> float | None:
+        body = {"Attempt": attempt}
+        if progress is not None:  # Older servers refuse these fields, but have no jobs that report progress.
+            body["DoneBytes"], body["TotalBytes"] = progress
+        answer = await self.ask("PUT", f"/v1/operation/{segment(operation_id)}/lease", body)
         if answer.status == 409:
             return None
         self._must_be_known(answer)

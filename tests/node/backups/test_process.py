@@ -53,6 +53,19 @@ async def test_a_later_version_is_new_enough(tmp_path, monkeypatch, version):
     assert await program.find() == (restic.program, version)
 
 
+async def test_the_servers_hear_of_a_restic_that_is_installed_or_removed_later(tmp_path, monkeypatch):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    told = []
+    watch = program.ResticWatch(lambda: told.append(watch.attributes()["volstore.restic"]))
+    await watch.look()
+    fake(tmp_path, "echo restic 0.18.1")
+    await watch.look()
+    await watch.look()
+    (tmp_path / "restic").unlink()
+    await watch.look()
+    assert told == ["0.18.1", "none"]
+
+
 async def test_restic_gets_secrets_only_as_variables_and_its_words_lose_them(tmp_path, monkeypatch):
     monkeypatch.setenv("RESTIC_PASSWORD_COMMAND", "false")
     script = 'echo "$* with $RESTIC_PASSWORD${RESTIC_PASSWORD_COMMAND:-} in $PWD" >&2; exit 3'

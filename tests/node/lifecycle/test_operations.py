@@ -50,7 +50,7 @@ class Stage:
     async def outcome(self, id, outcome):
         self.outcomes.put_nowait((id, outcome))
 
-    async def renew(self, id, attempt):
+    async def renew(self, id, attempt, progress):
         self.renewals.put_nowait(id)
         if isinstance(self.lease, Exception):
             raise self.lease

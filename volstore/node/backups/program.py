@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shutil
+from collections.abc import Callable
+from pathlib import Path
 from typing import NamedTuple
 
+from volstore.common.backup_jobs import NO_RESTIC, RESTIC_ATTRIBUTE
 from volstore.linux import children
 
 OLDEST = (0, 18)
@@ -15,6 +19,7 @@ HOW_TO_GET = (
     "or put the program from https://github.com/restic/restic/releases into /usr/local/bin"
 )
 _SECONDS = 30
+_LOOK_SECONDS = 5
 _VERSION = re.compile(r"restic ((\d+)\.(\d+)\S*)")
 
 
@@ -46,3 +51,42 @@ async def find() -> Program:
     if (int(found[2]), int(found[3])) < OLDEST:
         raise NoRestic(f"{path} is version {found[1]}, which is too old")
     return Program(path, found[1])
+
+
+class ResticWatch:
+    """The part of the node agent that tells the servers whether this host has restic, so that installing restic needs
+    no restart. `changed` is called when `attributes` has a new result."""
+
+    def __init__(self, changed: Callable[[], None]) -> None:
+        self._changed = changed
+        self._version = NO_RESTIC
+        self._file: tuple[str, int] | None = None
+
+    def attributes(self) -> dict[str, str]:
+        return {RESTIC_ATTRIBUTE: self._version}
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(_LOOK_SECONDS)
+            await self.look()
+
+    async def look(self) -> None:
+        """Ask restic for its version, unless the program is the same file as at the last look."""
+        if (file := _file()) == self._file:
+            return
+        try:
+            version = (await find()).version
+        except NoRestic:
+            version = NO_RESTIC
+        self._file = file
+        if version != self._version:
+            self._version = version
+            self._changed()
+
+
+def _file() -> tuple[str, int] | None:
+    """Return restic's path and the time of its last change, or None if there is no restic."""
+    try:
+        return (path, Path(path).stat().st_ctime_ns) if (path := shutil.which("restic")) else None
+    except FileNotFoundError:
+        return None

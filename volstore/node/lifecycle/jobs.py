@@ -2,15 +2,16 @@
 
 operations.py runs a job while the servers renew its lease, and cancels the job's task when the lease is lost or a user
 cancels the job. A job may be stopped at any point and then be repeated, also on another node. CONTRIBUTING.md has the
-recipe for a new kind.
+recipe for a new kind. The jobs of backups are in volstore/node/backups/jobs.py.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 
+from volstore.common import backup_jobs
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE
@@ -27,11 +28,13 @@ class JobFailed(Exception):
 
 
 class Job:
-    """One attempt of a job, as the job's function gets it."""
+    """One attempt of a job, as the job's function gets it. The function may call `progress` as often as it likes, with
+    the bytes that are done and the bytes that there are in all."""
 
-    def __init__(self, operation: Operation, reconciler: Reconciler) -> None:
-        self.parameters: dict[str, str] = operation.args["parameters"]
-        self._key = VolumeKey(operation.plugin_id, operation.args["volume_id"])
+    def __init__(self, operation: Operation, progress: Callable[[int, int], None], reconciler: Reconciler) -> None:
+        self.args, self.secrets, self.progress = operation.args, operation.secrets, progress
+        self.parameters: dict[str, str] = operation.args.get("parameters", {})
+        self._key = VolumeKey(operation.plugin_id, operation.args.get("volume_id", ""))
         self._reconciler = reconciler
 
     @contextlib.asynccontextmanager
@@ -75,10 +78,23 @@ class Job:
         ]
 
 
-async def run(operation: Operation, reconciler: Reconciler) -> Outcome:
-    """Run one attempt of a job whose kind is in JOBS."""
+JobFunction = Callable[[Job], Awaitable[dict[str, str] | None]]
+
+
+def is_job(operation: Operation) -> bool:
+    return operation.kind in JOBS or operation.kind in backup_jobs.KINDS
+
+
+async def run(
+    operation: Operation,
+    progress: Callable[[int, int], None],
+    *,
+    reconciler: Reconciler,
+    of_backups: Mapping[str, JobFunction],
+) -> Outcome:
+    """Run one attempt of a job."""
     try:
-        result = await JOBS[operation.kind](Job(operation, reconciler))
+        result = await {**JOBS, **of_backups}[operation.kind](Job(operation, progress, reconciler))
     except JobFailed as error:
         return Outcome(attempt=operation.attempt, code=error.code, message=str(error))
     except OSError as error:
@@ -86,6 +102,6 @@ async def run(operation: Operation, reconciler: Reconciler) -> Outcome:
     return Outcome(attempt=operation.attempt, code="OK", result={"job": result or {}})
 
 
-JOBS: dict[str, Callable[[Job], Awaitable[dict[str, str] | None]]] = {}
+JOBS: dict[str, JobFunction] = {}
 """The function of each kind of job. It raises JobFailed or OSError. The servers give what it returns to the kind's
 `succeeded`, as the result's `context`."""

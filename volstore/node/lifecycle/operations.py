@@ -17,12 +17,13 @@ from typing import Any, Protocol
 import msgspec
 import structlog
 
+from volstore.common.backup_jobs import PROGRESS_SECONDS
 from volstore.common.private_files import replace_private
 from volstore.common.retry import Retry
 from volstore.common.tasks import wait_for
 from volstore.csi.calls import CallFailed, secrets_in, shown
 from volstore.csi.codes import NOT_SENT
-from volstore.node.lifecycle.jobs import JOBS
+from volstore.node.lifecycle.jobs import is_job
 from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.reconcile.operations import CALLS, RETRY, disowned, tell
 from volstore.node.reconcile.requests import known_mode
@@ -94,9 +95,10 @@ a new volume."""
 
 
 class Leases(Reports, Protocol):
-    async def renew(self, operation_id: str, attempt: int) -> float | None:
+    async def renew(self, operation_id: str, attempt: int, progress: tuple[int, int] | None) -> float | None:
         """Renew the attempt's lease, and return for how many more seconds this node has the attempt. None means that
-        the attempt is over. Raises RegistryUnavailable if no server answers."""
+        the attempt is over. `progress` has a job's bytes that are done, and its bytes in all. Raises
+        RegistryUnavailable if no server answers."""
 
 
 @dataclass(slots=True)
@@ -104,12 +106,21 @@ class _AttemptLease:
     """This node's right to make one attempt's call.
 
     `until` is the end of the lease on `lease_clock`. `renew_now` is set when the work suggests that the attempt is
-    over. `called` says that the call may have reached the driver, or that the job has begun.
+    over. `called` says that the call may have reached the driver, or that the job has begun. `progress` is what the job
+    has last said of its bytes, and goes to the servers with each renewal.
     """
 
     until: float
     renew_now: asyncio.Event = field(default_factory=asyncio.Event)
     called: bool = False
+    progress: tuple[int, int] | None = None
+    _shown_at: float = 0
+
+    def note_progress(self, done: int, total: int) -> None:
+        if (done, total) != self.progress and lease_clock() >= self._shown_at + PROGRESS_SECONDS:
+            self._shown_at = lease_clock()
+            self.renew_now.set()
+        self.progress = done, total
 
 
 class VolumeOperations:
@@ -120,7 +131,7 @@ class VolumeOperations:
         self,
         registry: Leases,
         plugin: Callable[[str], Plugin | None],
-        run_job: Callable[[Operation], Awaitable[Outcome]],
+        run_job: Callable[[Operation, Callable[[int, int], None]], Awaitable[Outcome]],
         taken: TakenAttempts,
         *,
         call_seconds: float = CALL_SECONDS,
@@ -166,7 +177,7 @@ class VolumeOperations:
             if key not in self._running:
                 lease = _AttemptLease(leased_at + operation.lease_ns / 1e9)
                 self._running[key] = tasks.create_task(self._attempt(operation, lease, ended.get(key))), lease
-            elif not operation.lease_ns and (operation.kind in JOBS or self._stops_copy(operation)):
+            elif not operation.lease_ns and (is_job(operation) or self._stops_copy(operation)):
                 # A cancelled attempt has no lease left. Ask the servers at once, so that the work stops soon.
                 self._running[key][1].renew_now.set()
         for key in self._running.keys() - listed.keys():
@@ -195,7 +206,7 @@ class VolumeOperations:
             finally:
                 calling.cancel()
                 renewing.cancel()
-            if operation.kind in JOBS:
+            if is_job(operation):
                 # The report lets the next attempt begin, so this one must have stopped by then.
                 await asyncio.wait((calling,))
         await tell(self._registry, operation, outcome)
@@ -213,7 +224,7 @@ class VolumeOperations:
             asked_at = lease_clock()
             try:
                 async with asyncio.timeout(lease.until - asked_at):
-                    seconds = await self._registry.renew(operation.id, operation.attempt)
+                    seconds = await self._registry.renew(operation.id, operation.attempt, lease.progress)
             except (RegistryUnavailable, TimeoutError):
                 pause = retry.failed()
                 continue
@@ -224,11 +235,11 @@ class VolumeOperations:
         return "no server has renewed its lease"
 
     async def _call(self, operation: Operation, lease: _AttemptLease) -> Outcome:
-        if operation.kind in JOBS:
+        if is_job(operation):
             if lease_clock() >= lease.until:
                 return _not_sent(operation, "its lease ended before the job")
             lease.called = True
-            return await self._run_job(operation)
+            return await self._run_job(operation, lease.note_progress)
         plugin = self._plugin(operation.plugin_id)
         if plugin is None:
             return _not_sent(operation, f"this node has no plugin {operation.plugin_id}")

@@ -1,0 +1,234 @@
+"""The jobs of backups with the real restic and a folder as the target."""
+
+import asyncio
+import json
+import os
+import shutil
+import signal
+import subprocess
+from datetime import timedelta
+
+import pytest
+
+from tests.csi.world import needs_root, until
+from tests.node.backups.conftest import FOLDER, PASSWORD
+from volstore.common.backup_jobs import Catalogue, Check, Found, Prune, Report, Save, Setup, Source
+from volstore.node.backups import listing, process, program, target
+from volstore.node.lifecycle.jobs import JobFailed
+from volstore.node.moments.access import Yielded
+
+pytestmark = pytest.mark.slow
+
+
+def refusal(do, *arguments, **fields):
+    with pytest.raises(JobFailed) as failure:
+        do(*arguments, **fields)
+    assert PASSWORD not in str(failure.value)
+    return f"{failure.value.code}: {failure.value}"
+
+
+def largest(folder):
+    return max((path for path in folder.rglob("*") if path.is_file()), key=lambda path: path.stat().st_size)
+
+
+def flip_a_byte(file):
+    content = bytearray(file.read_bytes())
+    content[len(content) // 2] ^= 1
+    file.chmod(0o600)
+    file.write_bytes(content)
+
+
+def files_of(folder):
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+@needs_root
+def test_a_restore_brings_back_owners_links_holes_and_the_top_directory(node):
+    (node.volume / "sub").mkdir(0o2750)
+    os.chown(node.volume / "sub", 70, 71)
+    os.link(node.volume / "rows", node.volume / "sub/same")
+    (node.volume / "link").symlink_to(os.fsdecode(b"not \xff UTF-8"))
+    (node.volume / os.fsdecode(b"-odd \xff\n$name")).write_text("odd")
+    os.setxattr(node.volume / "rows", "user.note", b"\0\xff")
+    os.setxattr(node.volume, "user.top", b"\0\xff")
+    with (node.volume / "hole").open("wb") as file:
+        file.truncate(64 << 20)
+    os.chown(node.volume, 999, 998)
+    node.volume.chmod(0o2700)
+
+    made = node.save().made
+
+    assert (made.files, made.size) == (4, (64 << 20) + 600_003)
+    node.must_restore(made.id)
+    assert (node.folder / f"new-{made.id}/hole").stat().st_blocks < 4096
+    # An attempt that was killed leaves files that are cut short or wrong, and the next attempt writes over them.
+    flip_a_byte(node.folder / f"new-{made.id}/rows")
+    (node.folder / f"new-{made.id}/link").unlink()
+    node.must_restore(made.id)
+
+
+def test_no_unchanged_file_is_read_at_another_path_unless_that_is_forced(node):
+    parent = node.save().made.id
+    node.volume = node.volume.rename(node.folder / "elsewhere")
+    (node.volume / "new").write_text("new")
+    for fields in ({"parent": parent}, {"parent": parent, "force": True}, {"parent": "0" * 64}):
+        node.save(**fields)
+    assert [saved.files_read for saved in node.passes] == [1, 1, 2, 2]
+
+
+def test_only_a_last_pass_that_kept_its_volume_is_good_and_a_prune_removes_the_others(node, monkeypatch):
+    def lose_the_volume():
+        raise Yielded("the volume is needed elsewhere")
+
+    node.after_pass = lose_the_volume
+    assert refusal(node.save) == "ABORTED: the volume is needed elsewhere"
+    node.after_pass = lambda: (node.volume / "late").write_text("late")
+    report = node.save(pause_seconds=5)
+    assert (report.made.id, report.unknown) == (node.passes[-1].snapshot, (node.first,))
+    assert node.passes[-1].files_read == 1
+    foreign = json.loads(node.restic("backup", "--json", "--quiet", "--tag=good", str(node.volume)))["snapshot_id"]
+
+    monkeypatch.setattr(listing, "LEFTOVER_AGE", timedelta(0))
+    known = (node.first.id, report.made.id)
+    assert node.do(Prune, folder=FOLDER, known=known, forget=known[:1]) == Report(gone=known[:1])
+
+    left = [one["id"] for one in json.loads(node.restic("snapshots", "--json"))]
+    assert (len(left), report.made.id in left, foreign in left) == (3, True, True)
+    node.must_restore(report.made.id)
+
+
+def test_an_empty_volume_has_a_backup_that_comes_back_empty(node):
+    (node.volume / "rows").unlink()
+    made = node.save(parent=node.first.id).made
+    assert (made.files, made.size) == (0, 0)
+    node.must_restore(made.id)
+
+
+def test_a_new_cluster_finds_the_backups_of_its_namespace_page_by_page(node, monkeypatch):
+    source = Source(volume="a b,c=d/ü%20", volume_class="007", capacity=1 << 40, backup_pause="10s")
+    odd = node.save(folder="odd-1", source=source, may_create=True).made
+    shutil.copytree(node.repository, node.place / "other-2")
+    node.save(folder="other-2", namespace="other")
+    monkeypatch.setattr(target, "PAGE", 2)
+
+    pages = [node.do(Setup, may_create=False, after=after) for after in ("", FOLDER)]
+
+    found = Found(folder=FOLDER, volume="db1", backups=(node.first,))
+    assert pages[0] == Catalogue(repositories=(found,), more=True, other_namespaces=("other",))
+    assert pages[1].repositories == (Found(folder="odd-1", volume=source.volume, backups=(odd,)),)
+    assert not pages[1].more
+
+
+def test_a_wrong_target_or_password_is_refused_and_changes_nothing(node, monkeypatch):
+    before, empty = files_of(node.place), node.folder / "not-mounted"
+    empty.mkdir()
+    save = {"may_create": True, "folder": "db2-0b"}
+    assert "No such file or directory. It must exist" in refusal(node.do, Setup, target=f"{empty}/x", may_create=True)
+    assert "is no backup target" in refusal(node.do, Setup, target=str(empty), may_create=False)
+    assert "Is it mounted on this node?" in refusal(node.save, target=str(empty), **save)
+    assert "Is it mounted on this node?" in refusal(node.do, Check, target=str(empty), folder=FOLDER)
+    assert "a target is s3:" in refusal(node.save, target="rclone:x:y", **save)
+    node.secrets = {"RESTIC_PASSWORD": "another"}
+    for text in (refusal(node.do, Setup, may_create=True), refusal(node.save, **save), refusal(node.restore, "0")):
+        assert text.startswith("FAILED_PRECONDITION: on node a: wrong password")
+    node.secrets = {"RESTIC_PASSWORD_COMMAND": "true"}
+    assert "may set only" in refusal(node.save, **save)
+    node.secrets = {"RESTIC_PASSWORD": PASSWORD}
+    monkeypatch.setenv("PATH", str(empty))
+    assert "AWS_ACCESS_KEY_ID" in refusal(node.do, Setup, target="s3:http://127.0.0.1:1/bucket", may_create=True)
+    assert refusal(node.save, **save).endswith(f"on node a, restic isn't installed; {program.HOW_TO_GET}")
+    assert (files_of(node.place), list(empty.iterdir())) == (before, [])
+
+
+def test_a_repository_that_is_gone_is_never_made_again(node):
+    shutil.rmtree(node.repository)
+    gone = f"the repository {node.repository} is gone"
+    assert [node.save(may_create=True).damage, node.restore(node.first.id).damage] == [gone, gone]
+    assert node.do(Setup, may_create=False).repositories == (Found(folder=FOLDER, volume="db1", damage=gone),)
+    assert not node.repository.exists()
+
+
+@pytest.mark.parametrize("harm", [flip_a_byte, os.unlink])
+@pytest.mark.parametrize("part", ["data", "index", "snapshots"])
+def test_a_check_and_a_restore_report_damage(node, part, harm):
+    harm(largest(node.repository / part))
+    checked = node.do(Check, folder=FOLDER, known=(node.first.id,))
+    assert checked.gone if part == "snapshots" else checked.damage
+    assert node.restore(node.first.id).damage
+
+
+@pytest.mark.parametrize("part", ["config", "keys", "index", "trees"])
+def test_a_backup_that_meets_damage_reports_it_and_is_not_made(node, part):
+    packs = [path for path in (node.repository / "data").rglob("*") if path.is_file()]
+    files = {"config": [node.repository / part], "trees": set(packs) - {largest(node.repository / "data")}}
+    for file in files.get(part) or (node.repository / part).iterdir():
+        file.chmod(0o600)
+        file.write_bytes(bytes(file.stat().st_size))
+    report = node.save(parent=node.first.id)
+    assert (bool(report.damage), report.made) == (True, None)
+
+
+def test_a_sound_repository_passes_its_check(node):
+    assert node.do(Check, folder=FOLDER, known=(node.first.id,), subset="3/8") == Report()
+
+
+def test_a_live_lock_stays_and_a_dead_one_goes(node):
+    locks = node.repository / "locks"
+    with subprocess.Popen(**node.by_hand("backup", "--stdin"), stdin=subprocess.PIPE) as other:
+        try:
+            until(lambda: any(len(lock.name) == 64 for lock in locks.iterdir()), "the other restic has its lock")
+            text = refusal(node.do, Prune, folder=FOLDER, forget=(node.first.id,))
+            assert f"is locked by PID {other.pid} on " in text
+            assert "its lock stays until" in text
+            node.must_restore(node.first.id)
+        finally:
+            other.send_signal(signal.SIGKILL)
+    assert node.do(Prune, folder=FOLDER, known=(node.first.id,), forget=()) == Report()
+    assert list(locks.iterdir()) == []
+
+
+@needs_root
+def test_a_full_target_makes_no_backup_and_still_gives_the_old_ones(node):
+    aside = node.place.rename(node.folder / "aside")
+    node.place.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", node.place], check=True)
+    try:
+        shutil.copytree(aside, node.place, dirs_exist_ok=True)
+        (node.volume / "large").write_bytes(os.urandom(2 << 20))
+        text = refusal(node.save)
+        assert (text.startswith("FAILED_PRECONDITION: restic backup failed"), "no space left" in text) == (True, True)
+        (node.volume / "large").unlink()
+        with pytest.raises(OSError, match="No space left"):
+            (node.place / "rest").write_bytes(bytes(1 << 20))
+        assert node.do(Setup, may_create=False).repositories[0].backups == (node.first,)
+        node.must_restore(node.first.id)
+    finally:
+        subprocess.run(["umount", node.place], check=True)
+
+
+@needs_root
+def test_a_disk_that_is_too_small_is_no_damage(node):
+    (new := node.folder / "new").mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64k", "tmpfs", new], check=True)
+    try:
+        text = refusal(node.restore, node.first.id)
+        assert (text.startswith("FAILED_PRECONDITION"), "no space left" in text) == (True, True)
+    finally:
+        subprocess.run(["umount", new], check=True)
+
+
+async def test_two_jobs_never_run_restic_at_once(node, monkeypatch):
+    running, counts, run = set(), [], process.run
+
+    async def counted(*arguments, **options):
+        running.add(asyncio.current_task())
+        counts.append(len(running))
+        try:
+            return await run(*arguments, **options)
+        finally:
+            running.remove(asyncio.current_task())
+
+    monkeypatch.setattr(process, "run", counted)
+    save = node.attempt(Save, folder=FOLDER, source=Source(volume="db1"), definition={})
+    await asyncio.gather(save, node.attempt(Check, folder=FOLDER))
+    assert set(counts) == {1}

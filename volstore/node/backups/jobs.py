@@ -1,0 +1,146 @@
+"""Runs the jobs that set up a backup target, and that make, restore, prune and check backups.
+
+volstore/common/backup_jobs.py says what each job is given and what it reports.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+import structlog
+
+from volstore.common import backup_jobs
+from volstore.common.backup_jobs import Backup, Catalogue, Check, InRepository, Prune, Report, Restore, Save, Setup
+from volstore.common.backup_targets import secrets_fault, target_fault
+from volstore.node.backups import program
+from volstore.node.backups.listing import Listing
+from volstore.node.backups.program import NoRestic
+from volstore.node.backups.repository import Damaged, Saved
+from volstore.node.backups.restic import ResticFailed
+from volstore.node.backups.target import Entry, Target, WrongTarget
+from volstore.node.lifecycle.jobs import Job, JobFailed, JobFunction
+from volstore.node.moments.access import Pass, VolumeAccess, Yielded
+
+G = TypeVar("G", bound=Setup | InRepository)
+
+_REFUSED = "FAILED_PRECONDITION"
+_S3_KEYS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+
+log = structlog.get_logger()
+
+
+class BackupJobs:
+    """Has the function of each kind of job in `functions`. `home` is a directory for restic's own files."""
+
+    def __init__(self, access: VolumeAccess, home: Path, node_name: str) -> None:
+        self._access, self._home, self._node_name = access, home, node_name
+        self._one_at_a_time = asyncio.Lock()
+        self.functions: dict[str, JobFunction] = {
+            backup_jobs.SETUP: partial(self._attempt, Setup, _set_up),
+            backup_jobs.SAVE: partial(self._attempt, Save, self._save),
+            backup_jobs.RESTORE: partial(self._attempt, Restore, self._restore),
+            backup_jobs.PRUNE: partial(self._attempt, Prune, _prune),
+            backup_jobs.CHECK: partial(self._attempt, Check, _check),
+        }
+
+    async def _attempt(
+        self, shape: type[G], do: Callable[[Job, Target, G], Awaitable[Catalogue | Report]], job: Job
+    ) -> dict[str, str]:
+        try:
+            given = msgspec.convert(job.args.get(backup_jobs.GIVEN), shape)
+            async with self._one_at_a_time:
+                result = await do(job, await self._target(given.target, job.secrets), given)
+        except Damaged as damage:
+            result = Report(damage=str(damage))
+        except msgspec.ValidationError as error:
+            raise JobFailed(f"node {self._node_name} doesn't understand the job: {error}", _REFUSED) from None
+        except NoRestic as error:
+            raise JobFailed(f"on node {self._node_name}, {error}; {program.HOW_TO_GET}", _REFUSED) from None
+        except WrongTarget as error:
+            raise JobFailed(f"on node {self._node_name}: {error}", _REFUSED) from None
+        except ResticFailed as error:
+            raise JobFailed(str(error), _REFUSED if error.is_full else "INTERNAL") from None
+        except Yielded as error:
+            raise JobFailed(str(error), "ABORTED") from None
+        return backup_jobs.reported(result)
+
+    async def _target(self, place: str, secrets: dict[str, str]) -> Target:
+        if fault := target_fault(place) or secrets_fault(secrets):
+            raise WrongTarget(fault)
+        if place.startswith("s3:") and not all(map(secrets.get, _S3_KEYS)):
+            # restic would otherwise ask the cloud for the host's own rights.
+            raise WrongTarget(f"an S3 target needs the secrets {' and '.join(_S3_KEYS)}")
+        return Target((await program.find()).path, self._home, place, secrets)
+
+    async def _save(self, job: Job, target: Target, save: Save) -> Report:
+        volume = save.source.volume
+        entry = Entry(save.folder, save.namespace, volume)
+        repository, listing = await target.open_for_backup(entry, may_create=save.may_create)
+        await repository.unlock()
+        last = save.parent if save.parent in listing.good and not save.force else ""
+        began = time.time()
+
+        async def one_pass(this: Pass[Saved]) -> Saved:
+            nonlocal began
+            parent = last
+            if this.earlier is not None:
+                parent, began = this.earlier.snapshot, time.time()
+            return await repository.save(this.directory, parent="" if this.force else parent, progress=job.progress)
+
+        reading = await self._access.read(save.namespace, volume, one_pass, pause_seconds=save.pause_seconds)
+        # Only now is it certain that the volume was mounted throughout, so only now may the record be written.
+        saved = reading.result
+        made = Backup(
+            id=saved.snapshot,
+            time=int(began),
+            source=save.source,
+            size=saved.size,
+            files=saved.files,
+            consistent=bool(reading.how),
+        )
+        await repository.record(made, saved.top, save.definition)
+        log.info("backup_made", volume=volume, id=made.id[:8], files=saved.files, files_read=saved.files_read)
+        why = "" if reading.how else reading.why_not
+        return _report(save, listing, made=made, why_inconsistent=why, may_be_parent=reading.may_be_parent)
+
+    async def _restore(self, job: Job, target: Target, restore: Restore) -> Report:
+        repository, listing = await target.open(restore.folder)
+        if restore.id not in listing.good:
+            return _report(restore, listing, damage=f"{repository.place} has lost the backup {restore.id[:8]}")
+        async with self._access.held(restore.namespace, restore.mount) as directory:
+            await repository.restore(listing.records[restore.id], directory, job.progress)
+        return Report()
+
+
+async def _set_up(job: Job, target: Target, setup: Setup) -> Catalogue:
+    return await target.set_up(setup)
+
+
+async def _prune(job: Job, target: Target, prune: Prune) -> Report:
+    repository, listing = await target.open(prune.folder)
+    await repository.unlock()
+    return _report(prune, await repository.forget(listing, set(prune.forget)))
+
+
+async def _check(job: Job, target: Target, check: Check) -> Report:
+    repository, listing = await target.open(check.folder)
+    await repository.unlock()
+    try:
+        await repository.check(check.subset)
+    except Damaged as damage:
+        return _report(check, listing, damage=str(damage))
+    return _report(check, listing)
+
+
+def _report(given: InRepository, listing: Listing, **fields: Any) -> Report:
+    """Make a report that says how the repository's good backups differ from those that the servers list."""
+    known = set(given.known)
+    unknown = [backup for id, backup in listing.good.items() if id not in known]
+    gone = tuple(id for id in given.known if id not in listing.good)
+    return Report(gone=gone, unknown=tuple(unknown[-backup_jobs.MOST_BACKUPS :]), **fields)
