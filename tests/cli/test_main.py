@@ -253,6 +253,7 @@ async def test_commands_and_ids_are_completed(server: RecordedServer) -> None:
     assert await completed("volstore volume ") == [
         *(
             "apply",
+            "backup",
             "bin",
             "claim",
             "create",

@@ -104,10 +104,12 @@ JoinServer LeaveQueue OfferSession OpenSession PauseFailover PutAllocations PutA
 PutAllocationsV2 PutHostVolume PutManagedNode PutNode ReleaseClaim RemoveNode RenewLease ReportAgent ReportAttachments
 ReportAttachmentsV1 ReportCall ReportCheck ReportConditions ReportExpansion ReportFence ReportHostVolume ReportNode
 ReportNodeV1 ReportOutcome ReportOutcomeV1 ReportOutcomeV2 ReportOutcomeV3 ReportOutcomeV4 ReportRefusedUses
-ReportService ReportStanding RestorePiece ReturnTicket SetEligibility SetFailover SetNodeStatus
+ReportProgress ReportService ReportStanding RestorePiece ReturnTicket SetEligibility SetFailover SetNodeStatus
 UpdateDrain UpdateDrainV1
 """
 """These commands begin no call that reads, copies, changes or destroys a CSI disk."""
+OF_BACKUPS = "BackUpVolume CheckBackups CreateFromBackup DeleteBackups MoveByCopy RevertToBackup"
+"""These commands never touch another namespace's disk, whoever asks. tests/core/volume_backups/ tries that."""
 
 
 def rules(*namespaces):
@@ -137,7 +139,7 @@ def kind_of_job():
 def test_every_command_is_listed():
     open_to_tokens = {kind.__name__ for kind, declared in DECLARATIONS.items() if declared.may is not management_only}
     tried = {type(command).__name__ for _, command in WAYS.values()}
-    assert open_to_tokens - tried == {*MOUNTS.split(), *NO_DISK.split()}
+    assert open_to_tokens - tried == {*MOUNTS.split(), *NO_DISK.split(), *OF_BACKUPS.split()}
 
 
 @pytest.mark.parametrize("way", WAYS)

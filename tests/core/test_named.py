@@ -14,8 +14,18 @@ from volstore.core.commands import named_in
 from volstore.core.history.commands import BoundHistory
 from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.schedules.commands import RunSchedules
+from volstore.core.volume_backups.commands import RunBackups
 
-OF_THE_CLUSTER = {RunSchedules, AdoptLevel, AdvanceTime, BoundHistory, ConfirmNodes, NoteRecovery, PutClusterKeys}
+OF_THE_CLUSTER = {
+    RunBackups,
+    RunSchedules,
+    AdoptLevel,
+    AdvanceTime,
+    BoundHistory,
+    ConfirmNodes,
+    NoteRecovery,
+    PutClusterKeys,
+}
 
 
 def test_each_current_command_names_what_it_changes() -> None:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from operator import attrgetter
 from typing import Any
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from volstore.api.acl.bodies import TtlSchema
 from volstore.api.acl.views import go_duration
@@ -17,8 +17,17 @@ from volstore.api.common.schemas import CAPABILITY, IDENTIFIER, MOUNT_OPTIONS, N
 from volstore.api.common.views import View, encode
 from volstore.api.volumes.views import CapabilityView
 from volstore.core.acl.callers import Rights
-from volstore.core.classes.commands import DeleteClass, PutClass, PutGuardedClass, planned
-from volstore.core.classes.rows import CLASS, MANUAL, GuardedClass, Schedule, VolumeClass, guarded
+from volstore.core.classes.commands import AnyPut, DeleteClass, PutClass, PutGuardedClass, PutPausingClass, planned
+from volstore.core.classes.rows import (
+    CLASS,
+    MANUAL,
+    GuardedClass,
+    PausingClass,
+    Schedule,
+    VolumeClass,
+    backup_pause_of,
+    guarded,
+)
 from volstore.core.classes.use import usable_namespaces
 from volstore.core.rules import Refusal
 from volstore.core.state import State
@@ -76,6 +85,7 @@ class ClassView(View):
     """Sizes are bytes, 0 for none. Of its secrets, only the keys are shown. `KeepDeleted` is a duration in Go's
     notation, empty for a class without a bin."""
 
+    backup_pause: str
     capabilities: list[CapabilityView]
     create_index: int
     default_size: int
@@ -109,6 +119,7 @@ def class_view(stored: VolumeClass) -> ClassView:
     row = guarded(stored)
     options, request, schedule = row.mount_options, row.topologies, row.schedule
     return ClassView(
+        backup_pause=backup_pause_of(row),
         capabilities=[
             CapabilityView(capability.access_mode, capability.attachment_mode) for capability in row.capabilities
         ],
@@ -143,16 +154,20 @@ def class_view(stored: VolumeClass) -> ClassView:
     )
 
 
-def _command(secrets: dict[str, str] | None = None, failover: str = "", **members: Any) -> PutClass | PutGuardedClass:
-    """Make the command that stores a class. A class that uses nothing of level 10 is stored by the older command, so
-    that it also works in a cluster with an older member."""
+def _command(
+    secrets: dict[str, str] | None = None, failover: str = "", backup_pause: str = "", **members: Any
+) -> AnyPut:
+    """Make the command that stores a class. It is the oldest command that can, so that it also works in a cluster with
+    an older member."""
     row = GuardedClass(secrets=secrets or {}, failover=failover or MANUAL, **members)
+    if backup_pause:
+        return PutPausingClass(PausingClass(**asdict(row), backup_pause=backup_pause), secrets is None)
     plain = VolumeClass(**{name: getattr(row, name) for name in VolumeClass.__struct_fields__})
     return PutClass(plain, secrets is None) if guarded(plain) == row else PutGuardedClass(row, secrets is None)
 
 
 SCHEDULE: Object[Schedule] = Object(Schedule, {"Every": ("every", TtlSchema()), "Keep": ("keep", TtlSchema())})
-BODY: Object[PutClass | PutGuardedClass] = Object(
+BODY: Object[AnyPut] = Object(
     _command,
     {
         "Name": ("name", IDENTIFIER),
@@ -175,6 +190,7 @@ BODY: Object[PutClass | PutGuardedClass] = Object(
         "SnapshotSchedule": ("schedule", Nullable(SCHEDULE)),
         "SnapshotParameters": ("snapshot_parameters", TEXT_MAP),
         "KeepDeleted": ("keep_deleted", TtlSchema()),
+        "BackupPause": ("backup_pause", IDENTIFIER),
         "Protected": ("protected", Boolean()),
     },
     passed=("SecretKeys", "CreateIndex", "ModifyIndex", *REQUESTS),
@@ -221,12 +237,14 @@ def _sees(call: Call, state: State, rights: Rights) -> bool:
     return bool(usable) and (row is None or any(map(row.serves, usable)))
 
 
-def _asked(call: Call) -> PutClass | PutGuardedClass:
+def _asked(call: Call) -> AnyPut:
     name, command = call.path_id(_MISSING), read_json(call.body, BODY)
     if command.row.name not in ("", name):
         raise ApiError(400, "validation: the class's name in the body is not the one in the path")
     command = replace(command, row=replace(command.row, name=name))
     read_at = call.query.index_in("cas")
+    if isinstance(command, PutPausingClass):
+        return replace(command, read_at=read_at or 0)
     return PutGuardedClass(guarded(command.row), command.keep_secrets, read_at) if read_at else command
 
 

@@ -24,6 +24,7 @@ from volstore.api.nodes.plugins import PLUGINS
 from volstore.api.nodes.pools import POOLS
 from volstore.api.schedules import SCHEDULES
 from volstore.api.standbys import STANDBYS
+from volstore.api.volume_backups.views import PLANS, REPOSITORIES, TARGETS
 from volstore.api.volumes.facts import STORED_FACTS
 from volstore.api.volumes.kept import KEPT
 
@@ -39,9 +40,11 @@ RESOURCES: tuple[Resource[Any], ...] = (
     NAMESPACES,
     NODES,
     OPERATIONS,
+    PLANS,
     PLUGINS,
     POLICIES,
     POOLS,
+    REPOSITORIES,
     ROLES,
     RULES,
     SCHEDULES,
@@ -49,5 +52,6 @@ RESOURCES: tuple[Resource[Any], ...] = (
     SETTINGS,
     STANDBYS,
     STORED_FACTS,
+    TARGETS,
     TOKENS,
 )

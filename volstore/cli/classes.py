@@ -258,6 +258,7 @@ def status(client: SyncClient, name: str, form: Form) -> None:
             *((name, found[name]) for name in ("Owner", "Group", "Mode", "Prefix", "Failover")),
             ("Delete On Remove", found["DeleteOnRemove"]),
             ("Snapshot Schedule", schedule_text(found["SnapshotSchedule"])),
+            *([("Backup Pause", found["BackupPause"])] if found.get("BackupPause") else ()),
             ("Keep Deleted", found.get("KeepDeleted", "")),
             ("Protected", found.get("Protected", False)),
         ]

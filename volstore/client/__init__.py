@@ -13,6 +13,7 @@ from volstore.client.exchange import Answer, Headers
 if TYPE_CHECKING:
     from volstore.client.rows import (
         Allocation,
+        Backup,
         Claim,
         KeptVolume,
         MountOptions,
@@ -33,6 +34,7 @@ __all__ = [
     "TIMEOUT",
     "Allocation",
     "Answer",
+    "Backup",
     "BadAddress",
     "BadAnswer",
     "Claim",

@@ -20,7 +20,7 @@ from volstore.client.members import MEMBERS, addresses
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import KeptVolume, Operation, Snapshot, Usage, Volume
+    from volstore.client.rows import Backup, KeptVolume, Operation, Snapshot, Usage, Volume
 
 T = TypeVar("T")
 
@@ -127,6 +127,33 @@ class SyncClient:
 
     def schedule_snapshots(self, volume_id: str, every: str, keep: str = "", *, namespace: str = "") -> None:
         result_of(self._client.schedule_snapshots(volume_id, every, keep, namespace=namespace))
+
+    def set_up_backups(
+        self, target: str, secrets: Mapping[str, str] | None = None, *, new: bool = False, namespace: str = ""
+    ) -> str:
+        return result_of(self._client.set_up_backups(target, secrets or {}, new=new, namespace=namespace))
+
+    def create_backup(self, volume_id: str, *, namespace: str = "", progress: Progress | None = None) -> Backup:
+        return result_of(self._client.create_backup(volume_id, namespace=namespace, progress=progress))
+
+    def delete_backup(self, backup: Backup, *, progress: Progress | None = None) -> None:
+        result_of(self._client.delete_backup(backup, progress=progress))
+
+    def restore_backup(
+        self,
+        volume_id: str,
+        backup: str,
+        *,
+        revert: bool = False,
+        volume_class: str = "",
+        namespace: str = "",
+        progress: Progress | None = None,
+    ) -> Volume:
+        return result_of(
+            self._client.restore_backup(
+                volume_id, backup, revert=revert, volume_class=volume_class, namespace=namespace, progress=progress
+            )
+        )
 
     def usage(self, volume_id: str, *, namespace: str = "") -> Usage | None:
         return result_of(self._client.usage(volume_id, namespace=namespace))

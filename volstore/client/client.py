@@ -16,7 +16,7 @@ from volstore.client.over_http_client import OverHttpClient, result_of
 from volstore.common.refusals import NO_CLAIM, REASON_HEADER, reason_in
 
 if TYPE_CHECKING:
-    from volstore.client.rows import KeptVolume, Operation, Row, Snapshot, Usage, Volume
+    from volstore.client.rows import Backup, KeptVolume, Operation, Row, Snapshot, Usage, Volume
 
 Kind = TypeVar("Kind", bound="Row")
 Mode = Literal["read", "write"]
@@ -31,6 +31,7 @@ HELD = 60.0
 """A server is asked to hold a blocking query for so many seconds while nothing changes. It may add a sixteenth."""
 _NONE: Mapping[str, str] = {}
 _SNAPSHOTS = "/v1/volumes/snapshot"
+_BACKUPS = "/v1/volumes/backups"
 _WITHOUT_CHANGES = frozenset({"type", "per_page", "next_token", "reverse"})
 """If a list is asked for with any of these parameters, the server can't send just the changes."""
 
@@ -273,6 +274,54 @@ class Client:
         """Give a volume its own schedule, in durations like "6h" and "7d". An empty `every` turns snapshots off."""
         path = f"/v1/volume/csi/{segment(volume_id)}/schedule"
         await self.request("PUT", path, _within(namespace), {"Every": every, "Keep": keep})
+
+    async def set_up_backups(
+        self, target: str, secrets: Mapping[str, str] = _NONE, *, new: bool = False, namespace: str = ""
+    ) -> str:
+        """Test a target, have the namespace's volumes saved there each night, and return the password to keep.
+
+        `secrets` are restic's variables. For a target that has backups, they include RESTIC_PASSWORD. To choose the
+        password of an empty target, also give `new`.
+        """
+        body = {"Target": target, "Secrets": dict(secrets), "New": new}
+        await self._operate("PUT", f"{_BACKUPS}/target", _within(namespace), body, None)
+        return str((await self.request("GET", f"{_BACKUPS}/password", _within(namespace)))["Password"])
+
+    async def create_backup(self, volume_id: str, *, namespace: str = "", progress: Progress | None = None) -> Backup:
+        """Back a volume up now. Its own schedule and its pause are the facts BackupSchedule and BackupPause."""
+        from volstore.client.rows import Backup
+
+        path = f"/v1/volume/csi/{segment(volume_id)}/backup"
+        answer = await self.request("PUT", path, {**_within(namespace), "detach": "true"})
+        done = await self.wait(answer["Operations"][0]["ID"], progress=progress)
+        for found in await self.find(Backup, volume_id=volume_id, **_within(namespace)):
+            if found.id == done.snapshot_id:
+                return found
+        raise HttpError(404, "backup not found: somebody else has deleted it meanwhile")
+
+    async def delete_backup(self, backup: Backup, *, progress: Progress | None = None) -> None:
+        path = f"/v1/volume/csi/{segment(backup.source_volume_id)}/backup"
+        await self._operate("DELETE", path, {"namespace": backup.namespace, "backup": backup.id}, None, progress)
+
+    async def restore_backup(
+        self,
+        volume_id: str,
+        backup: str,
+        *,
+        revert: bool = False,
+        volume_class: str = "",
+        namespace: str = "",
+        progress: Progress | None = None,
+    ) -> Volume:
+        """Create a volume from a backup, and return it. `backup` is a backup's name, or a volume's ID for its newest
+        backup. With `revert`, the volume exists and gets a new disk, and its former disk goes to the bin."""
+        from volstore.client.rows import Volume
+
+        body = {"Backup": backup, "Revert": revert, "Class": volume_class}
+        await self._operate(
+            "PUT", f"/v1/volume/csi/{segment(volume_id)}/from-backup", _within(namespace), body, progress
+        )
+        return await self.read(Volume, volume_id, namespace=namespace)
 
     async def usage(self, volume_id: str, *, namespace: str = "") -> Usage | None:
         """Return the latest figures of how full a volume is, or None unless it is mounted and has been measured."""

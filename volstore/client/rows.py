@@ -190,6 +190,7 @@ class VolumeClass(Row, frozen=True, kw_only=True):
     snapshot_schedule: Schedule | None = None
     snapshot_parameters: dict[str, str] = {}
     keep_deleted: str = ""
+    backup_pause: str = ""
     protected: bool = False
 
     @classmethod
@@ -218,6 +219,26 @@ class Snapshot(Row, frozen=True, kw_only=True):
     source_deleted: bool = False
     of_former_disk: bool = False
     volume_id: str = ""
+
+
+class Backup(Row, frozen=True, kw_only=True):
+    """A backup of a volume's data. Only volstore has such rows. They can be listed, but not read singly.
+
+    `id` is restic's ID of the snapshot in the repository `folder`. `time` is in seconds since 1970. `state` is good,
+    inconsistent, damaged or deleting. `volume_id` is empty if the volume is no longer registered.
+    """
+
+    LIST = "/v1/volumes/backups"
+
+    namespace: str = "default"
+    name: str = ""
+    source_volume_id: str = ""
+    volume_id: str = ""
+    folder: str = ""
+    time: int = 0
+    size_bytes: int = 0
+    files: int = 0
+    state: str = ""
 
 
 class KeptVolume(Row, frozen=True, kw_only=True):
@@ -270,7 +291,7 @@ class Operation(Row, frozen=True, kw_only=True):
     """The creation, expansion or deletion of a volume or a snapshot. Only volstore has operations.
 
     `state` is queued, assigned, done, failed, cancelled or leaked. `step` says in words what the operation is doing or
-    waiting for.
+    waiting for. A backup and a restore count their `done_bytes` and `total_bytes`, and have the backup's `name`.
     """
 
     PATH = "/v1/operation/"
@@ -284,6 +305,9 @@ class Operation(Row, frozen=True, kw_only=True):
     plugin_id: str = ""
     external_id: str = ""
     snapshot_id: str = ""
+    name: str = ""
+    done_bytes: int = 0
+    total_bytes: int = 0
     error: str = ""
 
     @property

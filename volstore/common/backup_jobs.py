@@ -53,8 +53,6 @@ VARIABLES = (
 )
 """A target's secrets may set only these variables, because some others make restic run a command."""
 
-LONGEST_PAUSE = 60
-"""A volume or class may allow a pause of at most this many seconds."""
 MOST_BACKUPS = 2000
 """A report names at most this many backups of one repository, the newest."""
 PAGE = 500

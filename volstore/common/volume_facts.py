@@ -59,6 +59,12 @@ FAILOVER = Fact("failover", level=10)
 SCHEDULE = Fact("snapshot_schedule", level=10, normalized=_normal_schedule)
 SNAPSHOT_PARAMETERS = Fact("snapshot_parameters", level=10, longest=1024)
 PROTECTED = Fact("protected", level=10, is_switch=True)
+BACKUP_SCHEDULE = Fact("backup_schedule", level=11, normalized=_normal_schedule)
+BACKUP_PAUSE = Fact("backup_pause", level=11)
+NEVER_PAUSE = "never"
+"""With this `backup_pause`, the volume's users are never frozen, and health accepts its inconsistent backups."""
+LONGEST_PAUSE = 60
+"""A volume or class may allow a pause of at most this many seconds."""
 CLASS = Fact("class", level=10, of_disk=True)
 
 FACTS = (
@@ -73,8 +79,19 @@ FACTS = (
     Fact("directory_owner", level=10, of_disk=True),
     Fact("directory_group", level=10, of_disk=True),
     Fact("directory_mode", level=10, of_disk=True),
+    BACKUP_SCHEDULE,
+    BACKUP_PAUSE,
 )
 BY_NAME = {fact.name: fact for fact in FACTS}
+
+
+def pause_fault(words: str) -> str:
+    """Say why this is no `backup_pause` of a volume or a class, or return ""."""
+    try:
+        is_valid = words in ("", NEVER_PAUSE) or 1 <= parse_duration(words) <= LONGEST_PAUSE
+    except ValueError:
+        is_valid = False
+    return "" if is_valid else f'{BACKUP_PAUSE.name} is a time from 1s to {LONGEST_PAUSE}s, or "{NEVER_PAUSE}"'
 
 
 def for_the_api(values: dict[str, str]) -> dict[str, str | bool]:

@@ -88,6 +88,12 @@ def _remove_facts(state: State, namespace: str, id: str) -> None:
         state.facts.delete(facts_id(namespace, id), state.index)
 
 
+def _remove_backup_plan(state: State, namespace: str, id: str) -> None:
+    plans = state.volume_backups.plans
+    if plans.rows and (plan := state.volume_backups.plan_of(namespace, id)) is not None:
+        plans.delete(plan.id, state.index)
+
+
 def _schedule_as_set(row: VolumeSchedule) -> VolumeSchedule:
     """Return the schedule as the user set it, without the fields that change each time it runs."""
     named = VolumeSchedule(namespace=row.namespace, volume_id=row.volume_id, schedule=row.schedule, due=0, begun=0)
@@ -150,6 +156,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
         "schedules", DECLARED, Compared("schedule", lambda state: map(_schedule_as_set, state.schedules), _by_id), None
     ),
     OfVolume("volume_facts", DECLARED, Compared("volume's facts", lambda state: state.facts, _by_id), _remove_facts),
+    OfVolume("backup_plans", WORLD, None, _remove_backup_plan),
     OfVolume("services", WORLD, None, remove=None),
     OfNamespace(
         "volume-snapshots",
@@ -178,6 +185,20 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
         Compared("kept volume", lambda state: (replace(row, destroy_at=0) for row in state.kept), _by_id),
         lambda state, name: "" if state.has(levels.BIN_HOLDS_NOTHING_UP) else bin_obstacles.of_namespace(state, name),
     ),
+    # The list of backups describes the present target, so a restore must not bring an earlier target or password back.
+    OfNamespace(
+        "backup_targets",
+        WORLD,
+        None,
+        lambda state, name: (
+            "a backup target: remove it with volstore volume backup setup --remove"
+            if name in state.volume_backups.targets.rows
+            else ""
+        ),
+    ),
+    # Repositories outlast their volumes, and go with their target. A scratch row outlasts its temporary volume.
+    OfCluster("backup_repos", WORLD),
+    OfCluster("backup_scratch", WORLD),
     # A task group's claims are removed with their host volume.
     OfCluster(
         "group_claims", WORLD, Compared("host volume claim", lambda state: state.host_volumes.claims, _in_namespace)

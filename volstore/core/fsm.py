@@ -26,6 +26,7 @@ from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import CAPACITY, Idempotency, Outcome, encode_outcome
 from volstore.core.store.snapshot import Captured
 from volstore.core.turns import granting
+from volstore.core.volume_backups import schedules as backup_schedules
 
 
 class Fsm:
@@ -107,6 +108,8 @@ def apply(state: State, stamped: Stamped) -> Outcome:
         schedules.follow_restore(state.successor)
         granting.keep(state, state.successor)
     else:
+        if state.volume_backups.targets.rows or state.volume_backups.scratch.rows:
+            backup_schedules.follow(state, earlier_events)
         if state.tickets.rows:
             granting.follow(state)
         if state.kept.rows or state.held_names.rows:

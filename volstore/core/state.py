@@ -18,7 +18,7 @@ from volstore.core.backups.upload import Upload
 from volstore.core.claims.counts import Job
 from volstore.core.claims.rows import Allocation
 from volstore.core.claims.tables import Allocations
-from volstore.core.classes.rows import CLASS, GuardedClass, VolumeClass
+from volstore.core.classes.rows import CLASS, GuardedClass, PausingClass, VolumeClass
 from volstore.core.events import Event, PluginChanged, Restored, VolumeChanged
 from volstore.core.facts.rows import VOLUME_FACTS, VolumeFacts
 from volstore.core.failover.tables import Failover
@@ -39,6 +39,7 @@ from volstore.core.store.rows import Rows
 from volstore.core.store.tables import Framed, Stored, Table, grown
 from volstore.core.store.tombstones import NAMESPACE, PLUGIN, Tombstones
 from volstore.core.turns.rows import Ticket
+from volstore.core.volume_backups.rows import VolumeBackups
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.volumes.tables import ChangedRows, Volumes
@@ -100,7 +101,7 @@ class State:
             lambda row: row.name,
             self.tombstones,
             self.note,
-            grown(VolumeClass, GuardedClass),
+            grown(VolumeClass, GuardedClass, PausingClass),
         )
         self.facts = Rows(
             VOLUME_FACTS,
@@ -121,6 +122,7 @@ class State:
         self.tickets: Table[tuple[str, str], Ticket] = Table("tickets", Ticket, lambda row: row.key)
         self.restore_pauses: Table[str, RestorePause] = Table("restore_pause", RestorePause, lambda row: "")
         self.ancestors: Table[tuple[int, int], Ancestor] = Table("ancestors", Ancestor, lambda row: row.key)
+        self.volume_backups = VolumeBackups(self.tombstones, self.note)
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -156,6 +158,7 @@ class State:
         yield Stored(self.restore_pauses, self.restore_pauses.load, bool(self.restore_pauses))
         yield Stored(self.ancestors, self.ancestors.load, bool(self.ancestors))
         yield Stored(self.held_names, self.held_names.load, bool(self.held_names))
+        yield from self.volume_backups.stored()
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

@@ -12,6 +12,8 @@ __all__ = ["quiet_log"]
 SAMPLES = {
     "snapshot_parameters": "detached=true",
     "failover": "automatic",
+    "backup_schedule": "every 1h, kept for 168h",
+    "backup_pause": "10s",
     "snapshot_schedule": "every 6h, kept for 168h",
 }
 """Values for the facts that don't take every text."""

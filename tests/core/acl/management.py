@@ -14,7 +14,7 @@ from volstore.core.acl.methods import DeleteAuthMethod, DeleteBindingRule, LogIn
 from volstore.core.attachments.commands import CancelOperation, FenceNode
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery, RestoreBackup
 from volstore.core.claims.commands import SweepClaims, SweepClaimsOfGoneAllocations
-from volstore.core.classes.commands import DeleteClass, PutClass, PutGuardedClass
+from volstore.core.classes.commands import DeleteClass, PutClass, PutGuardedClass, PutPausingClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.failover.commands import AssignCheckers, BeginFence, DeleteFenceDevice, ReviewFence
 from volstore.core.failover.device_commands import DistrustDevice, SetFenceDevice
@@ -43,6 +43,13 @@ from volstore.core.lifecycle.commands import AskPlugins
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
 from volstore.core.schedules.commands import RunSchedules
+from volstore.core.volume_backups.commands import (
+    RemoveBackupTarget,
+    RunBackups,
+    ScheduleBackups,
+    SetUpBackups,
+    YieldBackup,
+)
 
 MANAGEMENT_ALONE: frozenset[type] = frozenset(
     (
@@ -90,6 +97,12 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         EndDrain,
         AskPlugins,
         RunSchedules,
+        RunBackups,
+        SetUpBackups,
+        ScheduleBackups,
+        RemoveBackupTarget,
+        YieldBackup,
+        PutPausingClass,
         MakeRoom,
         PutClass,
         PutGuardedClass,

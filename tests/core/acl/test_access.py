@@ -44,8 +44,8 @@ from volstore.core.claims.commands import (
     SweepClaims,
     SweepClaimsOfGoneAllocations,
 )
-from volstore.core.classes.commands import DeleteClass, PutClass, PutGuardedClass
-from volstore.core.classes.rows import GuardedClass, VolumeClass
+from volstore.core.classes.commands import DeleteClass, PutClass, PutGuardedClass, PutPausingClass
+from volstore.core.classes.rows import GuardedClass, PausingClass, VolumeClass
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import DECLARATIONS, Command, management_only
@@ -125,7 +125,7 @@ from volstore.core.lifecycle.commands import (
     WantedSnapshot,
 )
 from volstore.core.lifecycle.first_use import CreateAtFirstUse
-from volstore.core.lifecycle.jobs import BeginJob
+from volstore.core.lifecycle.jobs import BeginJob, ReportProgress
 from volstore.core.lifecycle.rows import Question
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import (
@@ -151,6 +151,7 @@ from volstore.core.standbys.standing import ReportStanding
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.turns.commands import DrawTicket, ReturnTicket
 from volstore.core.usage.commands import ReportConditions
+from volstore.core.volume_backups import commands as backups
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import MountOptions
 
@@ -238,6 +239,20 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (RegisterAndExpand((volume("w"),)), {"write"}),
     (ExpandVolume("default", "v", 1), {"write"}),
     (BeginJob("scrub", "default", "v"), {"write"}),
+    (backups.SetUpBackups("default", address="/backups"), set()),
+    (backups.ScheduleBackups("default"), set()),
+    (backups.RemoveBackupTarget("default"), set()),
+    (backups.RunBackups(), set()),
+    (backups.YieldBackup("default", "v"), set()),
+    (backups.BackUpVolume("default", "v"), {"write"}),
+    (backups.CheckBackups("default", "v"), {"write"}),
+    (backups.DeleteBackups("default", "v"), {"write"}),
+    (backups.DeleteBackups("other", "v"), set()),
+    (backups.CreateFromBackup("default", "w", "v"), {"write"}),
+    (backups.CreateFromBackup("other", "w", "v"), set()),
+    (backups.RevertToBackup("default", "v", "v"), {"write"}),
+    (backups.MoveByCopy("default", "v", "n1"), {"write"}),
+    (PutPausingClass(PausingClass(name="c", plugin_id="p")), set()),
     (DeleteVolumeV1("default", "v"), {"write"}),
     (DeleteVolumeV1("other", "v"), set()),
     (TakeSnapshots("default", (WantedSnapshot("v", "s"),)), {"write"}),
@@ -248,6 +263,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (CancelVolumeOperation("vop-1-0"), set()),
     (ReportCall("vop-1-0", 1, "OK"), {"n1", "n2"}),
     (RenewLease("vop-1-0", 1), {"n1", "n2"}),
+    (ReportProgress("vop-1-0", 1, 1, 2), {"n1", "n2"}),
     (AnswerQuestion("ask-1-0", "OK"), {"n1", "n2"}),
     (ReportExpansion("n1", "p", "ext-v", 1), {"n1"}),
     (AskPlugins((Question(call="ListVolumes", plugin_id="p", node_id="n1", args=b"{}"),)), set()),

@@ -76,6 +76,7 @@ from volstore.http.toolkit import (
     BLOCKING,
     BODY_WEIGHT,
     NOT_AUDITED,
+    PIECE_WEIGHT,
     READ_VOLUME,
     READS,
     AuditedRequest,
@@ -485,7 +486,8 @@ async def _only_news(call: Call, command: ReportAttachments) -> ReportAttachment
 
 
 async def _outcome(call: Call) -> Reply:
-    body, id = _OUTCOME.of(call.body), call.path_id("missing operation ID")
+    body: OutcomeBody = _OUTCOME.of(call.body) if call.batch is None else call.batch[0]
+    id = call.path_id("missing operation ID")
     done = await commit(call, lifecycle.outcome_command(id, body) or _attach_outcome(id, body))
     return done.reply(Json(encode(ReportedView(index=done.index))))
 
@@ -569,6 +571,7 @@ OUTCOME = Write(
     summary="Report the result of an operation's attempt",
     answer=ReportedView,
     body=_OUTCOME,
+    stepwise=lambda body: _OUTCOME.in_steps(body, PIECE_WEIGHT),  # A job's report may list thousands of backups.
     reply=_outcome,
 )
 FENCE = Write(

@@ -48,6 +48,13 @@ from volstore.core.state import State
 from volstore.core.usage.problems import STORAGE_NEARLY_FULL, STORAGE_UNMEASURED, of_storages, of_volumes_storage
 from volstore.core.usage.storage_board import StorageBoard
 from volstore.core.usage.storages import storages
+from volstore.core.volume_backups.problems import (
+    BACKUP_DAMAGED,
+    BACKUP_EMPTY,
+    BACKUP_FAILS,
+    BACKUP_OLD,
+    BACKUPS_INCONSISTENT,
+)
 from volstore.core.wording import for_people
 from volstore.http.toolkit import NAMESPACE, READ_VOLUME, READS, Need, NotFound, Read
 
@@ -164,6 +171,12 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     attachments = state.attachments
     if not attachments.used:
         return
+    yield gauge(
+        "volume_backups_overdue", "Volumes whose last good backup is older than two periods", counts[BACKUP_OLD]
+    )
+    yield gauge("volume_backups_damaged", "Repositories of volumes' backups that are damaged", counts[BACKUP_DAMAGED])
+    doubtful = counts[BACKUP_FAILS] + counts[BACKUP_EMPTY] + counts[BACKUPS_INCONSISTENT]
+    yield gauge("volume_backups_doubtful", "Volumes whose last backup failed, is empty or is inconsistent", doubtful)
     down = counts[SERVICE_DOWN] + counts[STANDBYS_BLOCKED]
     yield gauge("services_down", "Services of volstore run that should run and don't", down)
     yield gauge("services_failing", "Services of volstore run that keep failing", counts[SERVICE_FAILING])

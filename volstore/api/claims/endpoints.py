@@ -16,10 +16,11 @@ from msgspec import Struct
 
 from volstore.api.common.schemas import IDENTIFIER, NAME
 from volstore.api.common.views import encode
+from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.views import ClaimedVolumeView, Sees, claimed_volume_view, nobody
 from volstore.api.volumes.watch import work_of
-from volstore.common.refusals import NO_CLAIM, NOT_YET, REASON_HEADER, reason_in
+from volstore.common.refusals import LEAVING, NO_CLAIM, NOT_YET, REASON_HEADER, reason_in
 from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.attachments.rows import ATTACHED, Attachment
 from volstore.core.backups.restored import waits
@@ -179,6 +180,8 @@ async def _claim(call: Call) -> Reply:
         except Refused as refused:
             if refused.status == 409 and isinstance(command, ClaimVolume):
                 refused.reason = reason_of_conflict(call.service.registry.state, command, refused.reason)
+                if refused.reason == LEAVING:
+                    await make_way(call, command.namespace, command.id, for_good=False)
             raise
         if blocks and isinstance(command, ClaimVolume):
             await _until_attached(call, command)

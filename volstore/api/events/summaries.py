@@ -16,6 +16,7 @@ from volstore.core.events import PluginChanged, VolumeChanged
 from volstore.core.history.changes import (
     ALLOCATION_ENDED,
     ANYBODY,
+    BACKUP_NAME,
     BINNED,
     BROUGHT_BACK,
     CANCELLED,
@@ -25,6 +26,7 @@ from volstore.core.history.changes import (
     DETACHED,
     FAILOVER_AUTOMATIC,
     FAILOVER_MANUAL,
+    FROM_BACKUP,
     MOVED,
     NODE_DRAINED,
     NODE_FENCED,
@@ -172,6 +174,7 @@ CAUSES = {
     NODE_DRAINED: "its node is drained",
     MOVED: "it was moved to a standby",
     REVERTED: "it was reverted to a snapshot",
+    FROM_BACKUP: "it got a new disk with the files of a backup",
     CANCELLED: "an operator took its detach for done",
 }
 _BESIDE = {
@@ -223,6 +226,10 @@ def change_words(change: Change, state: State | None = None) -> str:
         return f"abnormal, says its plugin: {said_of_it[1]}" if said_of_it[1] else "normal again, says its plugin"
     if change.fields and change.fields[0].name == SNAPSHOT_NAME and (names := values(change.fields[0])):
         return f"snapshot {names[1]} taken" if names[1] else f"snapshot {names[0]} deleted"
+    if change.fields and change.fields[0].name == BACKUP_NAME and (names := values(change.fields[0])):
+        return f"backup {names[1]} made" if names[1] else f"backups deleted: {names[0]}"
+    if change.came and change.cause == FROM_BACKUP:
+        return "created from a backup"
     if change.came:
         return "restored" if change.cause == BROUGHT_BACK else "registered"
     if change.gone:

@@ -19,10 +19,12 @@ from volstore.api.common.resource import Events, Resource, Right
 from volstore.api.common.schemas import PLUGIN_ID
 from volstore.api.common.views import View
 from volstore.common.refusals import OPERATION_RUNS
+from volstore.common.text import bytes_text
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.backups import pause
 from volstore.core.lifecycle import rows
-from volstore.core.lifecycle.kinds import kind_of, node_choice
+from volstore.core.lifecycle.jobs import percent
+from volstore.core.lifecycle.kinds import job_kind, kind_of, node_choice
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     DONE,
@@ -30,6 +32,7 @@ from volstore.core.lifecycle.rows import (
     OPERATION,
     QUEUED,
     FullOperation,
+    JobOperation,
     VolumeOperation,
 )
 from volstore.core.state import State
@@ -63,7 +66,8 @@ class OperationView(View):
 
     `Step` tells people what the operation is doing or waiting for. `Executor` is the node of its present or last
     attempt. `Code` and `Error` describe the last failure. `CSIName` is the driver's name of the disk or snapshot.
-    `FollowedBy` is the ID of the expansion that follows if the driver made a copy too small.
+    `FollowedBy` is the ID of the expansion that follows if the driver made a copy too small. `DoneBytes` and
+    `TotalBytes` say how far a job has come, and are 0 if that is unknown.
     """
 
     attempt: int
@@ -71,6 +75,7 @@ class OperationView(View):
     code: str
     create_index: int
     create_time: int
+    done_bytes: int
     error: str
     executor: str
     external_id: str
@@ -85,11 +90,15 @@ class OperationView(View):
     snapshot_id: str
     state: str
     step: str
+    total_bytes: int
     volume_id: str
 
 
 def operation_view(operation: VolumeOperation, executor_name: str = "") -> OperationView:
+    done, total = (operation.done_bytes, operation.total_bytes) if isinstance(operation, JobOperation) else (0, 0)
     return OperationView(
+        done_bytes=done,
+        total_bytes=total,
         attempt=operation.attempt,
         csi_name=operation.csi_name,
         code=operation.code,
@@ -125,6 +134,8 @@ def named_view(state: State, operation: VolumeOperation) -> OperationView:
     view = operation_view(operation, node_name(state, operation.executor) if operation.executor else "")
     if operation.state == QUEUED and pause.holds(state, operation):
         return replace(view, step=f"{pause.reason(state)}, so {pause.WAITS}")
+    if operation.state == QUEUED and operation.is_job and (awaited := job_kind(operation).waits_for(state, operation)):
+        return replace(view, step=f"waiting for {awaited}")
     if operation.state != QUEUED or operation.not_before or not operation.external_id:
         return view
     others = (
@@ -145,6 +156,8 @@ def _step(operation: VolumeOperation, executor: str) -> str:
         return "waiting until the snapshot is ready"
     doing = kind_of(operation).doing(operation)
     if operation.state == ASSIGNED:
+        if isinstance(operation, JobOperation) and operation.total_bytes:
+            doing += f", {percent(operation)}% of {bytes_text(operation.total_bytes)}"
         return f"{'cancelling: ' if operation.cancelled else ''}{doing}, by node {executor}"
     if operation.not_before == NEVER:
         return f"waiting until operation {operation.partner} has removed an unfinished copy"

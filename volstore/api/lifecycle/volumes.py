@@ -19,6 +19,7 @@ from volstore.api.lifecycle.asking import header_secrets
 from volstore.api.lifecycle.operations import DETACH, OperationView, Waiting, named_view
 from volstore.api.lifecycle.registering import until_grown
 from volstore.api.lifecycle.work import root_view
+from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes.body import REGISTER, listed
 from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
 from volstore.api.volumes.facts import FactsByVolume, with_facts
@@ -275,6 +276,7 @@ async def _completed(call: Call, command: DeleteVolume) -> DeleteVolume:
     """Add what the state machine can't find out by itself: whether the disk's snapshots survive the delete, and on
     which host the disk lies."""
     await call.barrier()
+    await make_way(call, command.namespace, command.id, for_good=True)
     state = call.service.registry.state
     volume = state.volume(command.namespace, command.id)
     if volume is not None and snapshots_survive(state, volume):

@@ -23,12 +23,15 @@ from volstore.api.attachments.views import (
     RootView,
 )
 from volstore.api.common.views import encode
+from volstore.api.volume_backups import work as backups
+from volstore.common import backup_jobs
 from volstore.common.plugin_properties import INCONSISTENT, ONLY_FIND
 from volstore.core.acl.callers import Rights
 from volstore.core.backups import pause
 from volstore.core.commands import Command
 from volstore.core.lifecycle import parameters, questions, rows, sizes
 from volstore.core.lifecycle.commands import AnswerQuestion, RenewLease, ReportCall, ReportExpansion
+from volstore.core.lifecycle.jobs import ReportProgress
 from volstore.core.lifecycle.rows import CallResult, Disk, FullOperation, VolumeOperation
 from volstore.core.nodes.declared import declared_on
 from volstore.core.state import State
@@ -42,6 +45,8 @@ _LONGEST = 4096
 _CONTEXT_BYTES = 64 * 1024
 """A driver's description of a new disk may have this many bytes. That is generous, as CSI allows a context only 4
 KiB."""
+_REPORT_BYTES = 1024 * 1024
+"""A job's result may have this many bytes, which is enough for all backups of a repository."""
 
 # The work.
 
@@ -59,8 +64,9 @@ def assigned(state: State, node_id: str) -> list[AssignedView]:
             long=operation.is_job
             or operation.call == rows.CUT_SNAPSHOT
             or (operation.call == rows.CREATE_VOLUME and operation.copies and operation.with_source),
-            args=_without_copying(state, operation, args_of(operation)),
-            secrets=operation.secrets,
+            args=_without_copying(state, operation, args_of(operation))
+            | (backups.given_to(state, operation) if operation.kind in backup_jobs.KINDS else {}),
+            secrets=backups.secrets_for(state, operation) if operation.kind in backup_jobs.KINDS else operation.secrets,
         )
         for operation in state.lifecycle.assigned_to(node_id)
     ]
@@ -221,8 +227,8 @@ def result_of(answer: dict[str, Any]) -> CallResult:
     except msgspec.ValidationError as error:
         raise ApiError(400, f"validation: Result: {error}") from None
     if read.job is not None:
-        if len(encode(read.job)) > _CONTEXT_BYTES:
-            raise ApiError(400, f"validation: Result.job has more than {_CONTEXT_BYTES} bytes")
+        if len(encode(read.job)) > _REPORT_BYTES:
+            raise ApiError(400, f"validation: Result.job has more than {_REPORT_BYTES} bytes")
         return CallResult(context=read.job)
     if (made := read.volume) is not None:
         if len(encode(made)) > _CONTEXT_BYTES:
@@ -250,11 +256,22 @@ def outcome_command(id: str, body: OutcomeBody) -> Command | None:
 
 # Leases and expansions.
 
-_LEASE, _EXPANSION = Body(LeaseBody), Body(ExpansionBody)
+
+class RenewalBody(LeaseBody, frozen=True, kw_only=True):
+    """A job may say how many of its bytes are done."""
+
+    done_bytes: Count = 0
+    total_bytes: Count = 0
+
+
+_LEASE, _EXPANSION = Body(RenewalBody), Body(ExpansionBody)
 
 
 async def _renew(call: Call) -> Reply:
-    command = RenewLease(call.path_id("missing operation ID"), _LEASE.of(call.body).attempt)
+    id, body = call.path_id("missing operation ID"), _LEASE.of(call.body)
+    command: RenewLease | ReportProgress = RenewLease(id, body.attempt)
+    if body.total_bytes:
+        command = ReportProgress(id, body.attempt, body.done_bytes, body.total_bytes)
     done = await commit(call, command)
     state = call.service.registry.state
     operation = state.lifecycle.operations.get(command.id)

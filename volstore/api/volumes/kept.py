@@ -29,6 +29,7 @@ from volstore.api.lifecycle.volumes import (
     finished,
     may_change,
 )
+from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import used_bytes
 from volstore.api.volumes.restoring import EXTERNAL_ID
@@ -217,6 +218,7 @@ def _check_source(call: Call, volume: Volume, snapshot: VolumeSnapshot, *, by_id
 
 async def _knowing_the_plugin(call: Call, command: RevertVolume) -> RevertVolume:
     await call.barrier()
+    await make_way(call, command.namespace, command.id, for_good=True)
     state = call.service.registry.state
     volume = state.volume(command.namespace, command.id)
     if volume is None:

@@ -10,6 +10,7 @@ import click
 from volstore.cli.common.arguments import Duration, SingleDash, complete_volume, connected
 from volstore.cli.common.output import Failed, ago, complain, echo, failing, table
 from volstore.cli.common.short_ids import only_one
+from volstore.cli.volumes import from_backup
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import command_line
 
@@ -40,23 +41,33 @@ def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
 
 
 @click.command(
-    "move", cls=SingleDash, short_help="Hand a volume over to a standby.", examples=["volstore volume move db1 host-b"]
+    "move",
+    cls=SingleDash,
+    short_help="Hand a volume over to a standby, or copy a local one to another node.",
+    examples=["volstore volume move db1 host-b", "volstore volume move db1 host-b --copy"],
 )
 @click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 @click.argument("node", metavar="NODE")
-@click.option("--detach", is_flag=True, help="Don't wait until the service runs on NODE.")
+@click.option("--copy", is_flag=True, help="Move the data of an unused local volume, through a backup.")
+@click.option("--detach", is_flag=True, help="Don't wait until the service runs on NODE, or the copy is done.")
 @click.option(
     "--wait", type=Duration(), default="5m", show_default=True, metavar="DURATION", help="Stop waiting after so long."
 )
 @connected
-def move(client: SyncClient, volume_id: str, node: str, detach: bool, wait: float) -> None:
+def move(client: SyncClient, volume_id: str, node: str, copy: bool, detach: bool, wait: float) -> None:
     """Move the service that `volstore run` runs on a volume to NODE (name or ID), which must be one of its standbys.
 
     The holder stops its command, unmounts the volume, and becomes the last standby. This waits until the service
     has started on NODE, and has passed its health check if it has one.
+
+    With --copy, the volume is backed up and restored into a new disk on NODE, however long that takes. Its former disk
+    goes to the bin.
     """
     if not volume_id or not node:
         raise click.UsageError("ID and NODE must not be empty")
+    if copy:
+        from_backup.move(client, volume_id, node, detach=detach)
+        return
     with failing("moving volume"):
         node_id = _standby(client.get(_STANDBYS, volume_id=volume_id), node)
         client.put(f"/v1/volume/csi/{segment(volume_id)}/move", {"NodeID": node_id})

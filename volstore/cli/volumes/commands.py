@@ -31,6 +31,7 @@ from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
 from volstore.cli.volumes import overview
 from volstore.cli.volumes.apply import apply, export
+from volstore.cli.volumes.backups import backup
 from volstore.cli.volumes.facts import VERBS as FACT_VERBS
 from volstore.cli.volumes.facts import failover, show_facts, show_failover
 from volstore.cli.volumes.kept import VERBS as KEPT_VERBS
@@ -57,7 +58,7 @@ _TITLES = {
     "Look": ("status", "history"),
     "At the storage": ("create", "expand", "snapshot", "delete", "operation"),
     "In the registry": ("init", "register", "apply", "export", "deregister"),
-    "A way back": ("protect", "unprotect", "restore", "revert", "bin", "kept"),
+    "A way back": ("backup", "protect", "unprotect", "restore", "revert", "bin", "kept"),
     "Who has a volume": ("claim", "release", "detach", "move", "failover"),
     "Host volumes of Nomad's jobs": ("claim list", "claim delete"),
 }
@@ -65,7 +66,7 @@ _TITLES = {
 
 @click.group(cls=VolumeGroup, titles=_TITLES)
 def volume() -> None:
-    """Create, register, inspect, claim, snapshot and delete volumes.
+    """Create, register, inspect, claim, snapshot, back up and delete volumes.
 
     \b
     -t TEMPLATE accepts this part of Go's templates: {{.Field}}, paths like
@@ -74,7 +75,7 @@ def volume() -> None:
     """
 
 
-for _command in (create, expand, delete, snapshot, operation, *FACT_VERBS, *KEPT_VERBS):
+for _command in (create, expand, delete, snapshot, backup, operation, *FACT_VERBS, *KEPT_VERBS):
     volume.add_command(_command)
 for _command in (apply, claim, release, detach, export, failover, history, move, *HOST_VOLUME_COMMANDS):
     volume.add_command(_command)

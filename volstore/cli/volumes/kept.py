@@ -17,6 +17,7 @@ from volstore.cli.common.arguments import Group, SingleDash, complete_volume, co
 from volstore.cli.common.output import Failed, Form, complain, echo, failing
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.common.questions import is_typed_by_hand
+from volstore.cli.volumes import from_backup
 from volstore.cli.volumes.bin_table import (
     Row,
     advice,
@@ -120,19 +121,32 @@ def restore(client: SyncClient, volume_id: str, new_id: str, disk: str) -> None:
 
 
 @click.command(
-    cls=SingleDash, short_help="Take a volume back to a snapshot.", examples=["volstore volume revert db1 monday"]
+    cls=SingleDash,
+    short_help="Take a volume back to a snapshot or a backup.",
+    examples=["volstore volume revert db1 monday", "volstore volume revert db1 --from-backup db1/20261226-0200"],
 )
 @click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
-@click.argument("snapshot", metavar="SNAPSHOT")
+@click.argument("snapshot", metavar="[SNAPSHOT]", required=False)
+@click.option("--from-backup", "backup", metavar="VOLUME[/TIME]", help="Go back to this backup, or to the newest.")
+@click.option(
+    "--node", metavar="NODE", default="", help="With --from-backup: make the disk where this node reaches it."
+)
 @detach_option
 @connected
-def revert(client: SyncClient, volume_id: str, snapshot: str, detach: bool) -> None:
-    """Give the volume with exactly this ID the content of one of its snapshots (name or ID). It is refused while the
-    volume is in use, and nobody can mount the volume meanwhile.
+def revert(
+    client: SyncClient, volume_id: str, snapshot: str | None, backup: str | None, node: str, detach: bool
+) -> None:
+    """Give the volume with exactly this ID the content of one of its snapshots (name or ID), or of a backup. It is
+    refused while the volume is in use, and nobody can mount the volume meanwhile.
 
-    The plugin makes a new disk from the snapshot. The former disk goes to the bin, for its class's keep_deleted or else
-    for a day, and `volume restore ID --as NEW-ID` brings it back.
+    The volume gets a new disk. The former disk goes to the bin, for its class's keep_deleted or else for a day, and
+    `volume restore ID --as NEW-ID` brings it back.
     """
+    if backup is not None and snapshot is None and volume_id:
+        from_backup.revert(client, volume_id, backup, node, detach=detach)
+        return
+    if snapshot is None or backup is not None or node:
+        raise click.UsageError("give an ID with a SNAPSHOT, or with --from-backup; --node goes with --from-backup")
     with failing("reverting volume"):
         warn_of_snapshots(_snapshots_called(client, volume_id, snapshot))
         answer = once_unmounted(lambda: begin(client, "PUT", _path(volume_id, "revert"), {}, {"Snapshot": snapshot}))

@@ -12,6 +12,7 @@ from volstore.cli.common.arguments import SingleDash, Size, complete_volume, con
 from volstore.cli.common.output import Failed, bytes_text, complain, echo, failing, fields
 from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.host_volumes import create_host_volume, delete_host_volume, host_volume_id, policy_override
+from volstore.cli.volumes import backups, from_backup
 from volstore.cli.volumes.bin_table import kept_volumes
 from volstore.cli.volumes.facts import facts_if_known
 from volstore.cli.volumes.inconsistent import warn_of_volume
@@ -53,6 +54,7 @@ def _if_there(client: SyncClient, path: str, **parameters: str) -> Any:
         "volstore volume create db1 --class fast --size 10GiB",
         "volstore volume create db2 --from-snapshot before-upgrade",
         "volstore volume create db3 --clone db1",
+        "volstore volume create db4 --from-backup db1",
         "volstore volume create db1.hcl",
     ],
 )
@@ -61,6 +63,7 @@ def _if_there(client: SyncClient, path: str, **parameters: str) -> Any:
 @click.option("--size", type=Size(), help="At least this large. [as its source, or the class's default]")
 @click.option("--from-snapshot", "snapshot", metavar="SNAPSHOT", default="", help="Fill it from this (name or ID).")
 @click.option("--clone", metavar="VOLUME", default="", shell_complete=complete_volume, help="Fill it from this volume.")
+@click.option("--from-backup", "backup", metavar="VOLUME[/TIME]", help="Fill it from this backup, or the newest.")
 @click.option("--node", metavar="NODE", default="", help="Make it where this node (name or ID) can reach it.")
 @detach_option
 @click.option("--verbose", is_flag=True, help="Show the whole volume once it is ready.")
@@ -74,20 +77,28 @@ def create(
     size: int | None,
     snapshot: str,
     clone: str,
+    backup: str | None,
     node: str,
     detach: bool,
     verbose: bool,
     volume_id: str,
 ) -> None:
-    """Make a volume with this ID, if --class, --from-snapshot or --clone is given. Otherwise make the volumes in FILE,
-    in Nomad's HCL or JSON; `-` is stdin.
+    """Make a volume with this ID, if --class, --from-snapshot, --from-backup or --clone is given. Otherwise make the
+    volumes in FILE, in Nomad's HCL or JSON; `-` is stdin.
 
     A CSI volume that exists is changed as by `register`, and grows if it is smaller than asked. A host volume
     (`type = "host"`) is changed if the file has its `id`; the first node that meets the constraints gets a new one.
 
     With the directory plugin, --clone is not for a running database: if files keep changing during the copy, the new
     volume is marked as inconsistent.
+
+    A backup can be restored into any class. The volume appears once its files are restored and verified.
     """
+    if backup is not None:
+        if volume_id or snapshot or clone or not given:
+            raise click.UsageError("--from-backup needs an ID, and goes with neither --id, --from-snapshot nor --clone")
+        from_backup.create(client, given, backup, class_name, size or 0, node, detach=detach)
+        return
     if class_name or snapshot or clone:
         if volume_id or (snapshot and clone):
             raise click.UsageError("--id is for host volumes" if volume_id else "give --from-snapshot or --clone")
@@ -302,6 +313,7 @@ def show_lifecycle(client: SyncClient, volume: dict[str, Any]) -> None:
         if disk is None:
             return
         schedule = _if_there(client, _path(id, "/schedule"), **where)
+        saving = _if_there(client, _path(id, "/backup"), **where)
         snapshots = _if_there(client, OURS, volume_id=id, **where)
     facts: list[tuple[str, object]] = [("Class", disk["Class"])] if disk["Class"] else []
     if disk["ExpandTo"]:
@@ -309,6 +321,8 @@ def show_lifecycle(client: SyncClient, volume: dict[str, Any]) -> None:
         facts.append(("File System", f"grows to {bytes_text(disk['ExpandTo'])}: {waits}"))
     if schedule and schedule["Every"]:
         facts += schedule_fields(schedule)
+    if saving and saving["HasTarget"]:
+        facts += backups.schedule_fields(saving)
     if facts:
         echo()
         fields(facts)

@@ -105,7 +105,8 @@ def _steps() -> Iterator[Callable[[Operation], None]]:
 
     def words(operation: Operation) -> str:
         error = f" (last error: {operation.error})" if operation.error and operation.error not in operation.step else ""
-        return printable(f"{operation.kind} {operation.volume_id or operation.snapshot_id}: {operation.step}{error}")
+        subject = f"{operation.kind} {operation.volume_id or operation.snapshot_id}".strip()
+        return printable(f"{subject}: {operation.step}{error}")
 
     if sys.stderr.isatty():
         from volstore.cli.common.terminal import spinner
@@ -150,7 +151,7 @@ def operation_table(operations: Sequence[dict[str, Any]]) -> None:
 
 @click.group(cls=Group)
 def operation() -> None:
-    """Follow and cancel the operations that create, expand, snapshot and delete volumes."""
+    """Follow and cancel the operations that create, expand, snapshot, back up and delete volumes."""
 
 
 _ID = click.argument("operation_id", metavar="OPERATION")

@@ -35,6 +35,7 @@ from volstore.core.standbys.problems import is_being_stopped, of_service, of_ser
 from volstore.core.standbys.rows import WAITING
 from volstore.core.state import State
 from volstore.core.turns.problems import of_turns
+from volstore.core.volume_backups import problems as of_backups
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import fence_advice, for_people, node_argument, node_name
@@ -91,6 +92,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     yield from (Problem(*found) for found in of_operations.of_all(state))
     yield from (Problem(*found) for found in of_schedules(state, state.schedules))
     yield from (Problem(*found) for found in of_inconsistent_schedules(state, state.schedules))
+    yield from (Problem(*found) for found in of_backups.of_all(state))
     yield from _of_hosts(state)
     yield from (Problem(*found) for found in of_turns(state, now))
     for key in state.standbys.queues():
@@ -121,6 +123,7 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
     yield from (Problem(*found) for found in of_service(state, key, now))
     yield from (Problem(*found) for found in automatic.of_some(state, [key], now))
     yield from (Problem(*found) for found in of_operations.of_one(state, volume))
+    yield from (Problem(*found) for found in of_backups.of_one(state, volume))
     yield from (Problem(*found) for found in of_schedules(state, [state.schedules.of(*key)]))
     yield from (Problem(*found) for found in of_inconsistent_schedules(state, [state.schedules.of(*key)]))
 

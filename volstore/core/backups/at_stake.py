@@ -15,12 +15,13 @@ from volstore.core.schedules import running
 from volstore.core.schedules.giving import schedule_words
 from volstore.core.schedules.rows import OFF
 from volstore.core.state import State
+from volstore.core.volume_backups import catalogue, settings, upkeep
 
-DISK, SNAPSHOT = "disk", "snapshot"
+DISK, SNAPSHOT, BACKUP = "disk", "snapshot", "backup"
 
 
 class AtStake(NamedTuple):
-    """A disk or a snapshot of a volume. `name` is the disk's external ID, or the snapshot's name."""
+    """A disk, a snapshot or a backup of a volume. `name` is the disk's external ID, or the name of the others."""
 
     kind: str
     namespace: str
@@ -33,7 +34,7 @@ def listed(state: State) -> list[AtStake]:
     """Return what the end of the pause would destroy. The list is empty if there is no pause."""
     if not pause.reason(state):
         return []
-    found = (*_of_operations(state), *_of_the_bin(state), *of_schedules(state))
+    found = (*_of_operations(state), *_of_the_bin(state), *of_schedules(state), *_of_backups(state))
     return sorted({entry[:4]: entry for entry in found}.values())
 
 
@@ -46,7 +47,7 @@ def _of_operations(state: State) -> Iterator[AtStake]:
         about = SNAPSHOT if operation.of_snapshot else DISK, operation.namespace, operation.volume_id
         if operation.kind == CLEAN_UP:
             yield AtStake(*about, operation.csi_name, f"operation {operation.id} removes what a failed call has left")
-        elif not operation.cancelled:
+        elif not (operation.cancelled or operation.is_job):
             name = operation.external_id if operation.kind == DELETE else operation.name or operation.snapshot_id
             yield AtStake(*about, name, f"operation {operation.id} deletes it, unless you cancel that operation")
 
@@ -66,14 +67,26 @@ def of_schedules(state: State) -> Iterator[AtStake]:
                 yield AtStake(SNAPSHOT, row.namespace, row.volume_id, snapshot.name, why)
 
 
+def _of_backups(state: State) -> Iterator[AtStake]:
+    for plan in state.volume_backups.plans:
+        volume = state.volume(plan.namespace, plan.volume_id)
+        if plan.every and volume is not None and (row := catalogue.present_repository(state, volume)) is not None:
+            schedule = settings.schedule_of(state, volume)
+            why = f"its schedule of backups is {schedule_words(schedule)}"
+            expired = upkeep.expired(row, schedule.keep, next_at=max(plan.due, state.log_time))
+            for saved in (*expired, *(saved for saved in row.backups if saved.leaving)):
+                yield AtStake(BACKUP, plan.namespace, plan.volume_id, saved.name, why)
+
+
 def problem(state: State) -> str:
     """Return the text for the health report. It is "" if there is no pause, or nothing that the pause could hold up."""
     why = pause.reason(state)
-    if not why or not (state.kept.next_due() or _held(state) or any(row.schedule != OFF for row in state.schedules)):
+    is_scheduled = any(row.schedule != OFF for row in state.schedules) or state.volume_backups.plans.next_due()
+    if not why or not (state.kept.next_due() or _held(state) or is_scheduled):
         return ""
     return (
-        f"{why}, so no snapshot is pruned, the bin doesn't expire and no clean-up runs: volstore operator failover "
-        "status lists what would be destroyed, and volstore operator failover resume ends the pause"
+        f"{why}, so no snapshot is pruned, nor any backup, the bin doesn't expire and no clean-up runs: volstore "
+        "operator failover status lists what would be destroyed, and volstore operator failover resume ends the pause"
     )
 
 

@@ -25,6 +25,7 @@ from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin, reported
 from volstore.core.state import State
 from volstore.core.store.tombstones import NODE
+from volstore.core.volume_backups import targets
 from volstore.core.volumes.rows import Volume
 
 
@@ -47,6 +48,7 @@ def inherit(state: State, backup: Backup) -> None:
     for node_id in sorted(removed):
         release_node(state, node_id)
     _host_volumes(state, theirs)
+    targets.inherit(state, theirs)
     state.recorder = recorder
     recorder.table = theirs.recorder.table
     recorder.follow_bounds()

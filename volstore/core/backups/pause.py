@@ -7,6 +7,7 @@ and a delete that somebody asks for after the restore is carried out. at_stake.p
 
 from __future__ import annotations
 
+from volstore.common.backup_jobs import PRUNE
 from volstore.core.backups.rows import RestorePause
 from volstore.core.lifecycle.rows import CLEAN_UP, DELETE, DELETE_SNAPSHOT, VolumeOperation
 from volstore.core.state import State
@@ -30,5 +31,5 @@ def holds(state: State, operation: VolumeOperation) -> bool:
     pause = state.restore_pauses.get("")
     if pause is None:
         return False
-    is_older_delete = operation.kind in (DELETE, DELETE_SNAPSHOT) and operation.create_index <= pause.index
+    is_older_delete = operation.kind in (DELETE, DELETE_SNAPSHOT, PRUNE) and operation.create_index <= pause.index
     return is_older_delete or operation.kind == CLEAN_UP

@@ -6,7 +6,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.common.refusals import PROTECTED
-from volstore.core.classes.rows import GuardedClass, VolumeClass, guarded
+from volstore.core.classes.rows import GuardedClass, PausingClass, VolumeClass, guarded
 from volstore.core.classes.rules import class_refusal, hides_a_secret, may_be_secret
 from volstore.core.classes.use import follow_root, not_found, volumes_of
 from volstore.core.commands import Command, Declaration, management_only
@@ -44,6 +44,17 @@ class PutGuardedClass(Command, frozen=True, tag="put-class-v2"):
     read_at: int = 0
 
 
+class PutPausingClass(Command, frozen=True, tag="put-class-v3"):
+    """As PutGuardedClass, for a class that has a `backup_pause`."""
+
+    row: PausingClass
+    keep_secrets: bool = False
+    read_at: int = 0
+
+
+AnyPut = PutClass | PutGuardedClass | PutPausingClass
+
+
 def _has_secrets(state: State, row: VolumeClass) -> bool:
     """Whether the class has secrets. From level 10 on, a mount flag such as `password=…` counts as a secret too."""
     flags = (
@@ -52,7 +63,7 @@ def _has_secrets(state: State, row: VolumeClass) -> bool:
     return bool(row.secrets) or any(map(hides_a_secret if state.has(levels.HARMLESS_FLAGS) else may_be_secret, flags))
 
 
-def _completed(state: State, command: PutClass | PutGuardedClass, old: VolumeClass | None) -> VolumeClass:
+def _completed(state: State, command: AnyPut, old: VolumeClass | None) -> VolumeClass:
     """Fill in the class's defaults, and what it keeps from the stored class. A class with secrets serves only the
     namespace `default`, unless it names its namespaces."""
     row: VolumeClass = command.row
@@ -97,17 +108,17 @@ def _conflict(state: State, row: VolumeClass, old: VolumeClass | None) -> Refusa
     return None
 
 
-def planned(state: State, command: PutClass | PutGuardedClass) -> VolumeClass | Refusal:
+def planned(state: State, command: AnyPut) -> VolumeClass | Refusal:
     """The class as the command would store it, apart from its indexes. This changes nothing, so a dry run can use
     it."""
     old = state.classes.get(command.row.name)
-    if isinstance(command, PutGuardedClass) and command.read_at not in (0, old and old.modify_index):
+    if not isinstance(command, PutClass) and command.read_at not in (0, old and old.modify_index):
         return Refusal(409, f"class {quoted(command.row.name)} was changed or deleted since you read it")
     row = _completed(state, command, old)
     return class_refusal(row) or _conflict(state, row, old) or row
 
 
-def _put_class(state: State, command: PutClass | PutGuardedClass) -> Refusal | None:
+def _put_class(state: State, command: AnyPut) -> Refusal | None:
     old, row = state.classes.get(command.row.name), planned(state, command)
     if isinstance(row, Refusal):
         return row
@@ -131,6 +142,14 @@ Declaration(
     PutGuardedClass,
     apply=_put_class,
     level=10,
+    may=management_only,
+    cause=REQUEST,
+    names=lambda command: [command.row.name],
+)
+Declaration(
+    PutPausingClass,
+    apply=_put_class,
+    level=11,
     may=management_only,
     cause=REQUEST,
     names=lambda command: [command.row.name],

@@ -73,6 +73,17 @@ class GuardedClass(VolumeClass, frozen=True, kw_only=True):
     """The plugin gets these parameters with each snapshot of the class's volumes."""
 
 
+class PausingClass(GuardedClass, frozen=True, kw_only=True):
+    """A class with the field that feature level 11 added. Only a class that sets it is stored in this form."""
+
+    backup_pause: str = ""
+    """The fact of this name for the class's volumes that have none of their own."""
+
+
+def backup_pause_of(row: VolumeClass | None) -> str:
+    return row.backup_pause if isinstance(row, PausingClass) else ""
+
+
 def guarded(row: VolumeClass) -> GuardedClass:
     return row if isinstance(row, GuardedClass) else GuardedClass(**asdict(row))
 

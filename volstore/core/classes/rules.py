@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterator
 
 from volstore.common.units import format_duration
-from volstore.core.classes.rows import FAILOVERS, Schedule, VolumeClass, keep_deleted_of
+from volstore.common.volume_facts import pause_fault
+from volstore.core.classes.rows import FAILOVERS, Schedule, VolumeClass, backup_pause_of, keep_deleted_of
 from volstore.core.rules import Refusal, id_refusal, quoted
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, ATTACHMENT_MODES, READER_AS_INIT_WRITES
 
@@ -29,6 +30,8 @@ def class_refusal(row: VolumeClass) -> Refusal | None:
     """Refuse an invalid class. The text lists up to ten faults, so that the user can mend them all at once."""
     faults = [*_of_names(row), *_of_modes(row), *_of_sizes(row), *_of_root(row)]
     if row.schedule is not None and (fault := schedule_fault(row.schedule)):
+        faults.append(fault)
+    if fault := pause_fault(backup_pause_of(row)):
         faults.append(fault)
     if not 0 <= keep_deleted_of(row) <= LONGEST_KEEP_DELETED:
         faults.append("keep_deleted is a time of at most ten years, or 0 for no bin")

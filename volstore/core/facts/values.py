@@ -15,6 +15,8 @@ from msgspec.structs import astuple, replace
 from volstore.common.refusals import PROTECTED as IS_PROTECTED
 from volstore.common.text import command_line
 from volstore.common.volume_facts import (
+    BACKUP_PAUSE,
+    BACKUP_SCHEDULE,
     BY_NAME,
     CLASS,
     FACTS,
@@ -24,6 +26,7 @@ from volstore.common.volume_facts import (
     SCHEDULE,
     SNAPSHOT_PARAMETERS,
     TRUE,
+    pause_fault,
 )
 from volstore.core.classes.rows import FAILOVERS, GuardedClass, VolumeClass
 from volstore.core.classes.rules import is_class_name, root_errors
@@ -37,6 +40,7 @@ from volstore.core.rules import Refusal, quoted
 from volstore.core.schedules import giving
 from volstore.core.schedules.giving import own_schedule, schedule_of_words, schedule_words
 from volstore.core.state import State
+from volstore.core.volume_backups import settings as backup_settings
 from volstore.core.volumes.rows import Volume
 
 _OF_DISKS = frozenset(fact.name for fact in FACTS if fact.of_disk)
@@ -104,6 +108,12 @@ def _faults(values: Mapping[str, str]) -> Iterator[str]:
         parameters_of_words(values.get(SNAPSHOT_PARAMETERS.name, ""))
     except ValueError as error:
         yield f"{SNAPSHOT_PARAMETERS.name}: {error}"
+    try:
+        backup_settings.schedule_of_words(values.get(BACKUP_SCHEDULE.name, ""))
+    except ValueError as error:
+        yield f"{BACKUP_SCHEDULE.name}: {error}"
+    if fault := pause_fault(values.get(BACKUP_PAUSE.name, "")):
+        yield fault
     if (class_name := values.get(CLASS.name)) and not is_class_name(class_name):
         yield f"{quoted(class_name)} can't be the name of a class"
     root = _root(values)

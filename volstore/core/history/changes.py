@@ -46,10 +46,12 @@ MOST_CLAIMS = 32
     BINNED,
     BROUGHT_BACK,
     REVERTED,
-) = range(20)
+    FROM_BACKUP,
+) = range(21)
 """The causes of a change. Some causes are a change by themselves, without any field: a plugin was lost or is back, a
 backup was restored, or the failover setting changed. DELETED means that the volume was removed with its disk, BINNED
-that it went to the bin, and BROUGHT_BACK that `volume restore` registered it again."""
+that it went to the bin, BROUGHT_BACK that `volume restore` registered it again, and FROM_BACKUP that it got its data
+from a backup."""
 
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 """The kinds of callers: an anonymous caller, a token, a node by its secret, or the cluster itself."""
@@ -58,6 +60,8 @@ CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME = "condition", "proof", "snap
 """The names of the texts that a change can have although the volume's row doesn't: why its plugin finds the volume
 abnormal, how it is known that the host of the ended claims is off, the volume's own schedule, and a snapshot that was
 taken or deleted."""
+BACKUP_NAME = "backup"
+"""The name of a text like those above: a backup of the volume's data that was made or deleted."""
 USERS = "users"
 """The name of a field in changes from level 10 on, which says who was behind the allocations at the time. A reader
 couldn't look that up later, because a node uses one allocation for one container after another, and allocations are
@@ -66,7 +70,7 @@ Users = dict[str, tuple[str, list[User]]]
 """The value of the field USERS. It maps each allocation's ID to its node's ID and its users."""
 MOST_WITH_USERS = 3
 """For how many claims of one change the users are recorded."""
-_NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, USERS, *BY_NAME))
+_NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, BACKUP_NAME, USERS, *BY_NAME))
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """These fields aren't recorded as fields.

@@ -21,6 +21,7 @@ from volstore.core.history.changes import (
     ANYBODY,
     BROUGHT_BACK,
     CLUSTER,
+    FROM_BACKUP,
     NODE,
     PLUGIN_BACK,
     PLUGIN_LOST,
@@ -120,7 +121,7 @@ class Recorder:
         """Record that these volumes were added."""
         if not state.has(levels.HISTORY):
             return
-        if self._caller is None and self._cause not in (SWEPT, BROUGHT_BACK):
+        if self._caller is None and self._cause not in (SWEPT, BROUGHT_BACK, FROM_BACKUP):
             self.table.begin(state.index)
             return  # No change is stored, because reading.py can rebuild it from the volume's row.
         context = self._context_of(state)

@@ -282,7 +282,7 @@ def _revert(state: State, command: RevertVolume) -> Refusal | Result | None:
         or parameters.revert_refusal(volume)
     ):
         return refusal
-    plan = creating.planned(state, _copy_of(state, volume, snapshot_id, command.copy_parameters), "", (), "")
+    plan = creating.planned(state, copy_of(state, volume, snapshot_id, command.copy_parameters), "", (), "")
     if isinstance(plan, Refusal):
         return plan
     needs = placement.abilities(plan)
@@ -304,7 +304,7 @@ def _revert(state: State, command: RevertVolume) -> Refusal | Result | None:
     return operations_begun([id])
 
 
-def _copy_of(state: State, volume: Volume, snapshot_id: str, copy_parameters: dict[str, str]) -> Volume:
+def copy_of(state: State, volume: Volume, snapshot_id: str, copy_parameters: dict[str, str]) -> Volume:
     """The definition of the disk that a revert creates. It gets the volume's present size, because volumes never
     shrink."""
     size = max(lives.known_size(state, volume), volume.requested_capacity_min)

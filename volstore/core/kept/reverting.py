@@ -44,7 +44,9 @@ def late_refusal(state: State, create: VolumeOperation) -> Refusal | None:
     return None
 
 
-def swap_disk(state: State, volume: Volume, revert: VolumeOperation, result: CallResult) -> Volume:
+def swap_disk(
+    state: State, volume: Volume, revert: VolumeOperation, result: CallResult, cause: int = BY_A_REVERT
+) -> Volume:
     """Give the volume the new disk, and put its former disk into the bin. The volume's facts and the rest of its
     definition stay, because Terraform would replace a volume whose source or requested capacity had changed."""
     keep = keep_deleted_of(class_of(state, volume)) or KEPT_WITHOUT_A_BIN
@@ -55,7 +57,7 @@ def swap_disk(state: State, volume: Volume, revert: VolumeOperation, result: Cal
         despite_snapshots=full_operation(revert).snapshots_survive,
     )
     keeping.store(state, former)
-    state.recorder.begin(revert.caller, BY_A_REVERT)
+    state.recorder.begin(revert.caller, cause)
     reverted = replace(
         dated(volume),
         external_id=result.id,

@@ -7,13 +7,15 @@ file, and volstore/node/lifecycle/jobs.py has what each does on its node. CONTRI
 from __future__ import annotations
 
 from msgspec import field
+from msgspec.structs import replace
 
-from volstore.core.commands import Command, Declaration, in_namespace
+from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
 from volstore.core.lifecycle import guards, operations
+from volstore.core.lifecycle.commands import RenewLease
 from volstore.core.lifecycle.kinds import KINDS, JobKind, NodeChoice
 from volstore.core.lifecycle.lives import may_change_disk
-from volstore.core.lifecycle.rows import VolumeOperation
+from volstore.core.lifecycle.rows import JobOperation, VolumeOperation
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, Result, operations_begun, quoted, short
 from volstore.core.state import State
@@ -30,7 +32,7 @@ class BeginJob(Command, frozen=True, tag="begin-job"):
 
 def _begin(state: State, command: BeginJob) -> Refusal | Result | None:
     kind, volume = KINDS.get(command.kind), state.volume(command.namespace, command.id)
-    if not isinstance(kind, JobKind):
+    if not isinstance(kind, JobKind) or kind.has_own_command:
         return Refusal(400, f"validation: there is no kind of job named {quoted(command.kind)}")
     if volume is None:
         return Refusal(404, f"volume not found: {short(command.id)}")
@@ -44,7 +46,7 @@ def _begin(state: State, command: BeginJob) -> Refusal | Result | None:
             return operations_begun([other.id])
     if refusal := guards.use_refusal(state, volume) or operations.crowd_refusal(state, volume.namespace):
         return refusal
-    job = VolumeOperation(
+    job = JobOperation(
         kind=kind.name,
         call=kind.name,
         plugin_id=volume.plugin_id,
@@ -78,6 +80,45 @@ Declaration(
     cause=REQUEST,
     quota=_quota,
     names=lambda command: [in_namespace(command.namespace, command.id)],
+)
+
+
+class ReportProgress(Command, frozen=True, tag="report-progress"):
+    """A node renews the lease of a job's attempt, and says how far the attempt has come."""
+
+    id: str
+    attempt: int
+    done_bytes: int
+    total_bytes: int
+
+
+def percent(job: JobOperation) -> int:
+    return min(100, 100 * job.done_bytes // job.total_bytes) if job.total_bytes else 0
+
+
+def _progress(state: State, command: ReportProgress) -> Refusal | None:
+    if refusal := operations.renew(state, command.id, command.attempt):
+        return refusal
+    old = state.lifecycle.operations.rows[command.id]
+    if isinstance(old, JobOperation):
+        new = replace(old, done_bytes=command.done_bytes, total_bytes=command.total_bytes)
+        # A job that runs for hours must not flood the event stream, so only a new percentage is news.
+        if (percent(new), bool(new.total_bytes)) == (percent(old), bool(old.total_bytes)):
+            state.lifecycle.store_quietly(new)
+        else:
+            state.lifecycle.store(replace(new, modify_index=state.index, modify_time=state.stamp))
+    return None
+
+
+Declaration(
+    ReportProgress,
+    apply=_progress,
+    level=11,
+    may=lambda state, rights, command: DECLARATIONS[RenewLease].may(
+        state, rights, RenewLease(command.id, command.attempt)
+    ),
+    cause=REQUEST,
+    names=lambda command: [command.id],
 )
 
 

@@ -80,6 +80,13 @@ class JobKind(Kind):
     level: int
     """The feature level that all servers need before such a job may begin."""
     runs_on: NodeChoice
+    waits_for: Callable[[State, VolumeOperation], str] = lambda state, job: ""
+    """Returns what must happen before the job's next attempt, in words that follow "waiting for". Such a wait is no
+    problem for health."""
+    has_own_command: bool = False
+    """The job needs more than a volume, so `BeginJob` can't begin it."""
+    may_take_long: bool = False
+    """The job's node notices by itself if the job makes no progress, so health doesn't report a long attempt."""
 
 
 KINDS: dict[str, Kind] = {}
@@ -90,7 +97,11 @@ def kind_of(operation: VolumeOperation) -> Kind:
     return KINDS[operation.kind]
 
 
-def node_choice(job: VolumeOperation) -> NodeChoice:
+def job_kind(job: VolumeOperation) -> JobKind:
     kind = kind_of(job)
     assert isinstance(kind, JobKind)
-    return kind.runs_on
+    return kind
+
+
+def node_choice(job: VolumeOperation) -> NodeChoice:
+    return job_kind(job).runs_on

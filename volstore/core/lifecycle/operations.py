@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from volstore.core.backups import pause
 from volstore.core.lifecycle import placement
-from volstore.core.lifecycle.kinds import kind_of, node_choice
+from volstore.core.lifecycle.kinds import job_kind, kind_of, node_choice
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     CLEAN_UP,
@@ -24,6 +24,7 @@ from volstore.core.lifecycle.rows import (
     OPERATION_PREFIX,
     QUEUED,
     SECOND,
+    JobOperation,
     VolumeOperation,
     full_operation,
 )
@@ -138,9 +139,11 @@ def assign(state: State, plugin_id: str) -> None:
 def assign_jobs(state: State) -> None:
     """Give each waiting job to the node that its kind chooses, unless another job is running on its disk."""
     for job in list(islice(state.lifecycle.ready(None), _LOOKED_AT)):
-        is_free = not state.lifecycle.runs_job(job.plugin_id, job.external_id)
-        if is_free and (node_id := node_choice(job).choose(state, job)):
-            _begin_attempt(state, job, node_id)
+        is_free = not (state.lifecycle.runs_job(job.plugin_id, job.external_id) or pause.holds(state, job))
+        if is_free and not job_kind(job).waits_for(state, job) and (node_id := node_choice(job).choose(state, job)):
+            _begin_attempt(
+                state, replace(job, done_bytes=0, total_bytes=0) if isinstance(job, JobOperation) else job, node_id
+            )
 
 
 def _begin_attempt(state: State, operation: VolumeOperation, node_id: str) -> None:

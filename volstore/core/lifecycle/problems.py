@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from volstore.common.text import command_line
 from volstore.core.lifecycle import clean_ups, placement
-from volstore.core.lifecycle.kinds import node_choice
+from volstore.core.lifecycle.kinds import job_kind, node_choice
 from volstore.core.lifecycle.rows import ASSIGNED, LEAKED, NEVER, SECOND, Disk, VolumeOperation, full_operation
 from volstore.core.nodes.executors import executors
 from volstore.core.state import State
@@ -67,7 +67,8 @@ def _without_progress(state: State, operation: VolumeOperation) -> str:
     if operation.failures >= (PENDING if operation.code == "ABORTED" else FAILURES):
         return f"failed {operation.failures} times: {operation.error}"
     waited = state.log_time - (full_operation(operation).progress_at or state.log_time)
-    if waited >= RAN and (operation.state == ASSIGNED or operation.snapshot_id) and operation.attempt:
+    is_watched = not (operation.is_job and job_kind(operation).may_take_long)
+    if is_watched and waited >= RAN and (operation.state == ASSIGNED or operation.snapshot_id) and operation.attempt:
         return f"has had no result for {waited // (60 * SECOND)} minutes"
     has_lost_home = bool(operation.home) and state.node(operation.home) is None
     if operation.state == ASSIGNED or operation.not_before == NEVER or not (has_lost_home or waited >= WAITED):
@@ -75,7 +76,8 @@ def _without_progress(state: State, operation: VolumeOperation) -> str:
     cancel = command_line("volume operation cancel", operation.id)
     if operation.is_job:
         node = node_choice(operation)
-        return "" if node.choose(state, operation) else f"waits for {node.words}; to give it up, run {cancel}"
+        is_fine = job_kind(operation).waits_for(state, operation) or node.choose(state, operation)
+        return "" if is_fine else f"waits for {node.words}; to give it up, run {cancel}"
     if placement.choose(state, operation, executors(state, operation.plugin_id, *placement.abilities(operation))):
         return ""
     return (

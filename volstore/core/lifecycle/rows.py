@@ -312,6 +312,13 @@ class FullOperation(VolumeOperation, frozen=True, kw_only=True):
     """After this revert, the bin may destroy the former disk even if that disk has snapshots."""
 
 
+class JobOperation(FullOperation, frozen=True, kw_only=True):
+    """A job with the fields that feature level 11 added: how far its attempt has come."""
+
+    done_bytes: int = 0
+    total_bytes: int = 0
+
+
 def full_operation(operation: VolumeOperation) -> FullOperation:
     return operation if isinstance(operation, FullOperation) else FullOperation(**asdict(operation))
 

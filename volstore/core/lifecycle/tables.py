@@ -12,6 +12,7 @@ from typing import Any, Generic, TypeVar
 
 from sortedcontainers import SortedList
 
+from volstore.common.backup_jobs import RESTORE
 from volstore.core.lifecycle.rows import (
     ASSIGNED,
     CLEAN_UP,
@@ -29,6 +30,7 @@ from volstore.core.lifecycle.rows import (
     FullDisk,
     FullOperation,
     FullSnapshot,
+    JobOperation,
     MarkedSnapshot,
     Question,
     VolumeOperation,
@@ -131,6 +133,7 @@ def _operation_keys(operation: VolumeOperation) -> Iterator[Hashable]:
         yield "node", operation.executor
     if operation.state == ASSIGNED and operation.is_job:
         yield "job", plugin, operation.external_id
+        yield ("jobs",)
     elif operation.state == ASSIGNED:
         yield "running", plugin
         if has_low_priority(operation):
@@ -190,7 +193,7 @@ class Lifecycle:
             attrgetter("id"),
             tombstones,
             note,
-            grown(VolumeOperation, FullOperation),
+            grown(VolumeOperation, FullOperation, JobOperation),
             self.waiting_sizes,
         )
         self.snapshot_sizes = Sizes()
@@ -242,9 +245,9 @@ class Lifecycle:
         return self._operations("namespace", namespace)
 
     def creating(self, namespace: str, volume_id: str) -> VolumeOperation | None:
-        return next(
-            (operation for operation in self.unfinished_of(namespace, volume_id) if operation.kind == CREATE), None
-        )
+        """The create, or the restore of a backup, that is making a disk for this volume ID."""
+        unfinished = self.unfinished_of(namespace, volume_id)
+        return next((operation for operation in unfinished if operation.kind in (CREATE, RESTORE)), None)
 
     def creates_of_class(self, name: str) -> list[VolumeOperation]:
         return self._operations("class", name)
@@ -296,6 +299,9 @@ class Lifecycle:
 
     def runs_job(self, plugin_id: str, external_id: str) -> bool:
         return bool(self._operations.count("job", plugin_id, external_id))
+
+    def running_jobs(self) -> list[VolumeOperation]:
+        return self._operations("jobs")
 
     def ready(self, plugin_id: str | None) -> Iterator[VolumeOperation]:
         """The plugin's queued operations whose pause is over, with those of schedules last. None asks for the jobs of

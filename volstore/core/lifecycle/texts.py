@@ -88,9 +88,15 @@ def of_driver(
     return Refusal(FINAL.get(code, 502), f"{word}{text}: {said}{message[:_SHOWN]}")
 
 
+def subject(operation: VolumeOperation) -> str:
+    """Name an operation, as in "backup of volume db1". The setup of a backup target has no volume."""
+    whose = f"volume {operation.volume_id}" if operation.volume_id else f"namespace {operation.namespace}"
+    return f"{operation.kind} of {whose}"
+
+
 def of_operation(operation: VolumeOperation, code: str, message: str) -> Refusal:
     if operation.is_job:
-        return Refusal(FINAL.get(code, 502), f"{operation.kind} of volume {operation.volume_id}: {message[:_SHOWN]}")
+        return Refusal(FINAL.get(code, 502), f"{subject(operation)}: {message[:_SHOWN]}")
     volume = operation.volume
     source = f"&{{{quoted(volume.snapshot_id)} {quoted(volume.clone_id)}}}" if volume is not None else ""
     return of_driver(

@@ -145,5 +145,6 @@ _CLASS: Schema = {
     "snapshot_schedule": ("SnapshotSchedule", _schedule),
     "snapshot_parameters": ("SnapshotParameters", _written_map),
     "keep_deleted": ("KeepDeleted", _duration),
+    "backup_pause": ("BackupPause", written_text),
     "protected": ("Protected", volume_file.switch),
 }

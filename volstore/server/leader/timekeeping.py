@@ -17,6 +17,8 @@ from volstore.core.schedules.commands import RunSchedules
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader, Overloaded
 from volstore.core.store.logtime import TICK_EVERY
+from volstore.core.volume_backups import schedules as backup_schedules
+from volstore.core.volume_backups.commands import RunBackups
 from volstore.http.server.registry import Registry
 
 LOOK_EVERY = 1.0
@@ -91,6 +93,7 @@ def is_due(state: State, elapsed: int, down_for: int) -> bool:
         state.lifecycle.next_due(),
         state.schedules.next_due(),
         state.kept.next_due(),
+        backup_schedules.next_due(state),
         state.failover.next_due(),
     )
     waited_for = [expiry for expiry in expiries if expiry is not None]
@@ -112,7 +115,7 @@ def _waits_for_a_node(state: State, down_for: int) -> bool:
 
 
 class Timekeeper:
-    """Advances log time and runs the snapshot schedules while this member leads.
+    """Advances log time and runs the schedules of snapshots and backups while this member leads.
 
     `term` returns the Raft term in which this member leads, or None if it doesn't lead. `began` is called when this
     member has proposed that log time be measured from now on. `failed` is called with an unexpected exception, after
@@ -183,6 +186,8 @@ class Timekeeper:
 
     async def _run_schedules(self) -> None:
         state = self._registry.state
-        if state.schedules.due(state.log_time, 1):
-            with suppress(NoLeader, Overloaded):  # The next round tries again.
-                await self._registry.submit(RunSchedules(), asyncio.get_running_loop().time() + _DEADLINE)
+        dues = ((state.schedules.next_due(), RunSchedules()), (backup_schedules.next_due(state), RunBackups()))
+        for due, command in dues:
+            if due is not None and due <= state.log_time:
+                with suppress(NoLeader, Overloaded):  # The next round tries again.
+                    await self._registry.submit(command, asyncio.get_running_loop().time() + _DEADLINE)

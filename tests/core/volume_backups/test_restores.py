@@ -1,0 +1,160 @@
+"""A restore writes only into a new disk, and the volume appears only when it is whole."""
+
+import pytest
+
+from tests.core.lifecycle.fleet import wanted
+from tests.core.volume_backups.saving_fleet import SavingFleet
+from volstore.api.lifecycle.operations import named_view
+from volstore.common.backup_jobs import RESTORE, SAVE
+from volstore.core.attachments.commands import ReportAttachments
+from volstore.core.classes.commands import PutGuardedClass
+from volstore.core.classes.rows import GuardedClass, Schedule
+from volstore.core.facts.commands import SetFacts
+from volstore.core.facts.values import facts_of
+from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
+from volstore.core.lifecycle.jobs import ReportProgress
+from volstore.core.volume_backups.commands import CreateFromBackup, DeleteBackups, MoveByCopy, RevertToBackup
+from volstore.core.volumes.commands import RegisterVolumes
+
+HOUR = 3600 * 10**9
+CAREFUL = GuardedClass(
+    name="careful", plugin_id="p", protected=True, keep_deleted=HOUR, schedule=Schedule(HOUR, HOUR), default_size=50
+)
+
+
+def ids(fleet):
+    return [volume.id for volume in fleet.state.volumes_in("default")]
+
+
+def until_it_writes(fleet, command):
+    id = fleet.done(command).text.split()[-1]
+    while fleet.operation(id).state != "assigned":
+        fleet.done(fleet.call(fleet.assigned()[0]))
+    return fleet.operation(id)
+
+
+def test_a_volume_comes_back_in_any_class_with_its_pause(fleet):
+    fleet.done(PutGuardedClass(CAREFUL))
+    fleet.done(SetFacts("default", "v", {"backup_pause": "5s"}))
+    first = fleet.save("monday")
+    fleet.save("tuesday")
+    assert fleet.finish(CreateFromBackup("default", "new", "v")).state == "done"
+    assert fleet.finish(CreateFromBackup("default", "old", first, "careful")).state == "done"
+    assert (ids(fleet), fleet.read("new"), fleet.read("old")) == (["new", "old", "v"], "tuesday", "monday")
+    old = fleet.volume("old")
+    assert facts_of(fleet.state, old) == {"backup_pause": "5s", "class": "careful", "subdirectory": "data"}
+    assert fleet.state.lifecycle.disk_of(old).volume_id == "old"
+    assert fleet.state.schedules.of("default", "old").class_name == "careful"
+    assert fleet.state.volume_backups.plan_of("default", "old").due
+
+
+def test_the_name_is_reserved_but_absent_until_the_files_are_there(fleet):
+    name = fleet.save("data")
+    job = until_it_writes(fleet, CreateFromBackup("default", "w", "v"))
+    assert fleet.state.volume("default", "w") is None
+    assert fleet.begun(CreateFromBackup("default", "w", name)) == job.id
+    assert fleet.begun(CreateVolumes((wanted("w"),), if_missing=True)) == job.id
+    assert fleet.do(RegisterVolumes((wanted("w", external_id="x"),))).status == 409
+    assert "restores that backup" in fleet.do(DeleteBackups("default", "v")).text
+    fleet.done(ReportProgress(job.id, 1, 512, 2048))
+    assert "restoring, 25% of 2" in named_view(fleet.state, fleet.operation(job.id)).step
+
+
+def test_the_volume_appears_only_once_its_node_has_unmounted_it(fleet):
+    fleet.save("data")
+    job = until_it_writes(fleet, CreateFromBackup("default", "w", "v"))
+    assert fleet.take(job.parameters["mount"], node_id=job.executor).status == 200
+    fleet.done(fleet.call(job))
+    assert fleet.state.volume("default", "w") is None
+    fleet.done(ReportAttachments(job.executor, "boot", fleet.state.index))
+    assert (ids(fleet), fleet.read("w")) == (["v", "w"], "data")
+
+
+@pytest.mark.parametrize("end", ["fails", "cancelled", "damaged", "gone"])
+def test_a_restore_that_does_not_succeed_leaves_nothing(fleet, end):
+    fleet.done(PutGuardedClass(CAREFUL))
+    fleet.save("data")
+    disks, (folder,) = set(fleet.driver.disks), fleet.place.folders.values()
+    job = until_it_writes(fleet, CreateFromBackup("default", "w", "v", "careful"))
+    if end == "cancelled":
+        fleet.done(CancelVolumeOperation(job.id))
+    fleet.place.is_away, folder.damage = end == "fails", "a pack is bad" * (end == "damaged")
+    if end == "gone":
+        folder.backups.clear()
+    fleet.live()
+    assert fleet.operation(job.id).state == ("cancelled" if end == "cancelled" else "failed")
+    assert (ids(fleet), set(fleet.driver.disks)) == (["v"], disks)
+    assert not fleet.state.volume_backups.scratch
+    assert not fleet.state.kept
+    assert (len(fleet.listed()), fleet.problems()) == (end != "gone", ["backup-damaged"] * (end == "damaged"))
+
+
+def test_a_revert_swaps_the_disk_and_keeps_the_repository(fleet):
+    name, former = fleet.save("monday"), fleet.volume("v").external_id
+    fleet.write("broken")
+    job = until_it_writes(fleet, RevertToBackup("default", "v", name))
+    assert "being reverted" in fleet.take().text
+    assert fleet.do(DeleteVolume("default", "v")).status == 409
+    fleet.live()
+    assert (fleet.operation(job.id).state, ids(fleet), fleet.read()) == ("done", ["v"], "monday")
+    assert [(row.why, row.volume.external_id) for row in fleet.state.kept] == [("reverted", former)]
+    fleet.save("tuesday")
+    assert (len(fleet.place.folders), fleet.saved_contents()) == (1, ["monday", "tuesday"])
+
+
+def test_a_revert_is_refused_for_a_used_or_protected_volume(fleet):
+    fleet.save("monday")
+    fleet.done(SetFacts("default", "v", {"protected": "true"}))
+    assert "is protected" in fleet.do(RevertToBackup("default", "v", "v")).text
+    fleet.done(SetFacts("default", "v", {"protected": ""}))
+    fleet.take()
+    assert "volume in use" in fleet.do(RevertToBackup("default", "v", "v")).text
+
+
+@pytest.mark.parametrize(
+    ("command", "text"),
+    [
+        (CreateFromBackup("default", "w", "nobody"), "there is no backup"),
+        (CreateFromBackup("default", "w", "v/"), "there is no backup"),
+        (CreateFromBackup("default", "w", "v/2027"), "matches 2 backups"),
+        (CreateFromBackup("default", "v", "v"), "already exists"),
+        (CreateFromBackup("default", "a/b", "v"), "has the character"),
+        (CreateFromBackup("default", "w", "v", "none"), "class not found"),
+        (CreateFromBackup("default", "w", "v", node_id="n9"), "no node's ID"),
+        (RevertToBackup("default", "w", "v"), "volume not found"),
+        (MoveByCopy("default", "v", "n2"), "can reach volume v already"),
+    ],
+)
+def test_a_wrong_name_changes_nothing(fleet, command, text):
+    fleet.save("monday")
+    fleet.save("tuesday")
+    before = [table.sum for table in fleet.state._tables()]
+    assert text in fleet.do(command).text
+    assert [table.sum for table in fleet.state._tables()] == before
+
+
+@pytest.fixture
+def local():
+    made = SavingFleet(local=True)
+    made.create()
+    made.set_up()
+    made.write("data")
+    return made
+
+
+def test_a_local_volume_moves_by_a_backup_that_reads_every_file(local):
+    local.save("data")
+    assert local.finish(MoveByCopy("default", "v", "n2")).state == "done"
+    assert (ids(local), local.read(), local.volume("v").topologies[0].segments) == (["v"], "data", {"host": "n2"})
+    assert local.given[-2].force
+    nodes = {job.kind: job.executor for job in local.state.lifecycle.about("default", "v")}
+    assert (nodes[SAVE], nodes[RESTORE]) == ("n1", "n2")
+    assert local.finish(RevertToBackup("default", "v", "v")).executor == "n2"
+
+
+def test_a_service_that_starts_during_a_move_keeps_its_disk(local):
+    disk, id = local.volume("v").external_id, local.done(MoveByCopy("default", "v", "n2")).text.split()[-1]
+    assert local.take().status == 200
+    local.live(60)
+    assert "used during the move" in local.operation(id).error
+    assert (ids(local), local.volume("v").external_id, local.drivers["n2"].disks) == (["v"], disk, {})

@@ -1,0 +1,231 @@
+"""Which volumes are saved when, which backups are pruned, and what health says."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.machine import allocation
+from tests.core.volume_backups.saving_fleet import SavingFleet
+from volstore.common import backup_jobs
+from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.core.classes.commands import PutGuardedClass, PutPausingClass
+from volstore.core.classes.rows import GuardedClass, PausingClass
+from volstore.core.facts.commands import SetFacts
+from volstore.core.kept.commands import RestoreVolume
+from volstore.core.lifecycle.commands import CreateVolumes, DeleteVolume
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.volume_backups import catalogue, schedules
+from volstore.core.volume_backups.commands import (
+    BackUpVolume,
+    CheckBackups,
+    DeleteBackups,
+    RunBackups,
+    ScheduleBackups,
+    YieldBackup,
+)
+from volstore.core.volumes.rows import Capability, Volume
+
+SECOND = 10**9
+MINUTE, DAY = 60 * SECOND, 86400 * SECOND
+
+
+@pytest.fixture
+def often(fleet):
+    """Its volumes are saved every minute, and their backups kept for five."""
+    fleet.done(ScheduleBackups("default", MINUTE, 5 * MINUTE))
+    return fleet
+
+
+def of_class(fleet, id, name):
+    fleet.finish(CreateVolumes((Volume(id),), classes={("default", id): name}))
+
+
+def test_present_and_future_volumes_are_due_at_night(monkeypatch):
+    monkeypatch.setattr(schedules, "PLANNED_AT_ONCE", 2)
+    fleet = SavingFleet()
+    for id in "abcde":
+        fleet.create(id)
+    fleet.set_up()
+    fleet.create("future")
+    fleet.create("raw", requested_capabilities=(Capability("single-node-writer", "block-device"),))
+    plans = fleet.state.volume_backups.plans
+    assert [plan.volume_id for plan in plans if plan.due] == [*"abcde", "future"]
+    assert abs((fleet.clock + plans.next_due() - fleet.state.log_time) % DAY - 2 * 3600 * SECOND) < MINUTE
+    assert "block device" in fleet.do(BackUpVolume("default", "raw")).text
+
+
+def test_old_backups_are_pruned_and_a_volume_can_have_its_own_schedule(often):
+    often.create("off")
+    often.done(SetFacts("default", "off", {"backup_schedule": "off"}))
+    often.write("data")
+    often.live(1200)
+    ages = [often.listed()[-1].listed_at - saved.listed_at for saved in often.listed()]
+    assert 4 * MINUTE <= max(ages) <= 5 * MINUTE
+    (folder,) = often.place.folders.values()
+    assert list(folder.backups) == [saved.id for saved in often.listed()]
+    assert (often.listed("off"), often.problems()) == ([], [])
+
+
+def test_while_backups_fail_none_is_pruned_and_health_says_so(often):
+    often.write("data")
+    often.live(200)
+    before, often.place.is_away = often.listed(), True
+    while not often.problems():
+        often.live(5)
+    assert often.problems() == ["backup-fails"]
+    often.live(1200)
+    assert (often.listed(), often.problems()) == (before, ["backup-old"])
+    often.done(ScheduleBackups("default", 2 * MINUTE))
+    assert often.problems() == ["backup-old"]
+    often.place.is_away = False
+    often.save("data")
+    assert (often.listed()[:2], len(often.listed()), often.problems()) == (before[-2:], 3, [])
+
+
+def test_a_volume_on_a_dead_host_is_not_read_elsewhere(often):
+    often.take(node_id="n2")
+    assert often.finish(BackUpVolume("default", "v")).executor == "n2"
+    often.done(SetNodeStatus("n2", "down"))
+    often.live(300)
+    assert (len(often.listed()), often.problems()) == (1, ["backup-old"])
+
+
+def test_empty_backups_prune_nothing_and_displace_nothing(often):
+    often.save("precious")
+    often.write("")
+    often.live(900)
+    assert often.problems() == ["backup-empty"]
+    assert len(often.listed()) > 10
+    often.save("fresh")
+    assert (often.saved_contents()[0], often.problems()) == ("precious", [])
+    assert len(often.listed()) < 10
+
+
+@pytest.mark.parametrize("cure", ["10s", "never", "class"])
+def test_inconsistent_backups_are_reported_until_there_is_a_cure(often, cure):
+    often.done(PutGuardedClass(GuardedClass(name="db", plugin_id="p")))
+    of_class(often, "db", "db")
+    often.save("sound", "db")
+    often.busy.add("db")
+    often.write("torn", "db")
+    often.live(900)
+    assert (often.saved_contents("db")[0], often.problems()) == ("sound", ["backups-inconsistent"])
+    if cure == "class":
+        often.done(PutPausingClass(PausingClass(name="db", plugin_id="p", backup_pause="10s")))
+    else:
+        often.done(SetFacts("default", "db", {"backup_pause": cure}))
+    often.save("next", "db")
+    assert (often.listed("db")[-1].consistent, often.problems()) == (cure != "never", [])
+
+
+@pytest.mark.parametrize("values", [{"backup_pause": "61s"}, {"backup_pause": "0s"}, {"backup_schedule": "daily"}])
+def test_bad_settings_are_refused(fleet, values):
+    assert fleet.do(SetFacts("default", "v", values)).status == 400
+
+
+def test_a_new_volume_of_the_same_name_neither_prunes_nor_hides_the_old_backups(often):
+    for content in "abcd":
+        often.save(content)
+    often.finish(DeleteVolume("default", "v"))
+    often.create()
+    often.write("new")
+    often.live(1200)
+    assert often.saved_contents()[:5] == [*"abcd", "new"]
+    assert (len(often.place.folders), often.problems()) == (2, [])
+
+
+def test_a_repository_follows_its_volume_through_the_bin_to_another_name(fleet):
+    fleet.done(PutGuardedClass(GuardedClass(name="binned", plugin_id="p", keep_deleted=DAY)))
+    of_class(fleet, "..ü:*", "binned")
+    fleet.save("first", "..ü:*")
+    fleet.done(DeleteVolume("default", "..ü:*"))
+    fleet.done(RestoreVolume("default", "..ü:*", new_id="plain"))
+    fleet.save("second", "plain")
+    (folder,) = fleet.place.folders
+    assert folder.startswith("volume-")
+    assert fleet.saved_contents("plain") == ["first", "second"]
+
+
+def test_a_backup_leaves_the_list_before_it_is_deleted(fleet):
+    name = fleet.save("data")
+    id = fleet.begun(DeleteBackups("default", *name.split("/")))
+    assert fleet.listed() == []
+    fleet.fail(id, "FAILED_PRECONDITION")
+    assert fleet.listed() == []
+    fleet.save("next")
+    (folder,) = fleet.place.folders.values()
+    assert len(folder.backups) == 1
+
+
+def test_an_append_only_target_keeps_its_backups_listed(often):
+    often.place.append_only = True
+    often.write("data")
+    often.live(600)
+    (folder,) = often.place.folders.values()
+    assert (len(often.listed()), often.problems()) == (len(folder.backups), [])
+    assert "append-only" in often.finish(DeleteBackups("default", "v")).error
+    del folder.backups[often.listed()[0].id]
+    often.save("data")
+    assert len(often.saved_contents()) == len(folder.backups)
+
+
+def test_a_backup_whose_report_was_lost_is_listed_later(fleet):
+    fleet.write("data")
+    id = fleet.begun(BackUpVolume("default", "v"))
+    fleet.call(fleet.operation(id))
+    assert fleet.listed() == []
+    fleet.live(200)
+    assert fleet.saved_contents() == ["data", "data"]
+
+
+@pytest.mark.parametrize("remedy", ["repair", "delete"])
+def test_damage_stops_pruning_and_new_backups_go_to_a_new_repository(often, remedy):
+    often.save("old")
+    (folder,) = often.place.folders.values()
+    folder.damage = "a pack is bad"
+    assert "a pack is bad" in often.finish(CheckBackups("default", "v")).error
+    often.write("new")
+    often.live(900)
+    assert (often.saved_contents()[:2], often.problems()) == (["old", "new"], ["backup-damaged"])
+    assert len(folder.backups) == 1
+    if remedy == "repair":
+        folder.damage = ""
+    often.finish(CheckBackups("default", "v") if remedy == "repair" else DeleteBackups("default", "v", "", True))
+    assert ("old" in often.saved_contents(), often.problems()) == (remedy == "repair", [])
+
+
+def test_a_repository_that_is_gone_is_never_made_again(fleet):
+    fleet.save("data")
+    fleet.place.folders.clear()
+    assert fleet.finish(BackUpVolume("default", "v")).state == "failed"
+    assert (fleet.place.folders, fleet.problems()) == ({}, ["backup-damaged"])
+
+
+def test_once_a_week_every_file_is_read_and_an_eighth_is_checked(fleet, monkeypatch):
+    monkeypatch.setattr(catalogue, "WEEK", 10 * MINUTE)
+    for _ in range(5):
+        fleet.save("data")
+        fleet.live(301)
+    assert [given.force for given in fleet.given if isinstance(given, backup_jobs.Save)] == [True, False] * 2 + [True]
+    assert [given.subset for given in fleet.given if isinstance(given, backup_jobs.Check)] == ["1/8", "2/8"]
+
+
+def test_a_node_runs_one_restic_at_a_time(fleet):
+    for id in "ab":
+        fleet.create(id)
+    for id in "vab":
+        fleet.done(BackUpVolume("default", id))
+    assert [job.executor for job in fleet.assigned()] == ["n1", "n2"]
+
+
+def test_a_backup_gives_way_only_if_no_service_has_the_volume(often):
+    often.pass_(60)
+    often.done(RunBackups())
+    (job,) = often.assigned()
+    often.take()
+    often.done(YieldBackup("default", "v"))
+    assert often.assigned()
+    often.done(PutAllocationsAnywhere((replace(allocation("a1", node_id="n1"), desired_status="stop"),)))
+    often.done(YieldBackup("default", "v"))
+    assert (often.operation(job.id).state, often.operation(job.id).failures) == ("queued", 0)
+    often.done(YieldBackup("default", "v", for_good=True))
+    assert often.operation(job.id).state == "cancelled"

@@ -1,0 +1,1 @@
+"""The endpoints of the backups of volumes' data. Those of registry backups are in api/backups.py."""

@@ -1,0 +1,287 @@
+"""The endpoints that make, list, check, delete and restore the backups of volumes, and that move a volume by a copy."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from functools import partial
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from volstore.api.common import paging
+from volstore.api.common.filters import schema_of
+from volstore.api.common.resource import immediate
+from volstore.api.common.schemas import IDENTIFIER
+from volstore.api.lifecycle.operations import DETACH, VOLUME_ID, Waiting
+from volstore.api.lifecycle.volumes import WRITES, BegunView, answer, may_change
+from volstore.api.volume_backups import views
+from volstore.api.volume_backups.views import PLANS, REPOSITORIES, BackupScheduleView, VolumeBackupView
+from volstore.api.volume_backups.yielding import make_way
+from volstore.api.volumes.endpoints import MISSING_ID
+from volstore.api.volumes.snapshot_survival import snapshots_survive
+from volstore.core.rules import operations_in
+from volstore.core.state import State
+from volstore.core.store.errors import ApiError
+from volstore.core.volume_backups import catalogue
+from volstore.core.volume_backups.commands import (
+    BackUpVolume,
+    CheckBackups,
+    CreateFromBackup,
+    DeleteBackups,
+    MoveByCopy,
+    RevertToBackup,
+)
+from volstore.core.volume_backups.rows import Plan, Repository, Saved
+from volstore.http.toolkit import (
+    BLOCKING,
+    BOOLEAN,
+    EVERY,
+    LISTING,
+    NAMESPACE,
+    READS,
+    REQUESTS,
+    WAIT,
+    Boolean,
+    Call,
+    Committed,
+    Integer,
+    NotFound,
+    Object,
+    Parameter,
+    Query,
+    Read,
+    Reply,
+    Text,
+    Write,
+    commit,
+    read_json,
+)
+
+# Reading.
+
+_Entry = tuple[Repository, Saved, str]
+"""A backup, with the present ID of its volume."""
+_BACKUP = schema_of(VolumeBackupView, "VolumeBackup")
+_BY_VOLUME_AND_TIME = paging.Order(
+    lambda entry: f"{entry[0].namespace} {entry[2] or entry[1].volume} {entry[1].time:011} {entry[1].id}", sort=True
+)
+
+
+def _list(call: Call) -> Query:
+    namespace, volume_id, want = call.query.namespace, call.query.text("volume_id"), paging.wanted(call.query, _BACKUP)
+
+    def reply(state: State) -> Awaitable[Reply]:
+        acl, table = call.caller.rights(state).acl, state.volume_backups.repositories
+        entries: list[_Entry] = []
+        for row in table if namespace == EVERY else table.in_namespace(namespace):
+            if views.READS.inside(acl, row.namespace) and catalogue.is_shown(state, row):
+                now = volume.id if (volume := catalogue.volume_of(state, row)) is not None else ""
+                entries += [
+                    (row, saved, now) for saved in row.backups if not volume_id or volume_id in (now, saved.volume)
+                ]
+        return paging.answer(entries, want, _BY_VOLUME_AND_TIME, lambda entry: views.backup_view(*entry), _BACKUP)
+
+    return REPOSITORIES.watch_list(reply)
+
+
+def _schedule(namespace: str, id: str, state: State) -> BackupScheduleView:
+    if state.volume(namespace, id) is None:
+        raise NotFound("volume not found")
+    return views.schedule_view(state, Plan(namespace=namespace, volume_id=id))
+
+
+LIST = Read(
+    route="GET /v1/volumes/backups",
+    name="listVolumeBackups",
+    need=views.READS,
+    summary="List the backups of volumes' data, by volume and oldest first",
+    answer=list[VolumeBackupView],
+    parameters=(NAMESPACE, VOLUME_ID, *LISTING, *BLOCKING),
+    ask=_list,
+)
+LIST_SCHEDULES = Read(
+    route="GET /v1/volumes/backups/schedules",
+    name="listBackupSchedules",
+    need=views.READS,
+    summary="List the volumes of namespaces with a backup target, with their schedules and last backups",
+    answer=list[BackupScheduleView],
+    parameters=(NAMESPACE, *LISTING, *READS),
+    ask=PLANS.list_where,
+    blocking=False,
+)
+READ_SCHEDULE = Read(
+    route="GET /v1/volume/csi/{id}/backup",
+    name="readBackupSchedule",
+    need=views.READS,
+    summary="Read how a volume is backed up, and its last backup",
+    answer=BackupScheduleView,
+    parameters=(NAMESPACE, *READS),
+    statuses=(404,),
+    ask=lambda call: immediate(partial(_schedule, call.query.namespace, call.path_id(MISSING_ID))),
+    blocking=False,
+)
+
+# Jobs.
+
+
+class BackupBegunView(BegunView):
+    """`Warnings` is empty unless the backup to restore may not be what the user expects."""
+
+    warnings: str
+
+
+async def _answer(call: Call, waiting: Waiting, done: Committed[Any]) -> Reply:
+    ids = operations_in(done.outcome)
+    await waiting.succeeded(ids)
+    return answer(call, BackupBegunView(waiting.views(ids), "\n".join(call.remarks)))
+
+
+def _key(call: Call) -> tuple[str, str]:
+    return call.query.namespace, call.path_id(MISSING_ID)
+
+
+async def _back_up(call: Call) -> Reply:
+    return await _answer(call, Waiting(call), await commit(call, BackUpVolume(*_key(call))))
+
+
+async def _check(call: Call) -> Reply:
+    return await _answer(call, Waiting(call), await commit(call, CheckBackups(*_key(call))))
+
+
+async def _delete(call: Call) -> Reply:
+    waiting, query = Waiting(call), call.query
+    which, is_damaged = query.text("backup"), query.flag("damaged")
+    if bool(which) + is_damaged + query.flag("all") != 1:
+        raise ApiError(400, "validation: give one of the parameters backup, damaged and all")
+    return await _answer(call, waiting, await commit(call, DeleteBackups(*_key(call), which, is_damaged)))
+
+
+class _Restore(Struct, frozen=True):
+    backup: str = ""
+    revert: bool = False
+    class_name: str = ""
+    size: int = 0
+    node_id: str = ""
+
+
+_RESTORE: Object[_Restore] = Object(
+    _Restore,
+    {
+        "Backup": ("backup", Text(longest=512, one_line=True)),
+        "Revert": ("revert", Boolean()),
+        "Class": ("class_name", IDENTIFIER),
+        "RequestedCapacityMin": ("size", Integer(minimum=0)),
+        "NodeID": ("node_id", IDENTIFIER),
+    },
+    passed=REQUESTS,
+)
+_MOVE: Object[_Restore] = Object(_Restore, {"NodeID": ("node_id", IDENTIFIER)}, passed=REQUESTS)
+
+
+def _warn(call: Call, name: str) -> None:
+    """Say what the user should know about the backup that `name` stands for."""
+    state, namespace, volume_id = call.service.registry.state, call.query.namespace, name.partition("/")[0]
+    listed = catalogue.named(state, namespace, name)
+    if not isinstance(listed, catalogue.Listed):
+        return
+    (row, saved), see = listed, catalogue.advice("list", namespace, volume_id)
+    if row.damage:
+        call.remarks.append(f"backup {saved.name} is in a damaged repository, so the restore may fail")
+    if not saved.consistent:
+        call.remarks.append(f"files changed while backup {saved.name} was made, so a database in it may be damaged")
+    if not saved.files:
+        call.remarks.append(f"backup {saved.name} has no files")
+    if name == volume_id and any(other is not row for other, _ in catalogue.backups_of(state, namespace, volume_id)):
+        call.remarks.append(f"{saved.name} is taken, but an earlier volume {volume_id} has backups too: see {see}")
+
+
+async def _before_create(call: Call, command: CreateFromBackup) -> CreateFromBackup:
+    await call.barrier()
+    _warn(call, command.backup)
+    return command
+
+
+async def _for_a_new_disk(call: Call, namespace: str, id: str) -> bool:
+    """Prepare to replace the volume's disk, and return whether the former disk's snapshots survive its delete."""
+    await call.barrier()
+    await make_way(call, namespace, id, for_good=True)
+    state = call.service.registry.state
+    return (volume := state.volume(namespace, id)) is not None and snapshots_survive(state, volume)
+
+
+async def _before_revert(call: Call, command: RevertToBackup) -> RevertToBackup:
+    survive = await _for_a_new_disk(call, command.namespace, command.id)
+    _warn(call, command.backup)
+    return replace(command, snapshots_survive=survive)
+
+
+async def _before_move(call: Call, command: MoveByCopy) -> MoveByCopy:
+    return replace(command, snapshots_survive=await _for_a_new_disk(call, command.namespace, command.id))
+
+
+async def _restore(call: Call) -> Reply:
+    waiting, asked = Waiting(call), read_json(call.body, _RESTORE)
+    if not asked.backup:
+        raise ApiError(400, "validation: missing Backup: VOLUME for its newest backup, or VOLUME/TIME")
+    if not asked.revert:
+        create = CreateFromBackup(*_key(call), asked.backup, asked.class_name, asked.size, asked.node_id)
+        return await _answer(call, waiting, await commit(call, create, _before_create))
+    if asked.class_name or asked.size:
+        raise ApiError(400, "validation: a revert keeps the volume's class and size: leave them out")
+    revert = RevertToBackup(*_key(call), asked.backup, asked.node_id)
+    return await _answer(call, waiting, await commit(call, revert, _before_revert))
+
+
+async def _move(call: Call) -> Reply:
+    waiting, node_id = Waiting(call), read_json(call.body, _MOVE).node_id
+    if not node_id:
+        raise ApiError(400, "validation: missing NodeID: the node that shall have the volume's disk")
+    return await _answer(call, waiting, await commit(call, MoveByCopy(*_key(call), node_id), _before_move))
+
+
+_job = partial(
+    Write,
+    before_body=may_change,
+    denial=WRITES,
+    answer=BackupBegunView,
+    parameters=(NAMESPACE, DETACH, WAIT),
+    statuses=(404, 501, 502),
+)
+BACK_UP = _job(
+    route="PUT /v1/volume/csi/{id}/backup", name="backUpVolume", summary="Back a volume up now", reply=_back_up
+)
+CHECK = _job(
+    route="PUT /v1/volume/csi/{id}/check-backups",
+    name="checkVolumeBackups",
+    summary="Read all data of a volume's backups, to find damage",
+    reply=_check,
+)
+DELETE = _job(
+    route="DELETE /v1/volume/csi/{id}/backup",
+    name="deleteVolumeBackups",
+    summary="Delete backups of a volume, which needn't exist any more",
+    parameters=(
+        NAMESPACE,
+        Parameter("backup", "The backup's time as in its name, or its ID."),
+        Parameter("damaged", "All backups in damaged repositories.", BOOLEAN),
+        Parameter("all", "All backups, also those of earlier volumes with this ID.", BOOLEAN),
+        DETACH,
+        WAIT,
+    ),
+    reply=_delete,
+)
+RESTORE = _job(
+    route="PUT /v1/volume/csi/{id}/from-backup",
+    name="restoreVolumeBackup",
+    summary="Create a volume from a backup; with Revert, give an existing volume a new disk with the backup's files",
+    body=_RESTORE,
+    reply=_restore,
+)
+MOVE = _job(
+    route="PUT /v1/volume/csi/{id}/move-by-copy",
+    name="moveVolumeByCopy",
+    summary="Move an unused volume's data to another node's storage, through a backup",
+    body=_MOVE,
+    reply=_move,
+)

@@ -1,0 +1,162 @@
+"""The endpoints that set up, read, schedule and remove a namespace's backup target."""
+
+from __future__ import annotations
+
+import re
+import secrets
+from typing import Any
+
+from msgspec.structs import replace
+
+from volstore.api.acl.bodies import TtlSchema
+from volstore.api.common.resource import immediate, showing
+from volstore.api.common.views import View
+from volstore.api.lifecycle.operations import DETACH, Waiting
+from volstore.api.lifecycle.volumes import BegunView, answer
+from volstore.api.volume_backups.views import READS, TARGETS, BackupTargetView, target_view
+from volstore.common.backup_jobs import PASSWORD
+from volstore.core.rules import operations_in
+from volstore.core.state import State
+from volstore.core.volume_backups.commands import RemoveBackupTarget, ScheduleBackups, SetUpBackups
+from volstore.http import toolkit
+from volstore.http.toolkit import (
+    BLOCKING,
+    NAMESPACE,
+    REQUESTS,
+    WAIT,
+    Boolean,
+    Call,
+    MapOf,
+    Object,
+    Query,
+    Read,
+    Reply,
+    SchemaError,
+    Text,
+    Write,
+    commit,
+    management,
+    read_json,
+)
+
+_TIME = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])").fullmatch
+
+
+class _TimeOfDay:
+    """Reads a time like "02:00" as seconds after midnight, and an empty text as None."""
+
+    def read(self, value: object) -> int | None:
+        if value in (None, ""):
+            return None
+        found = _TIME(value) if isinstance(value, str) else None
+        if found is None:
+            raise SchemaError('expected a time of day in UTC, like "02:00"')
+        return int(found[1]) * 3600 + int(found[2]) * 60
+
+    def schema(self) -> dict[str, Any]:
+        return {"type": ["string", "null"], "pattern": "^(([01][0-9]|2[0-3]):[0-5][0-9])?$"}
+
+
+_TIMING: dict[str, tuple[str, Any]] = {
+    "Every": ("every", TtlSchema()),
+    "Keep": ("keep", TtlSchema()),
+    "At": ("at", _TimeOfDay()),
+}
+_SETUP: Object[SetUpBackups] = Object(
+    lambda **members: SetUpBackups("", **members),
+    {
+        "Target": ("address", Text()),
+        "Secrets": ("secrets", MapOf(Text(), most=32)),
+        "New": ("is_new", Boolean()),
+        **_TIMING,
+    },
+    passed=REQUESTS,
+)
+_SCHEDULE: Object[ScheduleBackups] = Object(
+    lambda **members: ScheduleBackups("", **members), {"Off": ("off", Boolean()), **_TIMING}, passed=REQUESTS
+)
+
+
+async def _set_up(call: Call) -> Reply:
+    waiting, asked = Waiting(call), read_json(call.body, _SETUP)
+    command = replace(
+        asked, namespace=call.query.namespace, address=asked.address.rstrip("/"), new_password=secrets.token_hex(20)
+    )
+    ids = operations_in((await commit(call, command)).outcome)
+    await waiting.succeeded(ids)
+    return answer(call, BegunView(waiting.views(ids)))
+
+
+async def _schedule(call: Call) -> Reply:
+    return (await commit(call, replace(read_json(call.body, _SCHEDULE), namespace=call.query.namespace))).reply()
+
+
+async def _remove(call: Call) -> Reply:
+    return (await commit(call, RemoveBackupTarget(call.query.namespace))).reply()
+
+
+def _read(call: Call) -> Query:
+    namespace = call.query.namespace
+
+    def view(state: State) -> BackupTargetView:
+        row = TARGETS.find(state, namespace)
+        others = list(row.other_namespaces) if call.caller.rights(state).acl.management else []
+        return replace(target_view(state, row), other_namespaces=others)
+
+    return TARGETS.watch_row(namespace, showing(view))
+
+
+class BackupPasswordView(View):
+    password: str
+
+
+SET_UP = Write(
+    route="PUT /v1/volumes/backups/target",
+    name="setUpBackups",
+    summary="Test a target from a node, and back up the namespace's volumes there from now on",
+    answer=BegunView,
+    parameters=(NAMESPACE, DETACH, WAIT),
+    statuses=(502,),
+    body=_SETUP,
+    reply=_set_up,
+)
+READ = Read(
+    route="GET /v1/volumes/backups/target",
+    name="readBackupTarget",
+    need=READS,
+    summary="Read the namespace's backup target, with its schedule",
+    answer=BackupTargetView,
+    parameters=(NAMESPACE, *BLOCKING),
+    statuses=(404,),
+    ask=_read,
+)
+READ_PASSWORD = Read(
+    route="GET /v1/volumes/backups/password",
+    name="readBackupPassword",
+    need=management,
+    reveals=True,
+    summary="Read restic's password of the namespace's backup target",
+    answer=BackupPasswordView,
+    parameters=(NAMESPACE, *toolkit.READS),
+    statuses=(404,),
+    ask=lambda call: immediate(
+        lambda state: BackupPasswordView(TARGETS.find(state, call.query.namespace).secrets[PASSWORD])
+    ),
+    blocking=False,
+)
+SCHEDULE = Write(
+    route="PUT /v1/volumes/backups/schedule",
+    name="scheduleBackups",
+    summary="Change the namespace's schedule of backups; a volume's own is its fact BackupSchedule",
+    parameters=(NAMESPACE,),
+    body=_SCHEDULE,
+    reply=_schedule,
+)
+REMOVE = Write(
+    route="DELETE /v1/volumes/backups/target",
+    name="removeBackupTarget",
+    summary="Forget the namespace's backup target and its password, and delete nothing there",
+    parameters=(NAMESPACE,),
+    statuses=(404,),
+    reply=_remove,
+)

@@ -1,0 +1,207 @@
+"""Shows targets, backups and the schedules of volumes in the API, and declares their resources."""
+
+from __future__ import annotations
+
+from operator import attrgetter
+
+from volstore.api.acl.views import go_duration
+from volstore.api.common.filters import schema_of
+from volstore.api.common.resource import Events, Resource, Right
+from volstore.api.common.views import View
+from volstore.common.volume_facts import BACKUP_SCHEDULE
+from volstore.core.acl.callers import WRITE_VOLUME
+from volstore.core.state import State
+from volstore.core.store.rows import RowChanged
+from volstore.core.volume_backups import catalogue, problems, settings
+from volstore.core.volume_backups.rows import PLAN, REPOSITORY, TARGET, Plan, Repository, Saved, Target
+from volstore.http.toolkit import READ_VOLUME
+
+READS = Right((*READ_VOLUME, WRITE_VOLUME))
+GOOD, INCONSISTENT, DAMAGED, DELETING = "good", "inconsistent", "damaged", "deleting"
+
+
+class BackupTargetView(View):
+    """`Every` and `Keep` are durations in Go's notation, empty if the schedule is off. `At` is a time of day in UTC.
+    `IsRead` is false until the list of backups has been read from the target. `OtherNamespaces` also have backups
+    there; only a management token sees them."""
+
+    at: str
+    every: str
+    is_read: bool
+    keep: str
+    modify_index: int
+    namespace: str
+    other_namespaces: list[str]
+    secret_keys: list[str]
+    target: str
+
+
+def target_view(state: State, row: Target) -> BackupTargetView:
+    return BackupTargetView(
+        at=f"{row.at // 3600:02}:{row.at // 60 % 60:02}",
+        every=go_duration(row.schedule.every),
+        is_read=catalogue.is_read(state, row),
+        keep=go_duration(row.schedule.keep),
+        modify_index=row.modify_index,
+        namespace=row.namespace,
+        other_namespaces=[],
+        secret_keys=sorted(row.secrets),
+        target=row.address,
+    )
+
+
+class VolumeBackupView(View):
+    """`Name` is VOLUME/TIME, with the time in UTC. `ID` is restic's ID of the snapshot in the repository `Folder` of
+    the target. `Time` is in seconds since 1970.
+
+    `State` is good, inconsistent (files changed while they were read), damaged (its repository is) or deleting.
+    `SourceVolumeID` is the volume's ID at that time. `VolumeID` is its ID now, and is empty if the volume is gone or
+    another cluster's. `AppendOnly` says that the target has refused to delete backups."""
+
+    append_only: bool
+    capacity: int
+    class_: str
+    files: int
+    folder: str
+    id: str
+    name: str
+    namespace: str
+    size_bytes: int
+    source_volume_id: str
+    state: str
+    time: int
+    volume_id: str
+
+
+def backup_view(row: Repository, saved: Saved, volume_id: str) -> VolumeBackupView:
+    return VolumeBackupView(
+        append_only=row.append_only,
+        capacity=saved.capacity,
+        class_=saved.volume_class,
+        files=saved.files,
+        folder=row.folder,
+        id=saved.id,
+        name=saved.name,
+        namespace=row.namespace,
+        size_bytes=saved.size,
+        source_volume_id=saved.volume,
+        state=DELETING if saved.leaving else DAMAGED if row.damage else GOOD if saved.consistent else INCONSISTENT,
+        time=saved.time,
+        volume_id=volume_id,
+    )
+
+
+class BackupRepositoryView(View):
+    """A volume's folder in the target. `Newest` is the name of the last of its `Count` backups."""
+
+    count: int
+    damage: str
+    folder: str
+    modify_index: int
+    namespace: str
+    newest: str
+    volume_id: str
+
+
+def _repository_view(state: State, row: Repository) -> BackupRepositoryView:
+    backups = row.staying
+    newest = backups[-1].name if backups else ""
+    return BackupRepositoryView(
+        len(backups), row.damage, row.folder, row.modify_index, row.namespace, newest, row.volume_id
+    )
+
+
+def _what_changed(event: RowChanged[Repository]) -> str:
+    before, after = ({saved.id: saved for saved in row.staying} if row else {} for row in (event.old, event.new))
+    said = [
+        f"backup {names[0]} {what}" if len(names) == 1 else f"{len(names)} backups {what}"
+        for what, some, others in (("listed", after, before), ("removed", before, after))
+        if (names := [saved.name for id, saved in some.items() if id not in others])
+    ]
+    if event.new is not None and event.new.damage != (event.old.damage if event.old is not None else ""):
+        said.append(f"damaged: {event.new.damage}" if event.new.damage else "repaired")
+    return "; ".join(said) or "updated"
+
+
+class BackupScheduleView(View):
+    """How a volume is backed up. `Every` and `Keep` are durations in Go's notation, empty if no schedule saves the
+    volume, and `IsOwn` says that they aren't the namespace's. `NotSaved` says why the volume can have no backups.
+    `Pause` is the pause that the volume or its class allows. `Last` is the volume's newest backup, or null."""
+
+    every: str
+    has_target: bool
+    is_own: bool
+    keep: str
+    last: VolumeBackupView | None
+    namespace: str
+    not_saved: str
+    pause: str
+    problems: list[str]
+    volume_id: str
+
+
+def schedule_view(state: State, row: Plan) -> BackupScheduleView:
+    volume = state.volume(row.namespace, row.volume_id)
+    if volume is None:  # The volume was removed while a list was being made.
+        return BackupScheduleView("", True, False, "", None, row.namespace, "it was removed", "", [], row.volume_id)
+    schedule = settings.schedule_of(state, volume)
+    newest = [(own, saved) for own in catalogue.repositories_of(state, volume) for saved in own.staying[-1:]]
+    return BackupScheduleView(
+        every=go_duration(schedule.every),
+        has_target=row.namespace in state.volume_backups.targets.rows,
+        is_own=bool(settings.own(state, volume, BACKUP_SCHEDULE.name)),
+        keep=go_duration(schedule.keep),
+        last=backup_view(*newest[-1], volume.id) if newest else None,
+        namespace=row.namespace,
+        not_saved=settings.why_not_saved(state, volume),
+        pause=settings.pause_of(state, volume),
+        problems=[found[1] for found in problems.of_one(state, volume)],
+        volume_id=row.volume_id,
+    )
+
+
+TARGETS = Resource[Target](
+    kind=TARGET,
+    rows=lambda state: state.volume_backups.targets,
+    id=attrgetter("namespace"),
+    namespace=attrgetter("namespace"),
+    right=READS,
+    view=target_view,
+    schema=schema_of(BackupTargetView, "BackupTarget"),
+    missing_id="missing namespace",
+    not_found="the namespace has no backup target: see volstore volume backup setup --help",
+    events=Events(topic="BackupTarget", right=READS),
+    search=None,
+)
+REPOSITORIES = Resource[Repository](
+    kind=REPOSITORY,
+    rows=lambda state: state.volume_backups.repositories,
+    id=attrgetter("id"),
+    namespace=attrgetter("namespace"),
+    right=READS,
+    view=_repository_view,
+    schema=schema_of(BackupRepositoryView, "BackupRepository"),
+    missing_id="missing folder",
+    not_found="repository not found",
+    events=Events(
+        topic="VolumeBackup",
+        right=READS,
+        payload="Repository",
+        keys=lambda row: (row.volume_id,),
+        summary=_what_changed,
+    ),
+    search=None,
+)
+PLANS = Resource[Plan](
+    kind=PLAN,
+    rows=lambda state: state.volume_backups.plans,
+    id=attrgetter("id"),
+    namespace=attrgetter("namespace"),
+    right=READS,
+    view=schedule_view,
+    schema=schema_of(BackupScheduleView, "BackupSchedule"),
+    missing_id="missing volume ID",
+    not_found="volume not found",
+    events=None,
+    search=None,
+)

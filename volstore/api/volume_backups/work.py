@@ -1,0 +1,86 @@
+"""Builds what a node is given for a job of backups. Only this answer, which goes to that node alone, has the secrets of
+the target."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from volstore.common import backup_jobs
+from volstore.common.backup_jobs import Check, Prune, Restore, Save, Setup, Source
+from volstore.common.units import parse_duration
+from volstore.common.volume_facts import BACKUP_PAUSE, CLASS, NEVER_PAUSE, for_the_api
+from volstore.core.facts.values import facts_of
+from volstore.core.lifecycle import lives
+from volstore.core.lifecycle.rows import VolumeOperation
+from volstore.core.state import State
+from volstore.core.volume_backups import jobs, settings
+from volstore.core.volumes.commands import modes_and_capabilities
+from volstore.core.volumes.rows import Volume
+
+
+def secrets_for(state: State, job: VolumeOperation) -> dict[str, str]:
+    return job.secrets if job.kind == backup_jobs.SETUP else state.volume_backups.targets.rows[job.namespace].secrets
+
+
+def given_to(state: State, job: VolumeOperation) -> dict[str, Any]:
+    """The job's entry in its operation's arguments."""
+    return {backup_jobs.GIVEN: msgspec.to_builtins(_given(state, job))}
+
+
+def _given(state: State, job: VolumeOperation) -> msgspec.Struct:
+    asked = job.parameters
+    if job.kind == backup_jobs.SETUP:
+        may_create, after = bool(asked.get("may_create")), asked.get("after", "")
+        return Setup(target=asked["address"], namespace=job.namespace, may_create=may_create, after=after)
+    row = jobs.repository_of(state, job)
+    where: dict[str, Any] = {
+        "target": state.volume_backups.targets.rows[job.namespace].address,
+        "namespace": job.namespace,
+        "folder": row.folder,
+        "known": tuple(saved.id for saved in row.backups),
+    }
+    if job.kind == backup_jobs.RESTORE:
+        return Restore(**where, id=asked["backup"], mount=asked["mount"])
+    if job.kind == backup_jobs.PRUNE:
+        return Prune(**where, forget=tuple(asked["forget"].split()))
+    if job.kind == backup_jobs.CHECK:
+        return Check(**where, subset=asked["subset"])
+    volume = state.volume(job.namespace, job.volume_id)
+    assert volume is not None, "a backup ends with its volume"
+    facts, pause = facts_of(state, volume), settings.pause_of(state, volume)
+    source = Source(
+        volume=volume.id,
+        volume_class=facts.get(CLASS.name, ""),
+        capacity=lives.known_size(state, volume),
+        backup_pause=facts.get(BACKUP_PAUSE.name, ""),
+    )
+    return Save(
+        **where,
+        source=source,
+        definition=_definition(volume) | for_the_api(facts),
+        may_create=not row.is_made,
+        parent=row.parent if any(saved.id == row.parent for saved in row.staying) else "",
+        force=bool(asked["force"]),
+        pause_seconds=parse_duration(pause) if pause not in ("", NEVER_PAUSE) else 0,
+    )
+
+
+def _definition(volume: Volume) -> dict[str, Any]:
+    """The volume in the form of a register's body. Secrets, mount flags and the context may hold passwords, and are
+    left out."""
+    return {
+        "ID": volume.id,
+        "Name": volume.name,
+        "Namespace": volume.namespace,
+        "PluginID": volume.plugin_id,
+        "ExternalID": volume.external_id,
+        "Capacity": volume.capacity,
+        "Parameters": volume.parameters,
+        "MountOptions": {"FSType": volume.mount_options.fs_type if volume.mount_options is not None else ""},
+        "RequestedCapabilities": [
+            {"AccessMode": wanted.access_mode, "AttachmentMode": wanted.attachment_mode}
+            for wanted in modes_and_capabilities(volume)[2]
+        ],
+    }

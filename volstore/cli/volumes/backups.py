@@ -1,0 +1,405 @@
+"""`volstore volume backup`: sets up the backups of volumes' data, and makes, lists, checks and deletes them."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
+from typing import Any, TypeVar
+
+import click
+
+from volstore.cli.common.arguments import (
+    Duration,
+    Group,
+    complete_volume,
+    connected,
+    output_options,
+    read_file,
+    reading,
+)
+from volstore.cli.common.output import Failed, Form, ago, complain, echo, failing, fields, table
+from volstore.cli.common.paging import Paging, list_options
+from volstore.cli.volumes.kept import asks, confirm, yes_option
+from volstore.cli.volumes.operations import begin, detach_option, follow, wait_for
+from volstore.client import HttpError, OperationFailed, SyncClient, segment
+from volstore.common.text import bytes_text, command_line
+from volstore.common.units import format_duration, parse_duration
+
+_BACKUPS = "/v1/volumes/backups"
+_TARGET = f"{_BACKUPS}/target"
+_PASSWORD = "RESTIC_PASSWORD"
+_VARIABLE = re.compile(r"(?:export\s+)?([A-Za-z_][0-9A-Za-z_]*)=(.*)").fullmatch
+_USUAL = {"Every": "24h", "Keep": "720h"}
+_MEANINGS = {
+    "inconsistent": "inconsistent: files changed while they were read, so a database in them may be damaged",
+    "damaged": "damaged: a restore may fail; see volstore operator health",
+}
+_VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=complete_volume)
+_SOME_VOLUME = click.argument("volume_id", metavar="[VOLUME]", required=False, shell_complete=complete_volume)
+Row = dict[str, Any]
+Verb = TypeVar("Verb", bound=Callable[..., Any])
+
+
+def _path(volume_id: str, rest: str = "backup") -> str:
+    if not volume_id:
+        raise click.UsageError("VOLUME is empty")
+    return f"/v1/volume/csi/{segment(volume_id)}/{rest}"
+
+
+@click.group(cls=Group)
+def backup() -> None:
+    """Back up the data on volumes, with restic.
+
+    To get data back, use `volume create --from-backup` or `volume revert --from-backup`. For a backup of the registry
+    itself, see `operator snapshot`.
+    """
+
+
+# Schedules.
+
+
+def _in_utc(given: str | None) -> str:
+    """Convert a time of day on this machine to UTC."""
+    if given is None:
+        return ""
+    found = re.fullmatch(r"([01]?[0-9]|2[0-3]):([0-5][0-9])", given)
+    if found is None:
+        raise click.UsageError("write --at like 02:00")
+    local = datetime.now().astimezone().replace(hour=int(found[1]), minute=int(found[2]))
+    return f"{local.astimezone(UTC):%H:%M}"
+
+
+def _timing_options(verb: Verb) -> Verb:
+    for option in (
+        click.option("--at", metavar="HH:MM", help="When one of them begins, in this machine's time."),
+        click.option("--keep", type=Duration(), help="Delete backups that are so much older than the newest."),
+        click.option("--every", type=Duration(), help="The time between two backups."),
+    ):
+        verb = option(verb)
+    return verb
+
+
+def _timing(every: float | None, keep: float | None, at: str | None) -> Row:
+    if 0 in (every, keep):
+        raise click.UsageError("--every and --keep are more than 0")
+    return {"Every": round((every or 0) * 1e9), "Keep": round((keep or 0) * 1e9), "At": _in_utc(at)}
+
+
+def _schedule_text(row: Row) -> str:
+    if not row["Every"]:
+        return "off"
+    every, keep = (format_duration(parse_duration(row[name])) for name in ("Every", "Keep"))
+    return f"every {every}, kept for {keep}"
+
+
+def _target_fields(target: Row) -> list[tuple[str, object]]:
+    hour, minute = map(int, target["At"].split(":"))
+    local = datetime.now(UTC).replace(hour=hour, minute=minute).astimezone()
+    return [("Target", target["Target"]), ("Schedule", _schedule_text(target)), ("At", f"{local:%H:%M %Z}")]
+
+
+def schedule_fields(row: Row) -> list[tuple[str, object]]:
+    """Describe how a volume is backed up."""
+    if row["NotSaved"] or not row["HasTarget"]:
+        return [("Backups", f"none: {row['NotSaved'] or 'its namespace has no backup target'}")]
+    last = row["Last"]
+    shown: list[tuple[str, object]] = [
+        ("Backup Schedule", _schedule_text(row) + ("" if row["IsOwn"] else " (its namespace's)")),
+        (
+            "Last Backup",
+            f"{last['Name']}, {ago(last['Time'] * 10**9, time.time())}, {last['State']}" if last else "none",
+        ),
+    ]
+    return [*shown, ("Backup Pause", row["Pause"])] if row["Pause"] else shown
+
+
+@backup.command(
+    examples=[
+        "volstore volume backup schedule db1 --every 1h --keep 7d",
+        "volstore volume backup schedule db1 --pause 10s",
+        "volstore volume backup schedule cache --off",
+        "volstore volume backup schedule --at 04:30",
+    ]
+)
+@_SOME_VOLUME
+@_timing_options
+@click.option("--off", is_flag=True, help="Make and delete no backups unasked.")
+@click.option(
+    "--pause",
+    metavar="DURATION|never",
+    help="Allow to freeze the volume's users for at most so long, or accept inconsistent backups.",
+)
+@click.option("--reset", is_flag=True, help="Follow the namespace's schedule and the class's pause again.")
+@output_options
+@connected
+def schedule(
+    client: SyncClient,
+    volume_id: str | None,
+    every: float | None,
+    keep: float | None,
+    at: str | None,
+    off: bool,
+    pause: str | None,
+    reset: bool,
+    form: Form,
+) -> None:
+    """Show or change the schedule of a volume's backups, or without VOLUME that of the namespace.
+
+    The three newest backups always stay. If files change while they are read, a backup is marked as inconsistent, and a
+    database in it may be damaged. With --pause, the node then freezes the containers or the service that use the
+    volume, reads the changed files again, and thaws them.
+    """
+    timing = _timing(every, keep, at)
+    if bool(every or keep) + off + reset > 1:
+        raise click.UsageError("give --every and --keep, or --off, or --reset")
+    if at and volume_id is not None:
+        raise click.UsageError("--at is for the whole namespace: leave VOLUME out")
+    if volume_id is None and (pause is not None or reset):
+        raise click.UsageError("--pause and --reset need a VOLUME; a class has the setting backup_pause")
+    with failing("scheduling backups"):
+        if volume_id is None:
+            if off or any(timing.values()):
+                client.put(f"{_BACKUPS}/schedule", timing | {"Off": off})
+            found = client.get(_TARGET)
+        else:
+            facts: dict[str, str | None] = {"BackupSchedule": None, "BackupPause": None} if reset else {}
+            if off or every or keep:
+                facts["BackupSchedule"] = "off" if off else _own_schedule(client.get(_path(volume_id)), every, keep)
+            if facts := facts | ({"BackupPause": pause} if pause is not None else {}):
+                client.set_facts(volume_id, facts)
+            found = client.get(_path(volume_id))
+    if not form.prints(found):
+        fields(_target_fields(found) if volume_id is None else schedule_fields(found))
+
+
+def _own_schedule(present: Row, every: float | None, keep: float | None) -> str:
+    """A period that isn't given keeps its present value."""
+    old = present if present["Every"] else _USUAL
+    return _schedule_text(
+        {"Every": f"{every}s" if every else old["Every"], "Keep": f"{keep}s" if keep else old["Keep"]}
+    )
+
+
+# The target.
+
+
+def _read_secrets(file: str) -> dict[str, str]:
+    """Read lines of the form NAME=VALUE. An error doesn't quote its line, which may be a secret."""
+    text, name = read_file(file)
+    found = {}
+    for number, line in enumerate(map(str.strip, text.split("\n")), 1):
+        if line and not line.startswith("#"):
+            if (pair := _VARIABLE(line)) is None:
+                raise Failed(f"Error in line {number} of {name}: write it as NAME=VALUE")
+            value = pair[2]
+            found[pair[1]] = value[1:-1] if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"" else value
+    return found
+
+
+@backup.command(
+    examples=[
+        "volstore volume backup setup s3:https://s3.example/backups --secrets-file s3.env",
+        "volstore volume backup setup rest:https://nas.example:8000/volumes --at 03:30",
+        "volstore volume backup setup /mnt/backups --password-file password.txt",
+    ]
+)
+@click.argument("target", metavar="TARGET", required=False)
+@click.option(
+    "--secrets-file",
+    metavar="FILE",
+    help="Lines like NAME=VALUE that set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or RESTIC_REST_USERNAME and "
+    "RESTIC_REST_PASSWORD; `-` is stdin.",
+)
+@click.option("--password-file", metavar="FILE", help="The password of a target that has backups; `-` is stdin.")
+@click.option("--new", "is_new", is_flag=True, help="Begin an empty target, although a password is given or known.")
+@_timing_options
+@click.option("--remove", is_flag=True, help="Forget the target and its password. Its backups stay there.")
+@connected
+def setup(
+    client: SyncClient,
+    target: str | None,
+    secrets_file: str | None,
+    password_file: str | None,
+    is_new: bool,
+    every: float | None,
+    keep: float | None,
+    at: str | None,
+    remove: bool,
+) -> None:
+    """Test TARGET from a node, and print the password that you must keep. From then on, every volume of the namespace
+    is saved there each night at 02:00, and its backups are kept for 30 days.
+
+    TARGET is s3:https://HOST/BUCKET, rest:https://HOST/PATH, or a folder that all nodes share. The nodes need restic
+    0.18 or later. If the target has backups already, give its password, and `list` shows them.
+
+    Run this again to print the password again, or to change the secrets. It needs a management token.
+    """
+    if remove == (target is not None):
+        raise click.UsageError("give a TARGET, or --remove")
+    if target is None:
+        _remove(client)
+        return
+    if secrets_file == password_file == "-":
+        raise click.UsageError(f"only one file can be stdin: put {_PASSWORD}=… into the secrets instead")
+    secrets = _read_secrets(secrets_file) if secrets_file is not None else {}
+    if password_file is not None:
+        secrets[_PASSWORD] = read_file(password_file)[0].strip()
+    with failing("setting up backups"):
+        if not at and _target_if_any(client) is None:
+            at = "02:00"
+        body = {"Target": target, "Secrets": secrets, "New": is_new, **_timing(every, keep, at)}
+        try:
+            follow(client, begin(client, "PUT", _TARGET, {}, body), detach=False)
+        except OperationFailed as error:
+            raise Failed(f"Error setting up backups: {error}\n{_hint(str(error), secrets)}".strip()) from None
+        found, saved = client.get(_TARGET), client.get(_BACKUPS)
+        password = "" if _PASSWORD in secrets else client.get(f"{_BACKUPS}/password")["Password"]
+    volumes = {row["SourceVolumeID"] for row in saved}
+    has = [("Backups", f"{len(saved)} of {len(volumes)} volume(s)")] if saved else []
+    fields([*_target_fields(found), *has, *([("Password", password)] if password else [])])
+    if found["OtherNamespaces"]:
+        complain(f"The target also has backups of other namespaces: {', '.join(found['OtherNamespaces'])}")
+    if password:
+        complain("Keep the password outside this cluster. Without it, nobody can read the backups.")
+    if not saved:
+        complain("To make the first backup now: volstore volume backup create VOLUME")
+
+
+def _hint(error: str, secrets: dict[str, str]) -> str:
+    if "wrong password" in error and _PASSWORD not in secrets:
+        return "The target has been set up before: give its password with --password-file."
+    return "If the target is meant to be empty, add --new." if "catalogue" in error else ""
+
+
+def _target_if_any(client: SyncClient) -> Row | None:
+    try:
+        found: Row = client.get(_TARGET)
+    except HttpError as error:
+        if error.status != 404:
+            raise
+        return None
+    return found
+
+
+def _remove(client: SyncClient) -> None:
+    if asks(False):
+        confirm("Stop all backups of the namespace, and forget the password of its target?")
+    with failing("removing the backup target"):
+        client.delete(_TARGET)
+    echo("Removed the backup target. Its backups stay there, and only its password opens them.")
+
+
+# Backups.
+
+
+@backup.command(examples=["volstore volume backup create db1"])
+@_VOLUME
+@detach_option
+@connected
+def create(client: SyncClient, volume_id: str, detach: bool) -> None:
+    """Back a volume up now. It may be in use, and needn't be mounted."""
+    with failing("backing up"):
+        answer = begin(client, "PUT", _path(volume_id), {})
+        if detach:
+            follow(client, answer, detach=True)
+            return
+        done = wait_for(client, answer["Operations"][0]["ID"])
+        found = client.get(_path(volume_id))
+    last = found["Last"] if found["Last"] and found["Last"]["ID"] == done.snapshot_id else None
+    echo(f"Created backup {done.name}" + (f" ({last['Files']} files, {bytes_text(last['SizeBytes'])})" if last else ""))
+    warnings = found["Problems"]
+    if last and last["State"] == "inconsistent" and not any("inconsistent" in text for text in warnings):
+        warnings.append(f"the backup is {_MEANINGS['inconsistent']}")
+    for text in warnings:
+        complain(f"Warning: {text}")
+
+
+def _note(row: Row, registered: set[str]) -> str:
+    if row["VolumeID"]:
+        return f"now volume {row['VolumeID']}" if row["VolumeID"] != row["SourceVolumeID"] else ""
+    return "of an earlier volume" if row["SourceVolumeID"] in registered else "its volume isn't registered"
+
+
+def _table(rows: Sequence[Row], registered: set[str], *, with_namespace: bool) -> None:
+    now, first = time.time(), 0 if with_namespace else 1
+    cells = [
+        [
+            row["Namespace"],
+            row["Name"],
+            ago(row["Time"] * 10**9, now),
+            bytes_text(row["SizeBytes"]),
+            row["Files"],
+            row["State"],
+            row["Folder"],
+            row["ID"][:8],
+            _note(row, registered) or " ",
+        ][first:]
+        for row in rows
+    ]
+    table(["Namespace", "Name", "Made", "Size", "Files", "State", "Folder", "ID", "Note"][first:], cells)
+
+
+@backup.command("list", examples=["volstore volume backup list", "volstore volume backup list db1"])
+@_SOME_VOLUME
+@list_options
+@output_options
+@reading
+def list_backups(client: SyncClient, paging: Paging, volume_id: str | None, form: Form) -> None:
+    """List the backups of a volume, or of all volumes. The time in a backup's name is in UTC."""
+    with failing("querying backups"):
+        rows = paging.fetch(client, _BACKUPS, volume_id=volume_id or "")
+        if form.prints(rows):
+            return
+        is_everywhere = client.connection.namespace == "*"
+        target = {"IsRead": True} if is_everywhere else _target_if_any(client)
+        schedules = client.get(f"{_BACKUPS}/schedules")
+    if rows:
+        _table(rows, {row["VolumeID"] for row in schedules}, with_namespace=is_everywhere)
+    elif target is None:
+        complain(f"No backups; to begin: {command_line('volume backup setup', 'TARGET')}")
+    else:
+        complain("No backups" if target["IsRead"] else "The target hasn't been read yet; see volstore operator health")
+    for state in sorted({row["State"] for row in rows} & _MEANINGS.keys()):
+        complain(_MEANINGS[state])
+    if any(row["AppendOnly"] for row in rows):
+        complain("The target is append-only, so old backups must be pruned on its own host.")
+    for row in schedules:
+        if volume_id in (None, "", row["VolumeID"]) and (row["NotSaved"] or not row["Every"]):
+            complain(f"Volume {row['VolumeID']} is not saved: {row['NotSaved'] or 'its schedule is off'}")
+
+
+@backup.command(examples=["volstore volume backup check db1"])
+@_VOLUME
+@detach_option
+@connected
+def check(client: SyncClient, volume_id: str, detach: bool) -> None:
+    """Read all data of a volume's backups, to find damage, or to confirm a repair. Each week, an eighth of the data is
+    read unasked."""
+    with failing("checking backups"):
+        if follow(client, begin(client, "PUT", _path(volume_id, "check-backups"), {}), detach=detach):
+            echo(f'The backups of volume "{volume_id}" have no damage')
+
+
+@backup.command(
+    examples=["volstore volume backup delete db1/20261226-0200", "volstore volume backup delete old-db --all"]
+)
+@click.argument("name", metavar="VOLUME[/TIME]")
+@click.option("--all", "is_all", is_flag=True, help="All that `list VOLUME` shows.")
+@click.option("--damaged", is_flag=True, help="All damaged backups of VOLUME.")
+@yes_option
+@detach_option
+@connected
+def delete(client: SyncClient, name: str, is_all: bool, damaged: bool, yes: bool, detach: bool) -> None:
+    """Delete a backup for good. The beginning of its time or of its ID is enough. Typed by hand, this asks first."""
+    volume_id, _, which = name.partition("/")
+    if bool(which) + is_all + damaged != 1:
+        raise click.UsageError("give VOLUME/TIME as `list` shows it, or VOLUME with --all or --damaged")
+    what = f"backup {name}" if which else f'all {"damaged " * damaged}backups of volume "{volume_id}"'
+    if asks(yes):
+        confirm(f"Delete {what} for good?")
+    with failing("deleting backups"):
+        parameters = {"backup": which, "all": "true" * is_all, "damaged": "true" * damaged}
+        if follow(client, begin(client, "DELETE", _path(volume_id), parameters), detach=detach):
+            echo(f"Deleted {what}")

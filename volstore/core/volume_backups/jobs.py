@@ -1,0 +1,181 @@
+"""What all jobs of backups share: the choice of their node, their turns, and the reading of their reports.
+
+A job's `parameters` name its repository as `folder`. Only the work of its node has the target's secrets.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
+import msgspec
+
+from volstore.common.backup_jobs import (
+    KINDS,
+    NO_RESTIC,
+    REPORT,
+    RESTIC_ATTRIBUTE,
+    Catalogue,
+    Report,
+)
+from volstore.core.acl.callers import MOUNT
+from volstore.core.attachments.claiming import reaches
+from volstore.core.claims.rows import WRITE
+from volstore.core.failover.rules import mount_refusal
+from volstore.core.lifecycle import operations, placement, texts
+from volstore.core.lifecycle.kinds import JobKind, NodeChoice, node_choice
+from volstore.core.lifecycle.rows import CANCELLED, FAILED, CallResult, JobOperation, VolumeOperation
+from volstore.core.nodes.rows import reported
+from volstore.core.rules import Refusal
+from volstore.core.state import State
+from volstore.core.volume_backups.rows import Repository
+from volstore.core.volumes.rows import SINGLE_NODE_MODES, Volume
+
+LEVEL = 11
+ABLE = "is up, runs volstore 0.4.0 or later, and may mount volumes of the namespace"
+Result = TypeVar("Result", Catalogue, Report)
+
+
+def in_repository(kind: str, repository: Repository, *, scheduled: bool, **parameters: str) -> JobOperation:
+    """A job that needs no disk. Its folder stands in for the disk, so that jobs in other repositories don't wait."""
+    return JobOperation(
+        kind=kind,
+        call=kind,
+        plugin_id="",
+        namespace=repository.namespace,
+        volume_id=repository.volume_id,
+        external_id=repository.folder,
+        parameters={"folder": repository.folder, **parameters},
+        scheduled=scheduled,
+    )
+
+
+def begin(state: State, job: VolumeOperation) -> str:
+    id = operations.begin(state, job)
+    operations.assign_jobs(state)
+    return id
+
+
+def stop(state: State, job: VolumeOperation, why: str, how: str = CANCELLED) -> None:
+    """End a job at once. Its node stops the attempt as soon as its work lacks it."""
+    operations.end(state, job, how, Refusal(409, f"{texts.subject(job)}: {why}"))
+
+
+def unfinished(state: State, namespace: str, *kinds: str) -> list[VolumeOperation]:
+    return [job for job in state.lifecycle.all_unfinished_in(namespace) if job.kind in (kinds or KINDS)]
+
+
+def repository_of(state: State, job: VolumeOperation) -> Repository:
+    """A repository's row stays while it has unfinished jobs."""
+    return state.volume_backups.repositories.rows[f"{job.namespace}/{job.parameters['folder']}"]
+
+
+def working_in(state: State, repository: Repository, *kinds: str) -> list[VolumeOperation]:
+    found = unfinished(state, repository.namespace, *kinds)
+    return [job for job in found if job.parameters.get("folder") == repository.folder]
+
+
+# The choice of a node.
+
+
+def _restic_of(state: State, node_id: str, namespace: str) -> str:
+    """The node's version of restic, or "" if the node must get no job of this namespace, and so none of its secrets."""
+    node, host = state.node(node_id), state.attachments.host(node_id)
+    if node is None or host is None or node.status != "ready" or host.fenced:
+        return ""
+    if state.failover.under_way(node_id) or state.failover.agent_fails(node_id):
+        return ""
+    if state.access.tokens.rows and not state.access.acl_of_node(node_id).allows(MOUNT, namespace):
+        return ""
+    return reported(node).attributes.get(RESTIC_ATTRIBUTE, "")
+
+
+def _running_on(state: State, node_id: str) -> VolumeOperation | None:
+    return next((job for job in state.lifecycle.assigned_to(node_id) if job.kind in KINDS), None)
+
+
+def _best(state: State, job: VolumeOperation, node_ids: Iterable[str]) -> str:
+    """Prefer a node that has restic, then another node than the one on which the job has just failed, then an idle
+    node."""
+    ranked = [
+        (restic == NO_RESTIC, bool(job.refusals) and id == job.executor, _running_on(state, id) is not None, id)
+        for id in node_ids
+        if (restic := _restic_of(state, id, job.namespace))
+    ]
+    return min(ranked)[-1] if ranked else ""
+
+
+def _could_mount(state: State, volume: Volume, node_id: str) -> bool:
+    node, host = state.node(node_id), state.attachments.host(node_id)
+    seen = node.node_plugins.get(volume.plugin_id) if node is not None else None
+    if seen is None or not seen.healthy or host is None or host.draining or host.revoked:
+        return False
+    if mount_refusal(state, volume, node_id):
+        return False
+    if volume.topologies:
+        return reaches(placement.topology_of(state, node_id, volume.plugin_id), volume.topologies)
+    disk = state.lifecycle.disk_of(volume)
+    return disk is None or disk.home in ("", node_id)
+
+
+def node_for(state: State, job: VolumeOperation, volume: Volume | None) -> str:
+    """The node that shall mount the volume for a job. Only a writer's node can pause the writer, and see what it hasn't
+    yet written to the storage. So no other node takes its place."""
+    if volume is None:
+        return ""
+    rows = state.attachments.of_volume(volume.plugin_id, volume.external_id)
+    writers = [row.node_id for row in rows if any(claim.mode == WRITE for claim in row.claims)]
+    if writers or (volume.access_mode in SINGLE_NODE_MODES and (rows or volume.in_use)):
+        return _best(state, job, writers or [row.node_id for row in rows])
+    able = (id for id in state.instances.node_ids(volume.plugin_id)[1] if _could_mount(state, volume, id))
+    return _best(state, job, (row.node_id for row in rows if row.live)) or _best(state, job, able)
+
+
+ANY_NODE = NodeChoice(lambda state, job: _best(state, job, state.attachments.hosts.rows), f"a node that {ABLE}")
+
+
+def no_node_refusal(state: State, job: VolumeOperation) -> Refusal | None:
+    choice = node_choice(job)
+    return None if choice.choose(state, job) else Refusal(409, f"this needs {choice.words}, and there is none")
+
+
+def turn_of(state: State, job: VolumeOperation) -> str:
+    """Say for which other job this job must wait. A node runs one restic at a time, and so does a repository."""
+    folder = job.parameters.get("folder")
+    for other in state.lifecycle.running_jobs() if folder else ():
+        if (other.namespace, other.parameters.get("folder")) == (job.namespace, folder):
+            return f"operation {other.id} ({other.kind}) in the same repository"
+    busy = _running_on(state, node_choice(job).choose(state, job))
+    return f"operation {busy.id} ({busy.kind}) on the same node" if busy is not None else ""
+
+
+def declare(
+    name: str,
+    doing: str,
+    result: type[Result],
+    succeeded: Callable[[State, VolumeOperation, Result], None],
+    *,
+    runs_on: NodeChoice = ANY_NODE,
+    waits_for: Callable[[State, VolumeOperation], str] = turn_of,
+) -> None:
+    """Declare a kind of job whose node reports a `result`."""
+    decode = msgspec.json.Decoder(result).decode
+
+    def take(state: State, job: VolumeOperation, answer: CallResult) -> None:
+        try:
+            report = decode(answer.context.get(REPORT, ""))
+        except msgspec.DecodeError:
+            stop(state, job, f"the report of node {job.executor} can't be read", FAILED)
+        else:
+            succeeded(state, job, report)
+
+    JobKind(
+        name,
+        level=LEVEL,
+        runs_on=runs_on,
+        waits_for=waits_for,
+        succeeded=take,
+        doing=lambda job: doing,
+        has_own_command=True,
+        may_take_long=True,
+    )

@@ -1,0 +1,91 @@
+"""Finds the problems of backups for the health report. Nobody watches a nightly job, so without these a user would
+learn of a missing backup on the day of the restore."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from volstore.common.units import format_duration
+from volstore.common.volume_facts import NEVER_PAUSE
+from volstore.core.lifecycle.problems import Found
+from volstore.core.lifecycle.rows import SECOND
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.state import State
+from volstore.core.volume_backups import catalogue, settings, upkeep
+from volstore.core.volume_backups.catalogue import advice
+from volstore.core.volume_backups.rows import Plan, Repository
+from volstore.core.volumes.rows import Volume
+
+BACKUP_OLD, BACKUP_FAILS, BACKUP_DAMAGED = "backup-old", "backup-fails", "backup-damaged"
+BACKUP_EMPTY, BACKUPS_INCONSISTENT = "backup-empty", "backups-inconsistent"
+_GRACE = 10 * SECOND
+_IN_A_ROW = 3
+
+
+def of_all(state: State) -> Iterator[Found]:
+    tables = state.volume_backups
+    for target in tables.targets:
+        if target.error and not catalogue.is_read(state, target):
+            text = f"the backup target of namespace {target.namespace} can't be read: {target.error}"
+            yield BACKUP_FAILS, text, "", "", target.namespace, ""
+    for plan in tables.plans:
+        yield from _of_plan(state, plan)
+    for repository in tables.repositories:
+        if catalogue.is_shown(state, repository):
+            yield from _of_repository(state, repository, catalogue.volume_of(state, repository))
+
+
+def of_one(state: State, volume: Volume) -> Iterator[Found]:
+    if (plan := state.volume_backups.plan_of(volume.namespace, volume.id)) is not None:
+        yield from _of_plan(state, plan)
+        for repository in catalogue.repositories_of(state, volume):
+            yield from _of_repository(state, repository, volume)
+
+
+def _label(namespace: str, volume_id: str) -> str:
+    return volume_id if namespace == DEFAULT_NAMESPACE else f"{namespace}/{volume_id}"
+
+
+def _of_plan(state: State, plan: Plan) -> Iterator[Found]:
+    if not plan.every:
+        return
+    name, about = _label(plan.namespace, plan.volume_id), ("", "", plan.namespace, plan.volume_id)
+    if state.log_time - plan.good_at > 2 * plan.every + _GRACE:
+        text = f"volume {name} has had no good backup for more than {format_duration(2 * plan.every / SECOND)}"
+        why = plan.error or f"to see why, run {advice('create', plan.namespace, plan.volume_id)}"
+        yield BACKUP_OLD, f"{text}: {why}", *about
+    elif plan.error:
+        yield BACKUP_FAILS, f"the last backup of volume {name} failed: {plan.error}", *about
+
+
+def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iterator[Found]:
+    id = volume.id if volume is not None else row.volume_id
+    name, about = _label(row.namespace, id), ("", "", row.namespace, id)
+    if row.damage:
+        address = f"{state.volume_backups.targets.rows[row.namespace].address}/{row.folder}"
+        text = (
+            f"the backups of volume {name} in {address} are damaged: {row.damage}. Mend them with restic repair and "
+            f"run {advice('check', row.namespace, id)}, or give them up with "
+            f"{advice('delete --damaged', row.namespace, id)}"
+        )
+        yield BACKUP_DAMAGED, text, *about
+    elif row.error:
+        yield BACKUP_FAILS, f"the backups of volume {name} couldn't be checked or pruned: {row.error}", *about
+    if volume is None or row is not catalogue.present_repository(state, volume):
+        return
+    if upkeep.has_lost_its_files(row):
+        text = (
+            f"the last backup of volume {name} is empty and an earlier one isn't, so none is pruned. If the files "
+            f"were meant to go, delete the earlier backups: see {advice('list', row.namespace, id)}"
+        )
+        yield BACKUP_EMPTY, text, *about
+    newest, pause = row.staying[-_IN_A_ROW:], settings.pause_of(state, volume)
+    if newest and pause != NEVER_PAUSE and not any(saved.consistent for saved in newest):
+        text = (
+            f"the last backups of volume {name} are inconsistent, so a database in them may be damaged: "
+            f"{row.why_inconsistent.rstrip('.') or 'files changed while they were read'}. Allow a "
+            f"{'longer ' if pause else ''}pause with "
+            f"{advice(f'schedule --pause {60 if pause else 10}s', row.namespace, id)}, or accept such backups with "
+            f"--pause {NEVER_PAUSE}"
+        )
+        yield BACKUPS_INCONSISTENT, text, *about

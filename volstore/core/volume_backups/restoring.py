@@ -1,0 +1,219 @@
+"""Restores a backup into a new volume, or into a new disk of an existing volume. A move is a backup and such a revert.
+
+A node can mount only registered volumes, so the new disk begins as a temporary volume with an ID of its own:
+
+    the disk is created ──▶ a job writes and verifies ──▶ the node has unmounted it ──▶ it gets the real ID
+
+Until then the real ID is reserved as by a create, and an existing volume keeps its disk. If the restore ends in any
+other way, the temporary volume is deleted. `follow` takes each step as soon as a command has made it possible.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.common.backup_jobs import RESTORE, Report
+from volstore.common.volume_facts import FALSE, PROTECTED, SCHEDULE
+from volstore.core.backups import pause
+from volstore.core.belongings import remove_volume
+from volstore.core.claims.changes import ClaimChanges, free_node
+from volstore.core.claims.holders import claims
+from volstore.core.claims.rows import UNPUBLISHING
+from volstore.core.classes.rows import MANUAL
+from volstore.core.history.changes import FROM_BACKUP, REQUEST
+from volstore.core.kept import bin, keeping, reverting
+from volstore.core.lifecycle import deleting, names, operations, outcomes
+from volstore.core.lifecycle.kinds import NodeChoice
+from volstore.core.lifecycle.rows import (
+    DONE,
+    FAILED,
+    SECOND,
+    CallResult,
+    JobOperation,
+    VolumeOperation,
+    full_operation,
+)
+from volstore.core.state import State
+from volstore.core.volume_backups import catalogue, jobs, saving
+from volstore.core.volume_backups.rows import Scratch
+from volstore.core.volumes.rows import Volume
+
+DELETE_AGAIN = 300 * SECOND
+
+
+def scratch_id(state: State, volume_id: str) -> str:
+    return f"{volume_id.encode()[:200].decode(errors='ignore')}.restoring-{state.index}"
+
+
+def begin(state: State, job: JobOperation, create: VolumeOperation) -> str:
+    """Begin the restore `job`, and the `create` of its temporary volume. That volume gets neither snapshots nor
+    protection from its class, and needs no fence device."""
+    facts = {SCHEDULE.name: "off", PROTECTED.name: FALSE}
+    create_id = operations.begin(state, replace(full_operation(create), facts=facts, failover=MANUAL))
+    id = operations.begin(state, replace(job, parameters=job.parameters | {"mount": create.volume_id}))
+    state.volume_backups.scratch.put(
+        Scratch(
+            namespace=job.namespace,
+            volume_id=create.volume_id,
+            operation_id=id,
+            create_id=create_id,
+            may_be_older=bool(names.why_maybe_older(create)),
+            create_index=state.index,
+        )
+    )
+    operations.assign(state, create.plugin_id)
+    return id
+
+
+def _scratch_of(state: State, job: VolumeOperation) -> Volume | None:
+    return state.volume(job.namespace, job.parameters["mount"])
+
+
+def _waits_for(state: State, job: VolumeOperation) -> str:
+    if "written" in job.parameters:
+        return "the new disk to be unmounted"
+    if "backup" not in job.parameters:
+        return f"operation {job.partner}, which backs the volume up"
+    if not job.external_id:
+        return f"the new disk of the temporary volume {job.parameters['mount']}"
+    return jobs.turn_of(state, job)
+
+
+def _written(state: State, job: VolumeOperation, report: Report) -> None:
+    row = jobs.repository_of(state, job)
+    if (reported := catalogue.with_report(state, row, replace(report, made=None))) != row:
+        catalogue.store(state, reported)
+    if job.cancelled:
+        jobs.stop(state, job, "it was cancelled")
+    elif job.parameters["backup"] in report.gone:
+        jobs.stop(state, job, f"the target no longer has backup {job.name}", FAILED)
+    elif report.damage:
+        jobs.stop(state, job, f"repository {row.folder} is damaged: {reported.damage}", FAILED)
+    else:
+        operations.requeue(state, replace(job, parameters=job.parameters | {"written": "true"}))
+
+
+jobs.declare(
+    RESTORE,
+    "restoring",
+    Report,
+    _written,
+    runs_on=NodeChoice(
+        lambda state, job: jobs.node_for(state, job, _scratch_of(state, job)),
+        f"a node that can mount the new disk, {jobs.ABLE}",
+    ),
+    waits_for=_waits_for,
+)
+
+
+def follow(state: State) -> None:
+    for row in list(state.volume_backups.scratch):
+        job = state.lifecycle.operations.get(row.operation_id)
+        if job is not None and not job.ended:
+            if why := _obstacle(state, row, job):
+                jobs.stop(state, job, why, FAILED)
+                operations.assign_jobs(state)
+            else:
+                _go_on(state, row, job)
+                continue
+        _dispose(state, row)
+
+
+def _obstacle(state: State, row: Scratch, job: VolumeOperation) -> str:
+    """Say why the restore can't succeed any more."""
+    scratch, create = state.volume(*row.key), state.lifecycle.operations.get(row.create_id)
+    if scratch is None and (create is None or create.ended):
+        return create.error if create is not None and create.error else "its temporary volume was removed"
+    if scratch is not None and job.external_id not in ("", scratch.external_id):
+        return "its temporary volume was replaced"
+    volume = state.volume(job.namespace, job.volume_id)
+    if (volume.external_id if volume is not None else "") != job.parameters.get("replaces", ""):
+        return "the volume was removed, registered or given another disk meanwhile"
+    if volume is None or not job.partner:
+        return ""
+    if not saving.is_only_read_for_backup(state, volume):
+        return "the volume was used during the move, and stays where it is"
+    if "backup" in job.parameters:
+        return ""
+    backup = state.lifecycle.operations.get(job.partner)
+    if backup is None or (backup.ended and backup.state != DONE):
+        return backup.error if backup is not None else "its backup has vanished"
+    made = [saved for saved in jobs.repository_of(state, job).staying if saved.id == backup.snapshot_id]
+    return "files changed during the copy" if backup.ended and not (made and made[0].consistent) else ""
+
+
+def _go_on(state: State, row: Scratch, job: VolumeOperation) -> None:
+    scratch, now = state.volume(*row.key), job
+    if "backup" not in job.parameters and (backup := state.lifecycle.operations.rows[job.partner]).ended:
+        # From here on nobody may claim the volume. Until now the backup had to.
+        parameters = job.parameters | {"backup": backup.snapshot_id}
+        now = replace(full_operation(now), parameters=parameters, name=backup.name, reverts=True)
+    if scratch is not None and not job.external_id:
+        now = replace(now, external_id=scratch.external_id)
+    if now is not job:
+        operations.store(state, now)
+        operations.assign_jobs(state)
+    elif scratch is not None and "written" in job.parameters and _is_let_go(state, scratch):
+        _finish(state, row, job, scratch)
+
+
+def _is_attached(state: State, volume: Volume) -> bool:
+    return volume.in_use or bool(state.attachments.of_volume(volume.plugin_id, volume.external_id))
+
+
+def _is_let_go(state: State, scratch: Volume) -> bool:
+    """Release the claims that a job may have left, and return whether no node has the volume any more."""
+    if nodes := sorted({claim.node_id for claim in claims(scratch) if claim.state != UNPUBLISHING}):
+        changes = ClaimChanges(state)
+        for node_id in nodes:
+            free_node(changes, scratch, node_id)
+        changes.put()
+    return not _is_attached(state, scratch)
+
+
+def _finish(state: State, row: Scratch, job: VolumeOperation, scratch: Volume) -> None:
+    """Give the new disk to the real volume."""
+    volume = reverting.volume_of(state, job)
+    if volume is not None and job.partner and _is_attached(state, volume):
+        return  # The node that has read the volume for the move is still unmounting it.
+    if refusal := reverting.late_refusal(state, job):
+        operations.end(state, job, FAILED, refusal)
+        _dispose(state, row)
+        return
+    state.recorder.begin(job.caller, REQUEST)
+    remove_volume(state, scratch)
+    state.volume_backups.scratch.remove(row.key)
+    if volume is None:
+        state.recorder.begin(job.caller, FROM_BACKUP)
+        whole = replace(keeping.without_claims(scratch), id=job.volume_id, name=job.volume_id)
+        keeping.register_again(state, whole, full_operation(job).facts)
+    else:
+        disk = CallResult(
+            id=scratch.external_id, size=scratch.capacity, context=scratch.context, topologies=scratch.topologies
+        )
+        reverting.swap_disk(state, volume, job, disk, FROM_BACKUP)
+        made = state.lifecycle.disks.rows[scratch.plugin_id, scratch.external_id]
+        state.lifecycle.put_disk(replace(made, volume_id=volume.id))
+    operations.end(state, job, DONE)
+
+
+def _dispose(state: State, row: Scratch) -> None:
+    """Take the next step towards deleting a temporary volume. Two kinds are left to people: one that may hold older
+    data, and one from before a loss of the log, whose disk may have become the real volume in the lost part."""
+    create, scratch = state.lifecycle.creating(*row.key), state.volume(*row.key)
+    kept = next(iter(state.kept.named(*row.key)), None)
+    is_left = row.create_index < catalogue.lost_at(state) or (row.may_be_older and create is None)
+    if is_left or not (create or scratch or kept):
+        state.volume_backups.scratch.remove(row.key)
+    elif create is not None:
+        if not create.cancelled:
+            outcomes.cancel(state, create.id)
+    elif (scratch is None or _is_let_go(state, scratch)) and row.delete_at <= state.log_time:
+        if not pause.reason(state):
+            if scratch is not None:
+                deleting.begin(state, scratch, {}, "")
+                operations.assign(state, scratch.plugin_id)
+            elif kept is not None:
+                bin.destroy(state, kept)
+        # A refusal or a failure needs no handling of its own: the volume is then still there at the next try.
+        state.volume_backups.scratch.put(replace(row, delete_at=state.log_time + DELETE_AGAIN))

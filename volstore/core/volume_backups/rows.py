@@ -1,0 +1,239 @@
+"""The stored rows of volumes' backups, and their tables. Times are log times, unless a field says otherwise."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from itertools import islice, takewhile
+from operator import attrgetter
+from typing import TypeVar
+
+from volstore.core.classes.rows import Schedule
+from volstore.core.store.frozen import Frozen
+from volstore.core.store.rows import Note, Rows
+from volstore.core.store.tables import Ordered, Stored, Table
+from volstore.core.store.tombstones import Tombstones
+
+TARGET, REPOSITORY, PLAN = "backup_target", "backup_repository", "backup_plan"
+"""These are the names of the kinds of resource in events and tombstones."""
+
+
+class Target(Frozen, frozen=True, kw_only=True):
+    """Where a namespace's backups lie, and when they are made. `secrets` are restic's variables, with the password."""
+
+    namespace: str
+    address: str
+    secrets: dict[str, str]
+    schedule: Schedule
+    at: int
+    """One backup begins this many seconds after midnight in UTC, and the others a whole number of periods from it."""
+    edition: int
+    """The index from which on the list of backups was read from the target. Repositories of another edition are
+    hidden, because they may be in another target, or have been pruned in a lost part of the log."""
+    is_read: bool = False
+    """Whether the target's whole catalogue has been read for this edition."""
+    read_again_at: int = 0
+    error: str = ""
+    """Why the catalogue couldn't be read."""
+    other_namespaces: tuple[str, ...] = ()
+    planned_to: str | None = ""
+    """The volumes get their plans in slices. This is the ID of the last volume so far, or None if all have theirs."""
+    create_index: int = 0
+    modify_index: int = 0
+
+    def __repr__(self) -> str:
+        """Show only the namespace, because the secrets must not reach a log file."""
+        return f"Target({self.namespace})"
+
+
+class Saved(Frozen, frozen=True, kw_only=True):
+    """One backup. The fields up to `consistent` are those of `backup_jobs.Backup` and its source."""
+
+    id: str
+    time: int
+    volume: str
+    volume_class: str
+    capacity: int
+    backup_pause: str
+    size: int
+    files: int
+    consistent: bool
+    listed_at: int
+    """When the registry learned of the backup. Its age counts from then, so that no wrong clock makes it expire."""
+    leaving: bool = False
+    """A job may have begun to delete the backup, so it can't be restored."""
+
+    @property
+    def name(self) -> str:
+        return f"{self.volume}/{datetime.fromtimestamp(self.time, UTC):%Y%m%d-%H%M%S}"
+
+
+class Repository(Frozen, frozen=True, kw_only=True):
+    """One restic repository in a namespace's target, with its backups, oldest first. It outlasts its volume."""
+
+    namespace: str
+    folder: str
+    volume_id: str
+    """The volume's ID at the time of the last backup."""
+    edition: int
+    disk: tuple[str, str, int] | None = None
+    """The plugin, external ID and birth of the disk whose volume is saved here (lifecycle/lives.py). So a repository
+    follows its volume through the bin and a change of ID, and a new volume of the same ID never gets it. It is None for
+    a repository that was only found in the target."""
+    backups: tuple[Saved, ...] = ()
+    is_made: bool = False
+    """Whether the repository is known to have existed. If so, it is never made again."""
+    parent: str = ""
+    """The backup on which the next backup may rely for unchanged files."""
+    forced_at: int = 0
+    """When a backup last read every file."""
+    why_inconsistent: str = ""
+    """Why the newest backup doesn't show a single moment."""
+    append_only: bool = False
+    damage: str = ""
+    error: str = ""
+    """Why the last check or prune failed."""
+    checks: int = 0
+    due: int = 0
+    """When the next check begins. 0 means never."""
+    create_index: int = 0
+    modify_index: int = 0
+
+    @property
+    def id(self) -> str:
+        return f"{self.namespace}/{self.folder}"
+
+    @property
+    def staying(self) -> list[Saved]:
+        return [saved for saved in self.backups if not saved.leaving]
+
+
+class Plan(Frozen, frozen=True, kw_only=True):
+    """When a volume is saved next. Every volume of a namespace with a target has a plan."""
+
+    namespace: str
+    volume_id: str
+    every: int = 0
+    at: int = 0
+    """`every` and `at` are the settings from which `due` was worked out."""
+    due: int = 0
+    """0 means that the volume isn't saved by a schedule."""
+    good_at: int = 0
+    """When the last good backup ended, or else when the volume got its schedule."""
+    error: str = ""
+    """Why the last scheduled backup failed."""
+    modify_index: int = 0
+
+    @property
+    def id(self) -> str:
+        return f"{self.namespace}/{self.volume_id}"
+
+
+class Scratch(Frozen, frozen=True, kw_only=True):
+    """The temporary volume into which a restore writes. The row stays until the volume has its real ID, or is deleted.
+    `operation_id` is the restore, and `create_id` the operation that makes the disk."""
+
+    namespace: str
+    volume_id: str
+    operation_id: str
+    create_id: str
+    may_be_older: bool = False
+    """An unknown parameter of the driver may have put the disk where older data lies."""
+    delete_at: int = 0
+    """When the volume's delete may be tried again."""
+    create_index: int = 0
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.namespace, self.volume_id
+
+
+Due = TypeVar("Due", bound=Plan | Repository)
+
+
+class DueRows(Rows[Due]):
+    """A table that is indexed by its rows' `due`."""
+
+    __slots__ = ("_due",)
+
+    def __init__(self, kind: str, name: str, row_type: type[Due], tombstones: Tombstones, note: Note) -> None:
+        super().__init__(kind, name, row_type, attrgetter("id"), tombstones, note)
+        self._due: Ordered[tuple[int, str]] = Ordered()
+
+    def next_due(self) -> int | None:
+        return next((due for due, _ in self._due), None)
+
+    def due(self, log_time: int, most: int) -> list[Due]:
+        return [self.rows[id] for _, id in islice(takewhile(lambda entry: entry[0] <= log_time, self._due), most)]
+
+    def remove(self, key: str) -> Due:
+        old = super().remove(key)
+        self._unindex(old)
+        return old
+
+    def _set(self, key: str, row: Due, frame: bytes) -> Due | None:
+        old = super()._set(key, row, frame)
+        if old is not None:
+            self._unindex(old)
+        self._index(row)
+        return old
+
+    def _index(self, row: Due) -> None:
+        if row.due:
+            self._due.add((row.due, row.id))
+
+    def _unindex(self, row: Due) -> None:
+        if row.due:
+            self._due.remove((row.due, row.id))
+
+
+class Repositories(DueRows[Repository]):
+    """The table of repositories, which is also indexed by namespace and disk."""
+
+    __slots__ = ("_by_disk",)
+
+    def __init__(self, tombstones: Tombstones, note: Note) -> None:
+        super().__init__(REPOSITORY, "backup_repos", Repository, tombstones, note)
+        self._by_disk: Ordered[tuple[str, tuple[str, str, int], int, str]] = Ordered()
+
+    def in_namespace(self, namespace: str) -> list[Repository]:
+        keys = takewhile(lambda key: key[0] == namespace, self._by_disk.starting((namespace, _NO_DISK, 0, "")))
+        return [self.rows[key[3]] for key in keys]
+
+    def on_disk(self, namespace: str, plugin_id: str, external_id: str) -> list[Repository]:
+        """The repositories of all disks that have had this ID."""
+        keys = self._by_disk.starting((namespace, (plugin_id, external_id, 0), 0, ""))
+        same = takewhile(lambda key: (key[0], *key[1][:2]) == (namespace, plugin_id, external_id), keys)
+        return [self.rows[key[3]] for key in same]
+
+    def of_disk(self, namespace: str, disk: tuple[str, str, int]) -> list[Repository]:
+        """The repositories of one life of a disk, oldest first."""
+        return [row for row in self.on_disk(namespace, *disk[:2]) if row.disk == disk]
+
+    def _index(self, row: Repository) -> None:
+        super()._index(row)
+        self._by_disk.add((row.namespace, row.disk or _NO_DISK, row.create_index, row.id))
+
+    def _unindex(self, row: Repository) -> None:
+        super()._unindex(row)
+        self._by_disk.remove((row.namespace, row.disk or _NO_DISK, row.create_index, row.id))
+
+
+_NO_DISK = ("", "", 0)
+
+
+class VolumeBackups:
+    """The backups' part of the state."""
+
+    def __init__(self, tombstones: Tombstones, note: Note) -> None:
+        self.targets = Rows(TARGET, "backup_targets", Target, attrgetter("namespace"), tombstones, note)
+        self.repositories = Repositories(tombstones, note)
+        self.plans = DueRows(PLAN, "backup_plans", Plan, tombstones, note)
+        self.scratch: Table[tuple[str, str], Scratch] = Table("backup_scratch", Scratch, attrgetter("key"))
+
+    def plan_of(self, namespace: str, volume_id: str) -> Plan | None:
+        return self.plans.get(f"{namespace}/{volume_id}")
+
+    def stored(self) -> Iterator[Stored]:
+        for table in (self.targets, self.repositories, self.plans, self.scratch):
+            yield Stored(table, table.load, bool(table))

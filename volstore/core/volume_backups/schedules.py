@@ -1,0 +1,213 @@
+"""Gives every volume its plan, begins the jobs that are due, and follows what other commands do to volumes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+
+from msgspec.structs import replace
+
+from volstore.common.backup_jobs import CHECK, PRUNE, SAVE, SETUP
+from volstore.core.events import Event, VolumeChanged
+from volstore.core.facts.rows import VolumeFacts
+from volstore.core.lifecycle import guards, operations, texts
+from volstore.core.lifecycle.rows import DONE, QUEUED, SECOND, VolumeOperation
+from volstore.core.rules import short
+from volstore.core.state import State
+from volstore.core.store.rows import RowChanged
+from volstore.core.volume_backups import catalogue, jobs, restoring, saving, settings, targets, upkeep
+from volstore.core.volume_backups.rows import Plan, Repository, Target
+from volstore.core.volumes.queries import VolumeQuery
+from volstore.core.volumes.rows import Volume
+
+AT_ONCE, PLANNED_AT_ONCE = 32, 256
+"""One command begins, and plans, at most this many backups, so that applying it stays quick."""
+MOST_WAITING = 64
+"""While a namespace has this many unfinished operations, its schedules begin no more, to leave room for its users."""
+SOON, TRY_AGAIN = 30 * SECOND, 900 * SECOND
+"""A backup that must wait is begun after the first pause, and one that has failed after the second."""
+_EARLY = 300 * SECOND
+"""A backup that begins up to this much before its time of day counts as that backup."""
+
+
+def _store(state: State, plan: Plan) -> None:
+    state.volume_backups.plans.store(replace(plan, modify_index=state.index))
+
+
+def _next(state: State, every: int, at: int, margin: int = 0) -> int:
+    """The log time of the next backup. Log time is no date, so the date of the present command says how far off the
+    time of day is. Each backup does that again, which corrects any drift."""
+    return state.log_time + margin + every - (state.stamp + margin - at * SECOND) % every
+
+
+def plan(state: State, volume: Volume) -> None:
+    """Give the volume a plan that fits its settings."""
+    tables = state.volume_backups
+    target, old = tables.targets.get(volume.namespace), tables.plan_of(volume.namespace, volume.id)
+    if target is None or (volume.namespace, volume.id) in tables.scratch.rows:
+        return
+    every = settings.schedule_of(state, volume).every
+    if old is not None and (old.every, old.at) == (every, target.at):
+        return
+    new = Plan(namespace=volume.namespace, volume_id=volume.id, every=every, at=target.at, good_at=state.log_time)
+    if every and old is not None and old.every:
+        # A shorter period must not make the volume overdue at once, and a volume that is overdue must stay so.
+        is_late = state.log_time - old.good_at > 2 * old.every
+        new = replace(new, good_at=old.good_at if is_late else max(old.good_at, state.log_time - every))
+        new = replace(new, error=old.error)
+    _store(state, replace(new, due=every and _next(state, every, target.at)))
+
+
+def _plan_some(state: State, target: Target) -> None:
+    after = (target.namespace, target.planned_to) if target.planned_to else None
+    volumes = list(islice(state.volumes(VolumeQuery(namespace=target.namespace), after), PLANNED_AT_ONCE))
+    for volume in volumes:
+        plan(state, volume)
+    planned_to = volumes[-1].id if len(volumes) == PLANNED_AT_ONCE else None
+    state.volume_backups.targets.put(replace(target, planned_to=planned_to))
+
+
+def _due_times(state: State) -> Iterator[int | None]:
+    tables = state.volume_backups
+    for target in tables.targets:
+        if target.planned_to is not None:
+            yield 0
+        if targets.must_be_read(state, target):
+            yield target.read_again_at
+    yield tables.plans.next_due()
+    yield tables.repositories.next_due()
+
+
+def next_due(state: State) -> int | None:
+    """The log time from which `run` has something to do."""
+    return min((time for time in _due_times(state) if time is not None), default=None)
+
+
+def run(state: State) -> None:
+    tables, now = state.volume_backups, state.log_time
+    for target in [target for target in tables.targets if target.planned_to is not None][:1]:
+        _plan_some(state, target)
+    for target in list(tables.targets):
+        if target.read_again_at <= now and targets.must_be_read(state, target):
+            targets.read_again(state, target)
+    for due in tables.plans.due(now, AT_ONCE):
+        _save(state, due)
+    for repository in tables.repositories.due(now, AT_ONCE):
+        _check(state, repository)
+
+
+def _must_wait(state: State, namespace: str) -> bool:
+    is_crowded = state.lifecycle.unfinished_in(namespace) >= MOST_WAITING
+    return is_crowded or catalogue.target_refusal(state, namespace) is not None
+
+
+def _save(state: State, due: Plan) -> None:
+    volume = state.volume(due.namespace, due.volume_id)
+    assert volume is not None, "a plan goes with its volume"
+    later = replace(due, due=_next(state, due.every, due.at, min(due.every // 2, _EARLY)))
+    if settings.schedule_of(state, volume).every != due.every:
+        plan(state, volume)
+    elif running := saving.saving(state, due.namespace, due.volume_id):
+        _store(state, later)
+        for job in running:
+            if job.scheduled and job.state == QUEUED and (refusal := jobs.no_node_refusal(state, job)):
+                jobs.stop(state, job, refusal.text)
+    elif _must_wait(state, due.namespace) or guards.use_refusal(state, volume):
+        state.volume_backups.plans.put(replace(due, due=state.log_time + SOON))
+    elif refusal := saving.begin_refusal(state, volume):
+        _failed(state, later, refusal.text)
+    else:
+        _store(state, later)
+        saving.begin(state, volume, scheduled=True)
+
+
+def _failed(state: State, failed: Plan, why: str) -> None:
+    due = min(failed.due, state.log_time + TRY_AGAIN)
+    _store(state, replace(failed, error=short(why.removeprefix("validation: ")), due=due))
+
+
+def _check(state: State, repository: Repository) -> None:
+    must_wait = _must_wait(state, repository.namespace)
+    due = state.log_time + (TRY_AGAIN if must_wait else catalogue.WEEK)
+    state.volume_backups.repositories.put(replace(repository, due=due))
+    if not must_wait:
+        upkeep.begin_check(state, repository, scheduled=True)
+
+
+# Following other commands.
+
+
+def follow(state: State, first_event: int) -> None:
+    """Keep plans, repositories and restores in step with what a command has changed. This runs after each command, so
+    that no command has to think of backups. Each step may lead to further steps."""
+    while True:
+        events, first_event = state.events_from(first_event), state.event_count()
+        for event in events:
+            _follow(state, event)
+        restoring.follow(state)
+        if state.standbys.rows.rows:
+            saving.follow_standbys(state)
+        if state.event_count() == first_event:
+            return
+
+
+def _follow(state: State, event: Event) -> None:
+    match event:
+        case VolumeChanged(old=Volume() as old, new=None):
+            _follow_removal(state, old)
+        case VolumeChanged(old=old, new=Volume() as new):
+            if old is not None and old.external_id not in ("", new.external_id):
+                _follow_revert(state, old, new)
+            if old is None or (old.external_id, old.requested_capabilities) != (
+                new.external_id,
+                new.requested_capabilities,
+            ):
+                _plan_again(state, new.namespace, new.id)
+        case RowChanged(row=VolumeFacts() as facts):
+            _plan_again(state, facts.namespace, facts.volume_id)
+        case RowChanged(old=VolumeOperation(ended=False) as begun, new=VolumeOperation(ended=True) as ended):
+            _follow_end(state, begun, ended)
+        case RowChanged(old=Repository(damage=""), new=Repository() as repository) if repository.damage:
+            _follow_damage(state, repository)
+
+
+def _plan_again(state: State, namespace: str, volume_id: str) -> None:
+    if (volume := state.volume(namespace, volume_id)) is not None:
+        plan(state, volume)
+
+
+def _follow_removal(state: State, volume: Volume) -> None:
+    """End the volume's backups, and drop a repository that never had one. The plan has gone with the volume."""
+    for job in saving.saving(state, volume.namespace, volume.id):
+        jobs.stop(state, job, "the volume was removed")
+        operations.assign_jobs(state)
+    repositories = state.volume_backups.repositories
+    for row in repositories.on_disk(volume.namespace, volume.plugin_id, volume.external_id):
+        if not (row.backups or row.damage or jobs.working_in(state, row)):
+            repositories.delete(row.id, state.index)
+
+
+def _follow_revert(state: State, old: Volume, new: Volume) -> None:
+    """The repositories stay with the volume, and don't go to the bin with its former disk."""
+    for row in state.volume_backups.repositories.of_disk(old.namespace, catalogue.life_of(state, old)):
+        catalogue.store(state, replace(row, disk=catalogue.life_of(state, new), parent=""))
+
+
+def _follow_end(state: State, begun: VolumeOperation, ended: VolumeOperation) -> None:
+    if ended.kind == SAVE and (row := state.volume_backups.plan_of(ended.namespace, ended.volume_id)) is not None:
+        if ended.state == DONE:
+            _store(state, replace(row, good_at=state.log_time, error=""))
+        elif ended.scheduled and row.every:
+            _failed(state, row, ended.error.removeprefix(f"{texts.subject(ended)}: "))
+    elif ended.kind == SETUP and ended.state != DONE:
+        targets.note_failure(state, ended)
+    elif ended.kind in (PRUNE, CHECK) and ended.state != DONE:
+        upkeep.note_failure(state, begun, ended)
+
+
+def _follow_damage(state: State, repository: Repository) -> None:
+    """A volume whose backups are damaged needs a new backup soon."""
+    volume = catalogue.volume_of(state, repository)
+    row = state.volume_backups.plan_of(volume.namespace, volume.id) if volume is not None else None
+    if row is not None and row.due:
+        _store(state, replace(row, due=min(row.due, state.log_time + TRY_AGAIN)))

@@ -1,0 +1,191 @@
+"""Sets a namespace's target up, reads its catalogue, and removes it.
+
+A target is stored only once a node has opened it, so a wrong address or password changes nothing.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from volstore.common.backup_jobs import PASSWORD, SETUP, Catalogue, Found
+from volstore.core.classes.rows import Schedule
+from volstore.core.lifecycle import operations
+from volstore.core.lifecycle.rows import DONE, FAILED, SECOND, JobOperation, VolumeOperation
+from volstore.core.rules import Refusal, short
+from volstore.core.state import State
+from volstore.core.volume_backups import catalogue, jobs
+from volstore.core.volume_backups.rows import Repository, Target
+
+READ_AGAIN = 60 * SECOND
+"""If the cluster has to read a target again and can't, it tries again after this pause."""
+_MOST_NAMED = 20
+_KEYS = frozenset(("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"))
+"""Without these, restic would ask the cloud's metadata service for the rights of its host."""
+
+
+def store(state: State, target: Target) -> None:
+    state.volume_backups.targets.store(replace(target, modify_index=state.index))
+
+
+def setup_job(namespace: str, address: str, secrets: dict[str, str], **parameters: str) -> JobOperation:
+    return JobOperation(
+        kind=SETUP,
+        call=SETUP,
+        plugin_id="",
+        namespace=namespace,
+        volume_id="",
+        external_id=f"{namespace}/",
+        parameters={"address": address, **parameters},
+        secrets=secrets,
+    )
+
+
+def begin(state: State, wanted: Target, *, new_password: str, is_new: bool) -> str | Refusal:
+    """Begin to set up the target `wanted`.
+
+    Whoever gives a password, or an address that the cluster knows, expects backups there. A mistyped address or a
+    missing mount must then be an error and no new target, unless `is_new` says otherwise.
+    """
+    targets, namespace, address = state.volume_backups.targets, wanted.namespace, wanted.address
+    old, earlier = targets.get(namespace), jobs.unfinished(state, namespace, SETUP)
+    same = [row for row in (old, *targets) if row is not None and row.address == address]
+    # An earlier setup may be making the catalogue right now, so its password must not be lost.
+    passwords = [row.secrets for row in same] + [job.secrets for job in earlier if job.parameters["address"] == address]
+    password = next((secrets[PASSWORD] for secrets in passwords), old.secrets[PASSWORD] if old else new_password)
+    secrets = {PASSWORD: password} | (old.secrets if old in same and old is not None else {}) | wanted.secrets
+    if address.startswith("s3:") and not secrets.keys() >= _KEYS:
+        return Refusal(400, f"validation: a target in S3 needs the secrets {' and '.join(sorted(_KEYS))}")
+    job = setup_job(
+        namespace,
+        address,
+        secrets,
+        may_create="true" * (is_new or not (same or PASSWORD in wanted.secrets)),
+        schedule=f"{wanted.schedule.every} {wanted.schedule.keep} {wanted.at}",
+    )
+    if refusal := jobs.no_node_refusal(state, job):
+        return refusal
+    for other in earlier:
+        jobs.stop(state, other, "another setup has taken its place")
+    return jobs.begin(state, job)
+
+
+def _opened(state: State, job: VolumeOperation, page: Catalogue) -> Target:
+    """The target as it is once the job has opened it. If the backups may be others than those listed, a new edition
+    begins, and the jobs of the old edition end."""
+    old, address = state.volume_backups.targets.get(job.namespace), job.parameters["address"]
+    if "schedule" in job.parameters:
+        every, keep, at = map(int, job.parameters["schedule"].split())
+        schedule = Schedule(every, keep)
+    else:
+        assert old is not None
+        schedule, at = old.schedule, old.at
+    target = Target(
+        namespace=job.namespace,
+        address=address,
+        secrets=job.secrets,
+        schedule=schedule,
+        at=at,
+        edition=state.index,
+        other_namespaces=page.other_namespaces[:_MOST_NAMED],
+        create_index=old.create_index if old is not None else state.index,
+    )
+    if old is not None and old.address == address and not page.created and catalogue.is_read(state, old):
+        return replace(target, edition=old.edition, is_read=True)
+    for other in jobs.unfinished(state, job.namespace):
+        if other.id != job.id:
+            jobs.stop(state, other, "the backup target was set up anew")
+    return target
+
+
+def _take_in(state: State, target: Target, found: Found) -> None:
+    """List a repository of the catalogue. The cluster's own repositories are better known from their jobs' reports,
+    which may be newer than this page."""
+    old = state.volume_backups.repositories.get(f"{target.namespace}/{found.folder}")
+    if old is not None and old.edition == target.edition and (old.disk or jobs.working_in(state, old)):
+        return
+    if old is None and not (found.backups or found.damage):
+        return
+    row = old or Repository(
+        namespace=target.namespace, folder=found.folder, volume_id=found.volume, edition=0, create_index=state.index
+    )
+    present = {backup.id for backup in found.backups}
+    listed = (saved for saved in row.backups if saved.id in present or found.damage)
+    row = replace(
+        row,
+        edition=target.edition,
+        backups=catalogue.with_backups(state, listed, found.backups),
+        is_made=True,
+        damage=short(found.damage) or row.damage,
+        due=row.due or state.log_time + catalogue.WEEK,
+    )
+    if row != old:
+        catalogue.store(state, row)
+
+
+def _read(state: State, job: VolumeOperation, page: Catalogue) -> None:
+    after = job.parameters.get("after", "")
+    if job.cancelled:
+        jobs.stop(state, job, "it was cancelled")
+        return
+    if page.more and not (page.repositories and page.repositories[-1].folder > after):
+        jobs.stop(state, job, f"node {job.executor} has reported a page of the catalogue that leads nowhere", FAILED)
+        return
+    target = state.volume_backups.targets.rows[job.namespace] if after else _opened(state, job, page)
+    store(state, target)
+    for found in page.repositories:
+        _take_in(state, target, found)
+    if page.more:
+        going_on = job.parameters | {"after": page.repositories[-1].folder, "may_create": ""}
+        operations.requeue(state, replace(job, parameters=going_on))
+        return
+    for row in state.volume_backups.repositories.in_namespace(job.namespace):
+        if row.edition != target.edition:
+            state.volume_backups.repositories.delete(row.id, state.index)
+    store(state, replace(target, is_read=True, error=""))
+    operations.end(state, job, DONE)
+
+
+jobs.declare(SETUP, "reading the backup target", Catalogue, _read)
+
+
+def must_be_read(state: State, target: Target) -> bool:
+    return not catalogue.is_read(state, target) and not jobs.unfinished(state, target.namespace, SETUP)
+
+
+def read_again(state: State, target: Target) -> None:
+    """Begin to read the catalogue, because the list of backups is outdated or incomplete."""
+    job = setup_job(target.namespace, target.address, target.secrets)
+    refusal = jobs.no_node_refusal(state, job)
+    error = refusal.text if refusal else target.error
+    store(state, replace(target, read_again_at=state.log_time + READ_AGAIN, error=error))
+    if refusal is None:
+        jobs.begin(state, job)
+
+
+def note_failure(state: State, job: VolumeOperation) -> None:
+    target = state.volume_backups.targets.get(job.namespace)
+    if target is not None and not catalogue.is_read(state, target):
+        store(state, replace(target, error=short(job.error), read_again_at=state.log_time + READ_AGAIN))
+
+
+def remove(state: State, namespace: str) -> None:
+    """Forget the target and its list of backups. Nothing in the target is deleted."""
+    tables = state.volume_backups
+    for job in jobs.unfinished(state, namespace):
+        jobs.stop(state, job, "the backup target was removed")
+    for repository in tables.repositories.in_namespace(namespace):
+        tables.repositories.delete(repository.id, state.index)
+    for plan in [plan for plan in tables.plans if plan.namespace == namespace]:
+        tables.plans.delete(plan.id, state.index)
+    tables.targets.delete(namespace, state.index)
+
+
+def inherit(state: State, theirs: State) -> None:
+    """Take over the targets that only another cluster's registry backup has. Their repositories stay hidden until the
+    catalogue has been read, and then go on with the volumes that they had."""
+    for target in theirs.volume_backups.targets:
+        if target.namespace not in state.volume_backups.targets.rows:
+            store(state, replace(target, is_read=False, read_again_at=0, planned_to=""))
+            for row in theirs.volume_backups.repositories.in_namespace(target.namespace):
+                backups = tuple(replace(saved, listed_at=state.log_time) for saved in row.backups)
+                catalogue.store(state, replace(row, edition=0, backups=backups, due=0, forced_at=0, parent=""))
