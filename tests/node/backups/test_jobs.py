@@ -13,7 +13,7 @@ import pytest
 from tests.csi.world import needs_root, until
 from tests.node.backups.conftest import FOLDER, PASSWORD
 from volstore.common.backup_jobs import Catalogue, Check, Found, Prune, Report, Save, Setup, Source
-from volstore.node.backups import listing, process, program, target
+from volstore.node.backups import listing, process, program, target, top_directory
 from volstore.node.lifecycle.jobs import JobFailed
 from volstore.node.moments.access import Yielded
 
@@ -95,6 +95,44 @@ def test_only_a_last_pass_that_kept_its_volume_is_good_and_a_prune_removes_the_o
     left = [one["id"] for one in json.loads(node.restic("snapshots", "--json"))]
     assert (len(left), report.made.id in left, foreign in left) == (3, True, True)
     node.must_restore(report.made.id)
+
+
+def failing_once(node, monkeypatch, words, complaint, code):
+    """The first restic with these words does its work, and then fails. Returns the file that lists all calls."""
+    calls, wrapper = node.folder / "calls", node.folder / "bin/restic"
+    wrapper.parent.mkdir()
+    wrapper.write_text(f"""#!/bin/sh
+        echo "$*" >> {calls}; {shutil.which("restic")} "$@" || exit
+        case "$*" in *{words}*) if mkdir {node.folder}/failed; then echo '{complaint}' >&2; exit {code}; fi; esac
+    """)
+    wrapper.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{wrapper.parent}:{os.environ['PATH']}")
+    return calls
+
+
+def test_a_run_that_lost_a_file_to_the_service_is_repeated_at_once(node, monkeypatch):
+    calls = failing_once(node, monkeypatch, "--tag=data", "xattr.list tmp/f: no such file or directory", 3)
+    made = node.save().made
+    first, second = (line for line in calls.read_text().splitlines() if "--tag=data" in line)
+    assert ("--force" in first, "--parent" in second, made.id in second) == (True, True, False)
+    node.must_restore(made.id)
+
+
+def test_a_run_that_could_not_read_a_file_is_no_backup(node, monkeypatch):
+    failing_once(node, monkeypatch, "--tag=data", "read rows: input/output error", 3)
+    assert refusal(node.save) == "INTERNAL: restic backup failed: read rows: input/output error"
+    assert node.do(Setup, may_create=False).repositories[0].backups == (node.first,)
+
+
+def test_acls_of_nfs_never_keep_files_from_coming_back(node, monkeypatch):
+    monkeypatch.setattr(top_directory, "NFS_ACL", "user.acl")
+    os.setxattr(node.volume, "user.acl", b"")
+    from_nfs = node.save().made.id
+    calls = failing_once(node, monkeypatch, "--verify", "xattr.LSet rows system.nfs4_acl: invalid argument", 1)
+    node.must_restore(from_nfs)
+    node.restore(node.first.id)
+    restores = [line for line in calls.read_text().splitlines() if line.startswith("restore")]
+    assert ["--exclude-xattr=system.nfs4_*" in line for line in restores] == [False, True, True]
 
 
 def test_an_empty_volume_has_a_backup_that_comes_back_empty(node):

@@ -6,9 +6,11 @@ import re
 from collections.abc import Collection
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
+import structlog
 
 from volstore.common.backup_jobs import Backup
 from volstore.node.backups import top_directory
@@ -32,6 +34,12 @@ OPEN_SECONDS = 60.0
 otherwise hold up the node's other jobs for ten minutes each."""
 _EMPTY_FILE = ".volstore-empty"
 """restic makes no snapshot of nothing. So the data of an empty volume has this file, which a restore leaves out."""
+_REPEATS = 5
+_VANISHED = re.compile("no such file or directory|stale (NFS )?file handle")
+_NO_LABELS = "--exclude-xattr=security.selinux"
+"""SELinux's labels belong to the host. restic fails if it has to remove one that a backup lacks."""
+_NO_NFS_ACLS = "--exclude-xattr=system.nfs4_*"
+"""Every file on NFSv4 has an ACL, and restic fails if it has to remove one that a backup lacks."""
 _STALE_AFTER = timedelta(minutes=30)
 """restic removes another host's lock only when the lock has this age."""
 _LOCK = re.compile(r"(by PID \d+ on \S+).* lock was created at [^(]*\((?:(\d+)m(?!s))?")
@@ -42,6 +50,8 @@ _DAMAGE = re.compile(
 )
 _DAMAGED_PARENT = re.compile(r"tree [0-9a-f]{64} could not be loaded")
 """A backup reports this like a file of the volume that it can't read."""
+
+log = structlog.get_logger()
 
 
 class Damaged(Exception):
@@ -105,6 +115,18 @@ class Repository:
         top = await top_directory.read(directory)
         if top.empty:
             return Saved(await self._add_file(_EMPTY_FILE, b"The volume was empty.\n", [DATA_TAG]), top)
+        for _ in range(_REPEATS):
+            try:
+                return await self._save_once(directory, top, parent, progress)
+            except ResticFailed as error:
+                if error.code != INCOMPLETE or not any(map(_VANISHED.search, error.output.complaints)):
+                    raise
+                # A file that is deleted while restic reads it fails the run, and a busy volume would then never be
+                # saved. A run that builds on the failed one is short, and so is likely to succeed.
+                parent = error.output.summary.get("snapshot_id", parent)
+        return await self._save_once(directory, top, parent, progress)
+
+    async def _save_once(self, directory: str, top: TopDirectory, parent: str, progress: Progress | None) -> Saved:
         # With a relative path and an explicit parent, restic recognises files on any host and at any mount point.
         arguments = ("--json", f"--tag={DATA_TAG}", f"--parent={parent}" if parent else "--force", ".")
         made = _made(await self._run("backup", *arguments, directory=directory, progress=progress))
@@ -132,9 +154,22 @@ class Repository:
         """
         record = _decoded(await self._run("dump", "--no-lock", record_id, f"/{NOTE_FILE}"), Record, "record")
         if not record.top_directory.empty:
-            arguments = (record.backup.id, "--no-lock", "--json", "--sparse", "--verify", "--target=.")
-            await self._run("restore", *arguments, directory=directory, progress=progress)
+            await self._restore_files(record, directory, progress)
         await top_directory.write(directory, record.top_directory)
+
+    async def _restore_files(self, record: Record, directory: str, progress: Progress | None) -> None:
+        arguments = (record.backup.id, "--no-lock", "--json", "--sparse", "--verify", "--target=.", _NO_LABELS)
+        restore = partial(self._run, "restore", *arguments, directory=directory, progress=progress)
+        if top_directory.NFS_ACL in record.top_directory.attributes:
+            try:
+                await restore()
+                return
+            except ResticFailed as error:
+                if not any("system.nfs4_" in line for line in error.output.complaints):
+                    raise
+                # Another NFS server may not know the users that the ACLs name. The files matter more than their ACLs.
+                log.warning("nfs_acls_not_restored", reason=str(error))
+        await restore(_NO_NFS_ACLS)
 
     async def forget(self, before: Listing, ids: Collection[str]) -> Listing:
         """Remove the good backups that have these IDs and the leftovers of failed runs, free their space, and return

@@ -75,6 +75,8 @@ class Output:
 
     def take_error(self, line: str) -> None:
         match _message(line):
+            case {"during": "scan"}:  # The scan only estimates a backup's size.
+                return
             case {"error": {"message": str(text)}, "item": str(item)} if item not in text:
                 line = f"{item}: {text}"
             case {"error": {"message": str(text)}} | {"message": str(text)}:

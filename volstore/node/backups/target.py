@@ -145,7 +145,7 @@ class Target:
 
     def _no_catalogue(self) -> WrongTarget:
         question = "Is it mounted on this node?" if self.place.startswith("/") else "Is the address right?"
-        return WrongTarget(f"{self.place} is no backup target, as it lacks the repository {CATALOGUE}. {question}")
+        return WrongTarget(f"{self.place} is no backup target: it lacks the catalogue {CATALOGUE}/. {question}")
 
     def _damaged_catalogue(self, damage: Damaged) -> WrongTarget:
         return WrongTarget(f"the target's catalogue {self.place}/{CATALOGUE} is damaged: {damage}")

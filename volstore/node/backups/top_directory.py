@@ -17,7 +17,8 @@ from volstore.linux import children
 
 _SECONDS = 60.0
 _SYNC_SECONDS = 3600.0
-_SAVED_ATTRIBUTES = ("user.", "system.posix_acl_")
+NFS_ACL = "system.nfs4_acl"
+_SAVED_ATTRIBUTES = ("user.", "system.posix_acl_", NFS_ACL)
 """Other extended attributes belong to the host or to the file system, such as SELinux's labels."""
 
 
@@ -67,7 +68,8 @@ def _write(path: str, top: TopDirectory) -> None:
         try:
             os.setxattr(directory, name, value)
         except OSError as error:
-            if error.errno != errno.ENOTSUP:  # restic also leaves out what the new file system can't store.
+            # As for the files, what the new file system can't store is left out.
+            if error.errno != errno.ENOTSUP and (name, error.errno) != (NFS_ACL, errno.EINVAL):
                 raise
     os.fchmod(directory, int(top.mode, 8))
     if ctypes.CDLL(None, use_errno=True).syncfs(directory):
