@@ -28,6 +28,8 @@ _FSCONFIG: Final = 431
 _FSCONFIG_CMD_RECONFIGURE: Final = 7
 _FSPICK: Final = 433
 _FSPICK_CLOEXEC: Final = 1
+_MOUNT_SETATTR: Final = 442
+_MOUNT_ATTR_NOSYMFOLLOW: Final = 0x200000
 _FS_IOC_GETFLAGS: Final = 0x80086601
 _FS_IOC_SETFLAGS: Final = 0x40086602
 _FS_IMMUTABLE_FL: Final = 0x10
@@ -39,6 +41,7 @@ _PROCMAP_QUERY: Final = 0xC0686611
 _NEXT_SHARED_WRITABLE: Final = 0x1A
 _MAPPING: Final = struct.Struct("=5Q64x")
 _AT_FDCWD: Final = -100
+_AT_EMPTY_PATH: Final = 0x1000
 _AT_STATX_DONT_SYNC: Final = 0x4000
 _STATX_TYPE_INO_MNT_ID: Final = 0x1101
 _STATX: Final = struct.Struct("=28xH2xQ88xIIIIQ104x")
@@ -107,6 +110,12 @@ def open_without_mounts(directory: str) -> int:
     """Open a directory as if nothing were mounted below it. Paths from the descriptor reach what those mounts hide."""
     flags = _OPEN_TREE_CLONE | os.O_CLOEXEC
     return _checked(_libc.syscall(_OPEN_TREE, _AT_FDCWD, os.fsencode(directory), flags), directory)
+
+
+def forbid_links(tree: int) -> None:
+    """Let no path from a descriptor of `open_without_mounts` follow a symbolic link. This needs Linux 5.14."""
+    attributes = struct.pack("=4Q", _MOUNT_ATTR_NOSYMFOLLOW, 0, 0, 0)
+    _checked(_libc.syscall(_MOUNT_SETATTR, tree, b"", _AT_EMPTY_PATH, attributes, ctypes.c_size_t(len(attributes))))
 
 
 def is_immutable(descriptor: int) -> bool:

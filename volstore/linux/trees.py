@@ -139,7 +139,17 @@ def erase(path: Path, *, until: Callable[[], bool] = lambda: False) -> None:
     free space. It ends early if `until`, which is asked after each file, returns True. Raises OSError."""
     if points := mountinfo.read().within(str(path)):
         raise OSError(errno.EBUSY, f"a file system is mounted at {points[0].point}: unmount it", str(path))
-    for directory, name, found in walk(str(path), entering=_open_subvolume):
+    mount_ids = set[int]()
+
+    def entering(directory: int) -> None:
+        """Erasing may take hours, and a file system may be mounted in the tree meanwhile."""
+        if syscalls.has_statx() and (facts := syscalls.file_facts(f"/proc/self/fd/{directory}")):
+            mount_ids.add(facts.mount_id)
+        if len(mount_ids) > 1:
+            raise OSError(errno.EBUSY, "a file system is mounted inside it: unmount that", str(path))
+        _open_subvolume(directory)
+
+    for directory, name, found in walk(str(path), entering=entering):
         remove = os.rmdir if stat.S_ISDIR(found.st_mode) else os.unlink
         try:
             try:

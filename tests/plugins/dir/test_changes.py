@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests.csi.world import needs_root
 from tests.plugins.dir import bank
 from tests.plugins.dir.small import KINDS, Folder, file_system, refusal_of, sh
 from volstore.plugins.dir import copying, loop_devices
@@ -213,3 +214,31 @@ async def test_a_path_that_is_too_long_for_cp_fails_the_copy_for_good(tmp_path):
     assert (refusal.code, "4,096 bytes" in refusal.text) == ("FAILED_PRECONDITION", True)
     await folder.delete()
     assert folder.names() == []
+
+
+@needs_root
+async def test_a_directory_that_becomes_a_link_during_the_copy_brings_in_nothing_from_outside(tmp_path, monkeypatch):
+    for directory in ("root/v/inner", "outside"):
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / "root/v/inner/file").write_text("own")
+    (tmp_path / "outside/file").write_text("foreign")
+    folder = Folder(tmp_path / "root")
+    # This is what cp does if the swap comes after it has listed the directory, and before it opens the file.
+    swap = f"rm -r {folder.volume}/inner; ln -s {tmp_path}/outside {folder.volume}/inner"
+    monkeypatch.setattr(copying, "_CP", ("sh", "-c", f'mkdir "$1"; {swap}; cp -a "$0/inner/file" "$1/file"'))
+    monkeypatch.setattr(copying, "RETRY_SECONDS", 0)
+    copy, is_marked = await folder.snapshot()
+    assert (list(copy.iterdir()), is_marked) == ([], True)
+
+
+async def test_a_volume_that_is_a_file_system_of_its_own_is_copied_with_its_files(tmp_path):
+    with file_system(tmp_path, "tmpfs") as point:
+        (point / "file").write_text("kept")
+        (tmp_path / "root").mkdir()
+        folder = Folder(tmp_path / "root")
+        sh("mount", "--bind", point, folder.volume)
+        try:
+            copy, is_marked = await folder.snapshot()
+        finally:
+            sh("umount", folder.volume)
+    assert ((copy / "file").read_text(), is_marked) == ("kept", False)

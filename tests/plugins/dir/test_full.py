@@ -13,6 +13,7 @@ import pytest
 
 from tests.plugins.dir.small import KINDS, MIB, MOUNT, Folder, file_system, fill, free, refusal_of, sh
 from volstore.common.plugin_properties import ONLY_FIND
+from volstore.linux import trees
 from volstore.linux.proc_stat import life_of
 from volstore.plugins.dir import copying, room
 
@@ -215,3 +216,24 @@ async def test_an_error_of_the_storage_is_not_taken_for_a_missing_volume(tmp_pat
             patch.setattr(Path, name, lambda path, check=check: check(path))
         with pytest.raises(OSError, match="Input/output"):
             await folder.calls[call]({"volume_id": "v", "volume_capabilities": [MOUNT]})
+
+
+def test_a_delete_spares_a_file_system_that_is_mounted_while_it_runs(tmp_path):
+    with file_system(tmp_path, "tmpfs") as other:
+        (other / "foreign").touch()
+        points = [tmp_path / "tree/a", tmp_path / "tree/b"]
+        for point in points:
+            point.mkdir(parents=True)
+
+        def mount_on_the_other():
+            for point in points:
+                if point.exists() and not point.is_mount():
+                    sh("mount", "--bind", other, point)
+            return False
+
+        try:
+            with pytest.raises(OSError, match="a file system is mounted"):
+                trees.erase(tmp_path / "tree", until=mount_on_the_other)
+        finally:
+            sh("umount", *filter(Path.is_mount, points))
+        assert (other / "foreign").exists()

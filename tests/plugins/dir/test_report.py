@@ -8,12 +8,12 @@ import time
 
 import pytest
 
-from tests.plugins.dir.small import MIB, MOUNT, Folder, file_system, refusal_of, sh
+from tests.plugins.dir.small import MIB, MOUNT, Folder, file_system, free, refusal_of, sh
 from tests.plugins.dir.test_full import until
 from volstore.common.units import MAX_INT64
 from volstore.csi.storage_report import from_wire
 from volstore.linux import trees
-from volstore.plugins.dir import binds, plugin, report, shared_folder, usage
+from volstore.plugins.dir import binds, files, plugin, report, shared_folder, usage
 from volstore.plugins.dir.shared_folder import SharedFolder, give_id
 
 
@@ -124,12 +124,35 @@ async def test_a_folder_that_denies_root_is_a_fault_with_its_cure(tmp_path, monk
     assert "no_root_squash" in (await refusal_of(folder.snapshot())).text
 
 
-async def test_what_crashes_have_left_is_erased_in_the_background(tmp_path):
-    folder = Folder(tmp_path)
-    for name in (".deleted-gone", ".deleted-gone~1234", ".partial-old", ".partial-running"):
-        (tmp_path / name / "piece").mkdir(parents=True)
-    os.utime(tmp_path / ".partial-old", (0, time.time() - report.ABANDONED_SECONDS - 1))
+def leave(folder, name, age):
+    (folder.root / name / "piece").mkdir(parents=True)
+    os.utime(folder.root / name, (0, time.time() - age))
+
+
+async def swept_to(folder, names):
     async with asyncio.timeout(120):
-        while folder.names() != [".partial-running", "v"]:
+        while folder.names() != names:
             assert (await reported(folder)).faults == ()
             await asyncio.sleep(0.01)
+
+
+async def test_what_crashes_have_left_is_erased_in_the_background(tmp_path):
+    folder = Folder(tmp_path)
+    for name in (".deleted-gone", ".deleted-gone~1234"):
+        leave(folder, name, 0)
+    async with files.making(tmp_path / "running") as new:
+        new.mkdir()
+        os.utime(new.parent, (0, 0))
+        leave(folder, ".partial-crashed", 3600)
+        await swept_to(folder, [".partial-running", "v"])
+    assert folder.names() == ["running", "v"]
+
+
+async def test_the_unfinished_copy_of_another_host_stays_until_it_is_very_old_or_the_storage_is_full(tmp_path):
+    with file_system(tmp_path, "tmpfs") as point:
+        folder = Folder(point, shared=True)
+        leave(folder, ".partial-old", report.ABANDONED_SECONDS + 1)
+        leave(folder, ".partial-running", 3600)
+        await swept_to(folder, [".partial-running", "v"])
+        sh("fallocate", "-l", free(point) - MIB, point / ".partial-running/piece/data")
+        await swept_to(folder, ["v"])

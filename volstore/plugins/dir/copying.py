@@ -11,17 +11,18 @@ import logging
 import os
 import re
 import select
+import stat
 import subprocess
 import threading
 import time
-from collections.abc import Generator
-from contextlib import closing
+from collections.abc import Generator, Iterator
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
 from volstore.csi.serving import Refusal
 from volstore.linux import files as kernel
-from volstore.linux import trees
+from volstore.linux import mountinfo, syscalls, trees
 from volstore.linux.changes import Watch
 from volstore.plugins.dir import files, room, threads
 from volstore.plugins.dir.room import Room
@@ -82,19 +83,53 @@ def _try(source: Path, target: Path, space: Room, stop: threading.Event) -> Copi
         before = watch.survey()
         watch.arm(before)
         began = time.time_ns()
-        with space.taking(room.Amount(before.size, before.inodes), target.parent):
-            is_whole = _run_cp(view, target, space, stop)
+        needed = room.Amount(before.size, before.inodes)
+        with space.taking(needed, target.parent), _without_links(source, target) as paths:
+            is_whole = _run_cp(paths or _Paths(view.path, str(target), view.descriptors), space, stop)
         return Copied(began, not is_whole or watch.has_changed(before))
 
 
-def _run_cp(view: trees.View, target: Path, space: Room, stop: threading.Event) -> bool:
+class _Paths(NamedTuple):
+    """The arguments of cp, and the descriptors that cp must inherit to use them."""
+
+    source: str
+    target: str
+    descriptors: tuple[int, ...]
+
+
+@contextmanager
+def _without_links(source: Path, target: Path) -> Iterator[_Paths | None]:
+    """Yield paths in a private mount that follows no symbolic link, and shows no other mounts. cp opens each file by
+    its whole path, so it would copy files of the host if a service replaced a directory with a link meanwhile.
+
+    Yields None for a block volume, which has no directories, and if the kernel is too old or the plugin isn't root.
+    """
+    table = mountinfo.read()
+    # Before Linux 5.18, files share their blocks only within one mount, so that mount should show the target too.
+    is_beside = table.holding(str(source)) == table.holding(str(target))
+    top = Path(os.path.commonpath([source, target])) if is_beside else source
+    with ExitStack() as opened:
+        paths = None
+        try:
+            if stat.S_ISDIR(source.lstat().st_mode):
+                opened.callback(os.close, tree := syscalls.open_without_mounts(str(top)))
+                syscalls.forbid_links(tree)
+                shown_target = f"/proc/self/fd/{tree}/{target.relative_to(top)}" if is_beside else str(target)
+                paths = _Paths(f"/proc/self/fd/{tree}/{source.relative_to(top)}", shown_target, (tree,))
+        except OSError as error:
+            if error.errno not in (errno.EPERM, errno.ENOSYS, errno.EINVAL):
+                raise
+        yield paths
+
+
+def _run_cp(paths: _Paths, space: Room, stop: threading.Event) -> bool:
     """Returns False if files have vanished during the copy. Any other error stops the copy at once."""
     process = subprocess.Popen(
-        [*_CP, view.path, target],
+        [*_CP, paths.source, paths.target],
         stdin=subprocess.DEVNULL,
         stderr=subprocess.PIPE,
         env=os.environ | {"LC_ALL": "C"},
-        pass_fds=view.descriptors,
+        pass_fds=paths.descriptors,
         preexec_fn=kernel.die_with_parent,  # Nothing would watch the free space for the `cp` of a killed plugin.
     )
     is_whole = True
@@ -130,6 +165,7 @@ def _complaints(process: subprocess.Popen[bytes], space: Room, stop: threading.E
 def _failure(line: str) -> Exception:
     if _FULL.search(line):
         return room.filled_up()
+    line = re.sub(r"/proc/self/fd/\d+/", "", line)
     short = line if len(line) <= 600 else f"{line[:300]}…{line[-300:]}"
     if line.endswith(": File name too long"):
         return Refusal("FAILED_PRECONDITION", f"the volume has a path of about 4,096 bytes or more: {short}")

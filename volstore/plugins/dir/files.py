@@ -25,6 +25,9 @@ from volstore.plugins.dir import threads, trash
 PARTIAL = ".partial-"
 _OF_THE_SYSTEM = frozenset(("/", "/etc", "/home", "/opt", "/run", "/srv", "/usr", "/var", "/var/lib"))
 
+_in_use: set[Path] = set()
+"""The hidden directories in which this process is making something."""
+
 log = logging.getLogger(__name__)
 
 
@@ -64,11 +67,17 @@ async def making(place: Path) -> AsyncIterator[Path]:
     workshop.mkdir(mode=0o700)
     # The `cp` of another host may still run. It must never write into a later copy.
     new = workshop / secrets.token_hex(8)
+    _in_use.add(workshop)
     try:
         yield new
         _publish(new, place)
     finally:
+        _in_use.discard(workshop)
         await _clear_away(new)
+
+
+def is_in_use(workshop: Path) -> bool:
+    return workshop in _in_use
 
 
 def must_be_free(place: Path) -> None:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from volstore.csi.storage_report import Contents, Item, StorageReport, limits_of
 from volstore.linux import files as kernel
 from volstore.linux import trees
-from volstore.plugins.dir import files, threads, trash
+from volstore.plugins.dir import files, room, threads, trash
 from volstore.plugins.dir.shared_folder import ROOT_IS_DENIED, SharedFolder
 from volstore.plugins.dir.snapshots import Snapshots
 from volstore.plugins.dir.usage import Usage
@@ -27,7 +27,9 @@ SNAPSHOT_SECONDS = 24 * 3600.0
 CHECK_SECONDS = 55.0
 """The check that root may write makes a file, so not every report repeats it."""
 ABANDONED_SECONDS = 7 * 24 * 3600.0
-"""An unfinished copy of this age was left by a crash, and no clean-up will come for it any more."""
+"""In a shared folder, an unfinished copy may be another host's, and counts as abandoned only at this age."""
+YOUNG_SECONDS = 60.0
+"""Unfinished work that is younger always stays, because its call may have begun after the folder was listed."""
 
 
 def check_root_may_write(folder: Path, *, gives_away: bool) -> None:
@@ -103,18 +105,24 @@ class Reporter:
         error = None if self._sweep is None else self._sweep.exception()
         self._sweep_fault = f"deleted files still take space ({error}): remove them by hand" if error else ""
         paths = [self._root / name for name in names if name.startswith((trash.PREFIX, files.PARTIAL))]
-        paths = [path for path in paths if not trash.is_being_erased(path)]
-        self._sweep = threads.start(lambda: _sweep(paths)) if paths else None
+        paths = [path for path in paths if not trash.is_being_erased(path) and not files.is_in_use(path)]
+        self._sweep = threads.start(lambda: _sweep(paths, self._abandoned_after())) if paths else None
+
+    def _abandoned_after(self) -> float:
+        """The age from which an unfinished copy is removed, unless this process is making it. Once the storage has
+        reached its reserve, no copy may go on, so another host's copy needn't be spared then."""
+        may_be_running = self._shared is not None and min(room.spare(self._root)) >= 0
+        return ABANDONED_SECONDS if may_be_running else YOUNG_SECONDS
 
 
-def _sweep(paths: list[Path]) -> None:
+def _sweep(paths: list[Path], abandoned_after: float) -> None:
     """Raises the last error, after it has tried all paths."""
     failure = None
     for path in paths:
         try:
             if path.name.startswith(trash.PREFIX):
                 trees.erase(path)
-            elif (found := files.found_at(path)) and time.time() - found.st_mtime > ABANDONED_SECONDS:
+            elif (found := files.found_at(path)) and time.time() - found.st_mtime > abandoned_after:
                 files.throw_workshop(path)
         except OSError as error:
             failure = error
