@@ -8,10 +8,13 @@ import pytest
 from tests.core.kept.conftest import Site
 from tests.core.lifecycle.fleet import NODES
 from volstore.api.attachments.storage import families
+from volstore.core.classes.rows import Schedule
 from volstore.core.kept.commands import RevertVolume
 from volstore.core.lifecycle.commands import DeleteVolume
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.schedules.commands import RunSchedules, SetSchedule
+from volstore.core.schedules.rows import OFF
 from volstore.core.usage.problems import of_storages, of_volumes_storage
 from volstore.core.usage.storage_board import (
     CURRENT_SECONDS,
@@ -130,6 +133,17 @@ def test_an_old_report_and_that_of_a_dead_node_raise_no_alarm(site):
     site.now -= 1
     site.report("n2", 85, lists=False)
     assert site.kinds() == ["storage-nearly-full"]
+
+
+def test_a_shorter_keep_is_advised_only_while_the_schedule_prunes(site):
+    site.made("rows", "db")
+    site.done(SetSchedule("default", "db", Schedule(3600 * 10**9, 7200 * 10**9)))
+    site.done(RunSchedules())
+    site.work()
+    site.report(percent=97)
+    assert "`volstore volume snapshot schedule --keep=DURATION -- db`" in site.problems()[0].text
+    site.done(SetSchedule("default", "db", OFF))
+    assert "--keep=" not in site.problems()[0].text
 
 
 def test_a_fault_is_named_once_with_the_nodes_that_see_it(site):

@@ -15,6 +15,7 @@ from volstore.core.facts.values import advice
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.schedules.rows import OFF
 from volstore.core.state import State
 from volstore.core.usage.storage_board import FULL, GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
 from volstore.core.usage.storages import (
@@ -193,7 +194,8 @@ class _Ways:
             f"Snapshots hold {self._amount(some)}, and those of volume {most} hold most: delete the oldest of them, "
             f"{oldest.name}, with `{delete}`"
         )
-        if any(row.scheduled for row in rows) and self._state.volume(oldest.namespace, oldest.volume_id) is not None:
+        schedule = self._state.schedules.of(oldest.namespace, oldest.volume_id)
+        if any(row.scheduled for row in rows) and schedule is not None and schedule.schedule != OFF:
             fewer = command_line("volume snapshot schedule --keep=DURATION", oldest.volume_id, **_in(oldest.namespace))
             text += f", and keep fewer with `{fewer}`"
         return text
