@@ -66,4 +66,8 @@ def _state(storage: dict[str, Any]) -> str:
     if storage["Stale"]:
         since = f"; measured {ago(storage['MeasureTime'], time.time())}" if storage["Limits"] else ""
         return f"{storage['Stale']}{since}"
-    return "has a fault" if storage["HasFault"] else "nearly full" if storage["NearlyFull"] else "ok"
+    if storage["HasFault"]:
+        return "has a fault"
+    if any(limit["Percent"] == 100 for limit in storage["Limits"]):
+        return "full"
+    return "nearly full" if storage["NearlyFull"] else "ok"
