@@ -135,13 +135,17 @@ def test_an_old_report_and_that_of_a_dead_node_raise_no_alarm(site):
     assert site.kinds() == ["storage-nearly-full"]
 
 
-def test_a_shorter_keep_is_advised_only_while_the_schedule_prunes(site):
+def test_a_shorter_keep_is_advised_only_if_it_can_free_something(site):
     site.made("rows", "db")
-    site.done(SetSchedule("default", "db", Schedule(3600 * 10**9, 7200 * 10**9)))
-    site.done(RunSchedules())
-    site.work()
-    site.report(percent=97)
-    assert "`volstore volume snapshot schedule --keep=DURATION -- db`" in site.problems()[0].text
+    site.done(SetSchedule("default", "db", Schedule(60 * 10**9, 3600 * 10**9)))
+    advised = []
+    for _ in range(4):
+        site.done(RunSchedules())
+        site.work()
+        site.pass_(60)
+        site.report(percent=97)
+        advised.append("`volstore volume snapshot schedule --keep=DURATION -- db`" in site.problems()[0].text)
+    assert advised == [False, False, False, True]
     site.done(SetSchedule("default", "db", OFF))
     assert "--keep=" not in site.problems()[0].text
 

@@ -16,6 +16,7 @@ from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.schedules.rows import OFF
+from volstore.core.schedules.running import NEWEST_KEPT
 from volstore.core.state import State
 from volstore.core.usage.storage_board import FULL, GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
 from volstore.core.usage.storages import (
@@ -195,7 +196,7 @@ class _Ways:
             f"{oldest.name}, with `{delete}`"
         )
         schedule = self._state.schedules.of(oldest.namespace, oldest.volume_id)
-        if any(row.scheduled for row in rows) and schedule is not None and schedule.schedule != OFF:
+        if sum(row.scheduled for row in rows) > NEWEST_KEPT and schedule is not None and schedule.schedule != OFF:
             fewer = command_line("volume snapshot schedule --keep=DURATION", oldest.volume_id, **_in(oldest.namespace))
             text += f", and keep fewer with `{fewer}`"
         return text
