@@ -104,6 +104,23 @@ tests:
       - expr: ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"}
         eval_time: 22m
 
+  - name: Overdue and damaged backups of volumes alarm soon, and doubtful ones after an hour
+    interval: 1m
+    input_series:
+      - {series: 'volstore_volume_backups_overdue{instance="s1"}', values: 1x70}
+      - {series: 'volstore_volume_backups_damaged{instance="s1"}', values: 1x70}
+      - {series: 'volstore_volume_backups_doubtful{instance="s1"}', values: 1x70}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"VolstoreVolumeBackup.*"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="VolstoreVolumeBackupOverdue"}', value: 1}
+          - {labels: '{alertname="VolstoreVolumeBackupDamaged"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname="VolstoreVolumeBackupDoubtful"})
+        eval_time: 62m
+        exp_samples:
+          - {labels: '{alertname="VolstoreVolumeBackupDoubtful"}', value: 1}
+
   - name: A storage that all servers find nearly full or faulty alarms once
     interval: 1m
     input_series:

@@ -71,7 +71,7 @@ groups:
         for: 2h
         labels: {severity: warning}
         annotations:
-          summary: no backup was made for a day
+          summary: no registry backup was made for a day
           action: >-
             look at `volstore operator backup schedule` and volstore-backup.timer, or run
             `volstore operator snapshot save FILE`
@@ -224,6 +224,30 @@ groups:
           summary: "the scheduled snapshots of {{ $value }} volumes fail or are late, or old ones can't be deleted"
           action: >-
             `volstore operator health` names them and the errors
+      - alert: VolstoreVolumeBackupOverdue
+        expr: max(volstore_volume_backups_overdue) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} volumes have had no good backup for two periods of their schedules"
+          action: >-
+            `volstore operator health` names them and the errors
+      - alert: VolstoreVolumeBackupDamaged
+        expr: max(volstore_volume_backups_damaged) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "the backups of {{ $value }} volumes are damaged"
+          action: >-
+            `volstore operator health` names them, and says how to repair them or give them up
+      - alert: VolstoreVolumeBackupDoubtful
+        expr: max(volstore_volume_backups_doubtful) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "the last backups of {{ $value }} volumes have failed, are empty, or are inconsistent"
+          action: >-
+            `volstore operator health` names them and the cures
       - alert: VolstoreVolumeStuck
         expr: max(volstore_host_teardowns_stuck + volstore_host_operations_failing) > 0
         for: 15m

@@ -32,7 +32,7 @@ def text_of(page: str) -> str:
     return (ROOT / "docs" / f"{page}.md").read_text(encoding="utf-8")
 
 
-@pytest.mark.parametrize("page", ["security", "backups"])
+@pytest.mark.parametrize("page", ["security", "recovery"])
 def test_sessions_show_what_a_server_with_access_control_answers(page: str, tmp_path: Path) -> None:
     port, raft = free_ports(2)
     command = [sys.executable, "-m", "volstore", "agent", "--name", "s1", "--data-dir", "data"]

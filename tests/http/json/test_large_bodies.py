@@ -497,6 +497,8 @@ def test_every_write_with_a_body_says_who_may_send_one() -> None:
     endpoints = [endpoint for route in API for endpoint in route.endpoints.values()]
     writes = [one for one in endpoints if isinstance(one, Write) and one.body is not None]
     assert {one.name for one in writes if one.before_body is management} == {
+        "setUpBackups",
+        "scheduleBackups",
         "fenceNode",
         "putFenceDevice",
         "addFenceDevice",

@@ -64,7 +64,7 @@ def families(node: ServerStatus, state: State, waiters: int, figures: Figures) -
             figures.certificate_expires,
         )
     if node.last_backup is not None:
-        yield gauge("last_backup_seconds", "The Unix time of this server's last backup", node.last_backup)
+        yield gauge("last_backup_seconds", "The Unix time of this server's last registry backup", node.last_backup)
     yield from _raft(node)
     yield from _peers(node)
     yield _Durations("raft_sync_seconds", "Time taken to sync the log to disk").add(figures.syncs)

@@ -53,7 +53,7 @@ class Operator:
 class Replace:
     """Kills a server and wipes its disk.
 
-    Healing replaces it with an empty server of the same name, as in docs/backups.md.
+    Healing replaces it with an empty server of the same name, as in docs/recovery.md.
     """
 
     def __init__(self, servers: Mapping[str, LocalServer], operator: Operator) -> None:
