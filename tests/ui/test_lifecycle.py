@@ -165,6 +165,29 @@ def test_a_volume_is_protected_reverted_deleted_and_restored(page: Page, host: H
     expect(card(page, "Former disks")).to_have_count(0)
 
 
+def test_the_bin_shows_a_kept_volume_and_one_that_may_lack_files(page: Page, host: Host) -> None:
+    send(host.url, "class/binned", {"PluginID": "nvme", "DefaultSize": GIB, "KeepDeleted": "24h"})
+    for id in "slip-kept", "slip-torn":
+        host.create(id, "binned")
+    send(host.url, "volume/csi/slip-kept", method="DELETE")
+    for place in "delete", "bin?detach=true":
+        send(host.url, f"volume/csi/slip-torn/{place}", method="DELETE")
+    host.answer("FAILED_PRECONDITION", "a file is append-only")
+    page.goto("#/bin?search=slip-")
+    kept, torn = (page.get_by_role("row", name=id) for id in ("slip-kept", "slip-torn"))
+    expect(kept).to_contain_text(re.compile("deregistered.*Kept.*never"))
+    expect(torn).to_contain_text(re.compile("append-only.*Files may be missing"))
+    fits_everybody(page, "bin-of-both")
+
+    press(kept, "Delete")
+    submit(page, {"Type slip-kept": "slip-kept"})
+    expect(kept).to_contain_text("In the bin")
+    press(torn, "Restore")
+    expect(page.get_by_role("dialog")).to_contain_text("Files may be missing")
+    submit(page, {"Volume ID": "slip-back"})
+    expect(card(page, "History")).to_contain_text("restored")
+
+
 def test_an_operation_is_cancelled_and_its_leak_stands_out_until_it_is_dismissed(page: Page, host: Host) -> None:
     send(host.url, "volume/csi/stuck/create?detach=true", {"Volumes": [{"ID": "stuck", "Class": "fast"}]})
     page.goto("#/operations")
