@@ -12,12 +12,12 @@ from cluster.net.handshake import Accept, Card, Expectation, Hello, Identity, In
 from cluster.ports import Stream
 
 Admit = Callable[[str, bytes, Mapping[str, str]], str | None]
+"""An `Admit` function gets a peer's name, incarnation and `meta`. It returns the reason to refuse the peer, or None."""
 Admission = Callable[[], Admit]
 """Returns the `Admit` function for one handshake.
 
 It is called before this side sends anything, so everything that the peer says is newer than what the function knows.
 """
-"""An `Admit` function gets a peer's name, incarnation and `meta`. It returns the reason to refuse the peer, or None."""
 
 
 class Refused(Exception):
