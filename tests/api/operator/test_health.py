@@ -105,7 +105,11 @@ def with_peer(**changes: Any) -> list[ServerStatus | str]:
             "the disk of s3 can have few more files: 99 of 1000 inodes are free",
         ),
         (changed("s3", has_reserve=False), "s3 has no room in reserve for its log: make room on its disk"),
-        (changed("s3", digest="bb"), "the state at index 7 of s1 and s2 from s3 differs"),
+        (
+            changed("s1", digest="bb"),
+            "the state at index 7 differs between the servers: there is one state on s2 and s3, and another on s1; "
+            "stop and replace s1",
+        ),
         (changed("s3", version="0.2.0"), "the servers run different versions: 0.1.0, 0.2.0"),
         (changed("s3", cluster_id="d"), "the servers say that they belong to different clusters: c, d"),
         (changed("s3", snapshot_fault="no room"), "s3 couldn't write its last snapshot: no room"),

@@ -6,7 +6,8 @@ itself knows that its disk is full.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain
 
 from msgspec import Struct, field
 
@@ -199,6 +200,15 @@ def _of_peer(peer: PeerView) -> list[str]:
     return []
 
 
+def _sides(groups: Iterable[list[str]]) -> str:
+    """Say which servers agree with each other, and what to do. Each group has the names of servers with one state."""
+    largest, *others = sorted(map(sorted, groups), key=lambda names: (-len(names), names))
+    sides = ", and another on ".join(" and ".join(names) for names in (largest, *others))
+    if len(largest) == len(others[0]):  # Nothing says which of the states is the right one.
+        return f"there is one state on {sides}; find the faulty server, and replace it"
+    return f"there is one state on {sides}; stop and replace {' and '.join(sorted(chain(*others)))}"
+
+
 def _differences(said: Mapping[str, ServerStatus]) -> list[str]:
     found = []
     by_index: dict[int, dict[str, list[str]]] = {}
@@ -206,8 +216,7 @@ def _differences(said: Mapping[str, ServerStatus]) -> list[str]:
         by_index.setdefault(server.fsm_index, {}).setdefault(server.digest, []).append(server.name)
     for index, digests in by_index.items():
         if len(digests) > 1:
-            sides = " from ".join(" and ".join(sorted(names)) for names in digests.values())
-            found.append(f"the state at index {index} of {sides} differs: stop the one that is alone, and replace it")
+            found.append(f"the state at index {index} differs between the servers: {_sides(digests.values())}")
     versions = sorted({server.version for server in said.values()})
     if len(versions) > 1:
         found.append(f"the servers run different versions: {', '.join(versions)}")
