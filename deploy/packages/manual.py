@@ -8,7 +8,7 @@ from importlib.metadata import version
 import click
 
 from volstore.cli import PROGRAM, volstore
-from volstore.cli.common.arguments import HELP_OPTIONS
+from volstore.cli.common.arguments import HELP_OPTIONS, Commands
 
 _WIDTH = 78
 
@@ -18,7 +18,9 @@ def page() -> str:
     summary = volstore.get_short_help_str(200).rstrip(".")
     parts = [f'.TH VOLSTORE 1 "" "volstore {version("volstore")}"', ".SH NAME", f"{PROGRAM} \\- {_plain(summary)}"]
     for context in _commands(click.Context(volstore, info_name=PROGRAM, terminal_width=_WIDTH, **HELP_OPTIONS)):
-        lines = map(_plain, context.get_help().splitlines())
+        command = context.command
+        text = command.get_whole_help(context) if isinstance(command, Commands) else command.get_help(context)
+        lines = map(_plain, text.splitlines())
         parts += [f'.SH "{context.command_path.upper()}"', ".nf", *lines, ".fi"]
     return "\n".join(parts) + "\n"
 

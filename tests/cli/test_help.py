@@ -11,8 +11,8 @@ import pytest
 
 from tests.cli.conftest import Cli
 from volstore.cli import volstore
-from volstore.cli.common.arguments import INSTEAD
-from volstore.cli.volumes.commands import volume as volume_verbs
+from volstore.cli.common import contexts
+from volstore.cli.common.names import FIRST_SCREENS, INSTEAD, SECOND_NAMES
 
 
 def commands(group: click.Group, context: click.Context) -> Iterator[tuple[str, click.Command, click.Context]]:
@@ -70,16 +70,89 @@ def test_every_status_and_list_can_be_watched_and_every_list_filtered_and_sorted
 
 async def test_lists_of_commands_cut_no_sentence(cli: Cli) -> None:
     for group in ([], ["node"], ["operator"], ["journal"], ["acl", "policy"]):
-        assert "..." not in (await cli(*group, "--help")).stdout.partition("Options:")[2]
+        assert "..." not in (await cli(*group, "--help-all")).stdout.partition("Options:")[2]
 
 
-async def test_help_ends_with_an_example_and_a_wrong_command_is_told_the_right_ones(cli: Cli) -> None:
+async def test_help_ends_with_an_example(cli: Cli) -> None:
     shown = (await cli("volume", "deregister", "-h")).stdout
     assert shown.endswith("Examples:\n  volstore volume deregister db1\n")
-    refused = await cli("volume", "shove")
-    assert refused.code == 2
-    there = ", ".join(sorted({*volume_verbs.commands, "claim delete", "claim list"}))  # test_main.py pins the verbs
-    assert f"There are: {there}." in refused.stderr
+
+
+@pytest.mark.parametrize("group", FIRST_SCREENS)
+async def test_the_help_of_a_large_group_is_one_screen_that_begins_with_an_example(
+    group: str, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    lines = (await cli(*group.split(), "--help")).stdout.splitlines()
+    assert len(lines) < 40  # The prompt needs a line too.
+    assert max(map(len, lines)) <= 80
+    assert lines[4] == "Example:"
+    for line in FIRST_SCREENS[group].example:
+        if line.startswith("volstore "):
+            name = max((name for name in ALL if f"{line} ".startswith(f"volstore {name} ")), key=len)
+            command, context = ALL[name]
+            command.make_context(name, line.split()[1 + len(name.split()) :], parent=context.parent).close()
+
+
+async def test_the_whole_help_lists_every_command_and_only_it_lists_second_names(cli: Cli) -> None:
+    groups = {tuple(context.parent.command_path.split()[1:]) for _, context in ALL.values() if context.parent}
+    whole = {group: (await cli(*group, "--help-all")).stdout for group in groups}
+    for _, context in ALL.values():
+        while context.parent:
+            assert f"\n  {context.info_name}  " in whole[tuple(context.parent.command_path.split()[1:])]
+            context = context.parent
+    for words, taught in SECOND_NAMES.items():
+        *group, name = words.split()
+        assert f"\n  {name} " not in (await cli(*group, "--help")).stdout
+        assert f"`volstore {taught}`" in whole[tuple(group)].partition("Second names:")[2]
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("volume rm", "volume delete"),
+        ("volume inspect", "volume status"),
+        ("volume snapshot rm", "volume snapshot delete"),
+        ("node rm", "node remove"),
+        ("node ls", "node status"),
+        ("health", "operator health"),
+        ("operator backup inspect", "operator backup inspect"),
+    ],
+)
+async def test_the_habits_of_docker_lead_to_the_command(typed: str, meant: str, cli: Cli) -> None:
+    assert (await cli(*typed.split(), "--help")).stdout.startswith(f"Usage: volstore {meant} [OPTIONS]")
+
+
+@pytest.mark.parametrize(
+    ("typed", "nearest"),
+    [
+        ("volume craete", "volume create"),
+        ("volume lsit", "volume status"),
+        ("volumes", "volume"),
+        ("helth", "operator health"),
+        ("snapshot", "volume snapshot"),
+        ("fence", "node fence"),
+        ("volume xyz", ""),
+    ],
+)
+async def test_a_mistyped_command_is_told_the_nearest_one(typed: str, nearest: str, cli: Cli) -> None:
+    *group, word = typed.split()
+    hint = f" Did you mean `volstore {nearest}`?" if nearest else ""
+    refused = await cli(*group, word)
+    see = " ".join(("volstore", *group, "--help"))
+    assert (refused.code, refused.stderr) == (2, f"Error: No such command '{word}'.{hint} (see {see})\n")
+
+
+@pytest.mark.parametrize("option", ["--namespace", "-namespace"])
+@pytest.mark.parametrize("value", ["-ci", "-json", "--tls-skip-verify", "--help=false"])
+async def test_the_value_of_an_option_is_never_taken_for_an_option(option: str, value: str, cli: Cli) -> None:
+    assert (await cli("context", "set", "x", option, value, "-address=http://127.0.0.1:1")).code == 0
+    assert contexts.load().find("x")["namespace"] == value
+
+
+def test_an_option_of_one_letter_takes_its_value_after_an_equals_sign_as_in_nomad() -> None:
+    command, context = ALL["volume status"]
+    assert command.make_context("status", ["-t={{.ID}}"], parent=context.parent).params["template"] == "{{.ID}}"
 
 
 async def test_a_command_that_only_nomad_has_is_answered_with_what_to_do_instead(cli: Cli) -> None:
@@ -112,4 +185,4 @@ def test_help_shows_one_name_of_an_option_and_the_older_one_stays(words: str, sh
 
 async def test_long_lists_of_commands_are_grouped_whole(cli: Cli) -> None:
     for group in ("volume", "node", "operator"):
-        assert "\nCommands:" not in (await cli(group, "--help")).stdout
+        assert "\nCommands:" not in (await cli(group, "--help-all")).stdout

@@ -22,6 +22,8 @@ VOLSTORE = [sys.executable, "-c", "import sys; from volstore.cli import main; sy
 
 async def test_help_says_what_exit_codes_mean(cli: Cli) -> None:
     for spelling in ("-h", "-help", "--help"):
+        assert "volstore --help-all" in (await cli(spelling)).stdout
+    for spelling in ("-help-all", "--help-all"):
         result = await cli(spelling)
         assert result.code == 0
         assert "Exit codes: 0 done, 1 refused, not found or failed, 2 wrong arguments" in result.stdout

@@ -64,7 +64,7 @@ def test_a_large_register_and_the_command_line(running):
     matching = json.loads(cli("volume", "status", "-json", '-filter=ID matches "^large-39[0-9]$"'))
     assert [one["ID"] for one in matching] == ids[390:]
     assert ids[-1] in cli("volume", "status", "-force-color")
-    assert "register" in cli("volume", "--help")
+    assert "  register  " in cli("volume", "--help-all")
     cli("operator", "snapshot", "save", "backup.snap")
     cli("volume", "deregister", ids[0])
     cli("operator", "snapshot", "restore", "backup.snap")

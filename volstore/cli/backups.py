@@ -54,18 +54,14 @@ _NEWEST = {LAYOUT_HEADER: str(LAYOUT)}
 
 @click.group(cls=Group)
 def snapshot() -> None:
-    """Back up and restore the whole state.
-
-    A backup contains everything, secrets included. Only its owner can read the file; store it as you store secrets.
-    Servers with a backup_key_file encrypt their backups; keep a copy of the keys away from the backups.
-    """
+    """Nomad's name for `operator backup`, which saves and restores backups of the registry."""
 
 
 @snapshot.command(
     examples=[
-        "volstore operator snapshot save backup.snap",
-        "volstore operator snapshot save s3://backups/volstore",
-        "volstore operator snapshot save --as-of 14:05 before.snap",
+        "volstore operator backup save backup.snap",
+        "volstore operator backup save s3://backups/volstore",
+        "volstore operator backup save --as-of 14:05 before.snap",
     ]
 )
 @click.argument("file", required=False, type=click.Path())
@@ -173,13 +169,19 @@ def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
         raise
 
 
-@snapshot.command("list", examples=["volstore operator snapshot list", "volstore operator snapshot list /var/backups"])
+@snapshot.command(
+    "list", examples=["volstore operator backup list s3://backups/volstore", "volstore operator backup list"]
+)
 @click.argument("place_address", metavar="[PLACE]", required=False, type=click.Path())
 @choice_options
 @output_options
-@reading
-def list_reach(client: SyncClient, place_address: str | None, paging: Paging, form: Form) -> None:
-    """Show the earliest moment of which each server can save a backup, or list the backups in PLACE."""
+@polled
+@connected
+def list_backups(client: SyncClient, place_address: str | None, paging: Paging, form: Form) -> None:
+    """List the backups in PLACE, the newest first.
+
+    Without PLACE, this shows the earliest moment of which each server can save a backup.
+    """
     if place_address is not None:
         _list_backups(place_address, paging, form)
         return
@@ -209,7 +211,7 @@ def _since(reach: dict[str, Any]) -> str:
     return "the beginning" if reach["FromTime"].startswith("1970") else f"{reach['FromTime'][:19]}Z"
 
 
-@snapshot.command(examples=["volstore operator snapshot inspect backup.snap"])
+@snapshot.command(examples=["volstore operator backup inspect backup.snap"])
 @click.argument("file", type=click.Path())
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def inspect(file: str, as_json: bool) -> None:
@@ -233,7 +235,7 @@ def inspect(file: str, as_json: bool) -> None:
         fields(pairs)
 
 
-@snapshot.command(examples=["volstore operator snapshot restore backup.snap"])
+@snapshot.command(examples=["volstore operator backup restore backup.snap"])
 @click.argument("file", type=click.Path())
 @click.option("--keep-tokens", is_flag=True, help="Keep the present tokens, policies, roles and ways to log in.")
 @click.option("--replace-tokens", is_flag=True, help="Take the backup's, though it has no management token.")
@@ -372,7 +374,10 @@ def _checked(content: bytes, what: str) -> BackupMeta:
 
 @click.group(cls=Group)
 def backup() -> None:
-    """Save, list, restore and prune backups. Nomad's word for a backup is snapshot, and that works, too.
+    """Save, list, restore and prune backups of the registry. They don't contain the data on volumes.
+
+    A backup contains the whole registry, secrets included. Only its owner can read the file; store it as you store
+    secrets. Servers with a backup_key_file encrypt their backups; keep a copy of the keys away from the backups.
 
     A PLACE is a folder, or s3://BUCKET/FOLDER in S3-compatible storage. The keys for it are looked for as Amazon's
     tools do, in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or in ~/.aws. For other storage than Amazon's,
@@ -380,18 +385,8 @@ def backup() -> None:
     """
 
 
-for _command in (save, inspect, restore):
+for _command in (save, list_backups, inspect, restore):
     backup.add_command(_command)
-
-
-@backup.command("list", examples=["volstore operator backup list s3://backups/volstore"])
-@click.argument("place_address", metavar="PLACE", type=click.Path())
-@choice_options
-@output_options
-@polled
-def list_backups(place_address: str, paging: Paging, form: Form) -> None:
-    """List the backups in PLACE, the newest first."""
-    _list_backups(place_address, paging, form)
 
 
 def _list_backups(place_address: str, paging: Paging, form: Form) -> None:
@@ -412,7 +407,7 @@ def prune_backups(place_address: str, keep: float) -> None:
     """Remove the backups in PLACE that are much older than the newest one.
 
     Only backups of the newest one's cluster go, and its newest three always stay. So do backups that are dated in the
-    future, and those that you named yourself: only names as `operator snapshot save` gives them count.
+    future, and those that you named yourself: only names as `operator backup save` gives them count.
     """
     with placing():
         where = destination_at(place_address)

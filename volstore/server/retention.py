@@ -154,7 +154,7 @@ class Retention:
         if process.returncode != 0:
             reason = complaints.decode(errors="replace").strip().splitlines()
             why = reason[-1] if reason else f"its process ended with exit code {process.returncode}"
-            raise ApiError(410, f"{why}; volstore operator snapshot list shows how far back each server's does")
+            raise ApiError(410, f"{why}; volstore operator backup list shows how far back each server's does")
         head, _, state = out.partition(b"\n")
         said = json.loads(head)
         return Past(said["index"], said["time"], state, said["doubt"])

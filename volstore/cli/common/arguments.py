@@ -13,6 +13,7 @@ from contextlib import suppress
 from copy import copy
 from datetime import datetime, time, timedelta
 from fnmatch import fnmatch
+from itertools import islice
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -20,7 +21,8 @@ import click
 from click.shell_completion import CompletionItem
 
 from volstore.cli.common import contexts
-from volstore.cli.common.output import FORMS, Failed, complain, read_form, show_warnings
+from volstore.cli.common.names import FIRST_SCREENS, INSTEAD, INSTEAD_OF_FLAGS, SAME_AS, SECOND_NAMES, SYNONYMS
+from volstore.cli.common.output import FORMS, Failed, complain, echo, read_form, show_warnings
 from volstore.client import ClientError, Connection, SyncClient, from_environment
 from volstore.common.text_files import Unreadable, decode
 
@@ -90,12 +92,10 @@ class SingleDash(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         options = [parameter for parameter in self.get_params(ctx) if isinstance(parameter, click.Option)]
-        short = {name for option in options for name in option.opts if len(name) == 2}
-        switches = {name for option in options if option.is_flag for name in option.opts}
         try:
-            return super().parse_args(ctx, _double_dashes(args, short, switches))
+            return super().parse_args(ctx, _double_dashes(args, options, to_the_end=ctx.allow_interspersed_args))
         except click.NoSuchOption as error:
-            name, command = error.option_name, ctx.command_path.partition(" ")[2]
+            name, command = error.option_name, _words(ctx)
             if instead := INSTEAD_OF_FLAGS.get(name) or INSTEAD_OF_FLAGS.get(f"{command} {name}"):
                 raise click.UsageError(f"There is no {name}: {instead}") from None
             raise
@@ -127,10 +127,20 @@ class SingleDash(click.Command):
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         if self.examples:
-            with formatter.section("Examples"):
-                for line in self.examples:
-                    formatter.write(f"{'':{formatter.current_indent}}{line}\n")
+            _write_lines(formatter, "Examples", self.examples)
         super().format_epilog(ctx, formatter)
+
+
+def _write_lines(formatter: click.HelpFormatter, title: str, lines: Sequence[str]) -> None:
+    """Write a section whose lines aren't wrapped."""
+    with formatter.section(title):
+        for line in lines:
+            formatter.write(f"{'':{formatter.current_indent}}{line}\n")
+
+
+def _words(ctx: click.Context, *more: str) -> str:
+    """Return the words of the command that follow `volstore`, and then the words `more`."""
+    return " ".join((*ctx.command_path.split()[1:], *more))
 
 
 def sections_of(names: Sequence[str], patterns: Mapping[str, str]) -> dict[str, str]:
@@ -151,62 +161,166 @@ def _by_one_name(option: click.Option) -> click.Option:
     return shown
 
 
-def _double_dashes(args: list[str], short: set[str], switches: set[str]) -> list[str]:
-    """Turn `-word` into `--word`, unless it is a one-letter option with its value attached. Arguments after `--` stay
-    as they are.
+def _double_dashes(args: list[str], options: Sequence[click.Option], *, to_the_end: bool) -> list[str]:
+    """Turn `-word` into `--word`, unless it is a one-letter option with its value attached.
+
+    The values of options, and all arguments after `--`, stay as they are. Without `to_the_end`, so do the arguments
+    from the first that is no option: they belong to a subcommand, which alone knows which of its options take values.
 
     As in Go, a switch may have a value: `-force=true` becomes `--force`, and `-force=false` is left out.
     """
+    short = {name for option in options for name in option.opts if len(name) == 2}
+    switches = {name for option in options if option.is_flag for name in option.opts}
+    value_counts = {name: option.nargs for option in options if not option.is_flag for name in option.opts}
     rewritten: list[str] = []
-    for position, arg in enumerate(args):
-        if arg == "--":
-            return rewritten + args[position:]
+    rest = iter(args)
+    for arg in rest:
+        if arg == "--" or not (to_the_end or arg.startswith("-")):
+            return [*rewritten, arg, *rest]
         is_word = len(arg) > 2 and arg[0] == "-" and arg[1].isalpha() and (arg[2].isalnum() or arg[2] in "-_=")
         attached = arg[:2] in short and not arg[2:].partition("=")[0].replace("-", "_").isidentifier()
         word = "-" + arg if is_word and not attached else arg
-        name, _, value = word.partition("=")
+        name, equals, value = word.partition("=")
         # This switch keeps its value, because `=false` must be able to override a variable or a context.
         if word == "--tls-skip-verify":
             rewritten.append(f"{word}=true")
         elif name in switches and value in ("true", "false"):
             rewritten += [name] if value == "true" else []
+        elif equals and name in short and name in value_counts:  # click would take the = of `-t=x` into the value.
+            rewritten += [name, value]
         else:
-            rewritten.append(word)
+            rewritten += [word, *islice(rest, value_counts.get(word, 0))]
     return rewritten
 
 
+def _print_whole_help(ctx: click.Context, parameter: click.Parameter, value: bool) -> None:
+    if value and not ctx.resilient_parsing:
+        assert isinstance(ctx.command, Commands)
+        echo(ctx.command.get_whole_help(ctx))
+        ctx.exit()
+
+
 class Commands(SingleDash, click.Group):
-    """A group of commands that also accepts synonyms for some of them. It answers an unknown command with its list of
-    commands, or with an alternative. `titles` has the commands that its help shows under each title."""
+    """A group of commands that also accepts synonyms for some of them, and answers a mistyped command with the nearest.
+
+    `--help-all` lists all of its commands, and `titles` has those to show under each title. `--help` leaves out second
+    names, and shows only the first screen of a group that has one. See `names.py`.
+    """
 
     def __init__(self, *args: Any, titles: Mapping[str, Collection[str]] | None = None, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self._titles = titles or {}
+        self.params.append(
+            click.Option(
+                ["--help-all"],
+                is_flag=True,
+                is_eager=True,
+                expose_value=False,
+                callback=_print_whole_help,
+                hidden=not titles,
+                help="Show all commands.",
+            )
+        )
+
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        screen = FIRST_SCREENS.get(_words(ctx))
+        if screen is None:
+            super().format_help(ctx, formatter)
+            return
+        self.format_usage(ctx, formatter)
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_text(self.get_short_help_str())
+        _write_lines(formatter, "Example", screen.example)
+        self._write_commands(ctx, formatter, screen.titles)
+        formatter.write_paragraph()
+        formatter.write(f"A command's options: {ctx.command_path} COMMAND --help\n")
+        formatter.write(f"All commands:        {ctx.command_path} --help-all\n")
+
+    def get_whole_help(self, ctx: click.Context) -> str:
+        """Return the text of `--help-all`."""
+        formatter = ctx.make_formatter()
+        self.format_usage(ctx, formatter)
+        self.format_help_text(ctx, formatter)
+        self.format_options(ctx, formatter)
+        meant = {name: SECOND_NAMES.get(_words(ctx, name)) for name in self.list_commands(ctx)}
+        if rows := [(name, f"Does the job of `volstore {taught}`.") for name, taught in meant.items() if taught]:
+            with formatter.section("Second names"):
+                formatter.write_dl(rows)
+        self.format_epilog(ctx, formatter)
+        return formatter.getvalue().rstrip("\n")
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        every = self.list_commands(ctx)
-        width = max(map(len, every))
-        others = [name for name in every if not any(name in names for names in self._titles.values())]
-        for title, names in {**self._titles, "Commands": others}.items():
-            commands = {name: command for name in names if (command := self.get_command(ctx, name))}
-            if rows := [(name.ljust(width), command.get_short_help_str()) for name, command in commands.items()]:
+        taught = self._taught(ctx)
+        titles = {title: [name for name in names if name in taught] for title, names in self._titles.items()}
+        others = [name for name in taught if not any(name in names for names in titles.values())]
+        self._write_commands(ctx, formatter, {**titles, "Commands": others})
+
+    def _taught(self, ctx: click.Context) -> list[str]:
+        return [name for name in self.list_commands(ctx) if _words(ctx, name) not in SECOND_NAMES]
+
+    def _write_commands(
+        self, ctx: click.Context, formatter: click.HelpFormatter, titles: Mapping[str, Sequence[str]]
+    ) -> None:
+        width = max(len(name) for names in titles.values() for name in names)
+        for title, names in titles.items():
+            if rows := [(name.ljust(width), self._summary(ctx, name)) for name in names]:
                 with formatter.section(title):
                     formatter.write_dl(rows)
+
+    def _summary(self, ctx: click.Context, name: str) -> str:
+        """`name` is a command of this group, or a subgroup and one of its commands, as in `node fence`."""
+        command = self.get_command(ctx, name)
+        if command is None:
+            first, _, rest = name.partition(" ")
+            subgroup = self.get_command(ctx, first)
+            assert isinstance(subgroup, Commands), name
+            return subgroup._summary(ctx, rest)
+        return command.get_short_help_str()
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        above = ctx.command_path.split()[1:]
-        word = "list" if args[0] == "ls" else args[0]
-        meant = (word, SAME_AS.get(" ".join((*above, word)), ""), *(_SHOWING if word in _SHOWING else ()))
         try:
-            known = next((word for word in meant if self.get_command(ctx, word) is not None), args[0])
-            return super().resolve_command(ctx, [known, *args[1:]])
-        except click.UsageError as error:
-            instead = INSTEAD.get(" ".join((*above, args[0]))) or INSTEAD.get(" ".join((*above, *args[:2])))
-            if instead:
-                raise click.UsageError(f"{error.message.removesuffix('.')}: {instead}") from None
-            raise click.UsageError(f"{error.message} There are: {', '.join(self.list_commands(ctx))}.", ctx) from None
+            return super().resolve_command(ctx, [*self._meant(ctx, args[0]), *args[1:]])
+        except click.UsageError:
+            unknown = f"No such command {args[0]!r}"
+            if instead := INSTEAD.get(_words(ctx, args[0])) or INSTEAD.get(_words(ctx, *args[:2])):
+                raise click.UsageError(f"{unknown}: {instead}") from None
+            nearest = self._nearest(ctx, args[0])
+            hint = f" Did you mean `{ctx.command_path} {nearest}`?" if nearest else ""
+            raise click.UsageError(f"{unknown}.{hint}", ctx) from None
+
+    def _meant(self, ctx: click.Context, word: str) -> list[str]:
+        """Return the words of the command that `word` stands for, or only `word` if it stands for none."""
+        for synonym in (word, *SYNONYMS.get(word, ())):
+            if same := SAME_AS.get(_words(ctx, synonym)):
+                return same.split()
+            if self.get_command(ctx, synonym) is not None:
+                return [synonym]
+        return [word]
+
+    def _nearest(self, ctx: click.Context, word: str) -> str:
+        """Find the command whose name is most like `word`, or return "". The daily commands of subgroups count too,
+        because people leave out the group, as in `volstore snapshot`."""
+        # This is imported here, because only a mistyped command needs it.
+        from difflib import get_close_matches
+
+        known = {name: name for name in self._taught(ctx)}
+        for typed in ("inspect", *(key.rpartition(" ")[2] for key in SAME_AS)):
+            if (words := self._meant(ctx, typed)) != [typed]:
+                known[typed] = " ".join(words)
+        below = {
+            name: f"{subgroup} {name}"
+            for subgroup in reversed(self._taught(ctx))
+            if (screen := FIRST_SCREENS.get(_words(ctx, subgroup)))
+            for names in screen.titles.values()
+            for name in names
+        }
+        for commands in (known, below):
+            if close := get_close_matches(word.lower(), commands, n=1, cutoff=0.7):
+                return commands[close[0]]
+        return ""
 
 
 class LazyGroup(Commands):
@@ -379,7 +493,7 @@ def output_options(function: Callable[..., Any]) -> Callable[..., Any]:
             "-t",
             "template",
             metavar="TEMPLATE",
-            help="Print by a Go template, e.g. '{{.ID}}' (see `volstore volume -h`).",
+            help="Print by a Go template, e.g. '{{.ID}}' (see `volstore volume --help-all`).",
         ),
         click.option("--json", "as_json", is_flag=True, help="Print the API's answer as JSON, as --output json."),
         click.option(
@@ -427,42 +541,6 @@ key_file_option = click.option(
     help="The keys that encrypt its data. [none, or VOLSTORE_ENCRYPTION_KEYS]",
 )
 """This option is for commands that work on a server's data directory."""
-
-
-# The tables below give alternatives for Nomad's commands and flags that volstore doesn't have.
-
-
-_SCHEDULED = "volstore runs nothing: a scheduler does, and reports its allocations (volstore node report)"
-
-SAME_AS = {
-    "node list": "status",
-    "operator failover list": "status",
-    "operator raft list": "list-peers",
-    "plugin list": "status",
-    "server list": "members",
-    "umount": "unmount",
-    "volume list": "status",
-}
-"""People often type these commands. Each is listed with the command that it stands for."""
-_SHOWING = ("status", "info", "show")
-"""These words are synonyms: each stands for whichever of them a group has."""
-INSTEAD_OF_FLAGS = {
-    "--ui": "volstore ui opens the console",
-    "monitor --log-include-location": "lines of this log don't say where in the program they are from",
-    "monitor --node-id": "node agents keep their logs on their nodes",
-    "node status --stats": "node agents report the resources of their nodes, not their use",
-}
-INSTEAD = {
-    "alloc": _SCHEDULED,
-    "deployment": _SCHEDULED,
-    "eval": _SCHEDULED,
-    "job": _SCHEDULED,
-    "node config": "the servers of a node agent are in its configuration: volstore node run -h",
-    "node meta": (
-        "a node's metadata is `meta` in the configuration of its node agent; volstore node status --verbose shows it"
-    ),
-    "system gc": "it happens by itself every minute; to have it now: volstore operator api -X PUT /v1/system/gc",
-}
 
 
 # The part below reads moments as people write them: `2h` ago, `14:05`, a time as `volume history` shows it, or an index

@@ -39,7 +39,7 @@ _TITLES = {
 
 @click.group(cls=Group, titles=_TITLES)
 def node() -> None:
-    """Inspect, drain, fence and remove nodes; run this host's node agent."""
+    """Show, drain, fence and remove the hosts that use volumes."""
 
 
 node.add_command(remove)

@@ -77,7 +77,7 @@ _TITLES = {
 
 @click.group(cls=Group, titles=_TITLES)
 def operator() -> None:
-    """Operate the cluster itself."""
+    """Back up the registry, and check and repair the servers."""
 
 
 operator.add_command(snapshot)
@@ -125,7 +125,11 @@ def list_peers(client: SyncClient, paging: Paging, form: Form) -> None:
 @click.option("--peer-address", metavar="HOST:PORT", help="The member's raft address.")
 @connected
 def remove_peer(client: SyncClient, peer_id: str | None, peer_address: str | None) -> None:
-    """Remove a member. Its server stops; a leader transfers its leadership first."""
+    """Remove a member that will join again with an empty disk.
+
+    Its server stops; a leader transfers its leadership first. The server's token stays valid, so use `volstore server
+    remove` for a server that leaves for good.
+    """
     if bool(peer_id) == bool(peer_address):
         raise click.UsageError("give one of --peer-id and --peer-address")
     with failing("removing peer"):

@@ -44,7 +44,7 @@ def rotate(file: Path) -> None:
 
     Reload the server (SIGHUP): it encrypts with the new key, and writes its log and snapshot again. Backups of earlier
     moments need the old key until `log_retention` has passed; then remove it from FILE. Remove an old key for backups
-    when you no longer need any backup for which `volstore operator snapshot inspect` shows it.
+    when you no longer need any backup for which `volstore operator backup inspect` shows it.
     """
     from volstore.server.config import keys as encryption_keys
 

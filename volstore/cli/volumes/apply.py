@@ -46,7 +46,6 @@ _REFUSED = "refused"
     examples=[
         "volstore volume apply db1.hcl",
         "volstore volume apply --dry-run --prune volumes/",
-        "volstore apply --dry-run volumes/",
     ],
 )
 @click.argument("paths", metavar="FILE|DIR…", nargs=-1, required=True, type=click.Path(allow_dash=True))

@@ -53,7 +53,7 @@ def backup() -> None:
     """Back up the data on volumes, with restic.
 
     To get data back, use `volume create --from-backup` or `volume revert --from-backup`. For a backup of the registry
-    itself, see `operator snapshot`.
+    itself, see `operator backup`.
     """
 
 

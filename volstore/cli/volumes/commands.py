@@ -66,7 +66,7 @@ _TITLES = {
 
 @click.group(cls=VolumeGroup, titles=_TITLES)
 def volume() -> None:
-    """Create, register, inspect, claim, snapshot, back up and delete volumes.
+    """Create, show, snapshot and delete volumes.
 
     \b
     -t TEMPLATE accepts this part of Go's templates: {{.Field}}, paths like

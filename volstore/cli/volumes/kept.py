@@ -99,7 +99,7 @@ def restore(client: SyncClient, volume_id: str, new_id: str, disk: str) -> None:
 
     `volume bin list` shows what can come back. If several disks have had the ID, choose one with --disk; a script that
     doesn't gets the latest, and a warning. For a deregistered volume that isn't listed, a server's log must reach back
-    to that; `volstore operator snapshot list` shows how far each one does.
+    to that; `volstore operator backup list` shows how far each one does.
     """
     # This is imported here, because the other commands read no backups and start faster without it.
     from volstore.cli.backups import ask_far_back

@@ -1,0 +1,107 @@
+"""Says which commands the help teaches, and which other words the command line understands.
+
+Each job has one name, which the help and the manual use. Second names keep working, because scripts and habits rely on
+them. The keys of the tables are the words that follow `volstore`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+
+class FirstScreen(NamedTuple):
+    """What `--help` shows of a large group: an example, and the commands of daily work under their titles."""
+
+    example: Sequence[str]
+    titles: Mapping[str, Sequence[str]]
+
+
+FIRST_SCREENS = {
+    "": FirstScreen(
+        (
+            "volstore volume create db1",
+            "docker run --volume-driver volstore -v db1:/data busybox touch /data/file",
+            "volstore status",
+        ),
+        {
+            "Daily work": ("status", "volume", "volume backup", "run", "mount", "unmount", "ui"),
+            "When something is wrong": ("operator health", "node doctor", "node fence"),
+            "The cluster": ("setup", "node", "server", "class", "context", "acl", "operator"),
+        },
+    ),
+    "volume": FirstScreen(
+        (
+            "volstore volume create db1 --size 10GiB",
+            "volstore volume snapshot create db1 monday",
+            "volstore volume revert db1 monday",
+        ),
+        {
+            "Daily work": ("status", "create", "expand", "delete", "history"),
+            "A way back": ("snapshot", "backup", "revert", "restore", "bin", "protect", "unprotect"),
+            "Services of `volstore run`": ("move", "failover"),
+            "Volumes in files": ("apply", "export"),
+        },
+    ),
+    "node": FirstScreen(
+        ("volstore node status", "volstore node drain web-1"),
+        {
+            "The cluster's nodes": ("status", "volumes", "drain", "remove"),
+            "After a failure": ("fence", "fence-device"),
+            "On this host": ("doctor",),
+        },
+    ),
+}
+"""Each of these fits on a terminal of 80 columns and 40 lines. `--help-all` lists all commands of the group."""
+
+SECOND_NAMES = {
+    "apply": "volume apply",
+    "operator snapshot": "operator backup",
+    "volume kept": "volume bin",
+    "volume register": "volume apply",
+}
+"""These commands do the job of another command, which the help teaches. Only `--help-all` lists them."""
+
+SAME_AS = {
+    "health": "operator health",
+    "node list": "status",
+    "operator failover list": "status",
+    "operator raft list": "list-peers",
+    "plugin list": "status",
+    "server list": "members",
+    "umount": "unmount",
+    "volume list": "status",
+}
+"""People often type these words, which are no commands. The last word of each key stands for the words of its value."""
+
+_SHOWING = ("status", "info", "show")
+SYNONYMS: Mapping[str, Sequence[str]] = {
+    "ls": ("list",),
+    "rm": ("delete", "remove"),
+    **dict.fromkeys((*_SHOWING, "inspect"), _SHOWING),
+}
+"""In a group that has no command of this name, the word stands for the first of its synonyms that the group has."""
+
+
+# The tables below give alternatives for Nomad's commands and flags that volstore doesn't have.
+
+
+_SCHEDULED = "volstore runs nothing: a scheduler does, and reports its allocations (volstore node report)"
+
+INSTEAD_OF_FLAGS = {
+    "--ui": "volstore ui opens the console",
+    "monitor --log-include-location": "lines of this log don't say where in the program they are from",
+    "monitor --node-id": "node agents keep their logs on their nodes",
+    "node status --stats": "node agents report the resources of their nodes, not their use",
+}
+INSTEAD = {
+    "alloc": _SCHEDULED,
+    "deployment": _SCHEDULED,
+    "eval": _SCHEDULED,
+    "job": _SCHEDULED,
+    "node config": "the servers of a node agent are in its configuration: volstore node run -h",
+    "node meta": (
+        "a node's metadata is `meta` in the configuration of its node agent; volstore node status --verbose shows it"
+    ),
+    "system gc": "it happens by itself every minute; to have it now: volstore operator api -X PUT /v1/system/gc",
+}
