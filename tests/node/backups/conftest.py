@@ -55,7 +55,13 @@ class Node:
     async def attempt(self, shape, **fields):
         given = msgspec.to_builtins(shape(**{"target": self.target, "namespace": "default", **fields}))
         operation = Operation(
-            id="o", attempt=1, kind=_KINDS[shape], plugin_id="", lease_ns=1, args={"job": given}, secrets=self.secrets
+            id=fields.get("mount", "o"),
+            attempt=1,
+            kind=_KINDS[shape],
+            plugin_id="",
+            lease_ns=1,
+            args={"job": given},
+            secrets=self.secrets,
         )
         result = await self.jobs.functions[operation.kind](
             Job(operation, lambda *told: self.progress.append(told), None)

@@ -135,6 +135,18 @@ def test_acls_of_nfs_never_keep_files_from_coming_back(node, monkeypatch):
     assert ["--exclude-xattr=system.nfs4_*" in line for line in restores] == [False, True, True]
 
 
+def test_a_restore_writes_over_its_own_earlier_attempt_and_over_nothing_else(node, monkeypatch):
+    (old := node.folder / "old").mkdir()
+    (old / "rows").write_text("precious")
+    assert refusal(node.restore, node.first.id, "old").startswith("FAILED_PRECONDITION: the new volume old has files")
+    assert files_of(old) == {old / "rows": b"precious"}
+
+    failing_once(node, monkeypatch, "--verify", "connection reset", 1)
+    assert "connection reset" in refusal(node.must_restore, node.first.id)
+    shutil.rmtree(node.folder / "home")  # The next attempt runs on another node.
+    node.must_restore(node.first.id)
+
+
 def test_an_empty_volume_has_a_backup_that_comes_back_empty(node):
     (node.volume / "rows").unlink()
     made = node.save(parent=node.first.id).made

@@ -20,6 +20,7 @@ from volstore.common.backup_jobs import Backup, Catalogue, Check, InRepository, 
 from volstore.common.backup_targets import secrets_fault, target_fault
 from volstore.node.backups import program
 from volstore.node.backups.listing import Listing
+from volstore.node.backups.new_disk import NotNew, being_filled
 from volstore.node.backups.program import NoRestic
 from volstore.node.backups.repository import Damaged, Saved
 from volstore.node.backups.restic import ResticFailed
@@ -113,8 +114,15 @@ class BackupJobs:
         repository, listing = await target.open(restore.folder)
         if restore.id not in listing.good:
             return _report(restore, listing, damage=f"{repository.place} has lost the backup {restore.id[:8]}")
-        async with self._access.held(restore.namespace, restore.mount) as directory:
-            await repository.restore(listing.records[restore.id], directory, job.progress)
+        try:
+            async with (
+                self._access.held(restore.namespace, restore.mount) as directory,
+                being_filled(directory, job.id, self._home / "last-restore"),
+            ):
+                await repository.restore(listing.records[restore.id], directory, job.progress)
+        except NotNew:
+            text = f"the new volume {restore.mount} has files already, and a restore overwrites nothing"
+            raise JobFailed(f"{text}: check the parameters of its class", _REFUSED) from None
         return Report()
 
 

@@ -147,7 +147,7 @@ class Repository:
         return _made(await self._run("backup", *arguments, text=content)).snapshot_id
 
     async def restore(self, record_id: str, directory: str, progress: Progress | None = None) -> None:
-        """Write the backup of a record into a new volume's directory, read it back, and bring it to the disk.
+        """Write the backup of a record into a new volume's directory, and read it back.
 
         This takes no lock, so that neither a full target nor a stale lock keeps data from coming back. restic checks
         all that it reads, so a prune at the same time could only make the restore fail.

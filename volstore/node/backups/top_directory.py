@@ -5,7 +5,6 @@ A backup of `.` has only the directory's entries. A database refuses to start if
 
 from __future__ import annotations
 
-import ctypes
 import errno
 import os
 import stat
@@ -16,7 +15,6 @@ import msgspec
 from volstore.linux import children
 
 _SECONDS = 60.0
-_SYNC_SECONDS = 3600.0
 NFS_ACL = "system.nfs4_acl"
 _SAVED_ATTRIBUTES = ("user.", "system.posix_acl_", NFS_ACL)
 """Other extended attributes belong to the host or to the file system, such as SELinux's labels."""
@@ -39,8 +37,8 @@ async def read(path: str) -> TopDirectory:
 
 
 async def write(path: str, top: TopDirectory) -> None:
-    """Make the directory as it was, and then bring all of its file system's data to the disk. Raises OSError."""
-    await children.in_child(partial(_write, path, top), timeout_seconds=_SYNC_SECONDS, about=path)
+    """Raises OSError."""
+    await children.in_child(partial(_write, path, top), timeout_seconds=_SECONDS, about=path)
 
 
 def _read(path: str) -> bytes:
@@ -72,5 +70,3 @@ def _write(path: str, top: TopDirectory) -> None:
             if error.errno != errno.ENOTSUP and (name, error.errno) != (NFS_ACL, errno.EINVAL):
                 raise
     os.fchmod(directory, int(top.mode, 8))
-    if ctypes.CDLL(None, use_errno=True).syncfs(directory):
-        raise OSError(ctypes.get_errno(), "syncfs")

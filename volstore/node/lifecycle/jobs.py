@@ -32,7 +32,7 @@ class Job:
     the bytes that are done and the bytes that there are in all."""
 
     def __init__(self, operation: Operation, progress: Callable[[int, int], None], reconciler: Reconciler) -> None:
-        self.args, self.secrets, self.progress = operation.args, operation.secrets, progress
+        self.id, self.args, self.secrets, self.progress = operation.id, operation.args, operation.secrets, progress
         self.parameters: dict[str, str] = operation.args.get("parameters", {})
         self._key = VolumeKey(operation.plugin_id, operation.args.get("volume_id", ""))
         self._reconciler = reconciler
