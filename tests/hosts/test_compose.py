@@ -33,7 +33,7 @@ def test_a_client_of_the_project_keeps_every_order_through_each_fault(lab):
         until(lambda: ADDRESS in a.sh("ip -br addr"), "the address is back")
         a.sh("ip addr add 10.0.0.1/24 dev eth1")
         app.is_served_by(a)
-        assert problems() == ""
+        until(lambda: problems() == "", "a check that missed the address has been followed by one that passes")
         lab.volstore("volume", "move", "app", "b")
         app.is_served_by(b)
         assert "10.0.0.1/24" in a.sh("ip -br addr")

@@ -68,6 +68,18 @@ def test_an_ordinary_move_raises_no_problem(pair, service, tmp_path):
     service.reaches("b:holding a:waiting", "b starts")
 
 
+def test_health_names_a_service_at_its_first_failed_check(pair, service, tmp_path):
+    """The second check hangs until the test lets it pass, so the first failure stays the only one."""
+    (well := tmp_path / "well").touch()
+    check = f"test -e {well} || {{ ! mkdir {tmp_path}/failed && until test -e {well}; do sleep 0.05; done; }}"
+    service.start(pair[0], f"--health-cmd={check}", "--health-interval=0.1s", "--health-timeout=2m")
+    until(lambda: "check passes" in service.errors(), service.errors)
+    well.unlink()
+    until(lambda: "its health check exited with 1 (1 of 3)" in health(service), lambda: health(service), 25)
+    well.touch()
+    until(lambda: "No problems" in health(service), lambda: health(service))
+
+
 def test_a_service_starts_again_where_its_volume_is_mounted_although_the_plugin_is_dead(pair, service):
     a, b = pair
     first = service.start(a, command=["sh", "-c", "trap 'exit 9' USR1; echo on >&2; while :; do sleep 0.05; done"])
