@@ -79,13 +79,15 @@ def test_a_state_that_is_known_is_shown_while_nobody_leads(browser: Browser, nod
     page.context.close()
 
 
-def test_the_page_leaves_a_server_without_a_leader_for_one_that_has_one(browser: Browser, nodes: list[Agent]) -> None:
+def test_the_page_leaves_its_server_while_that_knows_no_leader(browser: Browser, nodes: list[Agent]) -> None:
     page = at(browser, nodes, nodes[0])
     alone = page.request.get(f"{nodes[0].url}/v1/operator/node").json() | {"leader": ""}
     page.route(f"{nodes[0].url}/v1/operator/node*", lambda route: route.fulfill(json=alone))
     page.route(f"{nodes[0].url}/v1/status/leader", lambda route: route.fulfill(status=503))
     expect(page.locator(".banner")).to_contain_text("s1 knows of no leader")
     expect(page.locator(".banner")).to_contain_text("It goes on with s")
+    page.unroute_all()  # The page goes back to its own server, and the notice ends.
+    expect(page.locator(".banner")).to_have_count(0)
     page.context.close()
 
 

@@ -219,7 +219,10 @@ export function move(volume, target) {
   const node = target.NodeName || short(target.NodeID)
   confirm({
     title: `Move ${volume.ID} to ${node}?`,
-    consequence: [`Its holder stops its command and unmounts the volume. Then the command starts on ${node}.`],
+    consequence: [
+      `Its holder stops its command and unmounts the volume. Then the command starts on ${node}.`,
+      'If the holder’s host is down, nothing moves until that host is back or fenced.',
+    ],
     does: 'Move',
     act: () =>
       ask(`volume/csi/${segment(volume.ID)}/move`, {

@@ -44,10 +44,12 @@ function volumeCounts({ ID: id, Storage: storage }) {
 }
 
 /** @param {NodeItem} node */
-function pluginsHealth({ Storage: storage }) {
+function pluginsHealth({ Storage: storage, Status: status }) {
   const all = Object.entries(storage?.Plugins ?? {})
   const sick = all.filter(([, healthy]) => !healthy).map(([id]) => id)
   if (!all.length) return dash()
+  // The last report of a node that is down says nothing about the present.
+  if (status === 'down') return stateOf({ tone: 'idle', word: `${counted(all.length, 'plugin')}, state unknown` })
   const tone = sick.length === all.length ? 'bad' : sick.length ? 'warn' : 'ok'
   const why = sick.length ? `unhealthy: ${sick.join(', ')}` : ''
   return stateOf({ tone, word: `${all.length - sick.length} of ${counted(all.length, 'plugin')} healthy`, why })
@@ -307,7 +309,7 @@ function nodeActions(found, host, why) {
             act: () => ask(`${path}/drain`, { method: 'PUT', body: { DrainSpec: { Deadline: 0 } } }),
           }),
         ),
-    host && !host.Fenced && action('Fence', unlessManagement(), () => fence(path, name)),
+    host && !host.Fenced && action('Fence', unlessManagement(), () => fence(found.ID, name)),
     host?.Fenced &&
       action('End the fence', unlessManagement(), () =>
         confirm({
@@ -321,8 +323,9 @@ function nodeActions(found, host, why) {
   ]
 }
 
-/** @param {string} path @param {string} name */
-function fence(path, name) {
+/** @param {string} id @param {string} name */
+export function fence(id, name) {
+  const path = `node/${segment(id)}`
   confirm({
     title: `Is ${name} off for good?`,
     consequence: [

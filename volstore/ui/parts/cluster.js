@@ -26,6 +26,8 @@ const EVERY_WITHOUT_INDEX = 5000
 /** Milliseconds between two loads if the token may not see the index. */
 const LEADERLESS = 5000
 /** Milliseconds without a leader until others are asked. */
+const AWAY = 5000
+/** Milliseconds between two tries to go back to the server that the page came from. */
 const FAR_BEHIND = 1000
 /** Log entries. */
 
@@ -54,7 +56,7 @@ export async function watchCluster(tell) {
   let words = ''
   /** @type {Member | undefined} */
   let told
-  let [heard, overdue, led] = [Date.now(), 0, Date.now()]
+  let [heard, overdue, led, tried] = [Date.now(), 0, Date.now(), Date.now()]
   function fallSilent() {
     silent = !document.hidden
     words = ''
@@ -76,6 +78,11 @@ export async function watchCluster(tell) {
         else if (heard - led > LEADERLESS) {
           led = heard
           members.forEach(moveIfLed)
+        }
+        if (asked === location.host) tried = heard
+        else if (heard - tried > AWAY) {
+          tried = heard
+          goBackIfLed()
         }
         for (const { server } of own.peers) if (server.http_address) members.set(server.name, server.http_address)
       } catch (error) {
@@ -107,6 +114,14 @@ function askNext() {
 async function moveIfLed(host) {
   const answer = await fetch(`//${host}/v1/status/leader`).catch(() => null)
   if (answer?.ok && !contact.led) moveTo((asked = host))
+}
+
+/** Go back to the server that the page came from once it knows a leader again. That also ends the notice. */
+async function goBackIfLed() {
+  const answer = await fetch(new URL('../v1/status/leader', document.baseURI), {
+    signal: AbortSignal.timeout(CUT_OFF),
+  }).catch(() => null)
+  if (answer?.ok) moveTo((asked = location.host))
 }
 
 /** @param {Peer} peer @returns {import('../words.js').State} */

@@ -9,6 +9,8 @@ import { capital, counted } from '../words.js'
 
 /** A cause with more effects than this is folded at first. */
 const OPEN = 6
+/** The server's texts give a node's ID and state after its name. Here a link leads to the node instead. */
+const NODE_ID = /\([0-9a-f-]{36}, (up|down)\)/g
 
 /** @typedef {Problem & {effects?: Problem[]}} Cause */
 
@@ -74,7 +76,7 @@ function sentence(problem, linkedNode) {
     /^(failover|fence)-/.test(kind ?? '') && link(to(['failover']), 'Failover'),
   ].filter(Boolean)
   // A server's problem may begin with the server's name, whose case must stay.
-  const words = kind === 'server' ? text : capital(text)
+  const words = (kind === 'server' ? text : capital(text)).replace(NODE_ID, '($1)')
   const parts = words.split(/`([^`]+)`/).map((part, place) => (place % 2 ? h('code', {}, part) : part))
   return h('p', {}, h('span', {}, parts), links.length > 0 && h('small', {}, links))
 }
