@@ -54,3 +54,12 @@ async def test_a_server_and_a_plugin_are_causes_too_and_nothing_is_left_out(flee
         ("more aren't listed", []),
         ("broken", []),
     ]
+
+
+async def test_failing_backups_of_several_volumes_are_one_cause(fleet):
+    failed, late, damaged = Problem("backup-fails", "a"), Problem("backup-old", "b"), Problem("backup-damaged", "c")
+    assert grouped(fleet.registry.state, [failed, damaged], {}) == [("a", []), ("c", [])]
+    assert grouped(fleet.registry.state, [failed, damaged, late], {}) == [
+        ("several backups of volumes have failed or are late", ["backup-fails", "backup-old"]),
+        ("c", []),
+    ]

@@ -32,7 +32,7 @@ def test_every_server_has_what_the_plugin_says_and_a_call_that_hangs_holds_up_no
         for server in fleet.servers:
             said = until(lambda server=server: (found := usage_at(server))["Usage"] and found["Abnormal"] and found, "")
             assert (said["Usage"]["TotalBytes"], said["Usage"]["NearlyFull"]) == (MIB, True)
-            why = f"it holds more than its capacity of {MIB} bytes"
+            why = "it holds more than its capacity of 1.0 MiB"
             assert said["Abnormal"] == [{"NodeID": host.id, "Message": why}]
         total = fleet.ask("GET", "/v1/volumes/usage", namespace="*")
         assert (total["Measured"], total["NearlyFull"], total["Fullest"][0]["ID"]) == (1, 1, "db1")

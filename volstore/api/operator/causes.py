@@ -14,14 +14,16 @@ from volstore.core.attachments.problems import PLUGIN_UNHEALTHY, SERVER, STANDBY
 from volstore.core.standbys.problems import NO_STANDBY
 from volstore.core.standbys.rows import HOLDING
 from volstore.core.state import State
+from volstore.core.volume_backups.problems import BACKUP_FAILS, BACKUP_OLD
 from volstore.core.wording import node_name
 
-HOST_DOWN = "host-down"
+HOST_DOWN, BACKUPS_FAIL = "host-down", "backups-fail"
 
 
 class CauseView(View):
     """One thing to mend. `Effects` are the positions in `Details` of the problems that follow from it. The cause is
-    either a problem of `Details` itself, or of the kind host-down. The other fields are those of a problem."""
+    either a problem of `Details` itself, or of the kind host-down or backups-fail. The other fields are those of a
+    problem."""
 
     effects: list[int]
     kind: str
@@ -50,6 +52,11 @@ def causes_of(state: State, problems: Sequence[Problem], silent: Mapping[str, st
     for (name, node_id), effects in hosts.items():
         text = f"host {name} is down" if node_id else f"server {name} does not answer"
         causes.append(_view(Problem(HOST_DOWN, text, node_id), effects))
+    # A target that is away or full fails the backup of every volume.
+    backups = [position for position in others if problems[position].kind in (BACKUP_FAILS, BACKUP_OLD)]
+    if len(backups) > 1:
+        causes.append(_view(Problem(BACKUPS_FAIL, "several backups of volumes have failed or are late"), backups))
+        others = [position for position in others if position not in backups]
     return causes + _by_plugin(problems, others)
 
 

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from volstore.common.plugin_properties import INCONSISTENT, ONLY_FIND
+from volstore.common.text import bytes_text
 from volstore.common.units import MAX_INT64
 from volstore.csi import storage_report
 from volstore.csi.requests import Unsupported, confirmation, page, path_in, required, rpcs, segments_of, size_range
@@ -379,7 +380,7 @@ class DirPlugin:
         if holder.f_files:  # SMB and btrfs have no limit for inodes, and report 0 free ones.
             free = min(holder.f_favail, MAX_INT64 - inodes)
             usage.append({"unit": "INODES", "total": inodes + free, "used": inodes, "available": free})
-        outgrown = {"abnormal": True, "message": f"it holds more than its capacity of {size} bytes"}
+        outgrown = {"abnormal": True, "message": f"it holds more than its capacity of {bytes_text(size)}"}
         return {"usage": usage, "volume_condition": outgrown if 0 < size < used else {}}
 
     def _fitting(self, volume_id: str, capability: Capability) -> Path:
