@@ -74,7 +74,7 @@ groups:
           summary: no registry backup was made for a day
           action: >-
             look at `volstore operator backup schedule` and volstore-backup.timer, or run
-            `volstore operator snapshot save FILE`
+            `volstore operator backup save FILE`
       - alert: VolstoreLeaderFlaps
         expr: increase(volstore_raft_term[10m]) > 5
         labels: {severity: warning}

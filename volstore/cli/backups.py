@@ -78,7 +78,7 @@ def snapshot() -> None:
 @click.option("--as-of", "moment", metavar=MOMENT, help="Save the state at that time. See `list`.")
 @connected
 def save(client: SyncClient, file: str | None, stale: bool, from_log: bool, moment: str | None) -> None:
-    """Save a backup to FILE, or into a folder under a name with the time (default: here). Only its owner can read it.
+    """Save a registry backup to FILE, or into a folder under a name with the time (default: here).
 
     FILE may be in S3-compatible storage: s3://BUCKET/FOLDER, see `volstore operator backup -h`.
 
@@ -178,7 +178,7 @@ def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
 @polled
 @connected
 def list_backups(client: SyncClient, place_address: str | None, paging: Paging, form: Form) -> None:
-    """List the backups in PLACE, the newest first.
+    """List the registry backups in PLACE, the newest first.
 
     Without PLACE, this shows the earliest moment of which each server can save a backup.
     """
@@ -215,7 +215,7 @@ def _since(reach: dict[str, Any]) -> str:
 @click.argument("file", type=click.Path())
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def inspect(file: str, as_json: bool) -> None:
-    """Check the backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap, and show its metadata."""
+    """Check the registry backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap, and show its metadata."""
     meta = _checked(_read(file), file)
     pairs: list[tuple[str, object]] = [
         ("ID", meta.id),
@@ -244,7 +244,7 @@ def inspect(file: str, as_json: bool) -> None:
 @click.option("-y", "--yes", is_flag=True, help="Don't ask. A script is never asked.")
 @connected
 def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
-    """Bring back the settings and volumes of the backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
+    """Bring back the settings and volumes of the registry backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
 
     Each volume keeps the disk, the snapshots and the holders that it has now, and servers and nodes keep their tokens.
     The command first lists what it will change, and asks if you have typed it. To undo one deregistration, use
@@ -404,7 +404,7 @@ def _list_backups(place_address: str, paging: Paging, form: Form) -> None:
 @click.argument("place_address", metavar="PLACE", type=click.Path())
 @click.option("--keep", required=True, type=Duration(), help="How much older than the newest one a backup may be.")
 def prune_backups(place_address: str, keep: float) -> None:
-    """Remove the backups in PLACE that are much older than the newest one.
+    """Remove the registry backups in PLACE that are much older than the newest one.
 
     Only backups of the newest one's cluster go, and its newest three always stay. So do backups that are dated in the
     future, and those that you named yourself: only names as `operator backup save` gives them count.
@@ -422,7 +422,7 @@ def prune_backups(place_address: str, keep: float) -> None:
 @output_options
 @reading
 def schedule(client: SyncClient, form: Form) -> None:
-    """Show the backups that the leader makes by itself.
+    """Show the registry backups that the leader makes by itself.
 
     The servers' settings backup_to, backup_every and backup_keep say where to, how often, and for how long they stay.
     """
@@ -461,7 +461,7 @@ def _date(seconds: float) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-# `volstore operator diff` shows what changed between two backups, or between two moments.
+# `volstore operator diff` shows what changed between two registry backups, or between two moments.
 
 
 NOW = "now"
@@ -469,7 +469,7 @@ NOW = "now"
 
 @click.command(
     cls=SingleDash,
-    short_help="Show what changed between two backups, or two moments.",
+    short_help="Show what changed between two registry backups, or two moments.",
     examples=["volstore operator diff 14:05", "volstore operator diff before.snap after.snap"],
 )
 @click.argument("before", metavar="A")

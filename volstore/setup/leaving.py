@@ -221,6 +221,6 @@ def _end_of_cluster(client: SyncClient, own_node_id: str) -> Step:
     volumes = len(client.get("/v1/volumes", type="csi", namespace="*"))
     return Step(
         f"end the cluster, as this is its last server: it forgets its {volumes} volume(s), whose disks stay "
-        "(`volstore operator snapshot save FILE` makes a backup first)",
+        "(`volstore operator backup save FILE` makes a backup first)",
         lambda: None,  # The cluster ends when a later step deletes the server's data.
     )

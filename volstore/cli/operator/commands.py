@@ -69,7 +69,7 @@ _LOOK_EVERY = 1.0
 
 _TITLES = {
     "Look": ("health", "debug", "api"),
-    "Backups and the past": ("backup", "snapshot", "diff", "history", "compact"),
+    "Registry backups and the past": ("backup", "snapshot", "diff", "history", "compact"),
     "Servers and failover": ("raft", "replace", "move-peer", "restart-plan", "failover"),
     "On a server's data directory": ("recover", "reset-bootstrap", "encrypt"),
 }

@@ -11,7 +11,7 @@ from volstore.cli.common.output import Failed, Form, echo
 from volstore.cli.common.paging import Paging, choice_options
 
 
-@click.group(cls=Group, short_help="Create and rotate the keys of a server's data and of backups.")
+@click.group(cls=Group, short_help="Create and rotate the keys of a server's data and of registry backups.")
 def keys() -> None:
     """Create and rotate the keys of log and snapshots (--encryption-key-file) or of backups (--backup-key-file).
 

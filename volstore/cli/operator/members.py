@@ -15,8 +15,10 @@ from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.history import show_latest
 from volstore.cli.nodes.commands import show_node
 from volstore.cli.nodes.plugins import find_plugin, show_plugin
+from volstore.cli.operator.cluster_status import show_cluster
 from volstore.cli.operator.server_removal import remove
 from volstore.cli.operator.storage import show_storage
+from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import find_volume, show_host_volume, show_problems, show_volume
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import join_address, printable
@@ -107,7 +109,7 @@ def _raft_address(member: dict[str, Any]) -> str:
 
 @click.command(
     cls=SingleDash,
-    short_help="Show the status of the cluster, or of anything by its ID.",
+    short_help="Show problems, hosts, storage, services and backups.",
     examples=["volstore status", "volstore status db1"],
 )
 @click.argument("identifier", metavar="[ID]", required=False)
@@ -116,9 +118,10 @@ def _raft_address(member: dict[str, Any]) -> str:
 def status(client: SyncClient, identifier: str | None, form: Form) -> None:
     """Show the status of the cluster, or of the only object with this ID or beginning of an ID.
 
-    The cluster's status has the nodes that are down, and each storage, with what volumes, snapshots and the bin take of
-    it. Those parts go to stderr unless the output is a terminal. ID may be of a volume, a plugin, a node or an
-    allocation.
+    On a terminal, this shows the cluster's problems first. Then come its hosts, each storage with its free space, the
+    services of `volstore run`, and the backups. "Oldest backup" tells how much a restore could lose: every other volume
+    with a schedule has a newer backup, unless it is listed as having none. In a pipe, only the lines about the servers
+    go to stdout. ID may be of a volume, a plugin, a node or an allocation.
 
     The exit code is 1 if there is no leader, or if ID matches nothing or more than one thing.
     """
@@ -129,7 +132,15 @@ def status(client: SyncClient, identifier: str | None, form: Form) -> None:
     leader, problem = _leader(client, _region(found))
     named = {_raft_address(member): member["Name"] for member in found["Members"]}
     alive = sum(member["Status"] == "alive" for member in found["Members"])
-    if not form.prints({"Asked": found.get("ServerName"), "Leader": leader, "Members": found["Members"]}):
+    if leader and form.for_people and client.of_volstore and overview.on_terminal():
+        states = {
+            member["Name"].removesuffix(f".{_region(found)}"): (
+                "leader" if _raft_address(member) == leader else member["Status"]
+            )
+            for member in found["Members"]
+        }
+        show_cluster(client, states)
+    elif not form.prints({"Asked": found.get("ServerName"), "Leader": leader, "Members": found["Members"]}):
         fields(
             [
                 ("Asked", found.get("ServerName")),
@@ -147,8 +158,8 @@ def status(client: SyncClient, identifier: str | None, form: Form) -> None:
 
 
 def _show_down_nodes(client: SyncClient) -> None:
-    """Name the nodes that are down, unless the token may not list nodes. If the output goes to a program, the line goes
-    to stderr, because scripts expect the lines about the servers alone."""
+    """Name the nodes that are down, unless the token may not list nodes. The line goes to stderr, because scripts
+    expect the lines about the servers alone."""
     if not client.of_volstore:
         return
     with failing("querying nodes"):
@@ -160,7 +171,7 @@ def _show_down_nodes(client: SyncClient) -> None:
             return
     if down:
         names = listed(sorted(node["Name"] or node["ID"] for node in down))
-        with redirect_stdout(sys.stdout if sys.stdout.isatty() else sys.stderr):
+        with redirect_stdout(sys.stderr):
             echo()
             echo(f"Nodes that are down: {printable(names)}. `volstore operator health` says which volumes they keep.")
 

@@ -8,6 +8,7 @@ from contextlib import redirect_stdout
 from typing import Any
 
 from volstore.cli.common.output import ago, bytes_text, echo, failing, table
+from volstore.cli.volumes import overview
 from volstore.client import HttpError, SyncClient
 
 _NOT_OFFERED = (403, 404, 405)
@@ -37,10 +38,12 @@ def show_storage(client: SyncClient) -> None:
         ]
         for storage in found
     ]
-    with redirect_stdout(sys.stdout if sys.stdout.isatty() else sys.stderr):
+    on_terminal = overview.on_terminal()
+    with redirect_stdout(sys.stdout if on_terminal else sys.stderr):
         echo()
         table(["Storage", "Plugin", "Node", "Free", "Used", *uses, "State"], rows)
-        if any(storage["NearlyFull"] for storage in found):
+        # On a terminal, the problems above the table have that advice already.
+        if not on_terminal and any(storage["NearlyFull"] for storage in found):
             echo("\n`volstore operator health` says how to free room.")
 
 

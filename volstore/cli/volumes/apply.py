@@ -52,8 +52,12 @@ _REFUSED = "refused"
 @click.option("--dry-run", is_flag=True, help="Change nothing; exit 2 if something would change.")
 @click.option("--prune", is_flag=True, help="Deregister volumes of the same namespaces that are in no file.")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask before that.")
-@click.option("--secrets", "compare_secrets", is_flag=True, help="Compare secrets and mount flags, too, by a backup.")
-@click.option("--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted backups.")
+@click.option(
+    "--secrets", "compare_secrets", is_flag=True, help="Compare secrets and mount flags, too, by a registry backup."
+)
+@click.option(
+    "--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted registry backups."
+)
 @connected
 def apply(
     client: SyncClient,
@@ -260,8 +264,10 @@ _SHOWN = 10
 @click.argument("volume_ids", metavar="[ID…]", nargs=-1, shell_complete=complete_volume)
 @click.option("-o", "--out", default=_STDOUT, metavar="DIR", help="A file for each, as DIR/NAMESPACE/ID.hcl. [stdout]")
 @click.option("--json", "as_json", is_flag=True, help="Write JSON, as `PUT /v1/volumes` takes it, and not HCL.")
-@click.option("--secrets", "with_secrets", is_flag=True, help="With secrets and mount flags, from a backup.")
-@click.option("--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted backups.")
+@click.option("--secrets", "with_secrets", is_flag=True, help="With secrets and mount flags, from a registry backup.")
+@click.option(
+    "--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted registry backups."
+)
 @connected
 def export(
     client: SyncClient,

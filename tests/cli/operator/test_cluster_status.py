@@ -1,0 +1,104 @@
+"""`volstore status` on a terminal."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from functools import partial
+
+import pytest
+
+from tests.cli.conftest import Cli
+from tests.core.lifecycle.driver import Driver
+from tests.core.volume_backups.saving_fleet import SavingFleet
+from tests.ui.hosts import GIB, Host, send
+from volstore.api.attachments.health import Flapping, details
+from volstore.api.operator.endpoints import operator_routes
+from volstore.cli.volumes import overview
+from volstore.client import HttpError, SyncClient
+from volstore.common.volume_users import CONTAINER, SERVICE, User
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.store.levels import LEVEL
+
+
+@pytest.fixture
+async def fleet(registries, monkeypatch):
+    """The server answers from the state of a fleet with the volumes v and w."""
+    registry, url = await registries()
+    monkeypatch.setenv("VOLSTORE_ADDR", url)
+    monkeypatch.setattr(overview, "on_terminal", lambda: True)
+    made = SavingFleet()
+    made.create("v")
+    made.create("w")
+    monkeypatch.setattr(type(registry), "state", property(lambda _: made.state))
+    return made
+
+
+async def shown(cli: Cli) -> list[str]:
+    result = await cli("status")
+    assert (result.code, result.stderr) == (0, "")
+    return [" ".join(line.split()) for line in result.stdout.splitlines()]
+
+
+async def test_a_healthy_cluster_says_so_and_says_that_nothing_is_backed_up(fleet, cli):
+    lines = await shown(cli)
+    assert lines[:3] == ["No problems.", "", "Host Server Node Volumes"]
+    assert lines[-2:] == [
+        "Volume backups = none; see volstore volume backup setup --help",
+        "Registry backup = none since the servers started",
+    ]
+
+
+async def test_the_oldest_backup_is_the_last_one_of_the_volume_that_was_saved_longest_ago(fleet, cli):
+    fleet.set_up()
+    fleet.save("first", "v")
+    assert {"Volume backups = 1 of 2 volumes can be restored", "No backup yet = w"} <= set(await shown(cli))
+    for id in ("w", "v"):
+        fleet.pass_(60)
+        fleet.save("later", id)
+    lines = await shown(cli)
+    assert "Volume backups = 2 of 2 volumes can be restored" in lines
+    assert re.fullmatch(r"Oldest backup = \w+ ago \(the last one of w\)", lines[-2])
+
+
+async def test_a_dead_host_comes_first_with_its_effects_and_its_service(registries, monkeypatch, cli):
+    with_problems = partial(operator_routes, more_problems=lambda: details(registry.state, Flapping()))
+    monkeypatch.setattr("tests.cli.conftest.operator_routes", with_problems)
+    registry, url = await registries()
+    registry.apply(AdoptLevel(LEVEL))
+    monkeypatch.setenv("VOLSTORE_ADDR", url)
+    monkeypatch.setattr(overview, "on_terminal", lambda: True)
+
+    def build() -> None:
+        alive, dead = Host(url, 1, "db-a", "san", Driver()), Host(url, 2, "db-b", "san")
+        send(url, "class/plain", {"PluginID": "san", "DefaultSize": GIB})
+        for id in ("logs", "orders"):
+            alive.create(id, "plain")
+        alive.mount("logs", 100, User(CONTAINER, "pg"))
+        alive.measure("logs", 0.5, "it is on fire")
+        dead.queue_for("orders")
+        dead.mount("orders", 101, User(SERVICE, "postgres.service"))
+        alive.queue_for("orders")
+        dead.die()
+
+    await asyncio.to_thread(build)
+    lines = await shown(cli)
+    assert lines[:2] == ["1 problem, 1 warning:", "* host db-b is down"]
+    assert lines[2].endswith("volstore node fence -- db-b")
+    assert "* warning: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
+    assert lines[lines.index("Host Server Node Volumes") + 1] == "db-b - down 1"
+    assert lines[lines.index("Service on volume State Host Standbys") + 1] == "orders down db-b db-a"
+
+
+async def test_a_token_that_may_not_read_health_is_never_told_that_all_is_well(fleet, cli, monkeypatch):
+    get = SyncClient.get
+
+    def refusing(self, path, **parameters):
+        if path in ("/v1/operator/health", "/v1/nodes"):
+            raise HttpError(403, "Permission denied")
+        return get(self, path, **parameters)
+
+    monkeypatch.setattr(SyncClient, "get", refusing)
+    lines = await shown(cli)
+    assert lines[0] == "Problems aren't shown, because your token may not read the cluster's health."
+    assert lines[-1].startswith("Volume backups = none")

@@ -1,0 +1,152 @@
+"""Prints what `volstore status` shows on a terminal: the problems, then hosts, storage, services and backups.
+
+Each part is left out if the token may not read it, or if the server is too old to have it.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Sequence
+from typing import Any
+
+from volstore.cli.common.output import ago, echo, failing, fields, table
+from volstore.cli.operator.storage import show_storage
+from volstore.client import HttpError, SyncClient
+from volstore.common.text import printable
+from volstore.common.volume_users import listed
+
+_NOT_OFFERED = (403, 404, 405)
+_MOST_ROWS = 12
+"""A table has at most so many rows. Those that need attention come first."""
+_MOST_EFFECTS = 4
+_NODE_ID = re.compile(r"\([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}, (up|down)\)")
+"""The servers' texts give the ID and the state of a node after its name."""
+
+Row = dict[str, Any]
+
+
+def show_cluster(client: SyncClient, servers: dict[str, str]) -> None:
+    """`servers` has the state of each server in one word, by the server's name."""
+    health = _offered(client, "health", "/v1/operator/health")
+    _show_problems(health)
+    _show_hosts(servers, _offered(client, "nodes", "/v1/nodes", storage="true") or [])
+    show_storage(client)
+    _show_services(_offered(client, "services", "/v1/volumes/services", namespace="*") or [])
+    if lines := [*_volume_backups(client), *_registry_backup(health)]:
+        echo()
+        fields(lines)
+
+
+def _offered(client: SyncClient, what: str, path: str, **parameters: str) -> Any:
+    """Return the answer, or None if the server doesn't offer it to this token. Raises Failed."""
+    with failing(f"querying {what}"):
+        try:
+            return client.get(path, **parameters)
+        except HttpError as error:
+            if error.status not in _NOT_OFFERED:
+                raise
+            return None
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def _show_problems(health: Row | None) -> None:
+    if health is None:
+        echo("Problems aren't shown, because your token may not read the cluster's health.")
+        return
+    warnings = set(health.get("Warnings", ()))
+    # An older server doesn't group the problems by their causes.
+    causes = health.get("Causes") or [{"Text": text, "Effects": ()} for text in (*health["Problems"], *warnings)]
+    warned = sum(cause["Text"] in warnings for cause in causes)
+    verdict = _counted(len(causes) - warned, "problem") if len(causes) > warned else "No problems"
+    echo(verdict + (f", {_counted(warned, 'warning')}" if warned else "") + (":" if causes else "."))
+    for cause in sorted(causes, key=lambda cause: cause["Text"] in warnings):
+        echo(f"* {'warning: ' if cause['Text'] in warnings else ''}{_plain(cause['Text'])}")
+        for position in cause["Effects"][:_MOST_EFFECTS]:
+            echo(f"  - {_plain(health['Details'][position]['Text'])}")
+        if (more := len(cause["Effects"]) - _MOST_EFFECTS) > 0:
+            echo(f"  - {more} more: see volstore operator health")
+
+
+def _plain(text: str) -> str:
+    return printable(_NODE_ID.sub(r"(\1)", text))
+
+
+def _short_table(headers: Sequence[str], rows: Sequence[Sequence[object]], whole_list: str) -> None:
+    echo()
+    table(headers, rows[:_MOST_ROWS])
+    if len(rows) > _MOST_ROWS:
+        echo(f"{len(rows) - _MOST_ROWS} more: see {whole_list}")
+
+
+def _show_hosts(servers: dict[str, str], nodes: list[Row]) -> None:
+    """A machine that is a server and a node under one name has one row."""
+    rows = []
+    for node in nodes:
+        name, storage = node["Name"] or node["ID"], node.get("Storage") or {}
+        is_draining = node["Drain"] and node["Status"] != "down"
+        state = "fenced" if storage.get("Fenced") else "draining" if is_draining else node["Status"]
+        rows.append((name, servers.get(name, "-"), state, storage.get("Volumes", 0) + storage.get("HostVolumes", 0)))
+    named = {row[0] for row in rows}
+    rows += [(name, state, "-", "-") for name, state in servers.items() if name not in named]
+    rows.sort(key=lambda row: (row[1] in ("-", "leader", "alive") and row[2] in ("-", "ready"), row[1] == "-", row[0]))
+    _short_table(["Host", "Server", "Node", "Volumes"], rows, "volstore node status")
+
+
+def _show_services(services: list[Row]) -> None:
+    rows = []
+    for service in sorted(services, key=lambda service: (service["State"] == "running", not service["Problems"])):
+        holders = [standby["NodeName"] for standby in service["Standbys"] if standby["State"] == "holding"]
+        waiting = [
+            standby["NodeName"] + (" (can't take over)" if standby["Obstacle"] else "")
+            for standby in service["Standbys"]
+            if standby["State"] != "holding"
+        ]
+        rows.append([_label(service), service["State"], listed(holders) or "-", listed(waiting) or "-"])
+    if rows:
+        _short_table(["Service on volume", "State", "Host", "Standbys"], rows, "the console, with volstore ui")
+
+
+def _label(row: Row) -> str:
+    return str(row["VolumeID"]) if row["Namespace"] == "default" else f"{row['Namespace']}/{row['VolumeID']}"
+
+
+def _volume_backups(client: SyncClient) -> list[tuple[str, str]]:
+    """Say how old the data would be after a restore, at worst, and which volumes couldn't be restored at all."""
+    plans = _offered(client, "backups", "/v1/volumes/backups/schedules", namespace="*")
+    found = _offered(client, "volumes", "/v1/volumes/find", namespace="*", per_page="1")
+    if plans is None or found is None or not (total := found["Counts"]["All"]):
+        return []
+    if not plans:
+        return [("Volume backups", "none; see volstore volume backup setup --help")]
+    scheduled = [plan for plan in plans if plan["Every"]]
+    saved = [plan for plan in plans if plan["Last"] and plan["Last"]["State"] != "damaged"]
+    lines = [("Volume backups", f"{len(saved)} of {_counted(total, 'volume')} can be restored")]
+    # A single backup of a volume without a schedule would be the oldest for ever, and hide a schedule that is late.
+    if regular := [plan for plan in saved if plan["Every"]] or saved:
+        oldest = min(regular, key=lambda plan: plan["Last"]["Time"])
+        age = ago(oldest["Last"]["Time"] * 10**9, time.time())
+        lines.append(("Oldest backup", f"{age} (the last one of {_label(oldest)})"))
+    for title, some in (
+        ("No backup yet", [plan for plan in scheduled if not plan["Last"]]),
+        ("Damaged", [plan for plan in plans if plan["Last"] and plan["Last"]["State"] == "damaged"]),
+        ("Inconsistent", [plan for plan in saved if plan["Last"]["State"] == "inconsistent"]),
+    ):
+        if some:
+            lines.append((title, listed([_label(plan) for plan in some])))
+    if total > len(scheduled):
+        lines.append(("No schedule", _counted(total - len(scheduled), "volume")))
+    return lines
+
+
+def _registry_backup(health: Row | None) -> list[tuple[str, str]]:
+    """A server knows the backups that it made since it started, and the leader also those of the schedule."""
+    if health is None:
+        return []
+    servers = [member["Node"] for member in health["Nodes"] if member["Node"]]
+    times = [when for one in servers for when in (one.get("last_backup"), (one.get("schedule") or {}).get("last"))]
+    last = max(filter(None, times), default=0)
+    return [("Registry backup", ago(int(last * 1e9), time.time()) if last else "none since the servers started")]
