@@ -71,7 +71,7 @@ async def _watched(one_pass: Callable[[Pass[T]], Awaitable[T]], wanted: Pass[T])
     after = await surveys.after_pass(wanted.directory, before)
     if not after.has_changed:
         return Reading(result, UNCHANGED)
-    why = f"the file {after.example[:100]!r} changed" if after.example else "a directory changed"
+    why = f"the file {after.example[:40]!r} changed" if after.example else "a directory changed"
     return Reading(result, "", f"{why} while the volume was read", may_be_parent=after.is_marked)
 
 
