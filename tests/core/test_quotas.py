@@ -49,7 +49,6 @@ STORE_TEXT = {
 STORE_NO_TEXT = {
     "AbandonRestore",
     "AddStorageClass",
-    "BackUpVolume",
     "BootstrapAcl",
     "CancelVolumeOperation",
     "CheckBackups",

@@ -10,7 +10,9 @@ from urllib.request import Request, urlopen
 
 from tests.api.lifecycle.agent import ABLE
 from tests.core.lifecycle.driver import Driver
+from tests.core.volume_backups.restic import Restic
 from tests.ui.fleet import node_id
+from volstore.common import backup_jobs
 from volstore.common.volume_users import USED_BY, User
 from volstore.core.lifecycle.guards import KNOWS_ROOTS
 
@@ -39,6 +41,8 @@ class Host:
         node = {"Name": name, "SecretID": self._secret, "Status": "ready", "ManagesVolumes": True}
         node |= {"CSINodePlugins": {plugin: seen | {"NodeInfo": {"ID": name}}}}
         node |= {"Attributes": {KNOWS_ROOTS: "true"} | ({f"csi.{plugin}.controller_calls": "8"} if driver else {})}
+        node["Attributes"] |= {backup_jobs.RESTIC_ATTRIBUTE: "0.18.1"}
+        self.restic = Restic(lambda namespace, id: send(url, f"volume/csi/{id}", method="GET")["ExternalID"])
         if driver:
             node |= {"CSIControllerPlugins": {plugin: seen | {"ControllerInfo": ABLE}}}
         send(url, f"node/{self.id}", node)
@@ -61,6 +65,10 @@ class Host:
             assert time.monotonic() < limit, "no call has come"
             time.sleep(0.05)
         call = calls[0]
+        if call["Kind"] in backup_jobs.KINDS:
+            outcome = self.restic.outcome(call["Kind"], call["Args"], call["Secrets"])
+            self.own(f"operation/{call['ID']}/outcome", {"Attempt": call["Attempt"]} | outcome)
+            return call["Args"]
         result = self.driver.call(call["Kind"], call["Args"]) if self.driver and code == "OK" else {}
         if "snapshot" in result:
             result["snapshot"]["creation_time"] = {"seconds": int(time.time())}

@@ -218,7 +218,7 @@ def test_a_volume_shows_its_usage_and_standbys_and_moves_to_one(page: Page, host
     fits_everybody(page, "standbys")
     page.goto("#/")
     expect(card(page, "Used space")).to_contain_text("978 MiBin 1 mounted volume1 nearly full")
-    expect(card(page, "Last backup")).to_be_in_viewport()
+    expect(card(page, "Registry backup")).to_be_in_viewport()
     page.go_back()
     press(page, "Move here")
     press(page, "Move")
@@ -264,9 +264,9 @@ def test_a_host_volume_is_found_and_its_node_shows_it(page: Page, host: Host) ->
 
 def test_the_overview_shows_the_last_backup_and_its_restore(page: Page, host: Host) -> None:
     page.goto("#/")
-    expect(card(page, "Last backup")).to_contain_text("None")
+    expect(card(page, "Registry backup")).to_contain_text("None")
     backup = page.request.get("/v1/operator/snapshot").body()
-    expect(card(page, "Last backup").locator("time")).to_be_visible()
+    expect(card(page, "Registry backup").locator("time")).to_be_visible()
     restored = page.request.put("/v1/operator/snapshot", data=backup)
     assert restored.ok, restored.text()
     expect(card(page, "What happened last")).to_contain_text("A backup was restored")

@@ -36,10 +36,29 @@ export interface FoundVolume extends Health {
   Releasing: number
 }
 
+export interface Backup {
+  ID: string
+  Name: string
+  Namespace: string
+  SizeBytes: number
+  SourceVolumeID: string
+  State: string
+  Time: number
+  VolumeID: string
+}
+
+export interface BackupSchedule {
+  Every: string
+  HasTarget: boolean
+  Keep: string
+  NotSaved: string
+}
+
 export interface Overview {
   Class: string
   Holder: string
   Inconsistent: boolean
+  LastBackup?: Backup | null
   LastSnapshot: { CreateTime: number; Name: string; Inconsistent: boolean } | null
   LocalTo: string
   Size: number

@@ -18,10 +18,12 @@ const AGAIN = 1000
 const REFUSED = 30_000
 /** The same after a refusal: the token may get the right later. */
 const OF_VOLUMES = ['CSIVolume', 'VolumeOperation', 'VolumeSnapshot', 'SnapshotSchedule', 'Standby']
+const OF_CLUSTER = ['Allocation', 'CSIPlugin', 'Node', 'Fence', 'FenceDevice', 'Namespace']
 const TOPICS = [
   ['*'],
-  [...OF_VOLUMES, 'KeptVolume', 'VolumeFacts', 'Allocation', 'CSIPlugin', 'Node', 'Fence', 'FenceDevice', 'Namespace'],
-  [...OF_VOLUMES, 'Allocation', 'CSIPlugin', 'Node', 'Fence', 'FenceDevice', 'Namespace'],
+  [...OF_VOLUMES, 'VolumeBackup', 'KeptVolume', 'VolumeFacts', ...OF_CLUSTER],
+  [...OF_VOLUMES, 'KeptVolume', 'VolumeFacts', ...OF_CLUSTER],
+  [...OF_VOLUMES, ...OF_CLUSTER],
   [...OF_VOLUMES, 'Allocation'],
   OF_VOLUMES,
   ['CSIVolume'],

@@ -6,7 +6,9 @@ import asyncio
 import contextlib
 
 from tests.core.lifecycle.driver import Driver, Refused
+from tests.core.volume_backups.restic import Restic
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, make_token, with_token
+from volstore.common import backup_jobs
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
 from volstore.core.store.levels import LEVEL
 
@@ -30,6 +32,7 @@ class Agent:
     def __init__(self, api, id="n1", secret=NODE_SECRET):
         self.api, self.id, self.secret = api, id, secret
         self.drivers, self.faults, self.nodes, self.controllers = {}, {}, {}, {}
+        self.restic = Restic(lambda *key: api.registry.state.volume(*key).external_id)
         self.open = asyncio.Event()
         self.open.set()
 
@@ -53,7 +56,8 @@ class Agent:
             "SecretID": self.secret,
             "Status": "ready",
             "ManagesVolumes": True,
-            "Attributes": {f"csi.{plugin}.controller_calls": "8" for plugin in self.controllers},
+            "Attributes": {f"csi.{plugin}.controller_calls": "8" for plugin in self.controllers}
+            | {backup_jobs.RESTIC_ATTRIBUTE: "0.18.1"},
             "CSINodePlugins": self.nodes,
             "CSIControllerPlugins": self.controllers,
         }
@@ -83,6 +87,8 @@ class Agent:
                 self.api.registry.apply(AdvanceTime(state.log_time, 5 * 10**9))
 
     def _outcome(self, one):
+        if one["Kind"] in backup_jobs.KINDS:
+            return {"Attempt": one["Attempt"]} | self.restic.outcome(one["Kind"], one["Args"], one["Secrets"])
         driver, method, outcome = self.drivers[one["PluginID"]], one["Kind"], {"Attempt": one["Attempt"]}
         if method in ("attach", "detach"):
             return outcome | {"Code": "OK"}

@@ -13,7 +13,7 @@ from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import RestoreVolume
 from volstore.core.lifecycle.commands import CreateVolumes, DeleteVolume
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.volume_backups import catalogue, schedules
+from volstore.core.volume_backups import catalogue, problems, schedules
 from volstore.core.volume_backups.commands import (
     BackUpVolume,
     CheckBackups,
@@ -79,6 +79,12 @@ def test_while_backups_fail_none_is_pruned_and_health_says_so(often):
     often.place.is_away = False
     often.save("data")
     assert (often.listed()[:2], len(often.listed()), often.problems()) == (before[-2:], 3, [])
+
+
+def test_a_backup_grows_old_while_the_servers_are_off(fleet):
+    fleet.save("data")
+    assert [found[0] for found in problems.of_all(fleet.state, fleet.clock + DAY)] == []
+    assert [found[0] for found in problems.of_all(fleet.state, fleet.clock + 3 * DAY)] == ["backup-old"]
 
 
 def test_a_volume_on_a_dead_host_is_not_read_elsewhere(often):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from operator import attrgetter
 
 from volstore.api.acl.views import go_duration
@@ -14,6 +15,7 @@ from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
 from volstore.core.volume_backups import catalogue, problems, settings
 from volstore.core.volume_backups.rows import PLAN, REPOSITORY, TARGET, Plan, Repository, Saved, Target
+from volstore.core.volumes.rows import Volume
 from volstore.http.toolkit import READ_VOLUME
 
 READS = Right((*READ_VOLUME, WRITE_VOLUME))
@@ -91,6 +93,12 @@ def backup_view(row: Repository, saved: Saved, volume_id: str) -> VolumeBackupVi
     )
 
 
+def last_backup(state: State, volume: Volume) -> VolumeBackupView | None:
+    own = catalogue.repositories_of(state, volume) if state.volume_backups.targets.rows else ()
+    newest = [(row, saved) for row in own for saved in row.staying[-1:]]
+    return backup_view(*newest[-1], volume.id) if newest else None
+
+
 class BackupRepositoryView(View):
     """A volume's folder in the target. `Newest` is the name of the last of its `Count` backups."""
 
@@ -145,17 +153,16 @@ def schedule_view(state: State, row: Plan) -> BackupScheduleView:
     if volume is None:  # The volume was removed while a list was being made.
         return BackupScheduleView("", True, False, "", None, row.namespace, "it was removed", "", [], row.volume_id)
     schedule = settings.schedule_of(state, volume)
-    newest = [(own, saved) for own in catalogue.repositories_of(state, volume) for saved in own.staying[-1:]]
     return BackupScheduleView(
         every=go_duration(schedule.every),
         has_target=row.namespace in state.volume_backups.targets.rows,
         is_own=bool(settings.own(state, volume, BACKUP_SCHEDULE.name)),
         keep=go_duration(schedule.keep),
-        last=backup_view(*newest[-1], volume.id) if newest else None,
+        last=last_backup(state, volume),
         namespace=row.namespace,
         not_saved=settings.why_not_saved(state, volume),
         pause=settings.pause_of(state, volume),
-        problems=[found[1] for found in problems.of_one(state, volume)],
+        problems=[found[1] for found in problems.of_one(state, volume, time.time_ns())],
         volume_id=row.volume_id,
     )
 

@@ -17,6 +17,7 @@ from volstore.api.common.views import View, encode
 from volstore.api.history import ReadPast, not_found, past_moment
 from volstore.api.host_volumes.endpoints import list_host_volumes
 from volstore.api.lifecycle import registering
+from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes import body as volume_body
 from volstore.api.volumes.body import REGISTER, WithMore, read_volumes
 from volstore.api.volumes.facts import FactsByVolume, with_facts
@@ -84,6 +85,7 @@ from volstore.http.toolkit import (
     Reply,
     Text,
     Topic,
+    Unchanged,
     Write,
     allows_somewhere,
     apart,
@@ -361,9 +363,14 @@ async def _deregister(call: Call) -> Reply:
     done = await commit(
         call,
         DeregisterVolume(call.query.namespace, call.path_id(MISSING_ID), call.query.flag("force")),
-        unless(_still_listed),
+        _before_deregister,
     )
     return done.reply()
+
+
+async def _before_deregister(call: Call, command: DeregisterVolume) -> DeregisterVolume | Unchanged:
+    await make_way(call, command.namespace, command.id, for_good=True)
+    return await unless(_still_listed)(call, command)
 
 
 def _still_listed(state: State, command: DeregisterVolume) -> Refusal | None:

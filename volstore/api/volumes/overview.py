@@ -16,6 +16,7 @@ from msgspec import Struct
 from volstore.api.common.paging import NEXT, rendered
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
+from volstore.api.volume_backups.views import VolumeBackupView, last_backup
 from volstore.api.volumes.views import VolumeView, nobody, volume_view
 from volstore.common.plugin_properties import INCONSISTENT
 from volstore.common.volume_users import listed
@@ -89,6 +90,7 @@ class OverviewView(View):
     holder: str
     id: str
     inconsistent: bool
+    last_backup: VolumeBackupView | None
     last_snapshot: LastSnapshotView | None
     local_to: str
     namespace: str
@@ -226,6 +228,7 @@ def overview_of(state: State, board: Board, stored: StorageBoard, volume: Volume
         holder=_holder_text(state, volume, _attachments(state, volume)),
         id=volume.id,
         inconsistent=INCONSISTENT in volume.context,
+        last_backup=last_backup(state, volume),
         last_snapshot=_last_snapshot(state, volume),
         local_to=host_name(state, home) if (home := _home_of(state, volume)) else "",
         namespace=volume.namespace,

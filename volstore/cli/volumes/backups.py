@@ -269,7 +269,10 @@ def setup(
 
 def _hint(error: str, secrets: dict[str, str]) -> str:
     if "wrong password" in error and _PASSWORD not in secrets:
-        return "The target has been set up before: give its password with --password-file."
+        return (
+            "The target has been set up before: give its password with --password-file. If it has no folder but "
+            "`volstore`, it has no backups, and you can remove that folder instead."
+        )
     return "If the target is meant to be empty, add --new." if "catalogue" in error else ""
 
 

@@ -92,7 +92,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     yield from (Problem(*found) for found in of_operations.of_all(state))
     yield from (Problem(*found) for found in of_schedules(state, state.schedules))
     yield from (Problem(*found) for found in of_inconsistent_schedules(state, state.schedules))
-    yield from (Problem(*found) for found in of_backups.of_all(state))
+    yield from (Problem(*found) for found in of_backups.of_all(state, now))
     yield from _of_hosts(state)
     yield from (Problem(*found) for found in of_turns(state, now))
     for key in state.standbys.queues():
@@ -123,7 +123,7 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
     yield from (Problem(*found) for found in of_service(state, key, now))
     yield from (Problem(*found) for found in automatic.of_some(state, [key], now))
     yield from (Problem(*found) for found in of_operations.of_one(state, volume))
-    yield from (Problem(*found) for found in of_backups.of_one(state, volume))
+    yield from (Problem(*found) for found in of_backups.of_one(state, volume, now))
     yield from (Problem(*found) for found in of_schedules(state, [state.schedules.of(*key)]))
     yield from (Problem(*found) for found in of_inconsistent_schedules(state, [state.schedules.of(*key)]))
 

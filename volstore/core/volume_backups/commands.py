@@ -422,6 +422,12 @@ def _quota(state: State, command: AboutBackups, most_bytes: int) -> Refusal | No
     return namespace_full(command.namespace, "volumes", most_bytes) if held >= most_bytes else None
 
 
+def _list_quota(state: State, command: AboutBackups, most_bytes: int) -> Refusal | None:
+    """The list outlasts its volumes, so it needs a bound of its own. Schedules go on regardless."""
+    is_full = state.volume_backups.repositories.sizes.of(command.namespace) >= most_bytes
+    return namespace_full(command.namespace, "backups", most_bytes) if is_full else None
+
+
 About = TypeVar("About", bound=AboutBackups)
 
 
@@ -442,7 +448,7 @@ def _declare(
     )
 
 
-_declare(BackUpVolume, _back_up, _may_change)
+_declare(BackUpVolume, _back_up, _may_change, _list_quota)
 _declare(YieldBackup, _yield, management_only)
 _declare(DeleteBackups, _delete, _may_write)
 _declare(CheckBackups, _check, _may_write)

@@ -8,7 +8,6 @@ from volstore.core.classes.use import class_of
 from volstore.core.kept.commands import copy_of
 from volstore.core.lifecycle import creating, lives, names, operations, parameters, placement
 from volstore.core.lifecycle.rows import VolumeOperation
-from volstore.core.lifecycle.sizes import exactly
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, restoring, settings
@@ -31,6 +30,9 @@ def _checked(state: State, create: VolumeOperation | Refusal) -> VolumeOperation
     assert create.volume is not None
     if not settings.has_files(create.volume):
         return Refusal(400, "validation: a backup has files, so it can't be restored into a block device")
+    key = create.namespace, create.volume_id
+    if state.volume(*key) or state.lifecycle.creating(*key):
+        return Refusal(409, f"the temporary ID {create.volume_id} is taken: repeat the request")
     create = replace(create, csi_name=names.generated(state, create))
     if key := parameters.choosing_the_place(parameters.given_to(create)):
         why = f"the parameter {short(key)} may choose a place where older data lies"
@@ -84,10 +86,6 @@ def for_new_volume(
     class_name = class_name or usable[0]
     if not size and (its_class := state.classes.get(class_name)) is not None:
         size = _usual_size(saved, its_class.default_size, its_class.max_size, is_same=class_name == saved.volume_class)
-    elif 0 < size < min(saved.size, saved.capacity or saved.size):
-        return Refusal(
-            400, f"validation: the requested capacity is {exactly(size)}, and the files have {exactly(saved.size)}"
-        )
     given = Volume(restoring.scratch_id(state, id), namespace=namespace, name=id, requested_capacity_min=size)
     return _checked(state, creating.planned(state, given, class_name, (), node_id))
 

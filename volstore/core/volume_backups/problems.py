@@ -22,22 +22,23 @@ _GRACE = 10 * SECOND
 _IN_A_ROW = 3
 
 
-def of_all(state: State) -> Iterator[Found]:
+def of_all(state: State, now: int) -> Iterator[Found]:
+    """`now` is a date, in nanoseconds since 1970."""
     tables = state.volume_backups
     for target in tables.targets:
         if target.error and not catalogue.is_read(state, target):
             text = f"the backup target of namespace {target.namespace} can't be read: {target.error}"
             yield BACKUP_FAILS, text, "", "", target.namespace, ""
     for plan in tables.plans:
-        yield from _of_plan(state, plan)
+        yield from _of_plan(state, plan, now)
     for repository in tables.repositories:
         if catalogue.is_shown(state, repository):
             yield from _of_repository(state, repository, catalogue.volume_of(state, repository))
 
 
-def of_one(state: State, volume: Volume) -> Iterator[Found]:
+def of_one(state: State, volume: Volume, now: int) -> Iterator[Found]:
     if (plan := state.volume_backups.plan_of(volume.namespace, volume.id)) is not None:
-        yield from _of_plan(state, plan)
+        yield from _of_plan(state, plan, now)
         for repository in catalogue.repositories_of(state, volume):
             yield from _of_repository(state, repository, volume)
 
@@ -46,11 +47,11 @@ def _label(namespace: str, volume_id: str) -> str:
     return volume_id if namespace == DEFAULT_NAMESPACE else f"{namespace}/{volume_id}"
 
 
-def _of_plan(state: State, plan: Plan) -> Iterator[Found]:
+def _of_plan(state: State, plan: Plan, now: int) -> Iterator[Found]:
     if not plan.every:
         return
     name, about = _label(plan.namespace, plan.volume_id), ("", "", plan.namespace, plan.volume_id)
-    if state.log_time - plan.good_at > 2 * plan.every + _GRACE:
+    if plan.age(state.log_time, now) > 2 * plan.every + _GRACE:
         text = f"volume {name} has had no good backup for more than {format_duration(2 * plan.every / SECOND)}"
         why = plan.error or f"to see why, run {advice('create', plan.namespace, plan.volume_id)}"
         yield BACKUP_OLD, f"{text}: {why}", *about

@@ -17,9 +17,8 @@ from volstore.common.volume_facts import FALSE, PROTECTED, SCHEDULE
 from volstore.core.backups import pause
 from volstore.core.belongings import remove_volume
 from volstore.core.claims.changes import ClaimChanges, free_node
-from volstore.core.claims.holders import claims
-from volstore.core.claims.rows import UNPUBLISHING
 from volstore.core.classes.rows import MANUAL
+from volstore.core.facts.values import is_protected
 from volstore.core.history.changes import FROM_BACKUP, REQUEST
 from volstore.core.kept import bin, keeping, reverting
 from volstore.core.lifecycle import deleting, names, operations, outcomes
@@ -57,6 +56,7 @@ def begin(state: State, job: JobOperation, create: VolumeOperation) -> str:
             volume_id=create.volume_id,
             operation_id=id,
             create_id=create_id,
+            csi_name=create.csi_name,
             may_be_older=bool(names.why_maybe_older(create)),
             create_index=state.index,
         )
@@ -119,12 +119,17 @@ def follow(state: State) -> None:
         _dispose(state, row)
 
 
+def _has_the_new_disk(state: State, row: Scratch, volume: Volume) -> bool:
+    disk = state.lifecycle.disk_of(volume)
+    return disk is not None and disk.csi_name == row.csi_name
+
+
 def _obstacle(state: State, row: Scratch, job: VolumeOperation) -> str:
     """Say why the restore can't succeed any more."""
     scratch, create = state.volume(*row.key), state.lifecycle.operations.get(row.create_id)
     if scratch is None and (create is None or create.ended):
         return create.error if create is not None and create.error else "its temporary volume was removed"
-    if scratch is not None and job.external_id not in ("", scratch.external_id):
+    if scratch is not None and not _has_the_new_disk(state, row, scratch):
         return "its temporary volume was replaced"
     volume = state.volume(job.namespace, job.volume_id)
     if (volume.external_id if volume is not None else "") != job.parameters.get("replaces", ""):
@@ -133,6 +138,8 @@ def _obstacle(state: State, row: Scratch, job: VolumeOperation) -> str:
         return ""
     if not saving.is_only_read_for_backup(state, volume):
         return "the volume was used during the move, and stays where it is"
+    if is_protected(state, volume) or (scratch is not None and 0 < scratch.capacity < volume.capacity):
+        return "the volume was protected or expanded during the move, and stays where it is"
     if "backup" in job.parameters:
         return ""
     backup = state.lifecycle.operations.get(job.partner)
@@ -163,7 +170,7 @@ def _is_attached(state: State, volume: Volume) -> bool:
 
 def _is_let_go(state: State, scratch: Volume) -> bool:
     """Release the claims that a job may have left, and return whether no node has the volume any more."""
-    if nodes := sorted({claim.node_id for claim in claims(scratch) if claim.state != UNPUBLISHING}):
+    if nodes := sorted({claim.node_id for claim in saving.unreleased(scratch)}):
         changes = ClaimChanges(state)
         for node_id in nodes:
             free_node(changes, scratch, node_id)
@@ -200,8 +207,10 @@ def _finish(state: State, row: Scratch, job: VolumeOperation, scratch: Volume) -
 def _dispose(state: State, row: Scratch) -> None:
     """Take the next step towards deleting a temporary volume. Two kinds are left to people: one that may hold older
     data, and one from before a loss of the log, whose disk may have become the real volume in the lost part."""
-    create, scratch = state.lifecycle.creating(*row.key), state.volume(*row.key)
-    kept = next(iter(state.kept.named(*row.key)), None)
+    create, scratch = state.lifecycle.operations.get(row.create_id), state.volume(*row.key)
+    create = None if create is None or create.ended else create
+    scratch = scratch if scratch is not None and _has_the_new_disk(state, row, scratch) else None
+    kept = next((kept for kept in state.kept.named(*row.key) if _has_the_new_disk(state, row, kept.volume)), None)
     is_left = row.create_index < catalogue.lost_at(state) or (row.may_be_older and create is None)
     if is_left or not (create or scratch or kept):
         state.volume_backups.scratch.remove(row.key)

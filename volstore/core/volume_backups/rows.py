@@ -11,7 +11,7 @@ from typing import TypeVar
 from volstore.core.classes.rows import Schedule
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.rows import Note, Rows
-from volstore.core.store.tables import Ordered, Stored, Table
+from volstore.core.store.tables import Ordered, Sizes, Stored, Table
 from volstore.core.store.tombstones import Tombstones
 
 TARGET, REPOSITORY, PLAN = "backup_target", "backup_repository", "backup_plan"
@@ -120,9 +120,16 @@ class Plan(Frozen, frozen=True, kw_only=True):
     """0 means that the volume isn't saved by a schedule."""
     good_at: int = 0
     """When the last good backup ended, or else when the volume got its schedule."""
+    good_date: int = 0
+    """The same moment as a date, in nanoseconds since 1970."""
     error: str = ""
     """Why the last scheduled backup failed."""
     modify_index: int = 0
+
+    def age(self, log_time: int, date: int) -> int:
+        """For how long the volume has lacked a backup. Log time stands still while the servers are off, and a date can
+        be wrong, so the longer of the two counts."""
+        return max(log_time - self.good_at, date - self.good_date if self.good_date else 0)
 
     @property
     def id(self) -> str:
@@ -137,6 +144,8 @@ class Scratch(Frozen, frozen=True, kw_only=True):
     volume_id: str
     operation_id: str
     create_id: str
+    csi_name: str
+    """The driver's name of the disk. No other disk is deleted, even if its volume gets the temporary ID."""
     may_be_older: bool = False
     """An unknown parameter of the driver may have put the disk where older data lies."""
     delete_at: int = 0
@@ -154,10 +163,11 @@ Due = TypeVar("Due", bound=Plan | Repository)
 class DueRows(Rows[Due]):
     """A table that is indexed by its rows' `due`."""
 
-    __slots__ = ("_due",)
+    __slots__ = ("_due", "sizes")
 
     def __init__(self, kind: str, name: str, row_type: type[Due], tombstones: Tombstones, note: Note) -> None:
-        super().__init__(kind, name, row_type, attrgetter("id"), tombstones, note)
+        self.sizes = Sizes()
+        super().__init__(kind, name, row_type, attrgetter("id"), tombstones, note, sizes=self.sizes)
         self._due: Ordered[tuple[int, str]] = Ordered()
 
     def next_due(self) -> int | None:

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from volstore.common.backup_jobs import RESTORE, SAVE, Report
 from volstore.core.claims.holders import claims
-from volstore.core.claims.rows import UNPUBLISHING
+from volstore.core.claims.rows import Claim
 from volstore.core.history.changes import BACKUP_NAME
 from volstore.core.lifecycle import guards, operations
 from volstore.core.lifecycle.kinds import NodeChoice
@@ -83,14 +83,15 @@ def _saved(state: State, job: VolumeOperation, report: Report) -> None:
         upkeep.prune(state, row, settings.schedule_of(state, volume).keep)
 
 
+def unreleased(volume: Volume) -> list[Claim]:
+    return [claim for claim in claims(volume) if claim.allocation_id not in volume.past_claims]
+
+
 def is_only_read_for_backup(state: State, volume: Volume) -> bool:
     """Whether no service has the volume. A job claims a volume with an allocation that is stopping, so that others
     wait for the volume instead of failing."""
-    for claim in claims(volume):
-        allocation = state.allocation(claim.allocation_id)
-        if claim.state != UNPUBLISHING and (allocation is None or allocation.desired_status != "stop"):
-            return False
-    return True
+    allocations = (state.allocation(claim.allocation_id) for claim in unreleased(volume))
+    return all(allocation is not None and allocation.desired_status == "stop" for allocation in allocations)
 
 
 def _is_awaited(state: State, volume: Volume) -> bool:

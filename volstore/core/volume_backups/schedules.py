@@ -49,13 +49,16 @@ def plan(state: State, volume: Volume) -> None:
     every = settings.schedule_of(state, volume).every
     if old is not None and (old.every, old.at) == (every, target.at):
         return
-    new = Plan(namespace=volume.namespace, volume_id=volume.id, every=every, at=target.at, good_at=state.log_time)
+    new, age = Plan(namespace=volume.namespace, volume_id=volume.id, every=every, at=target.at), 0
     if every and old is not None and old.every:
         # A shorter period must not make the volume overdue at once, and a volume that is overdue must stay so.
-        is_late = state.log_time - old.good_at > 2 * old.every
-        new = replace(new, good_at=old.good_at if is_late else max(old.good_at, state.log_time - every))
-        new = replace(new, error=old.error)
-    _store(state, replace(new, due=every and _next(state, every, target.at)))
+        new, age = replace(new, error=old.error), old.age(state.log_time, state.stamp)
+        age = age if age > 2 * old.every else min(age, every)
+    _store(state, replace(_good(state, new, age), due=every and _next(state, every, target.at)))
+
+
+def _good(state: State, row: Plan, ago: int = 0) -> Plan:
+    return replace(row, good_at=state.log_time - ago, good_date=max(0, state.stamp - ago))
 
 
 def _plan_some(state: State, target: Target) -> None:
@@ -196,7 +199,7 @@ def _follow_revert(state: State, old: Volume, new: Volume) -> None:
 def _follow_end(state: State, begun: VolumeOperation, ended: VolumeOperation) -> None:
     if ended.kind == SAVE and (row := state.volume_backups.plan_of(ended.namespace, ended.volume_id)) is not None:
         if ended.state == DONE:
-            _store(state, replace(row, good_at=state.log_time, error=""))
+            _store(state, replace(_good(state, row), error=""))
         elif ended.scheduled and row.every:
             _failed(state, row, ended.error.removeprefix(f"{texts.subject(ended)}: "))
     elif ended.kind == SETUP and ended.state != DONE:

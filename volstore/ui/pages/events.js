@@ -74,6 +74,8 @@ const TOPICS = {
       return `snapshots ${(!isRemoval(event) && scheduleInWords({ Every, Keep })) || 'have no schedule'}`
     },
   },
+  VolumeBackup: { label: 'Backups', sign: 'snapshots', subject: ofVolume },
+  BackupTarget: { label: 'Backup targets', sign: 'snapshots', words: (event) => `backup target ${doneTo(event)}` },
   KeptVolume: {
     label: 'Bin',
     sign: 'bin',

@@ -85,6 +85,11 @@ function doing({ Kind: kind, Name: name }) {
     snapshot: `Take snapshot ${name} of`,
     'delete-snapshot': `Delete snapshot ${name} of`,
     'clean-up': 'Clean up after',
+    backup: 'Back up',
+    'backup-restore': 'Restore a backup into',
+    'backup-prune': 'Delete backups of',
+    'backup-check': 'Check the backups of',
+    'backup-setup': 'Read the backup target',
   }
   return words[kind] ?? capital(kind)
 }
@@ -92,6 +97,7 @@ function doing({ Kind: kind, Name: name }) {
 /** @param {Row} row */
 function operation(row) {
   const leaked = row.State === 'leaked'
+  const names = [row.ID, row.PluginID].filter(Boolean).join(', ')
   const volume = h('a', { href: volumeAddress({ Namespace: row.Namespace, ID: row.VolumeID }) }, row.VolumeID)
   return h(
     'li',
@@ -100,8 +106,8 @@ function operation(row) {
       'p',
       {},
       `${doing(row)} `,
-      row.VolumeID ? volume : 'a disk',
-      h('small', { class: 'line' }, namespaceTag(row.Namespace), `${row.ID}, ${row.PluginID}, `, ago(row.CreateTime)),
+      row.VolumeID ? volume : row.PluginID && 'a disk',
+      h('small', { class: 'line' }, namespaceTag(row.Namespace), `${names}, `, ago(row.CreateTime)),
     ),
     stateOf(operationState(row)),
     leaked

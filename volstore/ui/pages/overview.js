@@ -225,9 +225,9 @@ function backupFigure({ Nodes: servers }) {
   )
   const schedule = servers.find((server) => server.Node?.schedule)?.Node?.schedule
   return figure(
-    'Last backup',
+    'Registry backup',
     last ? ago(last * 1e9) : 'None',
-    last ? 'of the registry; ' : 'since the servers started; ',
+    last ? '' : 'since the servers started; ',
     schedule ? `one every ${duration(schedule.every)}` : 'no schedule',
   )
 }

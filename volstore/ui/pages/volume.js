@@ -24,6 +24,7 @@ import { timeline } from '../parts/timeline.js'
 import { usageCard } from '../parts/usage.js'
 import { denials, lifecycleDenial } from '../rights.js'
 import { bytes, capital, modeInWords, requestedSize, short, volumeState } from '../words.js'
+import { backupsCard, loadBackups } from './backups.js'
 import { keptCard, loadKept } from './bin.js'
 import { failoverCard, loadFailover } from './failover.js'
 import { INCONSISTENT } from './lifecycle_actions.js'
@@ -47,7 +48,7 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fa
  *   steps: Map<string, State>, calls: HostStatus['Operations'], problems: import('../answers.js').Problem[],
  *   operations: VolumeOperation[], disk?: import('../answers.js').Disk, usage?: import('../answers.js').VolumeUsage,
  *   snapshots: import('./snapshots.js').OfVolume, failover: import('./failover.js').OfVolume,
- *   own?: import('../answers.js').Facts, kept: import('./bin.js').Row[],
+ *   backups: import('./backups.js').OfVolume, own?: import('../answers.js').Facts, kept: import('./bin.js').Row[],
  *   overview?: import('../answers.js').VolumeOverview}} Data
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
  *   node is with mounting or unmounting. `calls`: its attaches and detaches. `operations`: the newest first. */
@@ -56,12 +57,15 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fa
 const MOST_CHANGES = 30
 /** Claims are shown in pages of this size, because thousands may share a volume, and each costs a request. */
 const PAGE = 10
+/** These kinds of operations decide whether the volume exists, and which disk it has. */
+const DECIDING = ['create', 'backup-restore', 'delete']
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load(at, signal) {
   const [, namespace = '', id = ''] = at.path
   const path = `volume/csi/${segment(id)}`
   const newest = { namespace, reverse: true, per_page: MOST_CHANGES }
+  const saved = loadBackups(namespace, id, signal)
   const [volume, history, problems, operated, disk, usage, snapshots, failover, own, kept, overview, denied, why] =
     await Promise.all([
       attempt(get(path, { namespace }, signal)),
@@ -78,9 +82,10 @@ async function load(at, signal) {
       denials([WRITE, MOUNT], namespace),
       lifecycleDenial(namespace),
     ])
-  const [changes, operations] = [history.value ?? [], operated.value ?? []]
+  const [changes, operations, backups] = [history.value ?? [], operated.value ?? [], await saved]
   const gone = volume.error instanceof Refused && volume.error.status === 404
-  if (volume.error && !(gone && (changes.length || operations.length || kept.length))) throw volume.error
+  const isKnown = changes.length || operations.length || kept.length || backups.rows.length
+  if (volume.error && !(gone && isKnown)) throw volume.error
   const hosts = volume.value ? await askNodes(volume.value, at, signal) : { steps: new Map(), calls: [] }
   return {
     volume: volume.value,
@@ -91,6 +96,7 @@ async function load(at, signal) {
     disk: disk.value,
     usage: usage.value,
     snapshots,
+    backups,
     failover,
     own: own.value,
     kept,
@@ -137,14 +143,14 @@ function draw(data, at) {
     'Operations',
     shown.map((operation) => ({ ...operation, denied: denied[LIFECYCLE] ?? '' })),
   )
-  const snapshots = snapshotsCard(data.snapshots, volume, denied[LIFECYCLE] ?? '')
-  if (!volume) return [up, head(at.path[2], stateOf(absence(data))), running, keptCard(data.kept), snapshots, history]
+  const copies = [snapshotsCard(data.snapshots, volume, denied[LIFECYCLE] ?? ''), backupsCard(data.backups, at.path[2])]
+  if (!volume) return [up, head(at.path[2], stateOf(absence(data))), running, keptCard(data.kept), copies, history]
   const { ReadClaims: reads, WriteClaims: writes, PastClaims: past } = volume
   const count = (/** @type {object} */ claims) => Object.keys(claims).length
   // A create for a volume that exists is a revert.
   const busy = operations.find(
     (operation) =>
-      ['create', 'delete'].includes(operation.Kind) &&
+      DECIDING.includes(operation.Kind) &&
       isOpen(operation) &&
       !data.kept.some((row) => row.OperationID === operation.ID),
   )
@@ -166,7 +172,7 @@ function draw(data, at) {
         users(volume, data, at),
         pending(data.calls),
         failoverCard(volume, data.failover, denied[MOUNT] ?? ''),
-        snapshots,
+        copies,
         keptCard(data.kept),
         history,
       ),
@@ -184,10 +190,10 @@ function draw(data, at) {
 
 /** Why the volume doesn't exist: it is still being created, or it was removed. @param {Data} data @returns {State} */
 function absence({ operations, gone, kept }) {
-  const last = operations.find((operation) => operation.Kind === 'create' || operation.Kind === 'delete')
+  const last = operations.find((operation) => DECIDING.includes(operation.Kind))
   if (kept.length && !(last && isOpen(last))) return { tone: 'idle', word: 'Not registered', why: 'it can be restored' }
   if (last?.Kind === 'delete' && last.State === 'done') return { tone: 'idle', word: 'Deleted', why: 'with its disk' }
-  if (last?.Kind !== 'create') return { tone: 'bad', word: 'Gone', why: gone }
+  if (!last || last.Kind === 'delete') return { tone: 'bad', word: 'Gone', why: gone }
   if (isOpen(last)) return { tone: 'wait', word: 'Being created' }
   return last.State === 'done' ? { tone: 'bad', word: 'Gone', why: gone } : { tone: 'bad', word: 'Not created' }
 }

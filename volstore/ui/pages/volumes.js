@@ -125,6 +125,7 @@ const COLUMNS = [
   },
   { name: 'Use', width: '100px', cell: (volume) => use(volume) || dash(), wide: 1 },
   { name: 'Last snapshot', right: true, width: '120px', cell: (volume) => lastSnapshot(volume), wide: 2 },
+  { name: 'Last backup', hidden: true, right: true, width: '110px', cell: (volume) => lastBackup(volume), wide: 2 },
   {
     name: 'Plugin',
     sort: 'plugin',
@@ -191,6 +192,20 @@ const lastSnapshot = ({ Overview: overview }) =>
     ? [ago(overview.LastSnapshot.CreateTime), overview.LastSnapshot.Inconsistent && h('small', {}, 'inconsistent')]
     : dash()
 
+/** @param {FoundVolume} volume */
+function lastBackup({ Overview: overview }) {
+  const last = overview?.LastBackup
+  return last ? [ago(last.Time * 1e9), last.State !== 'good' && h('small', {}, last.State)] : dash()
+}
+
+/** The last backup gets its room only if a listed volume has one. @param {FoundVolume[]} rows */
+function columnsFor(rows) {
+  /** @type {Record<string, object>} */
+  const changes = { State: { width: '14%' }, Holder: { width: '18%' }, 'Last backup': { hidden: false } }
+  const isSaved = rows.some((row) => row.Overview?.LastBackup)
+  return isSaved ? COLUMNS.map((column) => ({ ...column, ...changes[column.name] })) : COLUMNS
+}
+
 /**
  * The key includes the disk, so that a new volume with the name of a deleted volume isn't selected in its place.
  * @param {FoundVolume} volume
@@ -203,6 +218,7 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
   const page = Number(query.page ?? '1')
   const narrowed = Object.keys(query).some((name) => ![...ARRANGING, 'state', 'trouble'].includes(name))
   const filters = ['class', 'namespace', 'plugin_id', 'access_mode'].filter((name) => query[name]).length
+  const offers = columnsFor(found.Volumes)
   const asOptions = (/** @type {string[]} */ names) => names.map((name) => [name, name])
   return [
     head(
@@ -240,7 +256,7 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
         'access_mode',
         ACCESS_MODES.map((mode) => [mode, modeInWords(mode)]),
       ),
-      columns(COLUMNS, query.columns, (chosen) => adjust(to(['volumes'], { ...query, columns: chosen }))),
+      columns(offers, query.columns, (chosen) => adjust(to(['volumes'], { ...query, columns: chosen }))),
     ),
     chips(
       'State',
@@ -254,7 +270,7 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
       ? table({
           label: 'Volumes',
           kind: 'fleet',
-          columns: COLUMNS,
+          columns: offers,
           rows: found.Volumes,
           key: keyOf,
           query,

@@ -1,0 +1,128 @@
+"""`volume backup` and the restores, through the API, against a model of restic."""
+
+import asyncio
+import json
+
+import pytest
+
+from tests.core.volume_backups.restic import Folder
+from tests.http.conftest import quiet_log
+from volstore.client import Backup, SyncClient
+from volstore.common import backup_jobs
+from volstore.core.volume_backups.commands import RunBackups
+
+__all__ = ["quiet_log"]
+SECRETS = "# for S3\nexport AWS_ACCESS_KEY_ID=key-id\nAWS_SECRET_ACCESS_KEY='quiet=words'\n"
+S3 = "s3:https://s3.example/backups"
+
+
+@pytest.fixture
+async def password(run, cluster):
+    """The namespace has a target, and the volume db."""
+    await run("create db --class fast")
+    shown = await run(f"backup setup {S3}/ --secrets-file -", stdin=SECRETS)
+    cluster.api.registry.apply(RunBackups())
+    cluster.restic.contents["pid-1"] = "rows"
+    assert "every 24h, kept for 720h" in shown
+    return cluster.restic.places[S3].password
+
+
+async def test_two_commands_lead_to_a_backup_and_one_brings_it_back(password, run, cluster):
+    name = (await run("backup create db")).split()[2]
+    assert name in await run("backup list")
+    assert name in await run("status db")
+    assert await run("create copy --from-backup db --class plain") == f'Created volume "copy" from backup {name}\n'
+    assert "Its former disk is in the bin" in await run(f"revert db --from-backup {name}")
+    assert list(cluster.restic.contents.values()) == ["rows"] * 3
+    assert "created from a backup" in await run("history copy")
+    assert f"backup {name} made" in await run("history db")
+    assert "no damage" in await run("backup check db")
+    await run(f"backup delete {name}")
+    assert json.loads(await run("backup list --json")) == []
+
+
+async def test_the_password_is_printed_by_setup_and_shown_nowhere_else(password, run, cluster):
+    assert password in await run(f"backup setup {S3}")
+    await run("backup create db")
+    shown = [await run(words) for words in ("export", "history db", "backup list --json", "backup schedule --json")]
+    for path in ("volumes/operations", "volumes/backups/schedules", "volume/csi/db/overview"):
+        shown.append(json.dumps((await cluster.admin("GET", f"/v1/{path}"))[1]))
+    shown.append(repr(cluster.api.registry.state.volume_backups.targets.rows))
+    assert not any(secret in text for text in shown for secret in (password, "quiet=words"))
+    assert (
+        cluster.api.registry.state.volume_backups.targets.rows["default"].secrets["AWS_SECRET_ACCESS_KEY"]
+        == "quiet=words"
+    )
+    assert (await cluster.admin("GET", "/v1/volumes/backups/password", secret=cluster.secret))[0] == 403
+
+
+async def test_schedules_and_the_pause(password, run, cli, cluster):
+    assert "every 1h, kept for 720h" in await run("backup schedule db --every 1h")
+    assert "every 1h, kept for 168h" in await run("backup schedule db --keep 7d --pause 5s")
+    assert "backup_pause" in await run("export db")
+    assert "off" in await run("backup schedule db --off")
+    assert "Volume db is not saved: its schedule is off" in (await cli("volume", "backup", "list")).stderr
+    assert "every 12h" in await run("backup schedule --every 12h")
+    assert "every 12h, kept for 720h (its namespace's)" in await run("backup schedule db --reset")
+    cluster.restic.busy.add("db")
+    assert "schedule --pause 10s" in (await cli("volume", "backup", "create", "db")).stderr
+    assert "may be damaged" in (await cli("volume", "create", "copy", "--from-backup", "db")).stderr
+    assert (
+        await cli("class", "apply", "-", stdin=b'class "fast" {\nplugin_id = "p"\nbackup_pause = "9s"\n}')
+    ).code == 0
+    await run("backup create db")
+    assert cluster.restic.given[-1].pause_seconds == 9
+
+
+@pytest.mark.parametrize(
+    ("words", "stdin", "code", "text"),
+    [
+        ("backup setup /typo --password-file -", "old\n", 1, "add --new"),
+        (f"backup setup {S3} --password-file -", "wrong\n", 1, "wrong password"),
+        ("backup setup /other --secrets-file -", "quiet words\n", 1, "line 1 of stdin"),
+        ("backup setup sftp:host:/x", "", 1, "a target is s3:"),
+        ("backup create nobody", "", 1, "volume not found"),
+        ("backup delete db/1999", "", 1, "there is no backup"),
+        ("backup schedule db --pause 2m", "", 1, "from 1s to 60s"),
+        ("backup schedule db --every 1m", "", 1, "more than 1000"),
+        ("create copy --from-backup db", "", 1, "there is no backup"),
+    ],
+)
+async def test_mistakes_are_named(password, run, words, stdin, code, text):
+    said = await run(words, stdin=stdin, code=code)
+    assert text in said
+    assert "quiet" not in said
+
+
+async def test_a_new_volume_of_the_same_name_is_told_apart(password, run, cli):
+    old = (await run("backup create db")).split()[2]
+    await run("delete db")
+    await run("create db --class fast")
+    await run("backup create db")
+    assert next(line for line in (await run("backup list db")).splitlines() if old in line).endswith(
+        "an earlier volume"
+    )
+    assert "an earlier volume db has backups too" in (await cli("volume", "revert", "db", "--from-backup", "db")).stderr
+
+
+async def test_a_repository_with_the_most_backups_fits_into_a_report(password, run, cluster):
+    source = backup_jobs.Source(volume="old", volume_class="fast")
+    made = (
+        backup_jobs.Backup(id=f"{number:064x}", time=number, source=source, size=1, files=1, consistent=True)
+        for number in range(backup_jobs.MOST_BACKUPS)
+    )
+    cluster.restic.places[S3].folders["old-1"] = Folder("default", "old", {one.id: (one, "x") for one in made})
+    assert f"{backup_jobs.MOST_BACKUPS} of 1 volume" in await run(f"backup setup {S3}")
+
+
+async def test_the_python_client(password, cluster):
+    def use():
+        client = SyncClient()
+        assert client.set_up_backups(S3) == password
+        made = client.create_backup("db")
+        assert (client.find(Backup), made.state, made.volume_id) == ([made], "good", "db")
+        assert client.restore_backup("copy", made.name).id == "copy"
+        client.delete_backup(made)
+        return client.find(Backup)
+
+    assert await asyncio.to_thread(use) == []

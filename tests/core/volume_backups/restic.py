@@ -1,0 +1,110 @@
+"""A model of what a node's jobs do with restic. Its targets are dictionaries, and a disk's content is one text."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from hashlib import sha256
+
+import msgspec
+
+from volstore.common import backup_jobs as jobs
+
+GIVEN = {
+    jobs.SETUP: jobs.Setup,
+    jobs.SAVE: jobs.Save,
+    jobs.RESTORE: jobs.Restore,
+    jobs.PRUNE: jobs.Prune,
+    jobs.CHECK: jobs.Check,
+}
+
+
+class Fails(Exception):
+    pass
+
+
+@dataclass
+class Folder:
+    namespace: str
+    volume: str
+    backups: dict = field(default_factory=dict)
+    """Each backup with the content of its disk, by ID."""
+    damage: str = ""
+
+
+@dataclass
+class Place:
+    """What a target holds."""
+
+    password: str
+    folders: dict = field(default_factory=dict)
+    append_only: bool = False
+    is_away: bool = False
+    made: int = 0
+
+
+class Restic:
+    """`disk_of` gives the external ID of a volume, by namespace and ID. `contents` has what each disk holds, and a disk
+    without an entry has no files. The files of the `busy` volumes keep changing."""
+
+    def __init__(self, disk_of, places=None):
+        self.disk_of, self.places = disk_of, {} if places is None else places
+        self.contents, self.given, self.busy = {}, [], set()
+
+    def outcome(self, kind, args, secrets):
+        """Run a job, and return the fields of its outcome."""
+        given = msgspec.convert(args[jobs.GIVEN], GIVEN[kind])
+        self.given.append(given)
+        try:
+            return {"Code": "OK", "Result": {"job": jobs.reported(self._run(given, secrets[jobs.PASSWORD]))}}
+        except Fails as error:
+            return {"Code": "FAILED_PRECONDITION", "Message": str(error)}
+
+    def _run(self, given, password):
+        is_made = isinstance(given, jobs.Setup) and given.may_create and given.target not in self.places
+        place = self.places.setdefault(given.target, Place(password)) if is_made else self.places.get(given.target)
+        if place is None or place.is_away or place.password != password:
+            raise Fails("no catalogue" if place is None else "away" if place.is_away else "wrong password")
+        if isinstance(given, jobs.Setup):
+            return _page(place, given, is_made)
+        if isinstance(given, jobs.Save) and given.may_create:
+            place.folders.setdefault(given.folder, Folder(given.namespace, given.source.volume))
+        folder, made = place.folders.get(given.folder), None
+        if folder is None or (folder.damage and not isinstance(given, jobs.Save)):
+            return jobs.Report(damage="it is gone" if folder is None else folder.damage)
+        if isinstance(given, jobs.Save):
+            made = self._save(place, folder, given)
+        elif isinstance(given, jobs.Restore) and given.id in folder.backups:
+            self.contents[self.disk_of(given.namespace, given.mount)] = folder.backups[given.id][1]
+        elif isinstance(given, jobs.Prune) and not place.append_only:
+            folder.backups = {id: entry for id, entry in folder.backups.items() if id not in given.forget}
+        unknown = (
+            backup for backup, _ in folder.backups.values() if backup.id not in given.known and backup is not made
+        )
+        gone = tuple(id for id in given.known if id not in folder.backups)
+        return jobs.Report(made=made, gone=gone, unknown=tuple(unknown))
+
+    def _save(self, place, folder, given):
+        place.made += 1
+        content = self.contents.get(self.disk_of(given.namespace, given.source.volume), "")
+        made = jobs.Backup(
+            id=sha256(b"%d" % place.made).hexdigest(),
+            time=1_800_000_000 + place.made,
+            source=given.source,
+            size=len(content),
+            files=int(bool(content)),
+            consistent=given.source.volume not in self.busy or bool(given.pause_seconds),
+        )
+        folder.backups[made.id] = made, content
+        return made
+
+
+def _page(place, given, is_made):
+    """Each page has one repository, so that paging is tested too."""
+    ours = sorted(name for name, folder in place.folders.items() if folder.namespace == given.namespace)
+    left = [name for name in ours if name > given.after]
+    found = (
+        jobs.Found(folder=name, volume=folder.volume, backups=tuple(backup for backup, _ in folder.backups.values()))
+        for name in left[:1]
+        for folder in (place.folders[name],)
+    )
+    return jobs.Catalogue(created=is_made, more=len(left) > 1, repositories=tuple(found))

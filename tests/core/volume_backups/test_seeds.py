@@ -1,0 +1,31 @@
+"""The simulation of backups keeps its promises, and notices faults that are planted in the rules."""
+
+from collections import Counter
+
+import pytest
+
+from tests.core.volume_backups.simulation import World
+from volstore.core.volume_backups import restoring, upkeep
+
+pytestmark = pytest.mark.slow
+_MUST_HAPPEN = ("backup", "backup-restore", "backup-check", "pruned", "restored", "MoveByCopy", "RevertToBackup")
+_MUST_HAPPEN += ("CreateFromBackup", "DeleteBackups", "RestoreVolume", "CancelVolumeOperation")
+
+
+def test_listed_backups_restore_and_no_volume_is_torn():
+    seen = sum((World(seed).run() for seed in range(12)), Counter())
+    assert [what for what in _MUST_HAPPEN if not seen[what]] == []
+
+
+@pytest.mark.parametrize(
+    ("module", "name", "fault", "finding"),
+    [
+        (upkeep, "NEWEST_KEPT", 1, "newest backups was pruned"),
+        (upkeep, "_marked", lambda repository, ids, leaving: repository, "can't be restored"),
+        (restoring, "_dispose", lambda state, row: None, "temporary volume stays|never ends"),
+    ],
+)
+def test_a_planted_fault_is_noticed(monkeypatch, module, name, fault, finding):
+    monkeypatch.setattr(module, name, fault)
+    with pytest.raises(AssertionError, match=finding):
+        sum((World(seed).run() for seed in range(12)), Counter())

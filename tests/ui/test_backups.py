@@ -1,0 +1,46 @@
+"""The console shows a volume's backups, and restores them."""
+
+from __future__ import annotations
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.ui.hosts import Host, send
+from tests.ui.test_lifecycle import card, host, page, phones, press, submit
+
+__all__ = ["host", "page", "phones"]
+pytestmark = pytest.mark.timeout(300)
+
+
+def test_a_backup_is_shown_and_restored(page: Page, host: Host) -> None:
+    host.create("db", "fast")
+    send(host.url, "volumes/backups/target?detach=true", {"Target": "/backups"})
+    host.answer()
+    host.restic.busy.add("db")
+    send(host.url, "volume/csi/db/backup?detach=true")
+    host.answer()
+
+    page.goto("#/volumes/default/db")
+    expect(card(page, "Backups")).to_contain_text("every 1d, kept for 30d")
+    press(card(page, "Backups"), "Revert")
+    expect(page.get_by_role("dialog")).to_contain_text("may be damaged")
+    submit(page, {"Type db": "db"})
+    expect(page.locator("main")).to_contain_text("Being reverted")
+    host.answer()
+    host.answer()
+    expect(card(page, "History")).to_contain_text("files of a backup")
+
+    page.goto("#/backups")
+    press(page.get_by_role("row", name="db/"), "New volume")
+    submit(page, {"Volume ID": "copy"})
+    expect(page.locator("main")).to_contain_text("Being created")
+    host.answer()
+    host.answer()
+    expect(card(page, "History")).to_contain_text("from a backup")
+    page.goto("#/backups")
+    expect(page.get_by_role("row", name="db/")).to_be_visible()
+
+    page.set_viewport_size({"width": 1440, "height": 900})
+    page.goto("#/volumes")
+    expect(page.get_by_role("columnheader", name="Last backup")).to_be_visible()
+    expect(page.get_by_role("row", name="inconsistent")).to_contain_text("db")

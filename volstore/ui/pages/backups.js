@@ -1,0 +1,121 @@
+/** The backups of volumes' data: all of them, those of one volume, and their restores. */
+
+import { to, volumeAddress } from '../address.js'
+import { ask, attempt, get, segment } from '../api.js'
+import { h } from '../dom.js'
+import { action, confirm } from '../parts/action.js'
+import { listing } from '../parts/listing.js'
+import { namespaceTag, section, stateOf } from '../parts/pieces.js'
+import { ago } from '../parts/time_ago.js'
+import { withDenials } from '../rights.js'
+import { bytes, capital, counted, scheduleInWords } from '../words.js'
+import { INCONSISTENT } from './lifecycle_actions.js'
+
+/** @typedef {import('../answers.js').Backup & {denied: string}} Row `denied`: why the token may not restore it. */
+/** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').BackupSchedule}} OfVolume */
+
+/** A volume's page shows at most this many backups. */
+const LATEST = 5
+/** @type {Record<string, string>} */
+const DOUBTS = { inconsistent: INCONSISTENT, damaged: 'Its repository is damaged, so a restore may fail.' }
+
+/** @param {Row} backup */
+const described = ({ Name: name, Time: time, SizeBytes: size, State: state, VolumeID: owner }) => [
+  h('div', {}, h('span', { class: 'id line' }, name), h('small', {}, ago(time * 1e9), `, ${bytes(size)}`)),
+  state !== 'good' && stateOf({ tone: state === 'damaged' ? 'bad' : 'warn', word: capital(state), why: DOUBTS[state] }),
+  !owner && stateOf({ tone: 'idle', word: 'Its volume is gone' }),
+]
+
+/** @param {Row} backup @param {string} [reverted] The ID of the volume that can go back to the backup. */
+function actions(backup, reverted) {
+  const why = backup.denied || (backup.State === 'deleting' ? 'It is being deleted.' : '')
+  return h(
+    'div',
+    { class: 'actions' },
+    reverted && action('Revert', why, () => revert(backup, reverted)),
+    action('New volume', why, () => create(backup)),
+  )
+}
+
+/** @param {Row} backup @param {string} id @param {object} more */
+async function restore({ Namespace: namespace, ...backup }, id, more) {
+  const body = { Backup: `${backup.SourceVolumeID}/${backup.ID}`, ...more }
+  await ask(`volume/csi/${segment(id)}/from-backup`, { method: 'PUT', query: { namespace, detach: true }, body })
+  location.hash = volumeAddress({ Namespace: namespace, ID: id })
+}
+
+/** @param {Row} backup */
+async function create(backup) {
+  /** @type {{Name: string}[]} */
+  const classes = (await attempt(get('classes', { namespace: backup.Namespace }))).value ?? []
+  const choices = [['', 'As the saved volume'], ...classes.map((row) => [row.Name, row.Name])]
+  confirm({
+    title: `Create a volume from backup ${backup.Name}`,
+    consequence: [DOUBTS[backup.State], 'The volume appears once its files are restored and verified.'],
+    fields: [
+      { name: 'id', label: 'Volume ID', needed: true },
+      { name: 'class', label: 'Class', choices },
+    ],
+    does: 'Create',
+    danger: false,
+    act: (chosen) => restore(backup, chosen.id.trim(), { Class: chosen.class }),
+  })
+}
+
+/** @param {Row} backup @param {string} id */
+const revert = (backup, id) =>
+  confirm({
+    title: `Revert ${id} to backup ${backup.Name}?`,
+    consequence: [
+      DOUBTS[backup.State],
+      'The volume gets a new disk with the backup’s files. This is refused while the volume is in use.',
+      'Its present disk, with all that was written since, goes to the bin.',
+    ],
+    does: 'Revert',
+    typed: id,
+    act: () => restore(backup, id, { Revert: true }),
+  })
+
+export const backups = listing({
+  title: 'Backups',
+  path: 'backups',
+  from: 'volumes/backups',
+  query: { namespace: '*' },
+  search: ['Name', 'VolumeID'],
+  completed: withDenials,
+  key: (/** @type {Row} */ backup) => `${backup.Namespace} ${backup.ID}`,
+  answer: (rows, more) => `${counted(rows.length, 'backup')}${more ? ' on this page' : ''}, by volume.`,
+  columns: [
+    { name: 'Backup', cell: (backup) => [described(backup), h('small', {}, namespaceTag(backup.Namespace))] },
+    { name: 'Actions', buttons: true, cell: (backup) => actions(backup, backup.VolumeID) },
+  ],
+  empty: ['No backups yet', 'An operator sets them up with ', h('code', {}, 'volstore volume backup setup'), '.'],
+})
+
+/** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<OfVolume>} */
+export async function loadBackups(namespace, id, signal) {
+  const [listed, schedule] = await Promise.all([
+    attempt(ask('volumes/backups', { query: { namespace, volume_id: id, reverse: true, per_page: LATEST }, signal })),
+    attempt(get(`volume/csi/${segment(id)}/backup`, { namespace }, signal)),
+  ])
+  const rows = await withDenials(listed.value?.value ?? [])
+  return { rows, more: Boolean(listed.value?.next), schedule: schedule.value }
+}
+
+/** A volume that is gone has no `schedule`, but may have backups. @param {OfVolume} found @param {string} id */
+export const backupsCard = ({ rows, more, schedule }, id) =>
+  (rows.length > 0 || schedule?.HasTarget) &&
+  section(
+    'Backups',
+    schedule && h('p', { class: 'lead' }, schedule.NotSaved ? `None: ${schedule.NotSaved}.` : scheduled(schedule)),
+    rows.length > 0 &&
+      h(
+        'ul',
+        { class: 'entries' },
+        rows.map((backup) => h('li', { key: backup.ID }, described(backup), actions(backup, schedule && id))),
+      ),
+    more && h('p', {}, h('a', { href: to(['backups'], { search: id }) }, 'All its backups')),
+  )
+
+/** @param {import('../answers.js').BackupSchedule} schedule */
+const scheduled = (schedule) => (schedule.Every ? `Schedule: ${scheduleInWords(schedule)}.` : 'No schedule.')
