@@ -30,8 +30,8 @@ def _checked(state: State, create: VolumeOperation | Refusal) -> VolumeOperation
     assert create.volume is not None
     if not settings.has_files(create.volume):
         return Refusal(400, "validation: a backup has files, so it can't be restored into a block device")
-    key = create.namespace, create.volume_id
-    if state.volume(*key) or state.lifecycle.creating(*key):
+    temporary = create.namespace, create.volume_id
+    if state.volume(*temporary) or state.lifecycle.creating(*temporary):
         return Refusal(409, f"the temporary ID {create.volume_id} is taken: repeat the request")
     create = replace(create, csi_name=names.generated(state, create))
     if key := parameters.choosing_the_place(parameters.given_to(create)):

@@ -98,13 +98,13 @@ export async function loadBackups(namespace, id, signal) {
     attempt(ask('volumes/backups', { query: { namespace, volume_id: id, reverse: true, per_page: LATEST }, signal })),
     attempt(get(`volume/csi/${segment(id)}/backup`, { namespace }, signal)),
   ])
-  const rows = await withDenials(listed.value?.value ?? [])
-  return { rows, more: Boolean(listed.value?.next), schedule: schedule.value }
+  const more = Boolean(listed.value?.next)
+  return { rows: await withDenials(listed.value?.value ?? []), more, schedule: schedule.value }
 }
 
 /** A volume that is gone has no `schedule`, but may have backups. @param {OfVolume} found @param {string} id */
 export const backupsCard = ({ rows, more, schedule }, id) =>
-  (rows.length > 0 || schedule?.HasTarget) &&
+  Boolean(rows.length || schedule?.HasTarget) &&
   section(
     'Backups',
     schedule && h('p', { class: 'lead' }, schedule.NotSaved ? `None: ${schedule.NotSaved}.` : scheduled(schedule)),

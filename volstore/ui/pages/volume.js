@@ -143,6 +143,7 @@ function draw(data, at) {
     'Operations',
     shown.map((operation) => ({ ...operation, denied: denied[LIFECYCLE] ?? '' })),
   )
+  /** @type {import('../dom.js').Child[]} */
   const copies = [snapshotsCard(data.snapshots, volume, denied[LIFECYCLE] ?? ''), backupsCard(data.backups, at.path[2])]
   if (!volume) return [up, head(at.path[2], stateOf(absence(data))), running, keptCard(data.kept), copies, history]
   const { ReadClaims: reads, WriteClaims: writes, PastClaims: past } = volume
