@@ -13,6 +13,8 @@ from volstore.client import HttpError, SyncClient
 
 _NOT_OFFERED = (403, 404, 405)
 _USES = ("Volumes", "Snapshots", "Bin", "Kept")
+_FULL_PERCENT = 95
+"""From this share on, health calls a storage full."""
 
 
 def show_storage(client: SyncClient) -> None:
@@ -71,6 +73,6 @@ def _state(storage: dict[str, Any]) -> str:
         return f"{storage['Stale']}{since}"
     if storage["HasFault"]:
         return "has a fault"
-    if any(limit["Percent"] == 100 for limit in storage["Limits"]):
+    if any(limit["Percent"] >= _FULL_PERCENT for limit in storage["Limits"]):
         return "full"
     return "nearly full" if storage["NearlyFull"] else "ok"
