@@ -6,9 +6,13 @@ The manual's pictures show this company. `fleet.py` has the volumes that a sched
 from __future__ import annotations
 
 import random
+import time
 from itertools import product
 
+from msgspec.structs import replace
+
 from tests.core.lifecycle.driver import Driver
+from tests.core.volume_backups.restic import Restic
 from tests.ui.hosts import GIB, Host, send
 from volstore.common.volume_users import CONTAINER, FSTAB, SERVICE, User
 
@@ -38,9 +42,21 @@ _WITH_SERVICES = ("billing", "blog", "crm", "ledger", "orders", "shop", "wiki")
 _NEARLY_FULL = {"billing-logs": 0.94, "mail-uploads": 0.97}
 
 
+class _Restic(Restic):
+    """Gives backups the present time and a plausible size."""
+
+    def _save(self, place, folder, given):
+        made = replace(super()._save(place, folder, given), time=int(time.time()), size=7 * GIB, files=21_480)
+        folder.backups[made.id] = made, ""
+        return made
+
+
 def build(url: str) -> None:
     draw = random.Random(7)
     controller = Host(url, 100, "app-1", "san", Driver())
+    controller.restic = _Restic(controller.restic.disk_of)
+    send(url, "volumes/backups/target?detach=true", {"Target": "/mnt/backups"})
+    controller.answer()
     others = (Host(url, 101 + number, name, "san") for number, name in enumerate(("app-2", "app-3", "db-1", "db-2")))
     *app_hosts, first, second = controller, *others
     dead = Host(url, 110, "db-3", "san")
@@ -67,4 +83,8 @@ def build(url: str) -> None:
     for host, id in mounted:
         if host is not dead:
             host.measure(id, _NEARLY_FULL.get(id, draw.uniform(0.05, 0.8)))
+    for host, id in mounted:
+        host.restic = controller.restic  # All hosts reach the same target.
+        send(url, f"volume/csi/{id}/backup?detach=true")
+        host.answer()
     dead.die()

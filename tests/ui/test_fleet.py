@@ -88,6 +88,7 @@ def test_a_dead_host_is_one_problem_and_its_service_is_down(page: Page) -> None:
     cause = page.locator(".problems > li").filter(has_text="db-b")
     expect(cause).to_have_count(1)
     expect(cause.locator("p > span")).to_contain_text(["Host db-b is down", "keeps volume orders", "The service on"])
+    expect(cause.get_by_text("node fence")).to_have_count(1)
     for_everybody(page)
     menu = page.get_by_role("navigation", name="Pages", exact=True)
     expect(menu).not_to_contain_text("Allocations")
@@ -98,7 +99,8 @@ def test_a_dead_host_is_one_problem_and_its_service_is_down(page: Page) -> None:
     expect(page.locator(".problems > li")).to_have_count(1)
     expect(card(page, "Claims")).to_contain_text("On its nodeUnknown")
     expect(page.locator(".problems")).to_contain_text("volstore node fence -- db-b")
-    expect(page.get_by_role("button", name="Detach node")).to_have_count(0)
+    expect(card(page, "Claims").get_by_role("button")).to_have_count(0)
+    expect(page.get_by_role("button", name="Move here")).to_have_attribute("title", re.compile("db-b is down"))
     card(page, "Claims").get_by_role("link", name="db-b").click()
     expect(card(page, "Volumes")).to_contain_text("Stuck")
     expect(card(page, "Plugins")).to_contain_text("its node is down")
@@ -108,6 +110,33 @@ def test_a_dead_host_is_one_problem_and_its_service_is_down(page: Page) -> None:
     expect(page.locator("tbody tr")).to_have_count(1)
     page.get_by_role("link", name="Running", exact=True).click()
     expect(page.get_by_text("Nothing found")).to_be_visible()
+    menu.get_by_role("link", name="Nodes").click()
+    expect(page.get_by_role("row", name="db-b")).to_contain_text("1 plugin, state unknown")
+    expect(page.get_by_role("row", name="db-b").locator(".ok")).to_have_count(0)
+
+
+def test_the_page_of_a_stuck_volume_fences_its_dead_host(page: Page, host: Host) -> None:
+    dead = Host(host.url, 3, "db-c", "san")
+    host.create("stuck", "plain")
+    dead.mount("stuck", 102, User(CONTAINER, "wiki"))
+    dead.die()
+    page.goto("#/volumes/default/stuck")
+    press(page, "Fence db-c")
+    page.get_by_role("dialog").get_by_label("Force it").check()
+    submit(page, {"Type db-c": "db-c"})
+    expect(card(page, "Claims")).to_contain_text("Nobody")
+    expect(page.get_by_role("button", name="Fence")).to_have_count(0)
+    send(host.url, "volume/csi/stuck", method="DELETE")
+
+
+def test_a_volume_over_its_size_is_one_problem_without_an_id(page: Page, host: Host) -> None:
+    host.measure("logs", 1, "it holds more than its capacity")
+    page.goto("#/")
+    expect(page.locator(".problems")).to_contain_text("Volume logs is abnormal on node db-a (up)")
+    expect(page.locator(".problems")).not_to_contain_text("90% full")
+    host.measure("logs", 0.945)
+    expect(page.locator(".problems")).to_contain_text("1 volume is at least 90% full")
+    expect(page.locator(".problems")).not_to_contain_text("abnormal")
 
 
 def test_a_delete_of_several_says_what_is_destroyed_and_reports_each_failure(page: Page, host: Host) -> None:

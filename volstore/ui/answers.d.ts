@@ -413,6 +413,7 @@ export interface Usage {
   ID: string
   Namespace: string
   MeasureTime: number
+  NearlyFull: boolean
   UsedBytes: number
   AvailableBytes: number
   TotalBytes: number

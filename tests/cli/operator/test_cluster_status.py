@@ -52,12 +52,12 @@ async def test_a_healthy_cluster_says_so_and_says_that_nothing_is_backed_up(flee
 async def test_the_oldest_backup_is_the_last_one_of_the_volume_that_was_saved_longest_ago(fleet, cli):
     fleet.set_up()
     fleet.save("first", "v")
-    assert {"Volume backups = 1 of 2 volumes can be restored", "No backup yet = w"} <= set(await shown(cli))
+    assert {"Volume backups = 1 of 2 volumes backed up", "No backup yet = w"} <= set(await shown(cli))
     for id in ("w", "v"):
         fleet.pass_(60)
         fleet.save("later", id)
     lines = await shown(cli)
-    assert "Volume backups = 2 of 2 volumes can be restored" in lines
+    assert "Volume backups = 2 of 2 volumes backed up" in lines
     assert re.fullmatch(r"Oldest backup = \w+ ago \(the last one of w\)", lines[-2])
 
 
@@ -85,6 +85,7 @@ async def test_a_dead_host_comes_first_with_its_effects_and_its_service(registri
     lines = await shown(cli)
     assert lines[:2] == ["1 problem, 1 warning:", "* host db-b is down"]
     assert lines[2].endswith("volstore node fence -- db-b")
+    assert lines[3] == "- the service on volume orders was on node db-b, which is down"
     assert "* warning: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
     assert lines[lines.index("Host Server Node Volumes") + 1] == "db-b - down 1"
     assert lines[lines.index("Service on volume State Host Standbys") + 1] == "orders down db-b db-a"

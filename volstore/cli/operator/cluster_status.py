@@ -22,6 +22,8 @@ _MOST_ROWS = 12
 _MOST_EFFECTS = 4
 _NODE_ID = re.compile(r"\([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}, (up|down)\)")
 """The servers' texts give the ID and the state of a node after its name."""
+_SAME_ADVICE = re.compile(r": start that host again, or, if that host is off for good: .*")
+"""Each service of a dead host repeats the advice that the problem of its node gives."""
 
 Row = dict[str, Any]
 
@@ -65,8 +67,10 @@ def _show_problems(health: Row | None) -> None:
     echo(verdict + (f", {_counted(warned, 'warning')}" if warned else "") + (":" if causes else "."))
     for cause in sorted(causes, key=lambda cause: cause["Text"] in warnings):
         echo(f"* {'warning: ' if cause['Text'] in warnings else ''}{_plain(cause['Text'])}")
-        for position in cause["Effects"][:_MOST_EFFECTS]:
-            echo(f"  - {_plain(health['Details'][position]['Text'])}")
+        effects = [health["Details"][position] for position in cause["Effects"][:_MOST_EFFECTS]]
+        has_advice = any(effect["Kind"] == "node-down" for effect in effects)
+        for effect in effects:
+            echo(f"  - {_plain(_SAME_ADVICE.sub('', effect['Text']) if has_advice else effect['Text'])}")
         if (more := len(cause["Effects"]) - _MOST_EFFECTS) > 0:
             echo(f"  - {more} more: see volstore operator health")
 
@@ -124,7 +128,7 @@ def _volume_backups(client: SyncClient) -> list[tuple[str, str]]:
         return [("Volume backups", "none; see volstore volume backup setup --help")]
     scheduled = [plan for plan in plans if plan["Every"]]
     saved = [plan for plan in plans if plan["Last"] and plan["Last"]["State"] != "damaged"]
-    lines = [("Volume backups", f"{len(saved)} of {_counted(total, 'volume')} can be restored")]
+    lines = [("Volume backups", f"{len(saved)} of {_counted(total, 'volume')} backed up")]
     # A single backup of a volume without a schedule would be the oldest for ever, and hide a schedule that is late.
     if regular := [plan for plan in saved if plan["Every"]] or saved:
         oldest = min(regular, key=lambda plan: plan["Last"]["Time"])

@@ -58,7 +58,8 @@ async function load(_, signal) {
 
 /** @param {Data} data */
 function draw({ health, found, plugins, changes, usage, nodes, local, pause, storage }) {
-  const problems = [...(health.value ? byCause(health.value) : []), ...ofFullVolumes(usage.value?.NearlyFull ?? 0)]
+  const full = ofFullVolumes(usage.value, health.value?.Details)
+  const problems = [...(health.value ? byCause(health.value) : []), ...full]
   const hostVolumes = local.value?.length ?? 0
   return [
     head(verdict(problems.length, health.value), answer(health.value)),

@@ -4,6 +4,7 @@ import { to } from '../address.js'
 import { attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
+import { action } from '../parts/action.js'
 import {
   classLink,
   copying,
@@ -22,13 +23,13 @@ import { paged } from '../parts/table.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
 import { usageCard } from '../parts/usage.js'
-import { denials, lifecycleDenial } from '../rights.js'
+import { denials, lifecycleDenial, unlessManagement } from '../rights.js'
 import { bytes, capital, modeInWords, requestedSize, short, volumeState } from '../words.js'
 import { backupsCard, loadBackups } from './backups.js'
 import { keptCard, loadKept } from './bin.js'
 import { failoverCard, loadFailover } from './failover.js'
 import { INCONSISTENT } from './lifecycle_actions.js'
-import { mountState } from './nodes.js'
+import { fence, mountState } from './nodes.js'
 import { isOpen, operationList, pending } from './operations.js'
 import { loadSnapshots, snapshotsCard } from './snapshots.js'
 import { claimActions, LIFECYCLE, MOUNT, volumeActions, WRITE } from './volume_actions.js'
@@ -158,9 +159,11 @@ function draw(data, at) {
   const state = busy
     ? stateOf({ tone: 'wait', word: busy.Kind === 'delete' ? 'Being deleted' : 'Being reverted' })
     : stateOf(volumeState(volume, count(reads), count(writes), count(past), data.overview?.Overview.Stuck))
+  const dead = [...deadHosts(data)]
+  const fences = dead.map(([id, name]) => action(`Fence ${name}`, unlessManagement(), () => fence(id, name), 'main'))
   return [
     up,
-    head([volume.ID, copying(volume.ID, 'the ID')], state, volumeActions(volume, denied, data.own)),
+    head([volume.ID, copying(volume.ID, 'the ID')], state, [...fences, ...volumeActions(volume, denied, data.own)]),
     problemList(belowDeadNodes(data.problems)),
     running,
     h(
@@ -172,7 +175,7 @@ function draw(data, at) {
         usageCard(data.usage, data.overview?.Overview),
         users(volume, data, at),
         pending(data.calls),
-        failoverCard(volume, data.failover, denied[MOUNT] ?? ''),
+        failoverCard(volume, data.failover, denied[MOUNT] || (dead[0] ? fenceFirst(dead[0][1]) : '')),
         copies,
         keptCard(data.kept),
         history,
@@ -188,6 +191,24 @@ function draw(data, at) {
     ),
   ]
 }
+
+/**
+ * The names, by node ID, of the hosts that are down and keep the volume until they are fenced. A node without a node
+ * agent can't be fenced. @param {Data} data @returns {Map<string, string>}
+ */
+function deadHosts({ volume, problems, overview, steps }) {
+  const down = problems.filter((problem) => problem.Kind === 'node-down').map((problem) => problem.NodeID)
+  const claims = { ...volume?.ReadClaims, ...volume?.WriteClaims, ...volume?.PastClaims }
+  const hosts = new Map()
+  for (const { AllocationID: allocation, NodeID: node } of Object.values(claims)) {
+    const holder = down.includes(node) && overview?.Holders.find((held) => held.AllocationID === allocation)
+    if (holder && (holder.Users.length || steps.has(allocation))) hosts.set(node, holder.NodeName || short(node))
+  }
+  return hosts
+}
+
+/** @param {string} name */
+const fenceFirst = (name) => `The host ${name} is down and keeps the volume. Start that host again, or fence it.`
 
 /** Why the volume doesn't exist: it is still being created, or it was removed. @param {Data} data @returns {State} */
 function absence({ operations, gone, kept }) {
@@ -226,7 +247,9 @@ const lastWord = (changes, name) =>
  * One claim. The allocation is shown only for a scheduler's claim, since it means nothing to the owner of a container.
  * @param {Volume} volume @param {Claim} claim @param {Data} data
  */
-function user(volume, claim, { denied, changes, steps, overview, problems }) {
+function user(volume, claim, data) {
+  const { denied, changes, steps, overview, problems } = data
+  const dead = deadHosts(data).get(claim.NodeID)
   const allocation = volume.Allocations.find((listed) => listed.ID === claim.AllocationID)
   const holder = overview?.Holders.find((held) => held.AllocationID === claim.AllocationID)
   const words = holder?.Users.length ? holder.Words : ''
@@ -265,7 +288,8 @@ function user(volume, claim, { denied, changes, steps, overview, problems }) {
       since !== undefined &&
         h('div', {}, h('dt', {}, past ? 'Released' : 'Since'), h('dd', {}, ago(Date.parse(since) * 1e6))),
     ),
-    claimActions(volume, claim, denied, words),
+    // A dead host unmounts nothing, so a release wouldn't free the volume.
+    dead === undefined && claimActions(volume, claim, denied, words),
   )
 }
 

@@ -11,6 +11,8 @@ import { capital, counted } from '../words.js'
 const OPEN = 6
 /** The server's texts give a node's ID and state after its name. Here a link leads to the node instead. */
 const NODE_ID = /\([0-9a-f-]{36}, (up|down)\)/g
+/** Each service of a dead host repeats the advice that the problem of its node gives. */
+const SAME_ADVICE = /: start that host again, or, if that host is off for good: .*/
 
 /** @typedef {Problem & {effects?: Problem[]}} Cause */
 
@@ -43,7 +45,9 @@ export function belowDeadNodes(problems) {
 function item(cause) {
   const { effects = [] } = cause
   if (!effects.length) return h('li', {}, icon('bad'), sentence(cause))
-  const below = effects.map((effect) => h('li', {}, sentence(effect, cause.NodeID)))
+  const hasAdvice = [cause, ...effects].some((problem) => problem.Kind === 'node-down')
+  const brief = (/** @type {Problem} */ effect) => (hasAdvice ? effect.Text.replace(SAME_ADVICE, '') : effect.Text)
+  const below = effects.map((effect) => h('li', {}, sentence({ ...effect, Text: brief(effect) }, cause.NodeID)))
   return h(
     'li',
     { key: `${cause.Kind} ${cause.Text}`, class: 'cause' },
@@ -83,6 +87,17 @@ function sentence(problem, linkedNode) {
 
 const NEARLY_FULL = 'nearly-full'
 
-/** The server's health has no problem for full volumes, so the console adds one. @param {number} count @returns {Problem[]} */
-export const ofFullVolumes = (count) =>
-  count ? [{ Kind: NEARLY_FULL, Text: `${counted(count, 'volume is', 'volumes are')} at least 90% full` }] : []
+/**
+ * The server's health has no problem for full volumes, so the console adds one. A full volume that its plugin calls
+ * abnormal, as when it has outgrown its size, has a problem already and isn't counted again.
+ * @param {import('../answers.js').TotalUsage | undefined} usage @param {Problem[]} [known] @returns {Problem[]}
+ */
+export function ofFullVolumes(usage, known = []) {
+  const abnormal = known.filter((problem) => problem.Kind === 'volume-abnormal')
+  const told = (usage?.Fullest ?? []).filter(
+    (full) => full.NearlyFull && abnormal.some((one) => one.VolumeID === full.ID && one.Namespace === full.Namespace),
+  ).length
+  const [count, more] = [(usage?.NearlyFull ?? 0) - told, told ? 'more ' : '']
+  const text = `${counted(count, `${more}volume is`, `${more}volumes are`)} at least 90% full`
+  return count > 0 ? [{ Kind: NEARLY_FULL, Text: text }] : []
+}
