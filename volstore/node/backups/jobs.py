@@ -83,7 +83,6 @@ class BackupJobs:
         volume = save.source.volume
         entry = Entry(save.folder, save.namespace, volume)
         repository, listing = await target.open_for_backup(entry, may_create=save.may_create)
-        await repository.unlock()
         last = save.parent if save.parent in listing.good and not save.force else ""
         began = time.time()
 

@@ -178,8 +178,12 @@ class Repository:
         doomed += before.leftovers(datetime.now(UTC))
         after = before
         if doomed:
-            await self._run("forget", *doomed)
-            # restic exits with 0 even if it could remove no snapshot, so only a new listing tells.
+            try:
+                await self._run("forget", *doomed)
+            except ResticFailed as error:
+                if error.code != INCOMPLETE:
+                    raise
+            # restic 0.18 exits with 0 even if it could remove no snapshot, so only a new listing tells.
             after = await self._look_again()
             if after.snapshots.keys() >= set(doomed):
                 return after

@@ -101,13 +101,16 @@ class Target:
         return repository, found
 
     async def open_for_backup(self, entry: Entry, *, may_create: bool) -> tuple[Repository, Listing]:
-        """Do as `open`, but make the repository if it is new, and see to it that the catalogue names it."""
+        """Do as `open`, but make the repository if it is new, and see to it that the catalogue names it and that it
+        has no stale lock."""
         is_named = any(other.folder == entry.folder for other in await self._entries())
         repository = self.repository(entry.folder)
         if (found := await self._look(repository)) is None:
             if is_named or not may_create:
                 raise _gone(repository)
             await repository.create()
+        else:
+            await repository.unlock()
         if not is_named:
             try:
                 await self.repository(CATALOGUE).add_note(_ENTRY_TAG, entry, entry)

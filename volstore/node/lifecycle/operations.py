@@ -114,13 +114,14 @@ class _AttemptLease:
     renew_now: asyncio.Event = field(default_factory=asyncio.Event)
     called: bool = False
     progress: tuple[int, int] | None = None
+    _shown: tuple[int, int] | None = None
     _shown_at: float = 0
 
     def note_progress(self, done: int, total: int) -> None:
-        if (done, total) != self.progress and lease_clock() >= self._shown_at + PROGRESS_SECONDS:
-            self._shown_at = lease_clock()
-            self.renew_now.set()
         self.progress = done, total
+        if self.progress != self._shown and lease_clock() >= self._shown_at + PROGRESS_SECONDS:
+            self._shown, self._shown_at = self.progress, lease_clock()
+            self.renew_now.set()
 
 
 class VolumeOperations:
