@@ -73,7 +73,9 @@ class Restic:
             return jobs.Report(damage="it is gone" if folder is None else folder.damage)
         if isinstance(given, jobs.Save):
             made = self._save(place, folder, given)
-        elif isinstance(given, jobs.Restore) and given.id in folder.backups:
+        elif isinstance(given, jobs.Restore):
+            if given.id not in folder.backups:
+                return jobs.Report(gone=(given.id,), damage="it has lost the backup")
             self.contents[self.disk_of(given.namespace, given.mount)] = folder.backups[given.id][1]
         elif isinstance(given, jobs.Prune) and not place.append_only:
             folder.backups = {id: entry for id, entry in folder.backups.items() if id not in given.forget}

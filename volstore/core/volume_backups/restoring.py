@@ -80,12 +80,14 @@ def _waits_for(state: State, job: VolumeOperation) -> str:
 
 
 def _written(state: State, job: VolumeOperation, report: Report) -> None:
-    row = jobs.repository_of(state, job)
-    if (reported := catalogue.with_report(state, row, replace(report, made=None))) != row:
+    row, is_gone = jobs.repository_of(state, job), job.parameters["backup"] in report.gone
+    # A backup that another cluster or the target's own host has pruned says nothing about the others.
+    report = replace(report, made=None, damage="" if is_gone else report.damage)
+    if (reported := catalogue.with_report(state, row, report)) != row:
         catalogue.store(state, reported)
     if job.cancelled:
         jobs.stop(state, job, "it was cancelled")
-    elif job.parameters["backup"] in report.gone:
+    elif is_gone:
         jobs.stop(state, job, f"the target no longer has backup {job.name}", FAILED)
     elif report.damage:
         jobs.stop(state, job, f"repository {row.folder} is damaged: {reported.damage}", FAILED)
