@@ -56,7 +56,7 @@ class User(NamedTuple):
             return f"volstore run at {self.path}" if self.path else "volstore run"
         if self.kind in (FSTAB, MOUNT):
             return f"mount {self.path}" if self.path else "a mount"
-        return "a container, service or mount"
+        return "a backup" if self == BACKUP_USER else "a container, service or mount"
 
     def reported(self) -> dict[str, str]:
         return {"Kind": self.kind, "Name": self.name, "Path": self.path, "Engine": self.engine}
@@ -75,6 +75,11 @@ class User(NamedTuple):
         if self.kind in (FSTAB, MOUNT) and has_path:
             return f"{'umount' if self.kind == FSTAB else 'volstore unmount'} {shlex.quote(self.path)}"
         return ""
+
+
+BACKUP_USER = User(UNKNOWN, "backup")
+"""A job that makes or restores a backup. It has no kind of its own, because servers of all releases must record the
+same users in a volume's history."""
 
 
 def reported_users(stub: Mapping[str, Any]) -> list[User]:

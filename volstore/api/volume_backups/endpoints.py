@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
 from functools import partial
 from typing import Any
 
@@ -55,6 +54,7 @@ from volstore.http.toolkit import (
     Text,
     Write,
     commit,
+    next_slice,
     read_json,
 )
 
@@ -62,6 +62,8 @@ from volstore.http.toolkit import (
 
 _Entry = tuple[Repository, Saved, str]
 """A backup, with the present ID of its volume."""
+_AT_ONCE = 100
+"""After so many repositories, a list lets other tasks run."""
 _BACKUP = schema_of(VolumeBackupView, "VolumeBackup")
 _BY_VOLUME_AND_TIME = paging.Order(
     lambda entry: f"{entry[0].namespace} {entry[2] or entry[1].volume} {entry[1].time:011} {entry[1].id}", sort=True
@@ -71,16 +73,16 @@ _BY_VOLUME_AND_TIME = paging.Order(
 def _list(call: Call) -> Query:
     namespace, volume_id, want = call.query.namespace, call.query.text("volume_id"), paging.wanted(call.query, _BACKUP)
 
-    def reply(state: State) -> Awaitable[Reply]:
+    async def reply(state: State) -> Reply:
         acl, table = call.caller.rights(state).acl, state.volume_backups.repositories
         entries: list[_Entry] = []
-        for row in table if namespace == EVERY else table.in_namespace(namespace):
+        for number, row in enumerate(list(table) if namespace == EVERY else table.in_namespace(namespace), 1):
+            if number % _AT_ONCE == 0:
+                await next_slice()
             if views.READS.inside(acl, row.namespace) and catalogue.is_shown(state, row):
                 now = volume.id if (volume := catalogue.volume_of(state, row)) is not None else ""
-                entries += [
-                    (row, saved, now) for saved in row.backups if not volume_id or volume_id in (now, saved.volume)
-                ]
-        return paging.answer(entries, want, _BY_VOLUME_AND_TIME, lambda entry: views.backup_view(*entry), _BACKUP)
+                entries += [(row, saved, now) for saved in row.backups if volume_id in ("", now, saved.volume)]
+        return await paging.answer(entries, want, _BY_VOLUME_AND_TIME, lambda entry: views.backup_view(*entry), _BACKUP)
 
     return REPOSITORIES.watch_list(reply)
 

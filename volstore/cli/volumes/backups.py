@@ -30,7 +30,7 @@ from volstore.common.units import format_duration, parse_duration
 _BACKUPS = "/v1/volumes/backups"
 _TARGET = f"{_BACKUPS}/target"
 _PASSWORD = "RESTIC_PASSWORD"
-_VARIABLE = re.compile(r"(?:export\s+)?([A-Za-z_][0-9A-Za-z_]*)=(.*)").fullmatch
+_VARIABLE = re.compile(r"(?:export\s+)?([A-Za-z_][0-9A-Za-z_]*)\s*=\s*(.*)").fullmatch
 _USUAL = {"Every": "24h", "Keep": "720h"}
 _MEANINGS = {
     "inconsistent": "inconsistent: files changed while they were read, so a database in them may be damaged",
@@ -189,7 +189,7 @@ def _read_secrets(file: str) -> dict[str, str]:
     """Read lines of the form NAME=VALUE. An error doesn't quote its line, which may be a secret."""
     text, name = read_file(file)
     found = {}
-    for number, line in enumerate(map(str.strip, text.split("\n")), 1):
+    for number, line in enumerate(map(str.strip, re.split(r"\r\n?|\n", text)), 1):
         if line and not line.startswith("#"):
             if (pair := _VARIABLE(line)) is None:
                 raise Failed(f"Error in line {number} of {name}: write it as NAME=VALUE")

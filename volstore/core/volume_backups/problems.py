@@ -32,8 +32,14 @@ def of_all(state: State, now: int) -> Iterator[Found]:
     for plan in tables.plans:
         yield from _of_plan(state, plan, now)
     for repository in tables.repositories:
-        if catalogue.is_shown(state, repository):
+        if not _looks_fine(repository) and catalogue.is_shown(state, repository):
             yield from _of_repository(state, repository, catalogue.volume_of(state, repository))
+
+
+def _looks_fine(row: Repository) -> bool:
+    """A quick test that spares most repositories the search for their volumes."""
+    last = row.backups[-1] if row.backups else None
+    return not (row.damage or row.error) and (last is None or (last.consistent and last.files > 0 and not last.leaving))
 
 
 def of_one(state: State, volume: Volume, now: int) -> Iterator[Found]:

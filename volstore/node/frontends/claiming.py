@@ -32,7 +32,16 @@ from volstore.common.refusals import (
 )
 from volstore.common.retry import Backoff, until_done
 from volstore.common.text import command_line
-from volstore.common.volume_users import HOLD_SUFFIX, MOST_USERS, MOUNT, MOUNT_JOB, USED_BY, User, reported_users
+from volstore.common.volume_users import (
+    BACKUP_USER,
+    HOLD_SUFFIX,
+    MOST_USERS,
+    MOUNT,
+    MOUNT_JOB,
+    USED_BY,
+    User,
+    reported_users,
+)
 from volstore.node.frontends.awaited_failovers import AwaitedFailovers
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.reconcile.paths import VolumeKey
@@ -133,6 +142,7 @@ class OwnAllocations:
         failing. `users` replaces the list of the holds' users.
         """
         users = users or ([wanted.user] if wanted.user else self.users.get(id, []))
+        users = users or ([BACKUP_USER] if wanted.for_job else [])
         await self._put(id, wanted, users, running=True, stopping=stopping or wanted.for_job)
         if users:
             self.users[id] = users
