@@ -26,7 +26,8 @@ from volstore.node.backups.repository import Damaged, Saved
 from volstore.node.backups.restic import ResticFailed
 from volstore.node.backups.target import Entry, Target, WrongTarget
 from volstore.node.lifecycle.jobs import Job, JobFailed, JobFunction
-from volstore.node.moments.access import Pass, VolumeAccess, Yielded
+from volstore.node.moments.access import VolumeAccess, Yielded
+from volstore.node.moments.passes import Pass
 
 G = TypeVar("G", bound=Setup | InRepository)
 

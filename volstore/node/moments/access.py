@@ -16,8 +16,7 @@ from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
 from volstore.node.moments import surveys, writers
 from volstore.node.moments.cancelling import cancelled_by
-from volstore.node.moments.passes import SNAPSHOT, Reading, explained, read_live
-from volstore.node.moments.passes import Pass as Pass  # Jobs import all that they need from here.
+from volstore.node.moments.passes import SNAPSHOT, Pass, Reading, explained, read_live
 from volstore.node.moments.pause import Pauses
 from volstore.node.moments.snapshots import NoSnapshot, Snapshots
 from volstore.node.reconcile.paths import VolumeKey
@@ -100,7 +99,8 @@ class VolumeAccess:
         async with contextlib.AsyncExitStack() as stack:
             allocation_id = await self._claim(stack, namespace, volume, writes=writes)
             mounted = self._mount_of(allocation_id, namespace, volume)
-            shown = self._reconciler.table().at(mounted.point)
+            if not (shown := self._reconciler.table().at(mounted.point)):
+                raise OSError(f"the mount of volume {volume} is gone, and its mount point isn't the volume")
 
             def why_over() -> str:
                 is_there = self._reconciler.table().at(mounted.point) == shown
