@@ -12,7 +12,7 @@ from volstore.common import backup_jobs
 from volstore.core.volume_backups.commands import RunBackups
 
 __all__ = ["quiet_log"]
-SECRETS = "# for S3\nexport AWS_ACCESS_KEY_ID=key-id\nAWS_SECRET_ACCESS_KEY='quiet=words'\n"
+SECRETS = "# for S3\nexport AWS_ACCESS_KEY_ID=key-id\nAWS_SECRET_ACCESS_KEY='quiet=words'  # new\r\n"
 S3 = "s3:https://s3.example/backups"
 
 

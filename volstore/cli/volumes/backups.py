@@ -30,7 +30,7 @@ from volstore.common.units import format_duration, parse_duration
 _BACKUPS = "/v1/volumes/backups"
 _TARGET = f"{_BACKUPS}/target"
 _PASSWORD = "RESTIC_PASSWORD"
-_VARIABLE = re.compile(r"(?:export\s+)?([A-Za-z_][0-9A-Za-z_]*)\s*=\s*(.*)").fullmatch
+_VARIABLE = re.compile(r"""(?:export\s+)?(\w+)\s*=\s*(?:"(.*?)"|'(.*?)'|(.*?))(?:\s+#.*)?""", re.ASCII).fullmatch
 _USUAL = {"Every": "24h", "Keep": "720h"}
 _MEANINGS = {
     "inconsistent": "inconsistent: files changed while they were read, so a database in them may be damaged",
@@ -186,15 +186,15 @@ def _own_schedule(present: Row, every: float | None, keep: float | None) -> str:
 
 
 def _read_secrets(file: str) -> dict[str, str]:
-    """Read lines of the form NAME=VALUE. An error doesn't quote its line, which may be a secret."""
+    """Read lines of the form NAME=VALUE, with quotes and comments as in a shell. An error doesn't quote its line,
+    which may be a secret."""
     text, name = read_file(file)
     found = {}
     for number, line in enumerate(map(str.strip, re.split(r"\r\n?|\n", text)), 1):
         if line and not line.startswith("#"):
             if (pair := _VARIABLE(line)) is None:
                 raise Failed(f"Error in line {number} of {name}: write it as NAME=VALUE")
-            value = pair[2]
-            found[pair[1]] = value[1:-1] if len(value) > 1 and value[0] == value[-1] and value[0] in "'\"" else value
+            found[pair[1]] = pair[2] or pair[3] or pair[4] or ""
     return found
 
 
