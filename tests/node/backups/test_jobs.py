@@ -237,6 +237,20 @@ def test_a_live_lock_stays_and_a_dead_one_goes(node):
     assert list(locks.iterdir()) == []
 
 
+def test_a_program_that_has_the_process_id_of_an_old_lock_gets_no_signal(node, monkeypatch):
+    """The holder runs under another name here, so it looks like a program that got its ID after a reboot."""
+    (node.folder / "service").symlink_to(shutil.which("restic"))
+    holding = node.by_hand("backup", "--stdin") | {"executable": node.folder / "service"}
+    with subprocess.Popen(**holding, stdin=subprocess.PIPE) as other:
+        try:
+            until(lambda: any(len(lock.name) == 64 for lock in (node.repository / "locks").iterdir()), "it has a lock")
+            calls = failing_once(node, monkeypatch, "unlock", "it has sent SIGHUP", 1)
+            assert node.save().made
+            assert "cat lock" in calls.read_text()
+        finally:
+            other.kill()
+
+
 @needs_root
 def test_a_full_target_makes_no_backup_and_still_gives_the_old_ones(node):
     aside = node.place.rename(node.folder / "aside")

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+import socket
 from collections.abc import Collection
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from functools import partial
+from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
@@ -107,7 +109,16 @@ class Repository:
     async def unlock(self) -> None:
         """Remove the locks of processes that have died. Never add `--remove-all`: a prune beside a backup whose lock
         was removed leaves a snapshot that looks good and can't be restored."""
-        await self._run("unlock", patience=OPEN_SECONDS)
+        ids = (await self._run("list", "locks", "--no-lock", patience=OPEN_SECONDS)).lines
+        for id in ids:
+            try:
+                output = await self._run("cat", "lock", id, "--no-lock", patience=OPEN_SECONDS)
+            except (ResticFailed, Damaged):
+                continue  # The lock has just gone, or can't be read. Either way, restic signals nobody for it.
+            if _decoded(output, _Lock, "lock").names_a_stranger():
+                return
+        if ids:
+            await self._run("unlock", patience=OPEN_SECONDS)
 
     async def save(self, directory: str, *, parent: str, progress: Progress | None = None) -> Saved:
         """Make one pass over a directory. The files that haven't changed since the snapshot `parent` aren't read.
@@ -231,6 +242,22 @@ class Repository:
         until = datetime.now(UTC) + _STALE_AFTER - timedelta(minutes=int(lock[2] or 0))
         text = f"{self.place} is locked {lock[1]}. If that restic has died, its lock stays until {until:%H:%M} UTC"
         return ResticFailed(text, LOCKED, error.output)
+
+
+class _Lock(msgspec.Struct, frozen=True):
+    time: datetime
+    hostname: str
+    pid: int
+
+    def names_a_stranger(self) -> bool:
+        """Whether another program has the lock's process ID by now, as after a reboot. `restic unlock` tests a young
+        lock of this host by sending SIGHUP to its process, and that could end a service."""
+        if self.hostname != socket.gethostname() or datetime.now(UTC) - self.time > _STALE_AFTER:
+            return False
+        try:
+            return not Path(f"/proc/{self.pid}/comm").read_bytes().startswith(b"restic")
+        except (FileNotFoundError, ProcessLookupError):
+            return False
 
 
 class _Made(msgspec.Struct, frozen=True):
