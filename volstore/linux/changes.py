@@ -2,10 +2,11 @@
 
 A copy reads one file after the other, so it shows a single moment only if nothing changed while it ran. A *survey*
 before the copy and another after it tell that, because each write, rename and removal changes a timestamp. Only the
-equality of timestamps counts, so the clocks of hosts and file servers don't matter. Three things could hide a write:
+equality of timestamps counts, so the clocks of hosts and file servers don't matter. These things could hide a write:
 
 - Timestamps are coarse, so a write in the same tick as an earlier one changes nothing. `arm` waits for the next tick.
 - A write through mmap sets the timestamp only if its page was clean. `arm` has all dirty pages written out.
+- A write sets the timestamp when it begins, and a large one may go on for long. A survey waits for its end.
 - A client of NFS caches attributes for up to a minute. So a survey asks the server about each file. What another host
   still has in its cache isn't in the copy, just as it wouldn't be there after that host's power was cut.
 
@@ -18,6 +19,7 @@ import errno
 import os
 import stat
 import threading
+import time
 import zlib
 from collections.abc import Callable
 from pathlib import Path
@@ -36,6 +38,8 @@ _BTRFS_STUB = 2
 """In a snapshot of btrfs, a directory with this inode number stands for a nested subvolume. It is always empty, and its
 timestamps show the present time."""
 _CHUNK = 2**20
+_LONGEST_WRITE_SECONDS = 3600
+"""A file whose last write began so long ago isn't being written. To wait for every file would slow a survey down."""
 
 
 class Survey(NamedTuple):
@@ -65,6 +69,7 @@ class Watch:
         """`visit` is given each file, and a number that differs between two surveys if that file has changed."""
         digest = size = inodes = fractions = 0
         reads, is_stopped = not self.trusts_timestamps, self._stop.is_set
+        recent = time.time() - _LONGEST_WRITE_SECONDS
         for directory, name, found in trees.once_each(trees.walk(self._top, fresh=not self._is_local)):
             if is_stopped():
                 raise Stopped
@@ -74,6 +79,8 @@ class Watch:
             fractions = fractions or found.st_ctime_ns % 10**9
             # Blocks that are only reserved beyond the end of a file aren't copied.
             size, inodes = size + min(found.st_blocks * 512, found.st_size + 4095), inodes + 1
+            if self._is_local and found.st_ctime > recent and stat.S_ISREG(found.st_mode):
+                kernel.await_writes(name, directory)
             if reads and stat.S_ISREG(found.st_mode):
                 state += hash((found.st_ctime_ns, self._checksum(directory, name)))
             digest += state

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import ctypes
 import fcntl
 import os
@@ -64,6 +65,18 @@ def renew_change_time(name: str, directory: int | None, found: os.stat_result) -
     times = (ctypes.c_long * 4)(*divmod(found.st_atime_ns, 10**9), 0, _UTIME_OMIT)
     start = _AT_FDCWD if directory is None else directory
     _check(_libc.utimensat(start, os.fsencode(name), times, _AT_SYMLINK_NOFOLLOW), name)
+
+
+def await_writes(name: str, directory: int | None) -> None:
+    """Wait until the calls that are writing a local file have returned.
+
+    Such a call holds the inode's lock, also with O_DIRECT. The kernel takes that lock to remove an extended attribute,
+    and only then refuses a name that no attribute can have. So this changes nothing. On a read-only mount it doesn't
+    wait.
+    """
+    path = name if directory is None else f"/proc/self/fd/{directory}/{name}"
+    with contextlib.suppress(OSError):
+        os.removexattr(path, "none.none", follow_symlinks=False)
 
 
 def sync_file_system(path: Path) -> None:

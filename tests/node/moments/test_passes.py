@@ -12,6 +12,7 @@ import time
 import pytest
 
 from tests.csi.world import needs_root
+from tests.node.moments import long_write
 from tests.plugins.dir import bank
 from tests.plugins.dir.small import file_system, sh
 from volstore.node.moments import surveys
@@ -101,6 +102,23 @@ async def test_the_next_pass_reads_a_mapped_file_whose_last_write_set_no_timesta
     assert second.how == UNCHANGED
     assert (repository.restored(second) / "mapped").read_bytes()[0] == 2
     assert (repository.passes[-1]["files_changed"], repository.passes[-1]["files_unmodified"]) == (1, 1)
+
+
+@pytest.mark.parametrize("flags", [0, os.O_DIRECT])
+async def test_a_pass_waits_for_a_write_that_has_set_its_timestamp_and_is_still_under_way(volume, pauses, flags):
+    (file := volume / "image").write_bytes(b"x" * long_write.SIZE)
+    sh("sync", file)
+    command = [sys.executable, long_write.__file__, file, str(flags)]
+    writer = await asyncio.create_subprocess_exec(*command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    try:
+        if not await writer.stdout.readline():
+            pytest.skip("the kernel has no userfaultfd")
+        asyncio.get_running_loop().call_later(0.5, writer.stdin.close)
+        reading = await reader(volume, lambda _: asyncio.sleep(0, file.read_bytes().count(b"x")), pauses)()
+    finally:
+        writer.stdin.close()
+        await writer.wait()
+    assert (reading.how, reading.result, writer.returncode) == (UNCHANGED, 0, 0)
 
 
 def writing(file, passes):
