@@ -52,7 +52,8 @@ def test_sessions_show_what_a_server_with_access_control_answers(page: str, tmp_
 def unknown_in(words: list[str]) -> list[str]:
     """The words of a command line that should be a command or one of its options, and aren't."""
     command: click.Command = volstore
-    context = click.Context(command)
+    # click caches the option for help by the first context that it sees, so other tests would lose `-h` otherwise.
+    context = click.Context(command, **volstore.context_settings)
     while isinstance(command, click.Group) and words and not words[0].startswith("-"):
         name, *words = words
         if (found := command.get_command(context, name)) is None:
