@@ -60,6 +60,15 @@ def test_the_name_is_reserved_but_absent_until_the_files_are_there(fleet):
     assert "restoring, 25% of 2" in named_view(fleet.state, fleet.operation(job.id)).step
 
 
+def test_a_create_does_not_replace_a_restore_that_is_about_to_try_again(fleet):
+    fleet.save("data")
+    job = until_it_writes(fleet, CreateFromBackup("default", "w", "v"))
+    fleet.fail(job.id, "INTERNAL")
+    assert job.id in fleet.do(CreateVolumes((wanted("w"),))).text
+    fleet.live(60)
+    assert (fleet.operation(job.id).state, fleet.read("w")) == ("done", "data")
+
+
 def test_the_volume_appears_only_once_its_node_has_unmounted_it(fleet):
     fleet.save("data")
     job = until_it_writes(fleet, CreateFromBackup("default", "w", "v"))

@@ -137,7 +137,8 @@ def _plan_new(state: State, command: CreateVolumes, given: Volume) -> VolumeOper
     if running is not None and (running.volume, running.class_name) == (plan.volume, plan.class_name):
         return replace(running, secrets=plan.secrets or running.secrets, failover=plan.failover or running.failover)
     # A running create that only gets errors is replaced, because the user is probably correcting its definition.
-    if running is not None and not (running.state == QUEUED and running.refusals):
+    # The restore of a backup is a job, and an empty disk must never take its place.
+    if running is not None and (running.is_job or not (running.state == QUEUED and running.refusals)):
         text = f"operation {running.id} creates it in another way: wait for it, or cancel it"
         return Refusal(409, f"volume {given.id} already exists: {text}")
     keeps_name = creating.name_place(state, plan) is not None
