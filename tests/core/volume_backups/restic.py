@@ -105,7 +105,12 @@ def _page(place, given, is_made):
     ours = sorted(name for name, folder in place.folders.items() if folder.namespace == given.namespace)
     left = [name for name in ours if name > given.after]
     found = (
-        jobs.Found(folder=name, volume=folder.volume, backups=tuple(backup for backup, _ in folder.backups.values()))
+        jobs.Found(
+            folder=name,
+            volume=folder.volume,
+            backups=tuple(backup for backup, _ in folder.backups.values()),
+            damage="" if folder.backups else folder.damage,
+        )
         for name in left[:1]
         for folder in (place.folders[name],)
     )

@@ -15,6 +15,7 @@ from volstore.core.failover.commands import PauseFailover
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.volume_backups.commands import (
     BackUpVolume,
+    CheckBackups,
     CreateFromBackup,
     DeleteBackups,
     MoveByCopy,
@@ -69,6 +70,24 @@ def test_a_target_that_has_vanished_is_not_made_again_unasked(fleet):
     assert (fleet.set_up(is_new=True).state, fleet.listed()) == ("done", [])
     fleet.save("again")
     assert fleet.saved_contents() == ["again"]
+
+
+def test_new_secrets_replace_the_old_ones_and_keep_the_password(fleet):
+    fleet.set_up(secrets={"AWS_ACCESS_KEY_ID": "old", "AWS_SESSION_TOKEN": "expired"})
+    fleet.set_up(secrets={"AWS_ACCESS_KEY_ID": "new"})
+    fleet.set_up(secrets={PASSWORD: "drawn"})
+    assert fleet.state.volume_backups.targets.rows["default"].secrets == {PASSWORD: "drawn", "AWS_ACCESS_KEY_ID": "new"}
+
+
+def test_a_repeated_setup_does_not_bring_back_damage_that_was_given_up(fleet):
+    fleet.save("data")
+    (folder,) = fleet.place.folders.values()
+    folder.backups, folder.damage = {}, "it is gone"
+    fleet.finish(CheckBackups("default", "v"))
+    fleet.finish(DeleteBackups("default", "v", only_damaged=True))
+    assert (fleet.set_up().state, fleet.problems()) == ("done", [])
+    new = SavingFleet(fleet.places)
+    assert (new.set_up(secrets={PASSWORD: "drawn"}).state, new.problems()) == ("done", ["backup-damaged"])
 
 
 def test_a_copied_target_goes_on_with_its_repositories(fleet):

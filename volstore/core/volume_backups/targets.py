@@ -52,7 +52,9 @@ def begin(state: State, wanted: Target, *, new_password: str, is_new: bool) -> s
     # An earlier setup may be making the catalogue right now, so its password must not be lost.
     passwords = [row.secrets for row in same] + [job.secrets for job in earlier if job.parameters["address"] == address]
     password = next((secrets[PASSWORD] for secrets in passwords), old.secrets[PASSWORD] if old else new_password)
-    secrets = {PASSWORD: password} | (old.secrets if old in same and old is not None else {}) | wanted.secrets
+    # New secrets replace all old ones, or nobody could get rid of an AWS_SESSION_TOKEN that has expired.
+    keeps_secrets = old in same and not wanted.secrets.keys() - {PASSWORD}
+    secrets = {PASSWORD: password} | (old.secrets if keeps_secrets and old is not None else {}) | wanted.secrets
     if address.startswith("s3:") and not secrets.keys() >= _KEYS:
         return Refusal(400, f"validation: a target in S3 needs the secrets {' and '.join(sorted(_KEYS))}")
     job = setup_job(
@@ -103,7 +105,8 @@ def _take_in(state: State, target: Target, found: Found) -> None:
     old = state.volume_backups.repositories.get(f"{target.namespace}/{found.folder}")
     if old is not None and old.edition == target.edition and (old.disk or jobs.working_in(state, old)):
         return
-    if old is None and not (found.backups or found.damage):
+    # The catalogue also names repositories that a user has given up. So their damage is news only at the first reading.
+    if old is None and not (found.backups or (found.damage and not target.is_read)):
         return
     row = old or Repository(
         namespace=target.namespace, folder=found.folder, volume_id=found.volume, edition=0, create_index=state.index
