@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.core.lifecycle.fleet import wanted
 from tests.core.machine import allocation
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.common import backup_jobs
@@ -95,6 +96,27 @@ def test_a_volume_on_a_dead_host_is_not_read_elsewhere(often):
     assert (len(often.listed()), often.problems()) == (1, ["backup-old"])
 
 
+def test_the_waiting_backups_of_a_dead_host_do_not_hold_up_other_hosts(monkeypatch):
+    monkeypatch.setattr(schedules, "MOST_WAITING", 2)
+    fleet = SavingFleet(local=True)
+    fleet.set_up(every=60 * MINUTE)
+    for id in "ab":
+        fleet.finish(CreateVolumes((wanted(id),), node_id="n1"))
+    for id in "ab":
+        while fleet.state.volume_backups.plan_of("default", id).due > fleet.state.log_time:
+            fleet.pass_(60)
+    fleet.done(RunBackups())
+    assert {job.volume_id for job in fleet.state.lifecycle.unfinished()} == {"a", "b"}
+    fleet.done(SetNodeStatus("n1", "down"))
+    fleet.done(fleet.call(fleet.operation(fleet.begun(CreateVolumes((wanted("z"),), node_id="n2")))))
+    fleet.done(SetFacts("default", "z", {"backup_schedule": "every 1m, kept for 1h"}))
+    for _ in range(3):
+        fleet.pass_(60)
+        fleet.done(RunBackups())
+    fleet.work()
+    assert (len(fleet.listed("z")), fleet.problems()) == (1, ["backup-fails"] * 2)
+
+
 def test_empty_backups_prune_nothing_and_displace_nothing(often):
     often.save("precious")
     often.write("")
@@ -121,6 +143,15 @@ def test_inconsistent_backups_are_reported_until_there_is_a_cure(often, cure):
         often.done(SetFacts("default", "db", {"backup_pause": cure}))
     often.save("next", "db")
     assert (often.listed("db")[-1].consistent, often.problems()) == (cure != "never", [])
+
+
+@pytest.mark.parametrize("empty_backups", [0, 1])
+def test_a_single_inconsistent_backup_is_reported_if_no_other_has_files(fleet, empty_backups):
+    for _ in range(empty_backups):
+        fleet.save("")
+    fleet.busy.add("v")
+    fleet.save("torn")
+    assert fleet.problems() == ["backups-inconsistent"]
 
 
 @pytest.mark.parametrize("values", [{"backup_pause": "61s"}, {"backup_pause": "0s"}, {"backup_schedule": "daily"}])

@@ -86,7 +86,8 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
             f"were meant to go, delete the earlier backups: see {advice('list', row.namespace, id)}"
         )
         yield BACKUP_EMPTY, text, *about
-    newest, pause = row.staying[-_IN_A_ROW:], settings.pause_of(state, volume)
+    # An empty backup is consistent, but brings no database back.
+    newest, pause = [saved for saved in row.staying if saved.files][-_IN_A_ROW:], settings.pause_of(state, volume)
     if newest and pause != NEVER_PAUSE and not any(saved.consistent for saved in newest):
         text = (
             f"the last backups of volume {name} are inconsistent, so a database in them may be damaged: "

@@ -93,15 +93,29 @@ def run(state: State) -> None:
     for target in list(tables.targets):
         if target.read_again_at <= now and targets.must_be_read(state, target):
             targets.read_again(state, target)
-    for due in tables.plans.due(now, AT_ONCE):
+    plans = tables.plans.due(now, AT_ONCE)
+    for namespace in sorted({due.namespace for due in plans}):
+        if _is_crowded(state, namespace):
+            _stop_those_without_node(state, jobs.unfinished(state, namespace, SAVE))
+    for due in plans:
         _save(state, due)
     for repository in tables.repositories.due(now, AT_ONCE):
         _check(state, repository)
 
 
+def _is_crowded(state: State, namespace: str) -> bool:
+    return state.lifecycle.unfinished_in(namespace) >= MOST_WAITING
+
+
 def _must_wait(state: State, namespace: str) -> bool:
-    is_crowded = state.lifecycle.unfinished_in(namespace) >= MOST_WAITING
-    return is_crowded or catalogue.target_refusal(state, namespace) is not None
+    return _is_crowded(state, namespace) or catalogue.target_refusal(state, namespace) is not None
+
+
+def _stop_those_without_node(state: State, backups: list[VolumeOperation]) -> None:
+    """End the scheduled backups that no node can make, so that they don't keep other volumes from being saved."""
+    for job in backups:
+        if job.scheduled and job.state == QUEUED and (refusal := jobs.no_node_refusal(state, job)):
+            jobs.stop(state, job, refusal.text)
 
 
 def _save(state: State, due: Plan) -> None:
@@ -112,9 +126,7 @@ def _save(state: State, due: Plan) -> None:
         plan(state, volume)
     elif running := saving.saving(state, due.namespace, due.volume_id):
         _store(state, later)
-        for job in running:
-            if job.scheduled and job.state == QUEUED and (refusal := jobs.no_node_refusal(state, job)):
-                jobs.stop(state, job, refusal.text)
+        _stop_those_without_node(state, running)
     elif _must_wait(state, due.namespace) or guards.use_refusal(state, volume):
         state.volume_backups.plans.put(replace(due, due=state.log_time + SOON))
     elif refusal := saving.begin_refusal(state, volume):
