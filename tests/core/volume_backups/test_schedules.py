@@ -154,6 +154,25 @@ def test_a_single_inconsistent_backup_is_reported_if_no_other_has_files(fleet, e
     assert fleet.problems() == ["backups-inconsistent"]
 
 
+def test_health_advises_only_a_pause_that_has_not_been_tried(fleet, monkeypatch):
+    def advice():
+        return "".join(found[1] for found in problems.of_all(fleet.state, 0))
+
+    reported = backup_jobs.reported
+
+    def inconsistent(report):
+        return reported(replace(report, made=report.made and replace(report.made, consistent=False)))
+
+    monkeypatch.setattr(backup_jobs, "reported", inconsistent)
+    fleet.save("torn")
+    assert "Allow a pause with" in advice()
+    for pause, next_step in (("10s", "too short, lengthen it with"), ("60s", "can't be longer")):
+        fleet.done(SetFacts("default", "v", {"backup_pause": pause}))
+        assert f"Try the new pause of {pause}" in advice()
+        fleet.save(f"torn in {pause}")
+        assert next_step in advice()
+
+
 @pytest.mark.parametrize("values", [{"backup_pause": "61s"}, {"backup_pause": "0s"}, {"backup_schedule": "daily"}])
 def test_bad_settings_are_refused(fleet, values):
     assert fleet.do(SetFacts("default", "v", values)).status == 400

@@ -5,15 +5,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from volstore.common.units import format_duration
-from volstore.common.volume_facts import NEVER_PAUSE
+from volstore.common.units import format_duration, parse_duration
+from volstore.common.volume_facts import BACKUP_PAUSE, LONGEST_PAUSE, NEVER_PAUSE
+from volstore.core.facts.values import facts_of
 from volstore.core.lifecycle.problems import Found
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, settings, upkeep
 from volstore.core.volume_backups.catalogue import advice
-from volstore.core.volume_backups.rows import Plan, Repository
+from volstore.core.volume_backups.rows import Plan, Repository, Saved
 from volstore.core.volumes.rows import Volume
 
 BACKUP_OLD, BACKUP_FAILS, BACKUP_DAMAGED = "backup-old", "backup-fails", "backup-damaged"
@@ -91,9 +92,19 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
     if newest and pause != NEVER_PAUSE and not any(saved.consistent for saved in newest):
         text = (
             f"the last backups of volume {name} are inconsistent, so a database in them may be damaged: "
-            f"{row.why_inconsistent.rstrip('.') or 'files changed while they were read'}. Allow a "
-            f"{'longer ' if pause else ''}pause with "
-            f"{advice(f'schedule --pause {60 if pause else 10}s', row.namespace, id)}, or accept such backups with "
-            f"--pause {NEVER_PAUSE}"
+            f"{row.why_inconsistent.rstrip('.') or 'files changed while they were read'}. "
+            f"{_cure(state, volume, newest[-1])}, or accept such backups with --pause {NEVER_PAUSE}"
         )
         yield BACKUPS_INCONSISTENT, text, *about
+
+
+def _cure(state: State, volume: Volume, last: Saved) -> str:
+    """Say what to try next for a volume whose backups are inconsistent."""
+    pause, names = settings.pause_of(state, volume), (volume.namespace, volume.id)
+    if not pause:
+        return f"Allow a pause with {advice('schedule --pause 10s', *names)}"
+    if facts_of(state, volume).get(BACKUP_PAUSE.name, "") != last.backup_pause:
+        return f"Try the new pause of {pause} with {advice('create', *names)}"
+    if parse_duration(pause) < LONGEST_PAUSE:
+        return f"If the pause is too short, lengthen it with {advice(f'schedule --pause {LONGEST_PAUSE}s', *names)}"
+    return "The pause can't be longer. Keep the database in a local LVM thin pool, which needs no pause"
