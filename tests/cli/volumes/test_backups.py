@@ -105,6 +105,18 @@ async def test_a_new_volume_of_the_same_name_is_told_apart(password, run, cli):
     assert "an earlier volume db has backups too" in (await cli("volume", "revert", "db", "--from-backup", "db")).stderr
 
 
+async def test_an_earlier_volumes_backups_can_be_deleted_without_those_of_the_present_volume(password, run):
+    await run("backup create db")
+    await run("delete db")
+    await run("create db --class fast")
+    present = (await run("backup create db")).split()[2]
+    await run("protect db")
+    assert "is protected" in await run("backup delete db --all", code=1)
+    await run("backup delete db --earlier")
+    assert [row["Name"] for row in json.loads(await run("backup list --json"))] == [present]
+    assert "no such backups" in await run("backup delete db --earlier", code=1)
+
+
 async def test_a_repository_with_the_most_backups_fits_into_a_report(password, run, cluster):
     source = backup_jobs.Source(volume="old", volume_class="fast")
     made = (

@@ -153,10 +153,10 @@ async def _check(call: Call) -> Reply:
 
 async def _delete(call: Call) -> Reply:
     waiting, query = Waiting(call), call.query
-    which, is_damaged = query.text("backup"), query.flag("damaged")
-    if bool(which) + is_damaged + query.flag("all") != 1:
-        raise ApiError(400, "validation: give one of the parameters backup, damaged and all")
-    return await _answer(call, waiting, await commit(call, DeleteBackups(*_key(call), which, is_damaged)))
+    which, is_damaged, is_earlier = query.text("backup"), query.flag("damaged"), query.flag("earlier")
+    if bool(which) + is_damaged + is_earlier + query.flag("all") != 1:
+        raise ApiError(400, "validation: give one of the parameters backup, damaged, earlier and all")
+    return await _answer(call, waiting, await commit(call, DeleteBackups(*_key(call), which, is_damaged, is_earlier)))
 
 
 class _Restore(Struct, frozen=True):
@@ -267,6 +267,7 @@ DELETE = _job(
         NAMESPACE,
         Parameter("backup", "The backup's time as in its name, or its ID."),
         Parameter("damaged", "All backups in damaged repositories.", BOOLEAN),
+        Parameter("earlier", "All backups of earlier volumes with this ID, and none of a registered volume.", BOOLEAN),
         Parameter("all", "All backups, also those of earlier volumes with this ID.", BOOLEAN),
         DETACH,
         WAIT,

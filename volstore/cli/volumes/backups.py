@@ -386,23 +386,25 @@ def check(client: SyncClient, volume_id: str, detach: bool) -> None:
 
 
 @backup.command(
-    examples=["volstore volume backup delete db1/20261226-0200", "volstore volume backup delete old-db --all"]
+    examples=["volstore volume backup delete db1/20261226-0200", "volstore volume backup delete db1 --earlier"]
 )
 @click.argument("name", metavar="VOLUME[/TIME]")
-@click.option("--all", "is_all", is_flag=True, help="All that `list VOLUME` shows.")
+@click.option("--all", "is_all", is_flag=True, help="All that `list VOLUME` shows, also those of a volume in use.")
+@click.option("--earlier", is_flag=True, help="All of earlier volumes with this ID, such as a deleted volume.")
 @click.option("--damaged", is_flag=True, help="All damaged backups of VOLUME.")
 @yes_option
 @detach_option
 @connected
-def delete(client: SyncClient, name: str, is_all: bool, damaged: bool, yes: bool, detach: bool) -> None:
+def delete(client: SyncClient, name: str, is_all: bool, earlier: bool, damaged: bool, yes: bool, detach: bool) -> None:
     """Delete a backup for good. The beginning of its time or of its ID is enough. Typed by hand, this asks first."""
     volume_id, _, which = name.partition("/")
-    if bool(which) + is_all + damaged != 1:
-        raise click.UsageError("give VOLUME/TIME as `list` shows it, or VOLUME with --all or --damaged")
-    what = f"backup {name}" if which else f'all {"damaged " * damaged}backups of volume "{volume_id}"'
+    if bool(which) + is_all + earlier + damaged != 1:
+        raise click.UsageError("give VOLUME/TIME as `list` shows it, or VOLUME with --all, --earlier or --damaged")
+    whose = "earlier volumes called" if earlier else "volume"
+    what = f"backup {name}" if which else f'all {"damaged " * damaged}backups of {whose} "{volume_id}"'
     if asks(yes):
         confirm(f"Delete {what} for good?")
     with failing("deleting backups"):
-        parameters = {"backup": which, "all": "true" * is_all, "damaged": "true" * damaged}
+        parameters = {"backup": which, "all": "true" * is_all, "earlier": "true" * earlier, "damaged": "true" * damaged}
         if follow(client, begin(client, "DELETE", _path(volume_id), parameters), detach=detach):
             echo(f"Deleted {what}")

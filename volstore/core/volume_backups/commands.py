@@ -193,11 +193,12 @@ class YieldBackup(AboutBackups, frozen=True, tag="yield-backup"):
 
 
 class DeleteBackups(AboutBackups, frozen=True, tag="delete-backups"):
-    """Delete the backup `id`/`which`. Without `which`, delete all backups that the list has for the ID, or with
-    `only_damaged` those in damaged repositories."""
+    """Delete the backup `id`/`which`. Without `which`, delete all backups that the list has for the ID. Of these,
+    `only_damaged` chooses those in damaged repositories, and `only_earlier` those whose volume isn't registered."""
 
     which: str = ""
     only_damaged: bool = False
+    only_earlier: bool = False
 
 
 class CheckBackups(AboutBackups, frozen=True, tag="check-backups"):
@@ -245,7 +246,8 @@ def _upkeep_refusal(state: State, command: AboutBackups, found: dict[str, set[st
 def _delete(state: State, command: DeleteBackups) -> Refusal | Result | None:
     if refusal := catalogue.target_refusal(state, command.namespace):
         return refusal
-    rows, name = state.volume_backups.repositories.rows, "all damaged" if command.only_damaged else "all"
+    rows = state.volume_backups.repositories.rows
+    name = "all damaged" if command.only_damaged else "all earlier" if command.only_earlier else "all"
     if command.which:
         listed = catalogue.named(state, command.namespace, f"{command.id}/{command.which}")
         if isinstance(listed, Refusal):
@@ -253,7 +255,13 @@ def _delete(state: State, command: DeleteBackups) -> Refusal | Result | None:
         found, name = {listed.repository.id: {listed.saved.id}}, listed.saved.name
     else:
         found = _ids_by_repository(state, command)
-        found = {id: ids for id, ids in found.items() if rows[id].damage or not command.only_damaged}
+        volumes = {id: volume for id in found if (volume := catalogue.volume_of(state, rows[id])) is not None}
+        if command.only_damaged:
+            found = {id: ids for id, ids in found.items() if rows[id].damage}
+        elif command.only_earlier:
+            found = {id: ids for id, ids in found.items() if id not in volumes}
+        elif refusal := next(filter(None, (protection_refusal(state, volume) for volume in volumes.values())), None):
+            return refusal
     if refusal := _upkeep_refusal(state, command, found):
         return refusal
     for id, ids in found.items():
