@@ -5,8 +5,10 @@ import json
 import os
 import shutil
 import signal
+import stat
 import subprocess
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 
@@ -152,6 +154,22 @@ def test_an_empty_volume_has_a_backup_that_comes_back_empty(node):
     made = node.save(parent=node.first.id).made
     assert (made.files, made.size) == (0, 0)
     node.must_restore(made.id)
+
+
+def test_a_volume_that_has_only_a_socket_has_an_empty_backup(node):
+    (node.volume / "rows").unlink()
+    os.mknod(node.volume / "mysql.sock", stat.S_IFSOCK)
+    assert node.save().made.files == 0
+
+
+def test_the_manual_enters_a_repository_into_a_new_catalogue(node):
+    shutil.rmtree(node.place / "volstore")
+    assert node.do(Setup, may_create=True) == Catalogue(created=True)
+    manual = (Path(__file__).parents[3] / "docs/backups.md").read_text()
+    (line,) = (line for line in manual.splitlines() if "--stdin" in line)
+    variables = {**node.secrets, "PATH": os.environ["PATH"], "TARGET": node.target, "FOLDER": FOLDER}
+    subprocess.run(line, shell=True, env=variables | {"HOME": str(node.folder)}, check=True, capture_output=True)
+    assert node.do(Setup, may_create=False).repositories == (Found(folder=FOLDER, volume="db1", backups=(node.first,)),)
 
 
 def test_a_new_cluster_finds_the_backups_of_its_namespace_page_by_page(node, monkeypatch):

@@ -21,7 +21,7 @@ _SAVED_ATTRIBUTES = ("user.", "system.posix_acl_", NFS_ACL)
 
 
 class TopDirectory(msgspec.Struct, frozen=True):
-    """`mode` is in octal digits, as chmod takes it. `empty` says that the directory had no entry."""
+    """`mode` is in octal digits, as chmod takes it. `empty` says that the directory had nothing that restic saves."""
 
     uid: int
     gid: int
@@ -45,7 +45,7 @@ def _read(path: str) -> bytes:
     directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     facts = os.fstat(directory)
     with os.scandir(directory) as entries:
-        empty = next(entries, None) is None
+        empty = not any(map(_is_saved, entries))
     try:
         names = [name for name in os.listxattr(directory) if name.startswith(_SAVED_ATTRIBUTES) and name.isprintable()]
     except OSError as error:
@@ -55,6 +55,14 @@ def _read(path: str) -> bytes:
     attributes = {name: os.getxattr(directory, name) for name in names}
     mode = f"{stat.S_IMODE(facts.st_mode):04o}"
     return msgspec.json.encode(TopDirectory(facts.st_uid, facts.st_gid, mode, empty, attributes))
+
+
+def _is_saved(entry: os.DirEntry[str]) -> bool:
+    """restic leaves sockets out, and fails if it finds nothing else."""
+    try:
+        return not stat.S_ISSOCK(entry.stat(follow_symlinks=False).st_mode)
+    except FileNotFoundError:
+        return True  # The volume is being written, so it may not be empty although this entry has gone.
 
 
 def _write(path: str, top: TopDirectory) -> None:
