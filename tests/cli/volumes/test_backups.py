@@ -66,7 +66,7 @@ async def test_schedules_and_the_pause(password, run, cli, cluster):
     assert "every 12h, kept for 720h (its namespace's)" in await run("backup schedule db --reset")
     cluster.restic.busy.add("db")
     assert "schedule --pause 10s" in (await cli("volume", "backup", "create", "db")).stderr
-    assert "may be damaged" in (await cli("volume", "create", "copy", "--from-backup", "db")).stderr
+    assert (await cli("volume", "create", "copy", "--from-backup", "db")).stderr.count("may be damaged") == 1
     assert (
         await cli("class", "apply", "-", stdin=b'class "fast" {\nplugin_id = "p"\nbackup_pause = "9s"\n}')
     ).code == 0

@@ -136,7 +136,7 @@ class BackupBegunView(BegunView):
 async def _answer(call: Call, waiting: Waiting, done: Committed[Any]) -> Reply:
     ids = operations_in(done.outcome)
     await waiting.succeeded(ids)
-    return answer(call, BackupBegunView(waiting.views(ids), "\n".join(call.remarks)))
+    return answer(call, BackupBegunView(waiting.views(ids), ""))  # The server adds `call.remarks` to `Warnings`.
 
 
 def _key(call: Call) -> tuple[str, str]:
