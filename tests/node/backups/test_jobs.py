@@ -126,6 +126,17 @@ def test_a_run_that_could_not_read_a_file_is_no_backup(node, monkeypatch):
     assert node.do(Setup, may_create=False).repositories[0].backups == (node.first,)
 
 
+def test_a_later_restic_that_may_remove_no_snapshot_leaves_the_backups_listed(node, monkeypatch):
+    (wrapper := node.folder / "bin/restic").parent.mkdir()
+    wrapper.write_text(f"""#!/bin/sh
+        if [ "$1" = forget ]; then echo 'failed to remove one or more snapshots' >&2; exit 3; fi
+        exec {shutil.which("restic")} "$@"
+    """)
+    wrapper.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{wrapper.parent}:{os.environ['PATH']}")
+    assert node.do(Prune, folder=FOLDER, known=(node.first.id,), forget=(node.first.id,)) == Report()
+
+
 def test_acls_of_nfs_never_keep_files_from_coming_back(node, monkeypatch):
     monkeypatch.setattr(top_directory, "NFS_ACL", "user.acl")
     os.setxattr(node.volume, "user.acl", b"")
