@@ -163,6 +163,14 @@ def test_the_backup_of_an_unused_volume_yields_to_another_host(backups, record_p
     record_property("seconds of a start: beside a backup, alone", (beside_backup, start(other)))
 
 
+def test_a_service_starts_on_the_host_that_is_saving_its_unused_volume(backups):
+    backups.lab.register("resting")
+    (backups.lab.shared / "resting/file").write_text("kept")
+    with backups.stopped("resting") as (reader, making):
+        assert "kept" in reader.sh("timeout 60 volstore run resting /srv/resting -- cat /srv/resting/file")
+    assert making.result() == ""
+
+
 def test_the_manual_takes_over_a_docker_volume(backups):
     a, _ = backups.hosts
     modes = [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]

@@ -271,10 +271,10 @@ class ServiceTurns:
         return ""
 
     def _stays(self, found: Claimed) -> bool:
-        """Return whether a claim has a user that keeps it here anyway, such as `volstore mount` or a hold."""
-        claim = found.claim
+        """Return whether a claim has a user that keeps it here anyway, such as `volstore mount`, a hold or a backup."""
+        claim, id = found.claim, found.claim.allocation_id
         users = (hold.allocation_id for hold in self._holds.of(claim.namespace, claim.volume_id))
-        return not claim.released and (not is_hold(claim.allocation_id) or claim.allocation_id in users)
+        return not claim.released and (not is_hold(id) or id in users or self._holds.is_prolonged(id))
 
     def _what_keeps(self, run: Run, holds: list[Hold], leaving: list[Claimed]) -> str:
         reasons = [*map(self._holds.problem_of, holds), *map(self._mounting.problem_of, leaving)]

@@ -70,6 +70,10 @@ class HoldClaims:
             self._prolonged.discard(allocation_id)
             self._wake()
 
+    def is_prolonged(self, allocation_id: str) -> bool:
+        """Return whether a claim stays until a job has ended."""
+        return allocation_id in self._prolonged and allocation_id not in self.releasing
+
     def note_use(self, allocation_id: str) -> None:
         if allocation_id in self._prolonged and allocation_id in self._stopping:
             self._untold.add(allocation_id)

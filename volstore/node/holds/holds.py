@@ -101,6 +101,7 @@ class Holds:
         self._changed, self._ready, self._to_search = asyncio.Event(), asyncio.Event(), asyncio.Event()
         self._shared = HoldClaims(mounting, claiming, self._table.is_used, self._changed.set)
         self.name_users = self._shared.name_users
+        self.is_prolonged = self._shared.is_prolonged
         self.came_or_went = asyncio.Event()
         """This event is set whenever a hold begins or ends. hold_names.py waits for it."""
         self._by_path: dict[str, HoldKey] = {}
