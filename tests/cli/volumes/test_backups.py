@@ -74,6 +74,16 @@ async def test_schedules_and_the_pause(password, run, cli, cluster):
     assert cluster.restic.given[-1].pause_seconds == 9
 
 
+async def test_the_cause_of_one_inconsistent_backup_is_shown(password, run, cli, cluster):
+    await run("backup create db")
+    cluster.restic.busy.add("db")
+    for verb in ("create", "list"):
+        assert "the file 'db' changed" in (await cli("volume", "backup", verb, "db")).stderr
+    cluster.restic.busy.clear()
+    await run("backup create db")
+    assert "the file 'db' changed" not in (await cli("volume", "backup", "list")).stderr
+
+
 @pytest.mark.parametrize(
     ("words", "stdin", "code", "text"),
     [

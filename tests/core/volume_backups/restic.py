@@ -83,7 +83,8 @@ class Restic:
             backup for backup, _ in folder.backups.values() if backup.id not in given.known and backup is not made
         )
         gone = tuple(id for id in given.known if id not in folder.backups)
-        return jobs.Report(made=made, gone=gone, unknown=tuple(unknown))
+        why = "the file 'db' changed" if made is not None and not made.consistent else ""
+        return jobs.Report(made=made, gone=gone, unknown=tuple(unknown), why_inconsistent=why)
 
     def _save(self, place, folder, given):
         place.made += 1

@@ -134,7 +134,8 @@ def _what_changed(event: RowChanged[Repository]) -> str:
 class BackupScheduleView(View):
     """How a volume is backed up. `Every` and `Keep` are durations in Go's notation, empty if no schedule saves the
     volume, and `IsOwn` says that they aren't the namespace's. `NotSaved` says why the volume can have no backups.
-    `Pause` is the pause that the volume or its class allows. `Last` is the volume's newest backup, or null."""
+    `Pause` is the pause that the volume or its class allows. `Last` is the volume's newest backup, or null. If that
+    backup is inconsistent, `WhyInconsistent` has its node's explanation."""
 
     every: str
     has_target: bool
@@ -146,24 +147,27 @@ class BackupScheduleView(View):
     pause: str
     problems: list[str]
     volume_id: str
+    why_inconsistent: str
 
 
 def schedule_view(state: State, row: Plan) -> BackupScheduleView:
     volume = state.volume(row.namespace, row.volume_id)
     if volume is None:  # The volume was removed while a list was being made.
-        return BackupScheduleView("", True, False, "", None, row.namespace, "it was removed", "", [], row.volume_id)
-    schedule = settings.schedule_of(state, volume)
+        return BackupScheduleView("", True, False, "", None, row.namespace, "it was removed", "", [], row.volume_id, "")
+    schedule, last = settings.schedule_of(state, volume), last_backup(state, volume)
+    own = catalogue.present_repository(state, volume) if last is not None and last.state == INCONSISTENT else None
     return BackupScheduleView(
         every=go_duration(schedule.every),
         has_target=row.namespace in state.volume_backups.targets.rows,
         is_own=bool(settings.own(state, volume, BACKUP_SCHEDULE.name)),
         keep=go_duration(schedule.keep),
-        last=last_backup(state, volume),
+        last=last,
         namespace=row.namespace,
         not_saved=settings.why_not_saved(state, volume),
         pause=settings.pause_of(state, volume),
         problems=[found[1] for found in problems.of_one(state, volume, time.time_ns())],
         volume_id=row.volume_id,
+        why_inconsistent=own.why_inconsistent if own is not None else "",
     )
 
 

@@ -314,7 +314,8 @@ def create(client: SyncClient, volume_id: str, detach: bool) -> None:
     echo(f"Created backup {done.name}" + (f" ({last['Files']} files, {bytes_text(last['SizeBytes'])})" if last else ""))
     warnings = found["Problems"]
     if last and last["State"] == "inconsistent" and not any("inconsistent" in text for text in warnings):
-        warnings.append(f"the backup is {_MEANINGS['inconsistent']}")
+        why = found["WhyInconsistent"] or "files changed while they were read"
+        warnings.append(f"the backup is inconsistent, so a database in it may be damaged: {why}")
     for text in warnings:
         complain(f"Warning: {text}")
 
@@ -371,6 +372,8 @@ def list_backups(client: SyncClient, paging: Paging, volume_id: str | None, form
     for row in schedules:
         if volume_id in (None, "", row["VolumeID"]) and (row["NotSaved"] or not row["Every"]):
             complain(f"Volume {row['VolumeID']} is not saved: {row['NotSaved'] or 'its schedule is off'}")
+        if volume_id in (None, "", row["VolumeID"]) and row["WhyInconsistent"]:
+            complain(f"The last backup of volume {row['VolumeID']} is inconsistent: {row['WhyInconsistent']}")
 
 
 @backup.command(examples=["volstore volume backup check db1"])
