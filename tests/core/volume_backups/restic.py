@@ -63,7 +63,7 @@ class Restic:
         is_made = isinstance(given, jobs.Setup) and given.may_create and given.target not in self.places
         place = self.places.setdefault(given.target, Place(password)) if is_made else self.places.get(given.target)
         if place is None or place.is_away or place.password != password:
-            raise Fails("no catalogue" if place is None else "away" if place.is_away else "wrong password")
+            raise Fails("it lacks the catalogue" if place is None else "away" if place.is_away else "wrong password")
         if isinstance(given, jobs.Setup):
             return _page(place, given, is_made)
         if isinstance(given, jobs.Save) and given.may_create:

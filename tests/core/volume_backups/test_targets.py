@@ -32,7 +32,7 @@ MINUTE = 60 * 10**9
 @pytest.mark.parametrize(
     ("changes", "text"),
     [
-        ({"address": "/typo", "secrets": {PASSWORD: "drawn"}}, "no catalogue"),
+        ({"address": "/typo", "secrets": {PASSWORD: "drawn"}}, "lacks the catalogue"),
         ({"secrets": {PASSWORD: "wrong"}}, "wrong password"),
     ],
 )

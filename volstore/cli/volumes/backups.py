@@ -253,7 +253,9 @@ def setup(
         try:
             follow(client, begin(client, "PUT", _TARGET, {}, body), detach=False)
         except OperationFailed as error:
-            raise Failed(f"Error setting up backups: {error}\n{_hint(str(error), secrets)}".strip()) from None
+            hint = _hint(str(error), secrets)
+            stop = "." if hint and not str(error).endswith((".", "?")) else ""
+            raise Failed(f"Error setting up backups: {error}{stop} {hint}".strip()) from None
         found, saved = client.get(_TARGET), client.get(_BACKUPS)
         password = "" if _PASSWORD in secrets else client.get(f"{_BACKUPS}/password")["Password"]
     volumes = {row["SourceVolumeID"] for row in saved}
@@ -273,7 +275,7 @@ def _hint(error: str, secrets: dict[str, str]) -> str:
             "The target has been set up before: give its password with --password-file. If it has no folder but "
             "`volstore`, it has no backups, and you can remove that folder instead."
         )
-    return "If the target is meant to be empty, add --new." if "catalogue" in error else ""
+    return "If the target is meant to be empty, add --new." if "lacks the catalogue" in error else ""
 
 
 def _target_if_any(client: SyncClient) -> Row | None:
@@ -311,7 +313,8 @@ def create(client: SyncClient, volume_id: str, detach: bool) -> None:
         done = wait_for(client, answer["Operations"][0]["ID"])
         found = client.get(_path(volume_id))
     last = found["Last"] if found["Last"] and found["Last"]["ID"] == done.snapshot_id else None
-    echo(f"Created backup {done.name}" + (f" ({last['Files']} files, {bytes_text(last['SizeBytes'])})" if last else ""))
+    size = f" ({last['Files']} file(s), {bytes_text(last['SizeBytes'])})" if last else ""
+    echo(f"Created backup {done.name}{size}")
     warnings = found["Problems"]
     if last and last["State"] == "inconsistent" and not any("inconsistent" in text for text in warnings):
         why = found["WhyInconsistent"] or "files changed while they were read"
