@@ -300,6 +300,23 @@ def test_a_full_target_makes_no_backup_and_still_gives_the_old_ones(node):
 
 
 @needs_root
+def test_a_backup_that_fills_the_target_gives_the_room_back(node):
+    aside = node.place.rename(node.folder / "aside")
+    node.place.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=30m", "tmpfs", node.place], check=True)
+    try:
+        shutil.copytree(aside, node.place, dirs_exist_ok=True)
+        # restic uploads a pack of 16 MiB as soon as it is full, so the first fits, and a later one doesn't.
+        (node.volume / "large").write_bytes(os.urandom(80 << 20))
+        assert "no space left" in refusal(node.save, known=(node.first.id,))
+        assert shutil.disk_usage(node.place).used < 2 << 20
+        (node.volume / "large").unlink()
+        node.must_restore(node.first.id)
+    finally:
+        subprocess.run(["umount", node.place], check=True)
+
+
+@needs_root
 def test_a_disk_that_is_too_small_is_no_damage(node):
     (new := node.folder / "new").mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64k", "tmpfs", new], check=True)

@@ -94,7 +94,13 @@ class BackupJobs:
                 parent, began = this.earlier.snapshot, time.time()
             return await repository.save(this.directory, parent="" if this.force else parent, progress=job.progress)
 
-        reading = await self._access.read(save.namespace, volume, one_pass, pause_seconds=save.pause_seconds)
+        try:
+            reading = await self._access.read(save.namespace, volume, one_pass, pause_seconds=save.pause_seconds)
+        except ResticFailed as error:
+            # The data of backups that are missing from the listing would count as unused, and may yet be rescued.
+            if error.is_full and listing.is_complete and listing.good.keys() >= set(save.known):
+                await repository.free_unused()
+            raise
         # Only now is it certain that the volume was mounted throughout, so only now may the record be written.
         saved = reading.result
         made = Backup(

@@ -207,6 +207,14 @@ class Repository:
             await self._run("prune", "--max-repack-size=0")
         return after
 
+    async def free_unused(self) -> None:
+        """Remove what a backup wrote before it filled the target, so that other volumes have room. No snapshot is
+        removed. A failure is only logged, because the user needs the backup's own error."""
+        try:
+            await self._run("prune", "--max-repack-size=0")
+        except (ResticFailed, Damaged) as error:
+            log.warning("unused_data_not_freed", repository=self.place, reason=str(error))
+
     async def check(self, subset: str = "") -> None:
         """Check the repository's structure, and read its data, or only a subset such as "3/8"."""
         await self._run("check", "--json", f"--read-data-subset={subset}" if subset else "--read-data")
