@@ -31,6 +31,11 @@ def new_disk(cluster, hosts, name):
     return at_once(*(partial(cluster.log_in, guest, name) for guest in hosts))[0]
 
 
+def moving(source, target):
+    """pvmove takes a colon in a disk's path for the beginning of a range of extents."""
+    return f"pvmove -i1 $(realpath {source} {target})"
+
+
 def test_a_group_outlasts_pvresize_pvmove_and_a_power_cut_between_the_commits_to_its_disks(cluster, hosts):
     a, b = hosts
     old, new = (new_disk(cluster, hosts, name) for name in ("old", "new"))
@@ -42,8 +47,8 @@ def test_a_group_outlasts_pvresize_pvmove_and_a_power_cut_between_the_commits_to
     cluster.sh("volstore volume expand u1 --size 96MiB")
     assert lvm.mebibytes(b, "/srv/u1") > 70
 
-    b.sh(f"vgextend --metadatasize 16m care {new}; pvmove -i1 {old} {new}; echo second >>/srv/u1/f; sync")
-    a.sh(f"pvmove -i1 {new} {old}")  # The manual forbids this, because b has the volume.
+    b.sh(f"vgextend --metadatasize 16m care {new}; {moving(old, new)}; echo second >>/srv/u1/f; sync")
+    a.sh(moving(new, old))  # The manual forbids this, because b has the volume.
     until(lambda: "`pvmove` on another host" in "".join(lvm.problems(cluster, "storage-fault")), "health says so")
     b.sh("volstore unmount u1")
 
