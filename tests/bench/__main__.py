@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from tests.bench import (
+    backups,
     compose,
     containers,
     copies,
@@ -49,6 +50,7 @@ PARTS = {
     "storage": Part(storage.rows),
     "copies": Part(copies.rows, "`cp -a` and a sync"),
     "measuring": Part(measuring.rows, "without them"),
+    "backups": Part(backups.rows, "restic by hand"),
     "creates": Part(creates.rows, "the driver alone"),
     "containers": Part(containers.rows),
     "hosts": Part(hosts.rows),

@@ -1,0 +1,128 @@
+"""Backups and restores beside restic that is run by hand, on hosts with real systemd. Needs root and restic.
+
+The target is a folder on the machine's own disk, and the files are in the page cache. Each figure of volstore is the
+time of its command, from a shell. By hand, restic also makes its repository before the first backup, verifies a
+restore, and is followed by a sync, because volstore does all that too.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import statistics
+import tempfile
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from tests.bench.options import Options
+from tests.bench.report import Row, short
+from tests.hosts import root
+from tests.hosts.backups import FOLDER, PASSWORD, cluster, crawling, setup_command, trap, write_secrets
+from tests.hosts.host import Host
+from tests.hosts.lab import Lab, until
+
+_BY_HAND = f"RESTIC_PASSWORD={PASSWORD} /opt/restic/restic --quiet -r {FOLDER}/by-hand"
+
+
+def _fill(folder: Path, files: int, size: int) -> None:
+    for number in range(files):
+        (directory := folder / str(number // 1000)).mkdir(exist_ok=True)
+        (directory / str(number)).write_bytes(os.urandom(size))
+
+
+def _seconds(host: Host, script: str) -> float:
+    began = time.perf_counter()
+    host.sh(script, 3600)
+    return time.perf_counter() - began
+
+
+def _most_memory(host: Host) -> float:
+    """The largest peak of resident memory among the restics that the node agent runs now, in MiB."""
+    peaks = [0.0]
+    for unit in host.cgroup.glob("system.slice/volstore-restic-*.scope"):
+        try:
+            for pid in (unit / "cgroup.procs").read_text().split():
+                lines = Path(f"/proc/{pid}/status").read_text().splitlines()
+                peaks += [int(line.split()[1]) / 1024 for line in lines if line.startswith("VmHWM")]
+        except OSError:  # That restic has just ended.
+            continue
+    return max(peaks)
+
+
+def _beside(host: Host, case: str, ours: str, by_hand: str, peaks: list[float]) -> Row:
+    os.sync()  # Neither run may pay for what was written before it.
+    theirs = _seconds(host, by_hand)
+    os.sync()
+    with ThreadPoolExecutor() as pool:
+        timed = pool.submit(_seconds, host, ours)
+        while not timed.done():
+            peaks.append(_most_memory(host))
+            time.sleep(0.1)
+    return Row(case, timed.result(), " s", theirs, most=round(1.1 + 5 / theirs, 2))
+
+
+def _volume(a: Host, b: Host, volume: str, what: str, files: int, size: int) -> Iterator[Row]:
+    a.sh(f"volstore volume create {volume} --class default; volstore mount {volume} /srv/{volume}")
+    _fill(Path(f"/proc/{a.pid}/root/srv/{volume}"), files, size)
+    restic, peaks = f"{_BY_HAND}-{volume}", []
+    ours, by_hand = f"volstore volume backup create {volume}", f"cd /srv/{volume}; {restic} backup ."
+    yield _beside(a, f"the first backup of {what}", ours, f"{restic} init; {by_hand}", peaks)
+    yield _beside(a, "the next backup, with no change", ours, by_hand, peaks)
+    by_hand = f"{restic} restore latest --sparse --verify --target /srv/shared/by-hand-{volume}; sync -f /srv/shared"
+    yield _beside(a, "a restore", f"volstore volume create {volume}-2 --from-backup {volume}", by_hand, peaks)
+    yield Row("restic's most memory in those three", max(peaks), " MiB", most=256)
+
+    a.sh(f"volstore unmount {volume}")
+    b.sh(f"volstore mount {volume} /srv/elsewhere; {ours}; volstore unmount {volume}", 3600)
+    lines = b.sh("journalctl -o cat -u volstore-node").splitlines()
+    made = json.loads([line for line in lines if "backup_made" in line][-1])
+    yield Row("files that are read again after a move", made["files_read"], "", most=0)
+
+
+def _delays(a: Host, b: Host, rounds: int) -> Iterator[Row]:
+    """A service's start on b, after a has used the volume, with and without a backup that runs on a."""
+    a.sh("volstore volume create moved --class default")
+    mount = "volstore mount moved /srv/moved; head -c 5M /dev/urandom > /srv/moved/data"
+    cases = {
+        "a move": (mount, "volstore unmount moved"),
+        "a start on another host than the backup's": (f"{mount}; volstore unmount moved", "true"),
+    }
+    b.sh("mv /usr/local/bin/restic /root")  # The backups of an unused volume then run on a.
+    until(lambda: "none" in b.sh("volstore node status -verbose -self | grep volstore.restic"), "b has no restic")
+    for case, (prepare, leave) in cases.items():
+        times: dict[bool, list[float]] = {False: [], True: []}
+        for has_backup in (False, True) * rounds:
+            a.sh(prepare)
+            if has_backup:
+                trap(a, "crawl", "--tag=data")
+                begun = a.lab.api("PUT", "/v1/volume/csi/moved/backup?detach=true", {})
+                crawling(a)
+            times[has_backup].append(_seconds(a, leave) + _seconds(b, "volstore mount moved /srv/moved"))
+            if has_backup:
+                a.sh(f"volstore volume operation cancel {begun['Operations'][0]['ID']}")
+            b.sh("volstore unmount moved")
+        without, during = statistics.median(times[False]), statistics.median(times[True])
+        note = f"{short(during)} s instead of {short(without)} s"
+        yield Row(f"how much a backup delays {case}", during - without, " s", most=2, note=note)
+
+
+def rows(options: Options) -> Iterator[Row]:
+    if reason := root.lacking():
+        raise RuntimeError(reason)
+    small, large = options.scaled(200_000), options.scaled(16)
+    with tempfile.TemporaryDirectory() as folder:
+        lab = Lab(root.build(), Path(folder))
+        try:
+            a, b = cluster(lab, "a", "b")
+            write_secrets(a)
+            a.sh(f"{setup_command(FOLDER)} --new")
+            yield from _volume(a, b, "small", f"{small:,} files of 1 KiB", small, 1024)
+            yield from _volume(a, b, "large", f"{large} files of 64 MiB", large, 64 << 20)
+            yield from _delays(a, b, options.rounds)
+        except AssertionError as error:
+            journals = (f"journal of {host.name}:\n{host.journal()}" for host in lab.hosts if host.is_on)
+            raise RuntimeError("\n".join((str(error), *journals))) from error
+        finally:
+            lab.close()
