@@ -15,6 +15,7 @@ import structlog
 from volstore.common.tasks import wait_for
 from volstore.csi import storage_report
 from volstore.csi.calls import CallFailed, Driver
+from volstore.linux import mountinfo
 from volstore.node.moments.cancelling import cancelled_by
 from volstore.node.plugins.plugins import Plugin, Plugins
 from volstore.node.reconcile.paths import VolumeKey
@@ -72,8 +73,14 @@ class Snapshots:
             self._clean.discard(plugin.id)
             try:
                 await _call(plugin, "MountBackupSnapshot", {"volume_id": key.external_id, "target_path": point})
+                # Without these checks, an empty mount point could pass for an empty volume.
+                if not (shown := mountinfo.read().at(point)):
+                    raise NoSnapshot("its plugin has mounted it where the node agent can't see it")
                 async with cancelled_by(lambda: _until_nearly_full(plugin)):
-                    return await read(point)
+                    result = await read(point)
+                if mountinfo.read().at(point) != shown:
+                    raise NoSnapshot("it was unmounted while it was read")
+                return result
             except CallFailed as error:
                 raise NoSnapshot("" if error.code == "UNIMPLEMENTED" else error.text) from None
             finally:
