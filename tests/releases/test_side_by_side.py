@@ -69,9 +69,19 @@ def test_the_command_line_of_a_release_works_with_our_server(commit, tmp_path):
             "acl token list": "ci",
             "server members": "s1",
             "operator raft list-peers": "leader",
-            "operator health": "s1",
         }.items():
             assert shown in cli(line), line
+
+        def health():
+            """None while a busy machine has made the server's last sync slow, which health rightly reports."""
+            try:
+                return cli("operator health")
+            except AssertionError as failed:
+                if "the disk of s1 is slow" not in str(failed):
+                    raise
+                return None
+
+        assert "s1" in wait_until(health, "the server's disk is quick enough")
 
         for _ in range(2):
             cli(f"volume release disk {ALLOCATION}")

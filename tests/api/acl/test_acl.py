@@ -53,6 +53,7 @@ def test_every_endpoint_declares_its_rights() -> None:
         "readAuthMethod",
         "listBindingRules",
         "readBindingRule",
+        "readBackupPassword",
     }
     assert {one.name for one in endpoints if one.need is nothing} == {
         # These filter their answers by the caller's rights.
