@@ -115,6 +115,16 @@ async def test_a_new_volume_of_the_same_name_is_told_apart(password, run, cli):
     assert "an earlier volume db has backups too" in (await cli("volume", "revert", "db", "--from-backup", "db")).stderr
 
 
+async def test_a_damaged_repository_is_not_taken_for_an_earlier_volumes(password, run, cli, cluster):
+    await run("backup create db")
+    (folder,) = cluster.restic.places[S3].folders.values()
+    folder.damage = "a pack is bad"
+    await run("backup check db", code=1)
+    await run("backup create db")
+    restored = await cli("volume", "create", "copy", "--from-backup", "db")
+    assert (restored.code, "earlier volume" in restored.stderr) == (0, False)
+
+
 async def test_an_earlier_volumes_backups_can_be_deleted_without_those_of_the_present_volume(password, run):
     await run("backup create db")
     await run("delete db")

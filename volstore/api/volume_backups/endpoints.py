@@ -194,7 +194,9 @@ def _warn(call: Call, name: str) -> None:
         call.remarks.append(f"files changed while backup {saved.name} was made, so a database in it may be damaged")
     if not saved.files:
         call.remarks.append(f"backup {saved.name} has no files")
-    if name == volume_id and any(other is not row for other, _ in catalogue.backups_of(state, namespace, volume_id)):
+    others = (other for other, _ in catalogue.backups_of(state, namespace, volume_id) if other is not row)
+    # After damage, one volume has several repositories.
+    if name == volume_id and any(other.disk is None or other.disk != row.disk for other in others):
         call.remarks.append(f"{saved.name} is taken, but an earlier volume {volume_id} has backups too: see {see}")
 
 
