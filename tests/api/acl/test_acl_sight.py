@@ -163,6 +163,7 @@ async def test_a_caller_that_has_no_right_is_refused_every_write_and_changes_not
 ) -> None:
     reader = client(api, 1, 'namespace "*" { policy = "read" } plugin { policy = "read" } node { policy = "read" }')
     queries = {"detachVolume": "?node=n1", "leaveQueue": "?volume_id=v&run_id=r", "returnTicket": "?ticket_id=t"}
+    queries["deleteVolumeBackups"] = "?all=true"
     query = queries.get(endpoint.name, "")
     tables = [table.sum for table in api.registry.state._tables()]
     for options, refusal in (({}, DENIED), (with_token("unknown"), NOT_FOUND), (with_token(reader), DENIED)):
