@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import sys
 from typing import Any
 
@@ -205,9 +206,13 @@ async def test_waiters_that_a_change_does_not_concern_cost_it_nothing() -> None:
             nonlocal called
             called += 1
 
+        gc.disable()  # A collection would run the finalizers of other tests' objects, and their calls would count.
         sys.setprofile(count_call)
-        watch.notify(changes)
-        sys.setprofile(None)
+        try:
+            watch.notify(changes)
+        finally:
+            sys.setprofile(None)
+            gc.enable()
         steps.append(called)
         assert len(watch) == len(waiters)
         watch.close()
