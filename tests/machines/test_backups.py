@@ -137,7 +137,7 @@ def check_that_a_write_on_another_host_is_noticed(cluster, a):
     cluster.sh("volstore volume backup create foreign --detach")
     until(lambda: a.run("test -e /run/stopped").returncode == 0, "the pass has begun")
     disk = cluster.api("GET", "/v1/volume/csi/foreign")["ExternalID"]
-    cluster.nas().sh(f"echo new | dd of={EXPORT}/{disk}/file conv=notrunc,fsync status=none")
+    cluster.nas().sh(f"echo new | dd of={EXPORT}/{disk}/data/file conv=nocreat,notrunc,fsync status=none")
     a.sh("rm /run/stop")
     assert until(lambda: states(cluster, "foreign"), "the backup is made") == ["inconsistent"]
     a.sh("volstore unmount foreign")
