@@ -237,3 +237,13 @@ def test_a_delete_spares_a_file_system_that_is_mounted_while_it_runs(tmp_path):
         finally:
             sh("umount", *filter(Path.is_mount, points))
         assert (other / "foreign").exists()
+
+
+@pytest.mark.parametrize(("copy", "place"), [(Folder.snapshot, ".snapshot-s"), (Folder.clone, "c")])
+async def test_a_repeated_copy_removes_its_half_copy_although_the_source_is_gone(tmp_path, copy, place):
+    folder = Folder(tmp_path)
+    await folder.delete()
+    half = folder.volume.with_name(f".partial-{place}")
+    (half / "piece").mkdir(parents=True)
+    assert (await refusal_of(copy(folder))).code == "NOT_FOUND"
+    assert not half.exists()

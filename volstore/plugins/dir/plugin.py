@@ -203,7 +203,10 @@ class DirPlugin:
         origin, find = self._source(source) if source is not None else ("", lambda: None)
         with self._changing(*(f"volume {id}" for id in volumes.ids_for(name)), reading=origin):
             path = self.volumes.made(name, block=block, wanted=wanted, source=origin)
-            path = path or await self.volumes.create(name, block=block, wanted=wanted, source=origin, content=find())
+            if path is None:
+                for place in self.volumes.named(name):  # A half copy must go even if its source is gone by now.
+                    await files.discard_unfinished(place)
+                path = await self.volumes.create(name, block=block, wanted=wanted, source=origin, content=find())
         return {"volume": self._described(path) | ({"content_source": source} if source else {})}
 
     async def _find_volume(self, name: str) -> dict[str, Any]:
@@ -259,10 +262,11 @@ class DirPlugin:
         id, volume_id = snapshot_id(required(request, "name")), required(request, "source_volume_id")
         with self._changing(f"snapshot {id}", reading=_volume(volume_id)):
             made = self.snapshots.get(id)
-            if made is None and ONLY_FIND in request.get("parameters", {}):
-                await self.snapshots.discard_unfinished(id)
-                raise Refusal("NOT_FOUND", f"there is no snapshot {id!r}")
-            made = made or await self.snapshots.create(id, volume_id, self.volumes.content(volume_id))
+            if made is None:
+                await self.snapshots.discard_unfinished(id)  # A half copy must go even if its source is gone by now.
+                if ONLY_FIND in request.get("parameters", {}):
+                    raise Refusal("NOT_FOUND", f"there is no snapshot {id!r}")
+                made = await self.snapshots.create(id, volume_id, self.volumes.content(volume_id))
         if made.volume_id != volume_id:
             raise Refusal("ALREADY_EXISTS", f"{id} is a snapshot of {made.volume_id}")
         return _snapshot(made)
