@@ -85,8 +85,10 @@ def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_ad
     assert (path / "data").read_text() == "precious"
     until(lambda: one.run("mounts")[1].count("unlisted") == 2, one.text)
     assert "volstore node adopt" in one.run("unmount", "db1")[2]
+    mount = ("mount", "--wait", "0s", "db1", str(two.user / "db1"))
+    until(lambda: "can't be asked" not in two.run(*mount)[2], "h2 has found the new server")
     for _ in range(2):
-        code, _, err = two.run("mount", "--wait", "0s", "db1", str(two.user / "db1"))
+        code, _, err = two.run(*mount)
         assert code == 1
         assert f"node {one.name} ({one.id}, up) has it" in err
         code, out, err = one.run("node", "adopt")

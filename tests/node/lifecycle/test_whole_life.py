@@ -167,4 +167,5 @@ def test_commands_wait_for_a_plugin_that_restarts_and_for_an_unmount_and_tell_of
         assert host.run("unmount", "db1", "--wait", "1s")[0] != 0
         deleting = started(fleet, "delete", "db1")
         assert "Waiting until the volume has left" in deleting.stdout.readline()
-    assert ending(deleting)[0] == 0
+    code, said = ending(deleting)
+    assert code == 0, said

@@ -13,7 +13,10 @@ from volstore.client import HttpError, SyncClient, segment
 UNMOUNT_SECONDS = 60.0
 GROWTH_SECONDS = 600.0
 _AGAIN_SECONDS = 0.5
-_LEAVING = re.compile(r"it is being unmounted there|it is about to be released|(unmounting it|gets it detached)[^(;]*;")
+_LEAVING = re.compile(
+    r"it is being unmounted there|it is about to be released|it is still being detached from"
+    r"|(unmounting it|gets it detached)[^(;]*(;|$)"
+)
 """The servers' refusals say this of a volume that is leaving its node. If the node has reported an error, the error
 follows in brackets, and waiting is unlikely to help."""
 
