@@ -204,8 +204,8 @@ class DirPlugin:
         with self._changing(*(f"volume {id}" for id in volumes.ids_for(name)), reading=origin):
             path = self.volumes.made(name, block=block, wanted=wanted, source=origin)
             if path is None:
-                for place in self.volumes.named(name):  # A half copy must go even if its source is gone by now.
-                    await files.discard_unfinished(place)
+                for named in self.volumes.named(name):  # A half copy must go even if its source is gone by now.
+                    await files.discard_unfinished(named)
                 path = await self.volumes.create(name, block=block, wanted=wanted, source=origin, content=find())
         return {"volume": self._described(path) | ({"content_source": source} if source else {})}
 
