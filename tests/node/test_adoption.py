@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import json
 import shutil
+import signal
 import socket
 from urllib.parse import urlsplit
 
@@ -64,6 +65,28 @@ def test_a_mount_of_another_disk_than_its_name_has_is_not_adopted(fleet: Fleet) 
     code, _, err = host.run("node", "adopt")
     assert (code, 'shows the disk "newer", but volume db1 has the disk "db1"' in err) == (1, True), err
     assert (fleet.shown()["WriteAllocs"], (path / "data").read_text()) == ({}, "NEW")
+
+
+def test_adopt_does_not_trust_the_work_from_before_a_restore(fleet: Fleet) -> None:
+    host = fleet.host("h1")
+    host.start()
+    host.ready()
+    backup = _snapshot(fleet, "GET")
+    fleet.volume("db1")
+    path = host.mount()
+    (server,) = fleet.servers
+    server.kill()
+    # The request arrives while the node agent still has the old work, because it has met no new server yet.
+    until(lambda: "registry_unavailable" in host.text(), host.text)
+    with socket.socket(socket.AF_UNIX) as line:
+        line.connect(str(host.socket))
+        host.agent.send_signal(signal.SIGSTOP)
+        line.sendall(b'{"Do": "adopt"}\n')
+        rebuild(fleet, backup)
+        host.agent.send_signal(signal.SIGCONT)
+        with line.makefile() as answers:
+            said = answers.read()
+    assert f"db1 at {path} can't be adopted" in said, said
 
 
 def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_adopted(fleet: Fleet) -> None:

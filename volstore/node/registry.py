@@ -197,15 +197,22 @@ class Registry:
             raise self._poll_ending from None
         finally:
             self._poll_limit = None
-        self._must_be_known(answer)
-        try:
-            work = msgspec.json.decode(answer.text, type=Work)
-        except msgspec.DecodeError as error:
-            raise RegistryUnavailable(f"its work can't be read: {error}") from None
+        work = self._work_in(answer)
         if work.restored_index != self._restored_index:
             self._restored_index = work.restored_index
             self.restored.set()
         return work
+
+    async def present_work(self) -> Work:
+        """Return the work without waiting for a change, and without disturbing the poll. Raises RegistryUnavailable."""
+        return self._work_in(await self.ask("GET", self._own("work")))
+
+    def _work_in(self, answer: Answer) -> Work:
+        self._must_be_known(answer)
+        try:
+            return msgspec.json.decode(answer.text, type=Work)
+        except msgspec.DecodeError as error:
+            raise RegistryUnavailable(f"its work can't be read: {error}") from None
 
     async def attachments(self, report: HostReport) -> None:
         self._must_be_known(await self.ask("PUT", self._own("attachments"), report))

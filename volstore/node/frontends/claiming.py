@@ -46,7 +46,7 @@ from volstore.node.frontends.awaited_failovers import AwaitedFailovers
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.registry import ANSWER_SECONDS, OperationRuns, Refused, Registry
-from volstore.node.work import READ, WRITE, Claim, RegistryUnavailable, is_hold
+from volstore.node.work import READ, WRITE, Claim, RegistryUnavailable, Work, is_hold
 
 # An allocation is `running` before it claims its volume. It becomes `complete` once the servers know that nothing of
 # its mount is left, whoever released the claim. Nomad's commands wait for that state during a drain, and they find a
@@ -439,6 +439,10 @@ class Claiming:
             return msgspec.json.decode(answer.text, type=Summary)
         except msgspec.DecodeError as error:
             raise RegistryUnavailable(f"its answer can't be read: {error}") from None
+
+    async def present_work(self) -> Work:
+        """Ask the servers for the node's work. Raises RegistryUnavailable."""
+        return await self._registry.present_work()
 
     async def check_disk(self, wanted: WantedMount, key: VolumeKey) -> None:
         """Raise OtherDisk unless the volume has this disk. Raises RequestFailed if the servers don't say."""

@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import math
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
@@ -51,6 +51,8 @@ UNDO_SECONDS = 10.0
 SLOW_SECONDS = 3.0
 """How long a CSI call runs before a waiting client is told of it. The client is told again whenever that time
 doubles."""
+_CATCH_UP_SECONDS = 30.0
+"""How long `adopt` waits for the servers. This outlasts the longest pauses of the registration and of the poll."""
 _LOOK_SECONDS = 1.0
 _SECONDS_A_REQUEST = 0.01
 _CLAIM_LOOK_SECONDS = 0.1
@@ -508,6 +510,7 @@ class Mounting:
         only staged is claimed and then released, so that it is unstaged and detached in the usual way.
         """
         await self._heard(UNDO_SECONDS)
+        await self._caught_up()
         # Writers come first, because a reader's claim could choose an access mode that allows no writer.
         for key, item, last in sorted(orphans.every(self._reconciler), key=lambda orphan: orphan.target.read_only):
             if item != STAGING:
@@ -532,6 +535,30 @@ class Mounting:
                 yield Update(
                     "waits", f"{mount.path} is mounted, and nothing says which volume it shows: unmount it by hand"
                 )
+
+    async def _caught_up(self) -> None:
+        """Wait until the node agent has caught up with the servers. Raises RequestFailed.
+
+        Just after a restore, the poll for work and the heartbeats may still pause because the servers were away. The
+        old work would then make every mount look listed.
+        """
+        lag = "no server has answered"
+        try:
+            async with asyncio.timeout(_CATCH_UP_SECONDS):
+                while lag := await self._lag():
+                    await self._news()
+        except TimeoutError:
+            raise RequestFailed(f"it isn't known what the registry lists here: {lag}") from None
+
+    async def _lag(self) -> str:
+        """Return "" if the node is registered and the servers still list all of its work, and otherwise the reason."""
+        try:
+            present = await self._claiming.present_work()
+        except RegistryUnavailable as error:
+            return str(error)
+        if not _listed(self._reconciler.wanted.values()) <= _listed(present.attachments):
+            return "the node agent hasn't fetched its newest work yet; try again"
+        return self._claiming.problem()
 
     async def _claim_again(self, key: VolumeKey, target: Target) -> Update:
         name = f"{target.volume_id} at {target.path or target.allocation_id}"
@@ -702,6 +729,15 @@ class Mounting:
             raise RequestFailed(f"{wanted.volume}: {orphans.why(self._reconciler, lost)}")
         async for update in self._remove(key, STAGING if lost is None else lost.item, reasons, force=force):
             yield update
+
+
+def _listed(attachments: Iterable[Attachment]) -> set[tuple[str, str, str]]:
+    """Return each claim as its plugin, disk and allocation, and each disk by itself with an empty allocation."""
+    return {
+        (attachment.plugin_id, attachment.external_id, allocation_id)
+        for attachment in attachments
+        for allocation_id in ("", *(claim.allocation_id for claim in attachment.claims))
+    }
 
 
 def _adopted(target: Target) -> WantedMount:
