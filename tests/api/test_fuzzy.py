@@ -13,6 +13,7 @@ from volstore.api import search
 from volstore.api.volumes import catalog
 from volstore.core.claims.rows import Allocation
 from volstore.core.volumes.queries import VolumeQuery
+from volstore.http import toolkit
 from volstore.http.limits.scheduler import next_slice
 
 
@@ -81,7 +82,7 @@ async def test_volumes_may_come_and_go_while_it_looks(api: Api, monkeypatch: pyt
             state.remove_volume(volume.namespace, volume.id)
         await rest()
 
-    monkeypatch.setattr(catalog, "next_slice", others_turn)
+    monkeypatch.setattr(toolkit, "next_slice", others_turn)
     status, _, found = await api.do("PUT", "/v1/search/fuzzy", json={"Text": "volume-29", "Context": "volumes"})
     assert (status, found["Matches"]) == (200, {"volumes": [{"ID": "volume-29", "Scope": ["default"]}]})
 
@@ -124,7 +125,7 @@ async def test_allocations_are_read_a_few_in_each_turn_and_the_first_are_shown(
         await rest()
 
     monkeypatch.setattr(Allocation, "namespace", property(namespace))
-    monkeypatch.setattr(catalog, "next_slice", others_turn)
+    monkeypatch.setattr(toolkit, "next_slice", others_turn)
     _, _, found = await api.do("PUT", "/v1/search/fuzzy", json={"Text": "alloc-", "Context": "allocs"})
     assert [one["Scope"][1] for one in found["Matches"]["allocs"]] == ids[:20]
     assert max(map(len, read[:-1])) == 4

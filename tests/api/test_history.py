@@ -18,6 +18,7 @@ from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestoreP
 from volstore.core.history import reading
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
+from volstore.http import toolkit
 from volstore.http.limits.scheduler import next_slice
 
 HISTORY = "/v1/volume/csi/db/history"
@@ -256,7 +257,7 @@ async def test_a_small_namespaces_changes_are_found_in_turns_while_others_go_on(
             state.remove_volume(volume.namespace, volume.id)
         await rest()
 
-    monkeypatch.setattr(history, "next_slice", others_turn)
+    monkeypatch.setattr(toolkit, "next_slice", others_turn)
     assert (await api.get("/v1/volumes/history?namespace=other"))[::2] == (200, [])
     assert turns > 5
 

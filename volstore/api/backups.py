@@ -43,21 +43,7 @@ from volstore.core.backups.commands import (
 from volstore.core.backups.restored import Lineage, is_own, lineage_of, unknown_hosts
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    BOOLEAN,
-    STALE,
-    Admin,
-    Call,
-    Json,
-    Parameter,
-    Refused,
-    Registry,
-    Reply,
-    authorize,
-    commit,
-    further,
-    management,
-)
+from volstore.http import toolkit as http
 
 LARGEST_BACKUP = 1 << 30
 """A backup file may have at most so many bytes."""
@@ -66,10 +52,10 @@ STEP_DEADLINE = 60.0
 
 _MOST_NAMES = 1000
 _OF_RESTORE = (
-    Parameter("keep_tokens", "Keep the present access control.", BOOLEAN),
-    Parameter("replace_tokens", "Take the backup's tokens even if nobody could manage them.", BOOLEAN),
-    Parameter("allow_unsealed", "Accept an unencrypted backup where backups are encrypted.", BOOLEAN),
-    Parameter("hosts_checked", "Each node that the backup lacks is off or reports here.", BOOLEAN),
+    http.Parameter("keep_tokens", "Keep the present access control.", http.BOOLEAN),
+    http.Parameter("replace_tokens", "Take the backup's tokens even if nobody could manage them.", http.BOOLEAN),
+    http.Parameter("allow_unsealed", "Accept an unencrypted backup where backups are encrypted.", http.BOOLEAN),
+    http.Parameter("hosts_checked", "Each node that the backup lacks is off or reports here.", http.BOOLEAN),
 )
 
 UNAPPLIED = "X-Volstore-Unapplied"
@@ -83,7 +69,7 @@ moment."""
 _log = structlog.get_logger("volstore.http")
 
 
-def _may_save(call: Call, state: State, rights: Rights) -> bool:
+def _may_save(call: http.Call, state: State, rights: Rights) -> bool:
     """Check the right to save a backup. That is a right of its own, because a backup contains all secrets."""
     return rights.acl.allows_operator(SNAPSHOT_SAVE)
 
@@ -132,12 +118,12 @@ class PreviewView(View):
     unrestored: list[str]
 
 
-def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admin, Admin, Admin]:
+def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[http.Admin, http.Admin, http.Admin, http.Admin]:
     """Make the endpoints that save a backup, restore it, tell the earliest moment that can be saved, and preview a
     restore. If `keys` has any keys, they encrypt saved backups and decrypt restored ones."""
     restoring = asyncio.Lock()
 
-    async def save(call: Call) -> Reply:
+    async def save(call: http.Call) -> http.Reply:
         registry, moment = call.service.registry, call.query.text("as_of")
         transient, layout = call.query.flag("transient"), _layout(call)
         if call.query.flag("from_log"):
@@ -146,7 +132,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
         contact = await registry.barrier(stale=call.query.stale, deadline=deadline)
         # The right is checked again, because the backup contains everything, and the token may have been removed during
         # the wait.
-        authorize(call, endpoints[0], registry.state)
+        http.authorize(call, endpoints[0], registry.state)
         status = admin.status()
         chunks: Iterable[bytes]
         doubt = ""
@@ -173,9 +159,9 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             headers[WRONG_DATE] = doubt
         if not contact.known_leader:
             headers[UNAPPLIED] = str(status.last_index - status.applied_index)
-        return Reply(content=content, headers=headers)
+        return http.Reply(content=content, headers=headers)
 
-    async def reach(call: Call) -> Reply:
+    async def reach(call: http.Call) -> http.Reply:
         found = await admin.reach()
         view = ReachView(
             from_index=found.index,
@@ -184,25 +170,25 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             node=admin.status().name,
             to_index=admin.status().fsm_index,
         )
-        return Reply(json=Json(encode(view)))
+        return http.Reply(json=http.Json(encode(view)))
 
-    async def restore(call: Call) -> Reply:
+    async def restore(call: http.Call) -> http.Reply:
         if restoring.locked():
             raise ApiError(409, "a restore is under way through this server: wait for its end")
         async with restoring:
             return await _restore(call, admin, keys)
 
-    async def preview(call: Call) -> Reply:
+    async def preview(call: http.Call) -> http.Reply:
         if restoring.locked():
             raise ApiError(409, "a restore is under way through this server: wait for its end")
         async with restoring:
             _, data, command = await _admitted(call, admin, keys)
             state = call.service.registry.state
             present, own = state.capture().chunks(), call.caller.rights(state).token
-            return Reply(json=Json(encode(await asyncio.to_thread(_previewed, present, data, command, own))))
+            return http.Reply(json=http.Json(encode(await asyncio.to_thread(_previewed, present, data, command, own))))
 
     endpoints = (
-        Admin(
+        http.Admin(
             route="GET /v1/operator/snapshot",
             name="saveSnapshot",
             need=_may_save,
@@ -210,25 +196,29 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             reveals=True,
             summary="A backup of the state",
             parameters=(
-                STALE,
+                http.STALE,
                 AS_OF,
-                Parameter("transient", "The caller won't keep it: it doesn't count as the last backup.", BOOLEAN),
-                Parameter("from_log", "First replay all of this server's log that is known to be committed.", BOOLEAN),
+                http.Parameter(
+                    "transient", "The caller won't keep it: it doesn't count as the last backup.", http.BOOLEAN
+                ),
+                http.Parameter(
+                    "from_log", "First replay all of this server's log that is known to be committed.", http.BOOLEAN
+                ),
             ),
             statuses=(410, 503),
             reply=save,
         ),
-        Admin(
+        http.Admin(
             route="PUT /v1/operator/snapshot",
             name="restoreSnapshot",
-            need=management,
+            need=http.management,
             summary="Restore a backup",
             parameters=_OF_RESTORE,
             largest_body=LARGEST_BACKUP,
             statuses=(409, 503),
             reply=restore,
         ),
-        Admin(
+        http.Admin(
             route="GET /v1/operator/snapshot/reach",
             name="readSnapshotReach",
             need=_may_save,
@@ -238,10 +228,10 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
             statuses=(503,),
             reply=reach,
         ),
-        Admin(
+        http.Admin(
             route="PUT /v1/operator/snapshot/preview",
             name="previewRestore",
-            need=management,
+            need=http.management,
             summary="What a restore of this backup would change",
             answer=PreviewView,
             parameters=_OF_RESTORE,
@@ -254,7 +244,7 @@ def backup_endpoints(admin: ClusterAdmin, keys: BackupKeys) -> tuple[Admin, Admi
     return endpoints
 
 
-async def make_backup(registry: Registry, admin: ClusterAdmin, keys: BackupKeys) -> bytes:
+async def make_backup(registry: http.Registry, admin: ClusterAdmin, keys: BackupKeys) -> bytes:
     """Make the file of a backup that includes every write that has been acknowledged so far. Raises ApiError."""
     await registry.barrier(stale=False, deadline=asyncio.get_running_loop().time() + STEP_DEADLINE)
     state = registry.state
@@ -277,7 +267,7 @@ def _meta(status: ServerStatus, present: State, index: int, nanoseconds: int) ->
     )
 
 
-def _layout(call: Call) -> int:
+def _layout(call: http.Call) -> int:
     """Choose the newest layout of backups that the client can read. Raises ApiError 400.
 
     The first release's command line reads only the bare layout. It names no layout, and is recognised by sending no
@@ -305,7 +295,7 @@ def _packed(
     return content, backup.digest_header(content)
 
 
-async def _admitted(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[BackupMeta, bytes, Restoring]:
+async def _admitted(call: http.Call, admin: ClusterAdmin, keys: BackupKeys) -> tuple[BackupMeta, bytes, Restoring]:
     """Check the backup in the request's body. Returns its header, its state, and the command that completes its
     restore. Raises ApiError."""
     keep, replace_tokens = call.query.flag("keep_tokens"), call.query.flag("replace_tokens")
@@ -379,13 +369,13 @@ def _previewed(present: Iterable[bytes], data: bytes, command: Restoring, own: A
     )
 
 
-async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
+async def _restore(call: http.Call, admin: ClusterAdmin, keys: BackupKeys) -> http.Reply:
     meta, data, command = await _admitted(call, admin, keys)
     call.audited.concerns((meta.id,))
     id = command.id
     _log.info("restore_begins", restore=id, backup=meta.id, index=meta.index, bytes=len(data))
     digest = await asyncio.to_thread(lambda: sha256(data).digest())
-    step = partial(commit, further(call), seconds=STEP_DEADLINE)
+    step = partial(http.commit, http.further(call), seconds=STEP_DEADLINE)
     try:
         await step(BeginRestore(id, len(data), digest))
         for number, start in enumerate(range(0, len(data), RESTORE_PIECE_BYTES), 1):
@@ -395,7 +385,7 @@ async def _restore(call: Call, admin: ClusterAdmin, keys: BackupKeys) -> Reply:
         # If the uploaded pieces can't be dropped now, the next restore drops them, or they expire after an hour.
         _log.warning("restore_failed", restore=id, reason=error.text)
         if error.status != 503:
-            with suppress(Refused):
+            with suppress(http.Refused):
                 await step(AbandonRestore(id))
         raise
     _log.info("restored", restore=id, backup=meta.id, index=done.index)

@@ -17,45 +17,14 @@ from volstore.api.common.schemas import CAPABILITY, IDENTIFIER, MOUNT_OPTIONS, N
 from volstore.api.common.views import View, encode
 from volstore.api.volumes.views import CapabilityView
 from volstore.core.acl.callers import Rights
+from volstore.core.classes import rows as class_rows
 from volstore.core.classes.commands import AnyPut, DeleteClass, PutClass, PutGuardedClass, PutPausingClass, planned
-from volstore.core.classes.rows import (
-    CLASS,
-    MANUAL,
-    GuardedClass,
-    PausingClass,
-    Schedule,
-    VolumeClass,
-    backup_pause_of,
-    guarded,
-)
 from volstore.core.classes.use import usable_namespaces
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import REDACTED, Topology
-from volstore.http.toolkit import (
-    BLOCKING,
-    EVERY,
-    LISTING,
-    PREFIX,
-    REQUESTS,
-    Admin,
-    Boolean,
-    Call,
-    Integer,
-    Json,
-    ListOf,
-    Nullable,
-    Object,
-    Parameter,
-    Query,
-    Read,
-    Reply,
-    Write,
-    commit,
-    management,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 
 class ScheduleView(View):
@@ -115,11 +84,11 @@ def _segments(topologies: tuple[Topology, ...]) -> list[SegmentsView]:
     return [SegmentsView(topology.segments or {}) for topology in topologies]
 
 
-def class_view(stored: VolumeClass) -> ClassView:
-    row = guarded(stored)
+def class_view(stored: class_rows.VolumeClass) -> ClassView:
+    row = class_rows.guarded(stored)
     options, request, schedule = row.mount_options, row.topologies, row.schedule
     return ClassView(
-        backup_pause=backup_pause_of(row),
+        backup_pause=class_rows.backup_pause_of(row),
         capabilities=[
             CapabilityView(capability.access_mode, capability.attachment_mode) for capability in row.capabilities
         ],
@@ -159,48 +128,52 @@ def _command(
 ) -> AnyPut:
     """Make the command that stores a class. It is the oldest command that can, so that it also works in a cluster with
     an older member."""
-    row = GuardedClass(secrets=secrets or {}, failover=failover or MANUAL, **members)
+    row = class_rows.GuardedClass(secrets=secrets or {}, failover=failover or class_rows.MANUAL, **members)
     if backup_pause:
-        return PutPausingClass(PausingClass(**asdict(row), backup_pause=backup_pause), secrets is None)
-    plain = VolumeClass(**{name: getattr(row, name) for name in VolumeClass.__struct_fields__})
-    return PutClass(plain, secrets is None) if guarded(plain) == row else PutGuardedClass(row, secrets is None)
+        return PutPausingClass(class_rows.PausingClass(**asdict(row), backup_pause=backup_pause), secrets is None)
+    plain = class_rows.VolumeClass(**{name: getattr(row, name) for name in class_rows.VolumeClass.__struct_fields__})
+    return (
+        PutClass(plain, secrets is None) if class_rows.guarded(plain) == row else PutGuardedClass(row, secrets is None)
+    )
 
 
-SCHEDULE: Object[Schedule] = Object(Schedule, {"Every": ("every", TtlSchema()), "Keep": ("keep", TtlSchema())})
-BODY: Object[AnyPut] = Object(
+SCHEDULE: http.Object[class_rows.Schedule] = http.Object(
+    class_rows.Schedule, {"Every": ("every", TtlSchema()), "Keep": ("keep", TtlSchema())}
+)
+BODY: http.Object[AnyPut] = http.Object(
     _command,
     {
         "Name": ("name", IDENTIFIER),
         "Description": ("description", NAME),
-        "Namespaces": ("namespaces", ListOf(IDENTIFIER, most=256)),
+        "Namespaces": ("namespaces", http.ListOf(IDENTIFIER, most=256)),
         "PluginID": ("plugin_id", IDENTIFIER),
         "Parameters": ("parameters", TEXT_MAP),
-        "Secrets": ("secrets", Nullable(TEXT_MAP)),
-        "Capabilities": ("capabilities", ListOf(CAPABILITY, most=16)),
-        "MountOptions": ("mount_options", Nullable(MOUNT_OPTIONS)),
-        "Topologies": ("topologies", Nullable(TOPOLOGY_REQUEST)),
-        "DefaultSize": ("default_size", Integer(minimum=0)),
-        "MaxSize": ("max_size", Integer(minimum=0)),
+        "Secrets": ("secrets", http.Nullable(TEXT_MAP)),
+        "Capabilities": ("capabilities", http.ListOf(CAPABILITY, most=16)),
+        "MountOptions": ("mount_options", http.Nullable(MOUNT_OPTIONS)),
+        "Topologies": ("topologies", http.Nullable(TOPOLOGY_REQUEST)),
+        "DefaultSize": ("default_size", http.Integer(minimum=0)),
+        "MaxSize": ("max_size", http.Integer(minimum=0)),
         "Owner": ("owner", IDENTIFIER),
         "Group": ("group", IDENTIFIER),
         "Mode": ("mode", IDENTIFIER),
         "Prefix": ("prefix", IDENTIFIER),
         "Failover": ("failover", IDENTIFIER),
-        "DeleteOnRemove": ("delete_on_remove", Boolean()),
-        "SnapshotSchedule": ("schedule", Nullable(SCHEDULE)),
+        "DeleteOnRemove": ("delete_on_remove", http.Boolean()),
+        "SnapshotSchedule": ("schedule", http.Nullable(SCHEDULE)),
         "SnapshotParameters": ("snapshot_parameters", TEXT_MAP),
         "KeepDeleted": ("keep_deleted", TtlSchema()),
         "BackupPause": ("backup_pause", IDENTIFIER),
-        "Protected": ("protected", Boolean()),
+        "Protected": ("protected", http.Boolean()),
     },
-    passed=("SecretKeys", "CreateIndex", "ModifyIndex", *REQUESTS),
+    passed=("SecretKeys", "CreateIndex", "ModifyIndex", *http.REQUESTS),
 )
 
 _MISSING = "missing class name"
 _DENIAL = "csi-list-volume, csi-read-volume, csi-mount-volume or csi-write-volume in a namespace that the class serves"
 
-CLASSES = Resource[VolumeClass](
-    kind=CLASS,
+CLASSES = Resource[class_rows.VolumeClass](
+    kind=class_rows.CLASS,
     rows=lambda state: state.classes,
     id=attrgetter("name"),
     right=MANAGEMENT,
@@ -213,43 +186,43 @@ CLASSES = Resource[VolumeClass](
 )
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     """List the classes that the caller may use. A class belongs to no namespace, so without the parameter `namespace`
     the list has the classes that serve any of the caller's namespaces."""
-    prefix, asked = call.query.text("prefix"), call.query.text("namespace") or EVERY
+    prefix, asked = call.query.text("prefix"), call.query.text("namespace") or http.EVERY
 
-    def visible(state: State) -> Iterator[VolumeClass]:
+    def visible(state: State) -> Iterator[class_rows.VolumeClass]:
         rights = call.caller.rights(state)
         usable = None if rights.acl.management else usable_namespaces(state, rights)
-        if asked != EVERY:
+        if asked != http.EVERY:
             usable = [asked] if usable is None or asked in usable else []
         return iter([row for row in state.classes if usable is None or any(map(row.serves, usable))])
 
     return CLASSES.list_where(call, lambda row: row.name.startswith(prefix), visible)
 
 
-def _uses_volumes(call: Call, state: State, rights: Rights) -> bool:
+def _uses_volumes(call: http.Call, state: State, rights: Rights) -> bool:
     return bool(rights.node_secret_hash or usable_namespaces(state, rights))
 
 
-def _sees(call: Call, state: State, rights: Rights) -> bool:
+def _sees(call: http.Call, state: State, rights: Rights) -> bool:
     row, usable = state.classes.get(call.ids[0]), usable_namespaces(state, rights)
     return bool(usable) and (row is None or any(map(row.serves, usable)))
 
 
-def _asked(call: Call) -> AnyPut:
-    name, command = call.path_id(_MISSING), read_json(call.body, BODY)
+def _asked(call: http.Call) -> AnyPut:
+    name, command = call.path_id(_MISSING), http.read_json(call.body, BODY)
     if command.row.name not in ("", name):
         raise ApiError(400, "validation: the class's name in the body is not the one in the path")
     command = replace(command, row=replace(command.row, name=name))
     read_at = call.query.index_in("cas")
     if isinstance(command, PutPausingClass):
         return replace(command, read_at=read_at or 0)
-    return PutGuardedClass(guarded(command.row), command.keep_secrets, read_at) if read_at else command
+    return PutGuardedClass(class_rows.guarded(command.row), command.keep_secrets, read_at) if read_at else command
 
 
-async def _put(call: Call) -> Reply:
-    return (await commit(call, _asked(call))).reply()
+async def _put(call: http.Call) -> http.Reply:
+    return (await http.commit(call, _asked(call))).reply()
 
 
 class ClassPlanView(View):
@@ -261,7 +234,7 @@ class ClassPlanView(View):
     old: ClassView | None
 
 
-async def _plan(call: Call) -> Reply:
+async def _plan(call: http.Call) -> http.Reply:
     command = _asked(call)
     await call.barrier()
     state = call.service.registry.state
@@ -269,44 +242,46 @@ async def _plan(call: Call) -> Reply:
     if isinstance(new, Refusal):
         raise ApiError(*new)
     hidden = [name for name, value in _hidden(new).items() if old is not None and value != _hidden(old)[name]]
-    return Reply(json=Json(encode(ClassPlanView(hidden, class_view(new), None if old is None else class_view(old)))))
+    return http.Reply(
+        json=http.Json(encode(ClassPlanView(hidden, class_view(new), None if old is None else class_view(old))))
+    )
 
 
-def _hidden(row: VolumeClass) -> dict[str, object]:
+def _hidden(row: class_rows.VolumeClass) -> dict[str, object]:
     return {"Secrets": row.secrets, "MountFlags": row.mount_options.mount_flags if row.mount_options else ()}
 
 
-async def _delete(call: Call) -> Reply:
-    return (await commit(call, DeleteClass(call.path_id(_MISSING)))).reply()
+async def _delete(call: http.Call) -> http.Reply:
+    return (await http.commit(call, DeleteClass(call.path_id(_MISSING)))).reply()
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/classes",
     name="listClasses",
     need=_uses_volumes,
     denial=_DENIAL,
     summary="List the classes that the caller may use; with a namespace, those that serve it",
     answer=list[ClassView],
-    parameters=(PREFIX, *LISTING, *BLOCKING),
+    parameters=(http.PREFIX, *http.LISTING, *http.BLOCKING),
     ask=_list,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/class/{id}",
     name="readClass",
     need=_sees,
     denial=_DENIAL,
     summary="Read one class",
     answer=ClassView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=CLASSES.read,
 )
-PUT = Write(
+PUT = http.Write(
     route="PUT /v1/class/{id}",
     name="putClass",
     summary="Make or replace a class; without Secrets it keeps those that it has",
     parameters=(
-        Parameter(
+        http.Parameter(
             "cas",
             "The ModifyIndex with which you read the class. If the class has changed since, the answer is 409.",
             {"type": "integer", "minimum": 0},
@@ -316,10 +291,10 @@ PUT = Write(
     statuses=(409,),
     reply=_put,
 )
-PLAN = Admin(
+PLAN = http.Admin(
     route="PUT /v1/class/{id}/plan",
     name="planClass",
-    need=management,
+    need=http.management,
     summary="Show what a put of this class would change; nothing is changed",
     answer=ClassPlanView,
     body=BODY,
@@ -327,7 +302,7 @@ PLAN = Admin(
     quiet=True,
     reply=_plan,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/class/{id}",
     name="deleteClass",
     summary="Remove a class that has no volumes",

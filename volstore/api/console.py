@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from volstore import ui
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import Call, Local, Reply, ServerView, nothing, routes_of
+from volstore.http import toolkit as http
 
 _TYPES = {
     ".css": "text/css; charset=utf-8",
@@ -89,23 +89,23 @@ def _file(name: str, content: bytes) -> _File:
     return _File(content, gzip.compress(content, mtime=0), _TYPES[Path(name).suffix])
 
 
-def _reply(file: _File, caching: str) -> Reply:
+def _reply(file: _File, caching: str) -> http.Reply:
     headers = {**_HEADERS, "Cache-Control": caching, "Content-Type": file.type}
-    return Reply(content=file.content, packed=file.packed, headers=headers)
+    return http.Reply(content=file.content, packed=file.packed, headers=headers)
 
 
-def _page(call: Call) -> Reply:
+def _page(call: http.Call) -> http.Reply:
     """Serve the page. The page is told whether access control is on, so that it doesn't ask for a token needlessly. It
     also gets the members' addresses, so that it can switch to another member when this one is down."""
     if once := _signing_in(call):
-        return Reply(status=307, headers={"Location": f"./{once}"})
+        return http.Reply(status=307, headers={"Location": f"./{once}"})
     servers = [server for server in call.service.registry.cluster().servers if server.http_address]
     page = _files().page.replace(_ACCESS, "closed" if call.service.settings.acl_enabled else "open")
     page = page.replace(_MEMBERS, escape(" ".join(f"{server.name}={server.http_address}" for server in servers)))
     return _reaching(_reply(_file(_PAGE, page.encode()), "no-cache"), servers)
 
 
-def _reaching(reply: Reply, servers: Iterable[ServerView]) -> Reply:
+def _reaching(reply: http.Reply, servers: Iterable[http.ServerView]) -> http.Reply:
     """Widen the reply's security policy, so that its code may send requests to all members."""
     members = " ".join(server.http_address for server in servers if server.http_address)
     policy = _HEADERS["Content-Security-Policy"].replace("connect-src 'self'", f"connect-src 'self' {members}".rstrip())
@@ -113,7 +113,7 @@ def _reaching(reply: Reply, servers: Iterable[ServerView]) -> Reply:
     return reply
 
 
-def _one_file(call: Call) -> Reply:
+def _one_file(call: http.Call) -> http.Reply:
     folder, *path = call.ids
     if folder in _OF_NOMAD:
         return _from_nomad(call)
@@ -127,52 +127,52 @@ def _one_file(call: Call) -> Reply:
     return _reply(file, "public, max-age=31536000, immutable")
 
 
-def _from_nomad(call: Call) -> Reply:
+def _from_nomad(call: http.Call) -> http.Reply:
     name, *ids = call.ids
     if name not in _OF_NOMAD:
         raise ApiError(404, "the console has no such page: it is at /ui/")
     page = _OF_NOMAD[name]
     path = "/".join((page, *(quote(id, safe="") for id in ids))) if page else ""
-    return Reply(status=307, headers={"Location": f"{'../' * len(ids) or './'}{_signing_in(call) or '#'}/{path}"})
+    return http.Reply(status=307, headers={"Location": f"{'../' * len(ids) or './'}{_signing_in(call) or '#'}/{path}"})
 
 
-def _to_page(call: Call) -> Reply:
-    return Reply(status=307, headers={"Location": f"ui/{_signing_in(call)}"})
+def _to_page(call: http.Call) -> http.Reply:
+    return http.Reply(status=307, headers={"Location": f"ui/{_signing_in(call)}"})
 
 
-def _signing_in(call: Call) -> str:
+def _signing_in(call: http.Call) -> str:
     """Turn the one-time token of a link from `nomad ui -authenticate` into a URL's fragment. Returns "" if there is no
     such token."""
     once = call.query.text("ott")
     return f"#once={quote(once, safe='')}" if once else ""
 
 
-_PAGE_ITSELF = Local(
-    route="GET /ui/", name="console", need=nothing, summary="The web console", any_query=True, reply=_page
+_PAGE_ITSELF = http.Local(
+    route="GET /ui/", name="console", need=http.nothing, summary="The web console", any_query=True, reply=_page
 )
-_FILE = Local(
+_FILE = http.Local(
     route="GET /ui/{id}/{id}",
     name="consoleFile",
-    need=nothing,
+    need=http.nothing,
     summary="A file of the console",
     any_query=True,
     statuses=(404,),
     reply=_one_file,
 )
-_LINK = Local(
+_LINK = http.Local(
     route="GET /ui/{id}",
     name="consolePage",
-    need=nothing,
+    need=http.nothing,
     summary="From a link to Nomad's console to the same page of this one",
     any_query=True,
     statuses=(404,),
     reply=_from_nomad,
 )
-_REDIRECT = Local(
-    route="GET /", name="toConsole", need=nothing, summary="The way to the console", any_query=True, reply=_to_page
+_REDIRECT = http.Local(
+    route="GET /", name="toConsole", need=http.nothing, summary="The way to the console", any_query=True, reply=_to_page
 )
 
-CONSOLE = routes_of(
+CONSOLE = http.routes_of(
     (
         _REDIRECT,
         replace(_REDIRECT, route="GET /ui"),

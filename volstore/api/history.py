@@ -28,30 +28,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key
-from volstore.http.toolkit import (
-    BLOCKING,
-    BOOLEAN,
-    EVERY,
-    NAMESPACE,
-    NEXT_TOKEN,
-    PER_PAGE,
-    READ_VOLUME,
-    REVERSE,
-    Call,
-    Contact,
-    HttpCaller,
-    Json,
-    Need,
-    NotFound,
-    Parameter,
-    Query,
-    Read,
-    Reply,
-    Topic,
-    next_slice,
-    printable,
-    visible_namespaces,
-)
+from volstore.http import toolkit as http
 
 LOOKED_AT = 20_000
 """After skipping so many volumes of other namespaces, a request lets other tasks run. That is about 5 ms of work."""
@@ -132,7 +109,7 @@ def _token(text: str) -> tuple[int, Key]:
     index, _, key = text.partition(".")
     namespace, _, id = key.partition(".")
     if not (index.isascii() and index.isdigit()) or len(index) > 20:
-        raise ApiError(400, f'Invalid next_token: "{printable(text, 64)}"; give it back as it came')
+        raise ApiError(400, f'Invalid next_token: "{http.printable(text, 64)}"; give it back as it came')
     return int(index), (namespace, id)
 
 
@@ -164,7 +141,8 @@ def moment(text: str, name: str) -> Moment:
     except (ValueError, OverflowError):
         raise ApiError(
             400,
-            f'Invalid {name}: "{printable(text, 64)}"; write an index, or a time and its zone: 2026-01-31T14:05:00Z',
+            f'Invalid {name}: "{http.printable(text, 64)}"; '
+            "write an index, or a time and its zone: 2026-01-31T14:05:00Z",
         ) from None
 
 
@@ -173,7 +151,7 @@ def past_moment(text: str) -> Moment:
     future; that margin allows for the client's clock."""
     parsed = moment(text, "as_of")
     if parsed.date is not None and parsed.date > time.time_ns() + CLOCKS:
-        raise ApiError(400, f"Invalid as_of: {printable(text, 64)} is still to come")
+        raise ApiError(400, f"Invalid as_of: {http.printable(text, 64)} is still to come")
     return parsed
 
 
@@ -203,7 +181,7 @@ class ReadHistory(Struct, frozen=True):
     since: Moment
     want: PageRequest
 
-    def topic(self, state: State) -> tuple[Topic, str]:
+    def topic(self, state: State) -> tuple[http.Topic, str]:
         volume = state.volume(self.namespace, self.id)
         return VolumeTopic(self.namespace, self.id), "" if volume is None else volume.plugin_id
 
@@ -211,11 +189,11 @@ class ReadHistory(Struct, frozen=True):
         changes = changes_of(state, self.namespace, self.id)
         return bool(changes) and changes[-1].index > index
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         key = self.namespace, self.id
         changes = changes_of(state, *key)
         if not changes and state.volume(*key) is None:
-            raise NotFound("volume not found")
+            raise http.NotFound("volume not found")
         entries = [VolumeChange(key, change) for change in changes if self.since.before(change)]
         return await answer(entries, self.want, _ORDER, partial(_view, state), VOLUME)
 
@@ -227,19 +205,19 @@ class ListHistory(Struct, frozen=True):
     namespace: str
     since: Moment
     want: PageRequest
-    caller: HttpCaller
+    caller: http.HttpCaller
     restores: bool = False
 
-    def topic(self, state: State) -> tuple[Topic, str]:
-        return VolumeQuery(None if self.namespace == EVERY else self.namespace), ""
+    def topic(self, state: State) -> tuple[http.Topic, str]:
+        return VolumeQuery(None if self.namespace == http.EVERY else self.namespace), ""
 
     def moved_since(self, state: State, index: int) -> bool:
         # The first register of a volume may have no entry in the history, so the newest volume is checked too.
         registered = next(state.newest_volumes(), None)
         return state.recorder.table.newest > index or (registered is not None and registered.create_index > index)
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
-        visible = visible_namespaces(state, self.caller.rights(state).acl, READ_VOLUME)
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
+        visible = http.visible_namespaces(state, self.caller.rights(state).acl, http.READ_VOLUME)
         want, found = self.want, list[VolumeChange]()
         paged = 0 < want.size <= MOST_CHANGES
         async with aclosing(self._in_order(state, None if visible is None else frozenset(visible))) as changes:
@@ -276,16 +254,16 @@ class ListHistory(Struct, frozen=True):
             for key in reversed(keys) if reverse else keys:
                 if start is not None and ((index, key) > start if reverse else (index, key) < start):
                     continue
-                if self.namespace in (EVERY, key[0]) and (visible is None or key[0] in visible):
+                if self.namespace in (http.EVERY, key[0]) and (visible is None or key[0] in visible):
                     looked += _COST + state.recorder.table.bytes_of(key) // _BYTES_A_VOLUME
                     for change in filter(since.before, changes.of(key, index)):
                         yield VolumeChange(key, change)
                     if looked >= LOOKED_AT:
                         looked = 0
-                        await next_slice()
+                        await http.next_slice()
             if looked >= LOOKED_AT:
                 looked = 0
-                await next_slice()
+                await http.next_slice()
             index = changes.nearest(index - 1 if reverse else index + 1, reverse=reverse)
 
 
@@ -297,13 +275,13 @@ class ReadPast(Struct, frozen=True):
     id: str
     moment: Moment
 
-    def topic(self, state: State) -> tuple[Topic, str]:
+    def topic(self, state: State) -> tuple[http.Topic, str]:
         return VolumeTopic(self.namespace, self.id), ""
 
     def moved_since(self, state: State, index: int) -> bool:
         return True
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         index, date = self.moment.index, self.moment.date
         if index is not None and index > state.index:
             raise ApiError(400, f"Invalid as_of: index {index} is still to come; the newest is {state.index}")
@@ -314,49 +292,56 @@ class ReadPast(Struct, frozen=True):
         except Forgotten as error:
             raise ApiError(410, f"the volume isn't known as of then: {error}") from None
         if row is None:
-            raise NotFound("volume not found: it wasn't there then")
-        return Reply(json=Json(encode(volume_view(state, row, None, nobody))))
+            raise http.NotFound("volume not found: it wasn't there then")
+        return http.Reply(json=http.Json(encode(volume_view(state, row, None, nobody))))
 
 
-def _asked(call: Call) -> PageRequest:
+def _asked(call: http.Call) -> PageRequest:
     return PageRequest(call.query.per_page, call.query.text("next_token"), call.query.reverse)
 
 
-def _since(call: Call) -> Moment:
+def _since(call: http.Call) -> Moment:
     return moment(call.query.text("since") or "0", "since")
 
 
-def _read(call: Call) -> Query:
+def _read(call: http.Call) -> http.Query:
     return ReadHistory(call.query.namespace, call.path_id("missing volume ID"), _since(call), _asked(call))
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     return ListHistory(call.query.namespace, _since(call), _asked(call), call.caller, call.query.flag("restores"))
 
 
-_PAGES = (Parameter("since", "Only changes after this index, or this time (RFC 3339)."), PER_PAGE, NEXT_TOKEN, REVERSE)
+_PAGES = (
+    http.Parameter("since", "Only changes after this index, or this time (RFC 3339)."),
+    http.PER_PAGE,
+    http.NEXT_TOKEN,
+    http.REVERSE,
+)
 
-READ = Read(
+READ = http.Read(
     route="GET /v1/volume/csi/{id}/history",
     name="readVolumeHistory",
-    need=Need(READ_VOLUME),
+    need=http.Need(http.READ_VOLUME),
     summary="A volume's history, also of a removed one",
     answer=list[ChangeView],
-    parameters=(NAMESPACE, *_PAGES, *BLOCKING),
+    parameters=(http.NAMESPACE, *_PAGES, *http.BLOCKING),
     statuses=(404,),
     ask=_read,
 )
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/volumes/history",
     name="listVolumeHistory",
-    need=Need(READ_VOLUME),
+    need=http.Need(http.READ_VOLUME),
     summary="The changes of all volumes, in order",
     answer=list[ChangeView],
     parameters=(
-        NAMESPACE,
-        Parameter("restores", "Also list each restore of a backup, as a change without ID and namespace.", BOOLEAN),
+        http.NAMESPACE,
+        http.Parameter(
+            "restores", "Also list each restore of a backup, as a change without ID and namespace.", http.BOOLEAN
+        ),
         *_PAGES,
-        *BLOCKING,
+        *http.BLOCKING,
     ),
     ask=_list,
 )

@@ -30,24 +30,7 @@ from volstore.core.refused.rows import RefusedUse
 from volstore.core.rules import operations_in
 from volstore.core.state import State
 from volstore.core.wording import node_name
-from volstore.http.toolkit import (
-    NAMESPACE,
-    READ_VOLUME,
-    READS,
-    WAIT,
-    Boolean,
-    Call,
-    Integer,
-    ListOf,
-    Object,
-    Read,
-    Reply,
-    Text,
-    Unchanged,
-    Write,
-    commit,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 # Containers and mounts that were refused their volumes.
 
@@ -57,33 +40,33 @@ class _Report(Struct, frozen=True):
     uses: tuple[RefusedUse, ...] = ()
 
 
-_USE = Object(
+_USE = http.Object(
     RefusedUse,
     {
         "Namespace": ("namespace", NAME),
         "VolumeID": ("volume_id", IDENTIFIER),
-        "AwaitsFailover": ("awaits_failover", Boolean()),
-        "User": ("user", Text(longest=1024)),
-        "Why": ("why", Text(longest=2048)),
+        "AwaitsFailover": ("awaits_failover", http.Boolean()),
+        "User": ("user", http.Text(longest=1024)),
+        "Why": ("why", http.Text(longest=2048)),
     },
 )
-_REPORT = Object(_Report, {"BootID": ("boot_id", IDENTIFIER), "Uses": ("uses", ListOf(_USE, most=MOST_USES))})
+_REPORT = http.Object(_Report, {"BootID": ("boot_id", IDENTIFIER), "Uses": ("uses", http.ListOf(_USE, most=MOST_USES))})
 
 
-async def _unless_known(call: Call, command: ReportRefusedUses) -> ReportRefusedUses | Unchanged:
+async def _unless_known(call: http.Call, command: ReportRefusedUses) -> ReportRefusedUses | http.Unchanged:
     """Keep a report that changes nothing out of the log. Every node agent reports when it starts, and most reports are
     empty."""
     contact = await call.barrier()
-    return Unchanged(contact) if changes_nothing(call.service.registry.state, command) else command
+    return http.Unchanged(contact) if changes_nothing(call.service.registry.state, command) else command
 
 
-async def _report(call: Call) -> Reply:
-    body = read_json(call.body, _REPORT)
+async def _report(call: http.Call) -> http.Reply:
+    body = http.read_json(call.body, _REPORT)
     command = ReportRefusedUses(call.path_id("missing node ID"), body.boot_id, body.uses)
-    return (await commit(call, command, _unless_known)).reply()
+    return (await http.commit(call, command, _unless_known)).reply()
 
 
-REPORT_REFUSED = Write(
+REPORT_REFUSED = http.Write(
     route="PUT /v1/node/{id}/refused",
     name="reportRefusedUses",
     before_body=lambda call, state, rights: bool(rights.node_secret_hash),
@@ -96,13 +79,13 @@ REPORT_REFUSED = Write(
 
 # Creating a volume when a container or a mount first asks for its name.
 
-_FIRST_USE = Object(
+_FIRST_USE = http.Object(
     CreateAtFirstUse,
     {
         "NodeID": ("node_id", IDENTIFIER),
         "Class": ("class_name", IDENTIFIER),
-        "RequestedCapacityMin": ("size", Integer(minimum=0)),
-        "Snapshot": ("snapshot", Text(longest=1024)),
+        "RequestedCapacityMin": ("size", http.Integer(minimum=0)),
+        "Snapshot": ("snapshot", http.Text(longest=1024)),
         "Clone": ("clone", IDENTIFIER),
         "Owner": ("owner", NAME),
         "Group": ("group", NAME),
@@ -111,20 +94,22 @@ _FIRST_USE = Object(
 )
 
 
-async def _create(call: Call) -> Reply:
+async def _create(call: http.Call) -> http.Reply:
     waiting = Waiting(call)
-    command = replace(read_json(call.body, _FIRST_USE), namespace=call.query.namespace, id=call.path_id(MISSING_ID))
-    await waiting.succeeded(operations_in((await commit(call, command)).outcome))
+    command = replace(
+        http.read_json(call.body, _FIRST_USE), namespace=call.query.namespace, id=call.path_id(MISSING_ID)
+    )
+    await waiting.succeeded(operations_in((await http.commit(call, command)).outcome))
     return answer(call, None)
 
 
-CREATE_AT_FIRST_USE = Write(
+CREATE_AT_FIRST_USE = http.Write(
     route="PUT /v1/volume/csi/{id}/first-use",
     name="createAtFirstUse",
     before_body=lambda call, state, rights: bool(rights.node_secret_hash) or may_write(rights, call.query.namespace),
     denial='csi-write-volume in {namespace}, and plugin { policy = "read" }; or the secret of a node that may mount',
     summary="Create a volume from a class unless it exists: as a copy, or with an owner of its own",
-    parameters=(NAMESPACE, DETACH, WAIT),
+    parameters=(http.NAMESPACE, DETACH, http.WAIT),
     statuses=(404, 501, 502),
     body=_FIRST_USE,
     reply=_create,
@@ -171,21 +156,21 @@ def _summary(namespace: str, id: str, state: State) -> SummaryView:
     )
 
 
-def _may_read_summary(call: Call, state: State, rights: Rights) -> bool:
+def _may_read_summary(call: http.Call, state: State, rights: Rights) -> bool:
     node_id = state.access.node_of(rights.node_secret_hash) if rights.node_secret_hash else ""
     if node_id and state.access.acl_of_node(node_id).allows(MOUNT, call.query.namespace):
         return True
-    return rights.acl.allows_one(READ_VOLUME, call.query.namespace)
+    return rights.acl.allows_one(http.READ_VOLUME, call.query.namespace)
 
 
-SUMMARY = Read(
+SUMMARY = http.Read(
     route="GET /v1/volume/csi/{id}/summary",
     name="readVolumeSummary",
     need=_may_read_summary,
     denial="csi-read-volume or csi-mount-volume in {namespace}",
     summary="A volume's size, class and holders, or when it was deleted",
     answer=SummaryView,
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     ask=lambda call: immediate(partial(_summary, call.query.namespace, call.path_id(MISSING_ID))),
     blocking=False,
 )

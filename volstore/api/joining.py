@@ -26,43 +26,12 @@ from volstore.common.text import command_line, printable, shortened
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import GrantedToken
 from volstore.core.attachments.problems import Problem
-from volstore.core.joining.commands import (
-    CONTROLLER,
-    FENCING,
-    NODE_TYPE,
-    NODE_TYPES,
-    SERVER_TYPE,
-    JoinNode,
-    JoinServer,
-    ParsedPolicy,
-    PutJoinToken,
-    PutLimitedJoinToken,
-    joins_as,
-)
+from volstore.core.joining import commands as joining_commands
 from volstore.core.joining.storage_class import AddStorageClass, may_add
 from volstore.core.nodes.rows import Node, ReportedNode
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    Admin,
-    Call,
-    InvalidBody,
-    Json,
-    ListOf,
-    Local,
-    Need,
-    Object,
-    Reply,
-    Route,
-    Text,
-    Write,
-    commit,
-    hash_secret,
-    must_be_on,
-    nothing,
-    read_json,
-    routes_of,
-)
+from volstore.http import toolkit as http
 from volstore.tls.authority import Authority
 from volstore.tls.certificates import NAME, CertificateError, Role, fingerprint, identifies, public_key_in
 
@@ -82,12 +51,18 @@ _ACCESSORS = uuid.UUID("6f0a6f0e-52f5-4b53-9d0c-7a5c1e0b8f45")
 _BACKDATED_NS = 3600 * 10**9
 """An authority's certificate is valid from this long before it was made."""
 
-_WORD, _SECRET, _PEM = Text(longest=64, one_line=True), Text(longest=1024, one_line=True), Text(longest=8192)
-_TOKEN: Object[dict[str, Any]] = Object(
-    dict, {"Role": ("Role", _WORD), "TTL": ("TTL", TtlSchema()), "Without": ("Without", ListOf(_WORD))}
+_WORD, _SECRET, _PEM = (
+    http.Text(longest=64, one_line=True),
+    http.Text(longest=1024, one_line=True),
+    http.Text(longest=8192),
 )
-_SERVER: Object[dict[str, Any]] = Object(dict, {"Name": ("Name", _WORD), "SecretID": ("SecretID", UuidSchema())})
-_NODE: Object[dict[str, Any]] = Object(
+_TOKEN: http.Object[dict[str, Any]] = http.Object(
+    dict, {"Role": ("Role", _WORD), "TTL": ("TTL", TtlSchema()), "Without": ("Without", http.ListOf(_WORD))}
+)
+_SERVER: http.Object[dict[str, Any]] = http.Object(
+    dict, {"Name": ("Name", _WORD), "SecretID": ("SecretID", UuidSchema())}
+)
+_NODE: http.Object[dict[str, Any]] = http.Object(
     dict,
     {
         "Name": ("Name", _WORD),
@@ -97,7 +72,7 @@ _NODE: Object[dict[str, Any]] = Object(
         "PublicKey": ("PublicKey", _PEM),
     },
 )
-_REFRESH: Object[dict[str, Any]] = Object(dict, {"Certificate": ("Certificate", _PEM)})
+_REFRESH: http.Object[dict[str, Any]] = http.Object(dict, {"Certificate": ("Certificate", _PEM)})
 
 
 class AuthorityView(View):
@@ -156,7 +131,7 @@ class RefreshView(View):
 
 def joining_routes(
     authority: Callable[[], Authority | None], pin: Callable[[], bytes], handover: Callable[[], Handover]
-) -> tuple[Route, ...]:
+) -> tuple[http.Route, ...]:
     """Make the routes for joining. `authority` returns None unless the server has HTTPS, and `pin` returns the
     fingerprint of the authority that signed the server's certificate."""
 
@@ -174,12 +149,12 @@ def joining_routes(
         with _files():
             return fingerprint(signing.signer(_now())[0])
 
-    def check_token(call: Call) -> None:
+    def check_token(call: http.Call) -> None:
         """Refuse a join token whose date has passed or whose authority was replaced. The state machine can check
         neither, because log time stands still while the cluster is off, and the authority is kept in files."""
         state = call.service.registry.state
         token = call.caller.rights(state).token
-        if token is None or token.type not in (SERVER_TYPE, *NODE_TYPES):
+        if token is None or token.type not in (joining_commands.SERVER_TYPE, *joining_commands.NODE_TYPES):
             return  # A management token needs no check, and the command itself refuses all other tokens.
         if state.access.expiration_date(token) <= time.time_ns():
             raise ApiError(403, f"this join token expired at {go_time(state.access.expiration_date(token))}")
@@ -196,29 +171,34 @@ def joining_routes(
         if is_replaced:
             raise ApiError(403, "this join token is of an authority that was replaced")
 
-    def trusted(call: Call) -> Reply:
+    def trusted(call: http.Call) -> http.Reply:
         with _files():
-            return Reply(json=Json(encode(AuthorityView(present().trusted(), int(time.time())))))
+            return http.Reply(json=http.Json(encode(AuthorityView(present().trusted(), int(time.time())))))
 
-    async def make_token(call: Call) -> Reply:
-        must_be_on(call)
+    async def make_token(call: http.Call) -> http.Reply:
+        http.must_be_on(call)
         body = _read(call, _TOKEN, optional="Without")
         present()
         if body["TTL"] > LONGEST_TTL:
-            raise InvalidBody("TTL: at most 100 years")
+            raise http.InvalidBody("TTL: at most 100 years")
         secret_hash, without = draw(call), tuple(body.get("Without") or ())
         fields = (_token_accessor(signing_pin(), secret_hash), secret_hash, body["Role"], body["TTL"])
-        done = await commit(call, PutLimitedJoinToken(*fields, without) if without else PutJoinToken(*fields))
+        done = await http.commit(
+            call,
+            joining_commands.PutLimitedJoinToken(*fields, without)
+            if without
+            else joining_commands.PutJoinToken(*fields),
+        )
         access = call.service.registry.state.access
         row = access.token(done.command.accessor_id)
         if row is None:
             raise ApiError(409, "the token was made by an earlier request, or is revoked already: make another one")
         token = JoinToken(body["Role"], call.drawn[0], pin(), tuple(_servers(call)))
         view = JoinTokenView(row.accessor_id, go_time(access.expiration_date(row)), token.role, token.text())
-        return done.reply(Json(encode(view)), index_only=True)
+        return done.reply(http.Json(encode(view)), index_only=True)
 
-    async def join_server(call: Call) -> Reply:
-        must_be_on(call)
+    async def join_server(call: http.Call) -> http.Reply:
+        http.must_be_on(call)
         body, signing = _read(call, _SERVER), present()
         name = _name(body)
         await call.barrier()
@@ -234,12 +214,14 @@ def joining_routes(
             handed_on = handover()
         except OSError as error:
             raise ApiError(503, f"a server can't read what it must hand on: {error}") from None
-        done = await commit(call, JoinServer(name, _accessor("server", name), hash_secret(body["SecretID"])))
+        done = await http.commit(
+            call, joining_commands.JoinServer(name, _accessor("server", name), http.hash_secret(body["SecretID"]))
+        )
         view = JoinedServerView(key, handed_on, signing.region, _servers(call))
-        return done.reply(Json(encode(view)), index_only=True)
+        return done.reply(http.Json(encode(view)), index_only=True)
 
-    async def join_node(call: Call) -> Reply:
-        must_be_on(call)
+    async def join_node(call: http.Call) -> http.Reply:
+        http.must_be_on(call)
         body, signing = _read(call, _NODE), present()
         name, id = _name(body), body["NodeID"]
         await call.barrier()
@@ -252,24 +234,24 @@ def joining_routes(
             )
         with _files():
             certificate = "" if signing.key_file is None else _certify(signing, body["PublicKey"], "PublicKey", id)
-        command = JoinNode(
+        command = joining_commands.JoinNode(
             name,
             id,
-            hash_secret(body["NodeSecretID"]),
+            http.hash_secret(body["NodeSecretID"]),
             _accessor("node", name),
-            hash_secret(body["SecretID"]),
-            *(ParsedPolicy(text, parse_policy(text)) for text in (_node_rules(call), _READER_RULES)),
+            http.hash_secret(body["SecretID"]),
+            *(joining_commands.ParsedPolicy(text, parse_policy(text)) for text in (_node_rules(call), _READER_RULES)),
         )
-        done = await commit(call, command)
-        return done.reply(Json(encode(JoinedNodeView(certificate, _servers(call)))), index_only=True)
+        done = await http.commit(call, command)
+        return done.reply(http.Json(encode(JoinedNodeView(certificate, _servers(call)))), index_only=True)
 
-    async def add_class(call: Call) -> Reply:
+    async def add_class(call: http.Call) -> http.Reply:
         check_token(call)
-        return (await commit(call, AddStorageClass(call.path_id("missing plugin ID")))).reply()
+        return (await http.commit(call, AddStorageClass(call.path_id("missing plugin ID")))).reply()
 
-    async def refresh(call: Call) -> Reply:
-        must_be_on(call)
-        old, signing = read_json(call.body, _REFRESH).get("Certificate"), present()
+    async def refresh(call: http.Call) -> http.Reply:
+        http.must_be_on(call)
+        old, signing = http.read_json(call.body, _REFRESH).get("Certificate"), present()
         if not call.caller.node_id:
             raise ApiError(400, "only a node has something to refresh: ask with its secret")
         certificate = fault = ""
@@ -284,21 +266,21 @@ def joining_routes(
         servers = _servers(call)
         pause = max(SHORTEST_PAUSE, call.service.registry.state.node_count())
         pause = min(pause, LONGEST_PAUSE, signing.lifetime.total_seconds() / 10)
-        return Reply(json=Json(encode(RefreshView(pause, certificate, fault, servers))))
+        return http.Reply(json=http.Json(encode(RefreshView(pause, certificate, fault, servers))))
 
-    return routes_of(
+    return http.routes_of(
         (
-            Local(
+            http.Local(
                 route="GET /v1/join/authority",
                 name="readAuthority",
-                need=nothing,
+                need=http.nothing,
                 summary="The certificates of the cluster's authorities, for a machine that has a fingerprint of one",
                 answer=AuthorityView,
                 statuses=(503,),
                 reply=trusted,
                 is_costly=True,
             ),
-            Write(
+            http.Write(
                 route="PUT /v1/join/token",
                 name="makeJoinToken",
                 summary="Make a join token; it is in this answer",
@@ -307,29 +289,29 @@ def joining_routes(
                 statuses=(409,),
                 reply=make_token,
             ),
-            Write(
+            http.Write(
                 route="PUT /v1/join/server",
                 name="joinAsServer",
                 summary="Make SecretID a new server's management token, and get the authority's key and settings",
-                before_body=lambda call, state, rights: joins_as(rights, SERVER_TYPE),
+                before_body=lambda call, state, rights: joining_commands.joins_as(rights, joining_commands.SERVER_TYPE),
                 denial="a join token for servers",
                 body=_SERVER,
                 answer=JoinedServerView,
                 statuses=(409,),
                 reply=join_server,
             ),
-            Write(
+            http.Write(
                 route="PUT /v1/join/node",
                 name="joinAsNode",
                 summary="Give a new node its policy, make SecretID its token, and get its certificate",
-                before_body=lambda call, state, rights: joins_as(rights, NODE_TYPE),
+                before_body=lambda call, state, rights: joining_commands.joins_as(rights, joining_commands.NODE_TYPE),
                 denial="a join token for nodes",
                 body=_NODE,
                 answer=JoinedNodeView,
                 statuses=(409,),
                 reply=join_node,
             ),
-            Write(
+            http.Write(
                 route="PUT /v1/join/class/{id}",
                 name="addStorageClass",
                 summary="Give one of volstore's own plugins a class of the plugin's name, unless it has a class",
@@ -338,10 +320,10 @@ def joining_routes(
                 statuses=(409,),
                 reply=add_class,
             ),
-            Admin(
+            http.Admin(
                 route="PUT /v1/join/refresh",
                 name="refreshNode",
-                need=Need(node_secret=True),
+                need=http.Need(node_secret=True),
                 denial="the secret of a node",
                 summary="The servers' addresses, and a new certificate for the calling node if one is due",
                 body=_REFRESH,
@@ -371,14 +353,16 @@ def renewal_problems(state: State) -> Iterator[Problem]:
         yield Problem("node-certificate", f"node {printable(node.name)} can't renew its certificate: {why}", node.id)
 
 
-def _node_rules(call: Call) -> str:
+def _node_rules(call: http.Call) -> str:
     """Write the rules of the policy for a node that joins with the caller's token, which may withhold some rights."""
     token = call.caller.rights(call.service.registry.state).token
-    withheld = NODE_TYPES.get(token.type if token is not None else "", frozenset({CONTROLLER, FENCING}))
+    withheld = joining_commands.NODE_TYPES.get(
+        token.type if token is not None else "", frozenset({joining_commands.CONTROLLER, joining_commands.FENCING})
+    )
     rules = 'namespace "default" { capabilities = ["csi-mount-volume"] }\n'
-    if CONTROLLER not in withheld:
+    if joining_commands.CONTROLLER not in withheld:
         rules += 'plugin { policy = "write" }\n'
-    if FENCING in withheld:
+    if joining_commands.FENCING in withheld:
         rules += 'node { policy = "deny" }\n'
     return rules
 
@@ -389,17 +373,19 @@ def _token_accessor(pin: bytes, secret_hash: bytes) -> str:
     return str(uuid.uuid5(_ACCESSORS, f"token {pin.hex()} {secret_hash.hex()}"))
 
 
-def _read(call: Call, schema: Object[dict[str, Any]], optional: str = "") -> dict[str, Any]:
-    body = read_json(call.body, schema)
+def _read(call: http.Call, schema: http.Object[dict[str, Any]], optional: str = "") -> dict[str, Any]:
+    body = http.read_json(call.body, schema)
     if missing := [name for name in schema.members if not body.get(name) and name != optional]:
-        raise InvalidBody(f"{' and '.join(missing)} must be given")
+        raise http.InvalidBody(f"{' and '.join(missing)} must be given")
     return body
 
 
 def _name(body: dict[str, Any]) -> str:
     name: str = body["Name"]
     if not NAME.fullmatch(name) or not identifies(name):
-        raise InvalidBody("Name: expected up to 64 letters, digits, dots, dashes and underscores that name one machine")
+        raise http.InvalidBody(
+            "Name: expected up to 64 letters, digits, dots, dashes and underscores that name one machine"
+        )
     return name
 
 
@@ -407,7 +393,7 @@ def _accessor(role: str, name: str) -> str:
     return str(uuid.uuid5(_ACCESSORS, f"{role} {name.lower()}"))
 
 
-def _servers(call: Call) -> list[str]:
+def _servers(call: http.Call) -> list[str]:
     """List the members' HTTP addresses, beginning with the members that answer."""
     view = call.service.registry.cluster()
     found = (*(server.http_address for server in view.servers), *sorted(view.seen_at))
@@ -418,7 +404,7 @@ def _certificate(pem: str) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificate(pem.encode())
     except ValueError:
-        raise InvalidBody("Certificate: expected a certificate in PEM") from None
+        raise http.InvalidBody("Certificate: expected a certificate in PEM") from None
 
 
 def _certify(authority: Authority, pem: str, field: str, node_id: str) -> str:
@@ -427,7 +413,7 @@ def _certify(authority: Authority, pem: str, field: str, node_id: str) -> str:
     try:
         key = public_key_in(pem.encode(), field)
     except CertificateError as error:
-        raise InvalidBody(str(error)) from None
+        raise http.InvalidBody(str(error)) from None
     return authority.sign(key, Role.CLIENT, f"node-{node_id}", (), _now()).decode()
 
 

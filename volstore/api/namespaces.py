@@ -20,28 +20,7 @@ from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.http.toolkit import (
-    BLOCKING,
-    LISTING,
-    PREFIX,
-    REQUESTS,
-    Call,
-    ListOf,
-    MapOf,
-    Nullable,
-    Object,
-    Read,
-    Reply,
-    Schema,
-    SchemaError,
-    Text,
-    Write,
-    commit,
-    nothing,
-    read_json,
-    sees_namespace,
-    unless,
-)
+from volstore.http import toolkit as http
 
 _MISSING = "Missing Namespace Name"
 
@@ -50,10 +29,10 @@ class _AnyRight(Right, frozen=True):
     """The right to see a namespace, which every caller with any right in that namespace has."""
 
     def somewhere(self, state: State, acl: Acl, namespace: str) -> bool:
-        return any(sees_namespace(acl, row.name) for row in state.namespaces())
+        return any(http.sees_namespace(acl, row.name) for row in state.namespaces())
 
     def inside(self, acl: Acl, namespace: str) -> bool:
-        return sees_namespace(acl, namespace)
+        return http.sees_namespace(acl, namespace)
 
 
 NAMESPACES = Resource[Namespace](
@@ -71,25 +50,25 @@ NAMESPACES = Resource[Namespace](
 )
 
 
-_NAMES: Nullable[tuple[str, ...]] = Nullable(ListOf(Text(longest=256, one_line=True), most=256))
+_NAMES: http.Nullable[tuple[str, ...]] = http.Nullable(http.ListOf(http.Text(longest=256, one_line=True), most=256))
 
 
-def _choice() -> Nullable[Choice]:
-    named: dict[str, tuple[str, Schema[Any]]] = {
+def _choice() -> http.Nullable[Choice]:
+    named: dict[str, tuple[str, http.Schema[Any]]] = {
         "Default": ("default", LINE),
         "Allowed": ("allowed", _NAMES),
         "Denied": ("denied", _NAMES),
     }
-    return Nullable(Object(Choice, named))
+    return http.Nullable(http.Object(Choice, named))
 
 
-class _NoQuota(Schema[None]):
+class _NoQuota(http.Schema[None]):
     """Accepts only an empty quota. volstore has none of Nomad's quotas, and users would expect a stored quota to have
     an effect."""
 
     def read(self, value: object) -> None:
         if value not in (None, ""):
-            raise SchemaError("volstore has no quotas: leave it empty")
+            raise http.SchemaError("volstore has no quotas: leave it empty")
 
     def schema(self) -> dict[str, object]:
         return {"type": ["string", "null"], "maxLength": 0}
@@ -99,15 +78,15 @@ def _described(quota: None = None, **said: Any) -> PutNamespace:
     return PutNamespace(**{"name": "", **said})
 
 
-_MEMBERS: dict[str, tuple[str, Schema[Any]]] = {
+_MEMBERS: dict[str, tuple[str, http.Schema[Any]]] = {
     "Name": ("name", LINE),
-    "Description": ("description", Text(longest=4096)),
+    "Description": ("description", http.Text(longest=4096)),
     "Quota": ("quota", _NoQuota()),
-    "Meta": ("meta", MapOf(Text(longest=4096), most=256)),
+    "Meta": ("meta", http.MapOf(http.Text(longest=4096), most=256)),
     "Capabilities": (
         "capabilities",
-        Nullable(
-            Object(
+        http.Nullable(
+            http.Object(
                 TaskRules,
                 {
                     "EnabledTaskDrivers": ("enabled_task_drivers", _NAMES),
@@ -122,24 +101,24 @@ _MEMBERS: dict[str, tuple[str, Schema[Any]]] = {
     "VaultConfiguration": ("vault", _choice()),
     "ConsulConfiguration": ("consul", _choice()),
 }
-BODY: Object[PutNamespace] = Object(
+BODY: http.Object[PutNamespace] = http.Object(
     _described,
     _MEMBERS,
-    passed=("Hash", "CreateIndex", "ModifyIndex", *REQUESTS),
+    passed=("Hash", "CreateIndex", "ModifyIndex", *http.REQUESTS),
 )
 
 
-async def _put(call: Call) -> Reply:
-    name, body = call.path_id(_MISSING), read_json(call.body, BODY)
+async def _put(call: http.Call) -> http.Reply:
+    name, body = call.path_id(_MISSING), http.read_json(call.body, BODY)
     if body.name not in ("", name):
         raise ApiError(400, "Namespace name does not match request path")
-    done = await commit(call, _checked(replace(body, name=name)))
+    done = await http.commit(call, _checked(replace(body, name=name)))
     return done.reply(index_only=True)
 
 
-async def _put_unnamed(call: Call) -> Reply:
+async def _put_unnamed(call: http.Call) -> http.Reply:
     """Store a namespace whose name is only in the body, as Nomad's clients send it."""
-    done = await commit(call, _checked(read_json(call.body, BODY)))
+    done = await http.commit(call, _checked(http.read_json(call.body, BODY)))
     return done.reply(index_only=True)
 
 
@@ -150,8 +129,8 @@ def _checked(command: PutNamespace) -> PutNamespace:
     return command
 
 
-async def _delete(call: Call) -> Reply:
-    done = await commit(call, DeleteNamespace(call.path_id(_MISSING)), unless(_stays))
+async def _delete(call: http.Call) -> http.Reply:
+    done = await http.commit(call, DeleteNamespace(call.path_id(_MISSING)), http.unless(_stays))
     return done.reply(index_only=True)
 
 
@@ -166,45 +145,45 @@ def _stays(state: State, command: DeleteNamespace) -> Refusal | None:
     return Refusal(409, text)
 
 
-def _sees(call: Call, state: State, rights: Rights) -> bool:
-    return sees_namespace(rights.acl, call.ids[0])
+def _sees(call: http.Call, state: State, rights: Rights) -> bool:
+    return http.sees_namespace(rights.acl, call.ids[0])
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/namespaces",
     name="listNamespaces",
-    need=nothing,
+    need=http.nothing,
     summary="List namespaces",
     answer=list[NamespaceView],
-    parameters=(PREFIX, *LISTING, *BLOCKING),
+    parameters=(http.PREFIX, *http.LISTING, *http.BLOCKING),
     ask=NAMESPACES.list,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/namespace/{id}",
     name="readNamespace",
     need=_sees,
     denial="any capability in it",
     summary="Read one namespace",
     answer=NamespaceView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=NAMESPACES.read,
 )
-PUT = Write(
+PUT = http.Write(
     route="PUT /v1/namespace/{id}",
     name="putNamespace",
     summary="Make or change a namespace",
     body=BODY,
     reply=_put,
 )
-PUT_UNNAMED = Write(
+PUT_UNNAMED = http.Write(
     route="PUT /v1/namespace",
     name="putNamedNamespace",
     summary="Make or change the namespace that the body names",
     body=BODY,
     reply=_put_unnamed,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/namespace/{id}",
     name="deleteNamespace",
     summary="Remove a namespace that holds nothing",

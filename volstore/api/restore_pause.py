@@ -7,7 +7,7 @@ from volstore.api.common.views import View
 from volstore.core.acl.callers import Rights
 from volstore.core.backups import at_stake, pause
 from volstore.core.state import State
-from volstore.http.toolkit import READS, Call, Read
+from volstore.http import toolkit as http
 
 _MOST_LISTED = 1000
 
@@ -31,26 +31,26 @@ class PausedDeletesView(View):
     reason: str
 
 
-def _view(call: Call, state: State) -> PausedDeletesView:
+def _view(call: http.Call, state: State) -> PausedDeletesView:
     found, acl = at_stake.listed(state), call.caller.rights(state).acl
     visible = [entry for entry in found if acl.allows("csi-list-volume", entry.namespace)]
     listed = [AtStakeView(**entry._asdict()) for entry in visible[:_MOST_LISTED]]
     return PausedDeletesView(count=len(found), listed=listed, reason=pause.reason(state))
 
 
-def _may_read(call: Call, state: State, rights: Rights) -> bool:
+def _may_read(call: http.Call, state: State, rights: Rights) -> bool:
     """Whoever may see the pause or end it may see how much waits for that."""
     return rights.acl.allows_area("node", "read") or rights.acl.allows_area("operator", "read")
 
 
-READ_PAUSED_DELETES = Read(
+READ_PAUSED_DELETES = http.Read(
     route="GET /v1/operator/failover/deletes",
     name="readPausedDeletes",
     need=_may_read,
     denial='node { policy = "read" }',
     summary="What is destroyed once failover is resumed after a restore",
     answer=PausedDeletesView,
-    parameters=READS,
+    parameters=http.READS,
     ask=lambda call: immediate(lambda state: _view(call, state)),
     blocking=False,
 )

@@ -16,23 +16,10 @@ from volstore.core.schedules.commands import SetSchedule
 from volstore.core.schedules.rows import OFF, SCHEDULE, VolumeSchedule, schedule_id
 from volstore.core.schedules.running import trouble
 from volstore.core.state import State
-from volstore.http.toolkit import (
-    BLOCKING,
-    LISTING,
-    NAMESPACE,
-    READ_VOLUME,
-    Call,
-    NotFound,
-    Query,
-    Read,
-    Reply,
-    Write,
-    commit,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 _MISSING = "missing volume ID"
-_READS = Right((*READ_VOLUME, WRITE_VOLUME))
+_READS = Right((*http.READ_VOLUME, WRITE_VOLUME))
 
 
 class VolumeScheduleView(View):
@@ -78,24 +65,24 @@ SCHEDULES = Resource[VolumeSchedule](
 )
 
 
-def _read(call: Call) -> Query:
+def _read(call: http.Call) -> http.Query:
     namespace, id = call.query.namespace, call.path_id(_MISSING)
 
     def view(state: State) -> VolumeScheduleView:
         if state.volume(namespace, id) is None:
-            raise NotFound("volume not found")
+            raise http.NotFound("volume not found")
         none = VolumeSchedule(namespace=namespace, volume_id=id, schedule=OFF, due=0, begun=0)
         return _view(state, state.schedules.of(namespace, id) or none)
 
     return SCHEDULES.watch_row(schedule_id(namespace, id), showing(view))
 
 
-async def _put(call: Call) -> Reply:
-    command = SetSchedule(call.query.namespace, call.path_id(_MISSING), read_json(call.body, BODY))
-    return (await commit(call, command, _before_put)).reply()
+async def _put(call: http.Call) -> http.Reply:
+    command = SetSchedule(call.query.namespace, call.path_id(_MISSING), http.read_json(call.body, BODY))
+    return (await http.commit(call, command, _before_put)).reply()
 
 
-async def _before_put(call: Call, command: SetSchedule) -> SetSchedule:
+async def _before_put(call: http.Call, command: SetSchedule) -> SetSchedule:
     """Find out now on which host the volume's disk lies. A scheduled snapshot is begun without a request, so nothing
     could ask the plugins at that time."""
     if command.schedule != OFF:
@@ -103,51 +90,51 @@ async def _before_put(call: Call, command: SetSchedule) -> SetSchedule:
     return command
 
 
-async def _delete(call: Call) -> Reply:
-    return (await commit(call, SetSchedule(call.query.namespace, call.path_id(_MISSING), None))).reply()
+async def _delete(call: http.Call) -> http.Reply:
+    return (await http.commit(call, SetSchedule(call.query.namespace, call.path_id(_MISSING), None))).reply()
 
 
-def _writes(call: Call, state: State, rights: Rights) -> bool:
+def _writes(call: http.Call, state: State, rights: Rights) -> bool:
     return rights.acl.allows(WRITE_VOLUME, call.query.namespace)
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/snapshots/schedules",
     name="listSnapshotSchedules",
     need=_READS,
     summary="List the volumes' schedules of snapshots",
     answer=list[VolumeScheduleView],
-    parameters=(NAMESPACE, *LISTING, *BLOCKING),
+    parameters=(http.NAMESPACE, *http.LISTING, *http.BLOCKING),
     ask=SCHEDULES.list_where,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/volume/csi/{id}/schedule",
     name="readSnapshotSchedule",
     need=_READS,
     summary="Read a volume's schedule of snapshots",
     answer=VolumeScheduleView,
-    parameters=(NAMESPACE, *BLOCKING),
+    parameters=(http.NAMESPACE, *http.BLOCKING),
     statuses=(404,),
     ask=_read,
 )
-PUT = Write(
+PUT = http.Write(
     route="PUT /v1/volume/csi/{id}/schedule",
     name="putSnapshotSchedule",
     before_body=_writes,
     denial=WRITES,
     summary="Give a volume its own schedule of snapshots; an empty one turns them off",
-    parameters=(NAMESPACE,),
+    parameters=(http.NAMESPACE,),
     body=BODY,
     statuses=(404, 501),
     reply=_put,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/volume/csi/{id}/schedule",
     name="deleteSnapshotSchedule",
     before_body=_writes,
     denial=WRITES,
     summary="Let a volume follow its class's schedule of snapshots, if that has one",
-    parameters=(NAMESPACE,),
+    parameters=(http.NAMESPACE,),
     statuses=(404,),
     reply=_delete,
 )

@@ -21,27 +21,7 @@ from volstore.core.acl.rights import Acl
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.http.toolkit import (
-    EVERY,
-    LIST_VOLUMES,
-    NAMESPACE,
-    READS,
-    REQUESTS,
-    AtOnce,
-    Call,
-    Contact,
-    HttpCaller,
-    Json,
-    Need,
-    Object,
-    Query,
-    Read,
-    Reply,
-    Text,
-    printable,
-    read_json,
-    visible_namespaces,
-)
+from volstore.http import toolkit as http
 
 # The part below searches by prefix.
 
@@ -65,10 +45,10 @@ class SearchRequest(Struct, frozen=True):
     context: str = ""
 
 
-BODY: Object[SearchRequest] = Object(
+BODY: http.Object[SearchRequest] = http.Object(
     SearchRequest,
-    {"Prefix": ("prefix", Text(longest=1024)), "Context": ("context", Text(longest=1024))},
-    passed=("AllowStale", *REQUESTS),
+    {"Prefix": ("prefix", http.Text(longest=1024)), "Context": ("context", http.Text(longest=1024))},
+    passed=("AllowStale", *http.REQUESTS),
 )
 
 
@@ -89,11 +69,11 @@ class Context:
     def seen(self, state: State, acl: Acl, namespace: str | None, prefix: str) -> Iterable[Any] | None:
         """Return the rows with the prefix that `acl` may see, in a namespace or, with None, in all. Returns None if
         `acl` may not see this kind at all."""
-        if not self.right.somewhere(state, acl, namespace or EVERY):
+        if not self.right.somewhere(state, acl, namespace or http.EVERY):
             return None
         if not self.right.one_of:
             return (row for row in self.matching(state, prefix, None) if self.right.inside(acl, self.namespace(row)))
-        visible = visible_namespaces(state, acl, self.right.one_of) if namespace is None else (namespace,)
+        visible = http.visible_namespaces(state, acl, self.right.one_of) if namespace is None else (namespace,)
         if visible is None:
             return self.matching(state, prefix, None)
         return chain.from_iterable(self.matching(state, prefix, name) for name in visible)
@@ -123,7 +103,7 @@ CONTEXTS = {
     **dict.fromkeys(_ONLY_NOMAD, Context(right=Right(READ_JOB))),
     **{resource.search.context: _context(resource, resource.search) for resource in RESOURCES if resource.search},
     "volumes": Context(  # Volumes have no `rows` here, because a fuzzy search takes them from the catalog.
-        right=Right(LIST_VOLUMES),
+        right=Right(http.LIST_VOLUMES),
         matching=lambda state, prefix, namespace: state.volumes(VolumeQuery(namespace=namespace, prefix=prefix)),
         texts=lambda volume: (volume.id, volume.name),
         found=lambda volume: (volume.id, [volume.namespace]),
@@ -132,13 +112,13 @@ CONTEXTS = {
 
 
 @dataclass(frozen=True, slots=True)
-class PrefixSearch(AtOnce):
+class PrefixSearch(http.AtOnce):
     namespace: str | None
     prefix: str
     contexts: tuple[str, ...]
-    caller: HttpCaller
+    caller: http.HttpCaller
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         matches: dict[str, list[str] | None] = {}
         truncations = {}
         acl = self.caller.rights(state).acl
@@ -150,8 +130,8 @@ class PrefixSearch(AtOnce):
             found = [CONTEXTS[context].id(row) for row in islice(seen, MOST + 1)]
             matches[context] = found[:MOST] or None
             truncations[context] = len(found) > MOST
-        return Reply(
-            json=Json(
+        return http.Reply(
+            json=http.Json(
                 encode(
                     SearchView(
                         index=max(state.index, 1),
@@ -165,8 +145,8 @@ class PrefixSearch(AtOnce):
         )
 
 
-def _ask(call: Call) -> Query:
-    request = read_json(call.body, BODY)
+def _ask(call: http.Call) -> http.Query:
+    request = http.read_json(call.body, BODY)
     namespace = call.query.namespace
     return PrefixSearch(
         None if namespace == "*" else namespace, request.prefix, contexts_of(request.context), call.caller
@@ -180,22 +160,23 @@ def contexts_of(context: str) -> tuple[str, ...]:
         return tuple(known)
     if context not in known:
         raise ApiError(
-            400, f"context must be one of [{' '.join(known)}] or 'all' for all contexts; got \"{printable(context)}\""
+            400,
+            f"context must be one of [{' '.join(known)}] or 'all' for all contexts; got \"{http.printable(context)}\"",
         )
     return (context,)
 
 
 _ONE_OF = ("read-job", "list-jobs", "csi-list-volume", "csi-read-volume")
 
-SEARCHES = Need(_ONE_OF, area=("node", "read"))
+SEARCHES = http.Need(_ONE_OF, area=("node", "read"))
 
-SEARCH = Read(
+SEARCH = http.Read(
     route="PUT /v1/search",
     name="search",
     need=SEARCHES,
     summary="Find IDs by their beginning",
     answer=SearchView,
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     body=BODY,
     ask=_ask,
     blocking=False,
@@ -233,22 +214,22 @@ class FuzzyRequest(Struct, frozen=True):
     context: str = ""
 
 
-FUZZY_BODY: Object[FuzzyRequest] = Object(
+FUZZY_BODY: http.Object[FuzzyRequest] = http.Object(
     FuzzyRequest,
-    {"Text": ("text", Text(longest=1024)), "Context": ("context", Text(longest=1024))},
-    passed=("AllowStale", "Prefix", *REQUESTS),
+    {"Text": ("text", http.Text(longest=1024)), "Context": ("context", http.Text(longest=1024))},
+    passed=("AllowStale", "Prefix", *http.REQUESTS),
 )
 
 
 @dataclass(frozen=True, slots=True)
-class FuzzySearch(AtOnce):
+class FuzzySearch(http.AtOnce):
     namespace: str | None
     text: str
     kinds: tuple[str, ...]
-    caller: HttpCaller
+    caller: http.HttpCaller
     catalog: VolumeCatalog
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         acl, index = self.caller.rights(state).acl, max(state.index, 1)
         matches, truncations, turn = {}, {}, Turn()
         for name in self.kinds:
@@ -257,8 +238,8 @@ class FuzzySearch(AtOnce):
             if found:
                 matches[name] = [FoundView(*kind.found(row)) for row in self._strongest_first(kind, found[:MOST])]
             truncations[name] = len(found) > MOST
-        return Reply(
-            json=Json(
+        return http.Reply(
+            json=http.Json(
                 encode(
                     FuzzyView(
                         index=index,
@@ -299,7 +280,7 @@ class FuzzySearch(AtOnce):
 
     async def _matching(self, kind: Context, state: State, acl: Acl, turn: Turn) -> list[Any]:
         """Find the first matches. One more is returned than is shown, which tells that the list was cut."""
-        if not kind.right.one_of and not kind.right.somewhere(state, acl, EVERY):
+        if not kind.right.one_of and not kind.right.somewhere(state, acl, http.EVERY):
             return []
         rows, chosen, found = list(kind.rows(state)), self._chooser(kind, acl), list[Any]()
         while rows:
@@ -321,8 +302,8 @@ class FuzzySearch(AtOnce):
         return found
 
 
-def _ask_fuzzy(call: Call) -> Query:
-    request = read_json(call.body, FUZZY_BODY)
+def _ask_fuzzy(call: http.Call) -> http.Query:
+    request = http.read_json(call.body, FUZZY_BODY)
     if len(request.text) < LEAST:
         raise ApiError(400, f"fuzzy search query must be at least {LEAST} characters, got {len(request.text)}")
     kinds = contexts_of(request.context)
@@ -332,13 +313,13 @@ def _ask_fuzzy(call: Call) -> Query:
     )
 
 
-FUZZY = Read(
+FUZZY = http.Read(
     route="PUT /v1/search/fuzzy",
     name="fuzzySearch",
     need=SEARCHES,
     summary="Find things by a part of their name or ID",
     answer=FuzzyView,
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     body=FUZZY_BODY,
     ask=_ask_fuzzy,
     blocking=False,

@@ -25,19 +25,7 @@ from volstore.core.standbys.rows import HOLDING, Standby, standing_of
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key
 from volstore.core.wording import users_behind
-from volstore.http.toolkit import (
-    EVERY,
-    LISTING,
-    NAMESPACE,
-    READ_VOLUME,
-    READS,
-    AtOnce,
-    Contact,
-    HttpCaller,
-    Need,
-    Read,
-    Reply,
-)
+from volstore.http import toolkit as http
 
 
 class ServiceView(View):
@@ -89,28 +77,28 @@ def _view(state: State, key: Key) -> ServiceView:
     )
 
 
-class ListServices(AtOnce):
-    def __init__(self, caller: HttpCaller, namespace: str, want: PageRequest) -> None:
+class ListServices(http.AtOnce):
+    def __init__(self, caller: http.HttpCaller, namespace: str, want: PageRequest) -> None:
         self._caller, self._namespace, self._want = caller, namespace, want
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         acl = self._caller.rights(state).acl
         # A queue that was made before level 10 has no row in the table of services.
         keys = {*state.standbys.queues(), *(service.key for service in state.standbys.services)}
 
         def is_listed(key: Key) -> bool:
-            return self._namespace in (EVERY, key[0]) and acl.allows_one(READ_VOLUME, key[0])
+            return self._namespace in (http.EVERY, key[0]) and acl.allows_one(http.READ_VOLUME, key[0])
 
         return await answer(keys, self._want, _ORDER, partial(_view, state), _SCHEMA, only=is_listed)
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/volumes/services",
     name="listVolumeServices",
-    need=Need(READ_VOLUME),
+    need=http.Need(http.READ_VOLUME),
     summary="List the services of volstore run, with their states, problems and standbys",
     answer=list[ServiceView],
-    parameters=(NAMESPACE, *LISTING, *READS),
+    parameters=(http.NAMESPACE, *http.LISTING, *http.READS),
     statuses=(400,),
     ask=lambda call: ListServices(call.caller, call.query.namespace, wanted(call.query, _SCHEMA)),
     blocking=False,

@@ -32,29 +32,9 @@ from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import RowChanged
 from volstore.core.wording import node_name
-from volstore.http.toolkit import (
-    BLOCKING,
-    EVERY,
-    LISTING,
-    NAMESPACE,
-    READ_VOLUME,
-    Boolean,
-    Call,
-    Integer,
-    ListOf,
-    Object,
-    Parameter,
-    Query,
-    Read,
-    Reply,
-    Write,
-    commit,
-    nothing,
-    printable,
-    read_json,
-)
+from volstore.http import toolkit as http
 
-_READS = Right(READ_VOLUME)
+_READS = Right(http.READ_VOLUME)
 _MISSING_NODE = "missing node ID"
 
 
@@ -112,7 +92,7 @@ def _key(token: str) -> tuple[str, str, int]:
     namespace, _, volume_id = rest.partition(".")
     digits = place.removeprefix("-")
     if not (digits.isascii() and digits.isdigit()) or len(digits) > 20:
-        raise ApiError(400, f'Invalid next_token: "{printable(token, 64)}"; give it back as it came')
+        raise ApiError(400, f'Invalid next_token: "{http.printable(token, 64)}"; give it back as it came')
     return namespace, volume_id, int(place)
 
 
@@ -138,13 +118,13 @@ STANDBYS = Resource[Standby](
 )
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     namespace, volume_id, node_id = call.query.namespace, call.query.text("volume_id"), call.query.text("node_id")
     # The first volume of this volume's service is added later, because a service's volumes share that volume's queue.
     names = {volume_id}
 
     def among(state: State) -> Iterable[Standby]:
-        if volume_id and namespace != EVERY:
+        if volume_id and namespace != http.EVERY:
             queue = state.standbys.queue_of((namespace, volume_id))
             names.add(queue[1])
             return state.standbys.of_volume(*queue)
@@ -214,28 +194,28 @@ class _Move(Struct, frozen=True):
     node_id: str = ""
 
 
-_JOINING = Object(
+_JOINING = http.Object(
     _Joining,
     {
         "Namespace": ("namespace", NAME),
         "VolumeID": ("volume_id", IDENTIFIER),
         "BootID": ("boot_id", IDENTIFIER),
         "RunID": ("run_id", IDENTIFIER),
-        "OtherVolumeIDs": ("others", ListOf(IDENTIFIER)),
+        "OtherVolumeIDs": ("others", http.ListOf(IDENTIFIER)),
     },
 )
-_REPORT = Object(
+_REPORT = http.Object(
     _Report,
     {
         "Namespace": ("namespace", NAME),
         "VolumeID": ("volume_id", IDENTIFIER),
         "Event": ("event", IDENTIFIER),
         "Text": ("text", NAME),
-        "Ways": ("ways", ListOf(IDENTIFIER)),
-        "Sickness": ("sickness", Integer()),
+        "Ways": ("ways", http.ListOf(IDENTIFIER)),
+        "Sickness": ("sickness", http.Integer()),
     },
 )
-_STANDING = Object(
+_STANDING = http.Object(
     _Standing,
     {
         "Namespace": ("namespace", NAME),
@@ -243,70 +223,74 @@ _STANDING = Object(
         "RunID": ("run_id", IDENTIFIER),
         "Unready": ("unready", NAME),
         "Obstacle": ("obstacle", NAME),
-        "Addresses": ("addresses", ListOf(IDENTIFIER)),
-        "IsFailing": ("is_failing", Boolean()),
+        "Addresses": ("addresses", http.ListOf(IDENTIFIER)),
+        "IsFailing": ("is_failing", http.Boolean()),
     },
 )
-_MOVE = Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
+_MOVE = http.Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
 
 
-async def _join(call: Call) -> Reply:
-    body = read_json(call.body, _JOINING)
+async def _join(call: http.Call) -> http.Reply:
+    body = http.read_json(call.body, _JOINING)
     standby = body.namespace, body.volume_id, call.path_id(_MISSING_NODE), body.boot_id, body.run_id
     with telling_of_binned_volumes(call, body.namespace, (body.volume_id, *body.others)):
-        done = await commit(call, JoinQueueWithOthers(*standby, body.others) if body.others else JoinQueue(*standby))
+        done = await http.commit(
+            call, JoinQueueWithOthers(*standby, body.others) if body.others else JoinQueue(*standby)
+        )
     return done.reply()
 
 
-async def _report(call: Call) -> Reply:
-    body, node_id = read_json(call.body, _REPORT), call.path_id(_MISSING_NODE)
+async def _report(call: http.Call) -> http.Reply:
+    body, node_id = http.read_json(call.body, _REPORT), call.path_id(_MISSING_NODE)
     command = ReportService(body.namespace, body.volume_id, node_id, body.event, body.text, body.ways, body.sickness)
-    return (await commit(call, command)).reply()
+    return (await http.commit(call, command)).reply()
 
 
-async def _report_standing(call: Call) -> Reply:
-    body, node_id = read_json(call.body, _STANDING), call.path_id(_MISSING_NODE)
+async def _report_standing(call: http.Call) -> http.Reply:
+    body, node_id = http.read_json(call.body, _STANDING), call.path_id(_MISSING_NODE)
     standing = Standing(
         unready=body.unready, obstacle=body.obstacle, addresses=body.addresses, is_failing=body.is_failing
     )
-    return (await commit(call, ReportStanding(body.namespace, body.volume_id, node_id, body.run_id, standing))).reply()
+    return (
+        await http.commit(call, ReportStanding(body.namespace, body.volume_id, node_id, body.run_id, standing))
+    ).reply()
 
 
-async def _leave(call: Call) -> Reply:
+async def _leave(call: http.Call) -> http.Reply:
     volume_id, run_id = call.query.text("volume_id"), call.query.text("run_id")
     if not volume_id or not run_id:
         raise ApiError(400, "validation: volume_id and run_id name the standby that leaves")
     command = LeaveQueue(call.query.namespace, volume_id, call.path_id(_MISSING_NODE), run_id)
-    return (await commit(call, command)).reply()
+    return (await http.commit(call, command)).reply()
 
 
-async def _move(call: Call) -> Reply:
-    node_id = read_json(call.body, _MOVE).node_id
+async def _move(call: http.Call) -> http.Reply:
+    node_id = http.read_json(call.body, _MOVE).node_id
     if not node_id:
         raise ApiError(400, "validation: missing NodeID: it names the standby that gets the volume")
-    return (await commit(call, MoveVolume(call.query.namespace, call.path_id(MISSING_ID), node_id))).reply()
+    return (await http.commit(call, MoveVolume(call.query.namespace, call.path_id(MISSING_ID), node_id))).reply()
 
 
-def _some_node(call: Call, state: State, rights: Rights) -> bool:
+def _some_node(call: http.Call, state: State, rights: Rights) -> bool:
     return bool(rights.node_secret_hash)
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/standbys",
     name="listStandbys",
-    need=nothing,
+    need=http.nothing,
     summary="List the nodes that hold volumes by volstore run, or wait for them, in the order of their queues",
     answer=list[StandbyView],
     parameters=(
-        NAMESPACE,
-        Parameter("volume_id", "Only those of this volume."),
-        Parameter("node_id", "Only those on this node."),
-        *LISTING,
-        *BLOCKING,
+        http.NAMESPACE,
+        http.Parameter("volume_id", "Only those of this volume."),
+        http.Parameter("node_id", "Only those on this node."),
+        *http.LISTING,
+        *http.BLOCKING,
     ),
     ask=_list,
 )
-JOIN = Write(
+JOIN = http.Write(
     route="PUT /v1/node/{id}/standby",
     name="joinQueue",
     before_body=_some_node,
@@ -316,7 +300,7 @@ JOIN = Write(
     body=_JOINING,
     reply=_join,
 )
-REPORT = Write(
+REPORT = http.Write(
     route="PUT /v1/node/{id}/service",
     name="reportService",
     before_body=_some_node,
@@ -325,7 +309,7 @@ REPORT = Write(
     body=_REPORT,
     reply=_report,
 )
-REPORT_STANDING = Write(
+REPORT_STANDING = http.Write(
     route="PUT /v1/node/{id}/standing",
     name="reportStanding",
     before_body=_some_node,
@@ -334,25 +318,25 @@ REPORT_STANDING = Write(
     body=_STANDING,
     reply=_report_standing,
 )
-LEAVE = Write(
+LEAVE = http.Write(
     route="DELETE /v1/node/{id}/standby",
     name="leaveQueue",
     denial="the secret of the node",
     summary="Take a node out of a volume's queue",
     parameters=(
-        NAMESPACE,
-        Parameter("volume_id", "The volume.", required=True),
-        Parameter("run_id", "The RunID with which the node joined.", required=True),
+        http.NAMESPACE,
+        http.Parameter("volume_id", "The volume.", required=True),
+        http.Parameter("run_id", "The RunID with which the node joined.", required=True),
     ),
     reply=_leave,
 )
-MOVE = Write(
+MOVE = http.Write(
     route="PUT /v1/volume/csi/{id}/move",
     name="moveVolume",
     before_body=lambda call, state, rights: may_mount(rights, call.query.namespace),
     denial='csi-mount-volume in {namespace} with plugin { policy = "read" }',
     summary="Hand a volume over to one of its standbys",
-    parameters=(NAMESPACE,),
+    parameters=(http.NAMESPACE,),
     statuses=(404,),
     body=_MOVE,
     reply=_move,

@@ -17,7 +17,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.turns.commands import DrawTicket, ReturnTicket
 from volstore.core.turns.granting import tickets_of
 from volstore.core.turns.problems import obstacle
-from volstore.http.toolkit import Boolean, Call, Object, Parameter, Reply, Write, commit, read_json
+from volstore.http import toolkit as http
 
 _MISSING_NODE = "missing node ID"
 
@@ -37,31 +37,31 @@ class _Drawing(Struct, frozen=True):
     in_use: bool = False
 
 
-_DRAWING = Object(
+_DRAWING = http.Object(
     _Drawing,
     {
         "ID": ("id", IDENTIFIER),
         "Group": ("group", IDENTIFIER),
         "GroupName": ("group_name", IDENTIFIER),
-        "InUse": ("in_use", Boolean()),
+        "InUse": ("in_use", http.Boolean()),
     },
 )
 
 
-async def _draw(call: Call) -> Reply:
-    body = read_json(call.body, _DRAWING)
+async def _draw(call: http.Call) -> http.Reply:
+    body = http.read_json(call.body, _DRAWING)
     command = DrawTicket(call.path_id(_MISSING_NODE), body.id, body.group, body.group_name, body.in_use)
-    return (await commit(call, command)).reply()
+    return (await http.commit(call, command)).reply()
 
 
-async def _return(call: Call) -> Reply:
+async def _return(call: http.Call) -> http.Reply:
     ticket_id = call.query.text("ticket_id")
     if not ticket_id:
         raise ApiError(400, "validation: ticket_id names the ticket that is returned")
-    return (await commit(call, ReturnTicket(call.path_id(_MISSING_NODE), ticket_id))).reply()
+    return (await http.commit(call, ReturnTicket(call.path_id(_MISSING_NODE), ticket_id))).reply()
 
 
-DRAW = Write(
+DRAW = http.Write(
     route="PUT /v1/node/{id}/ticket",
     name="drawTicket",
     before_body=some_node,
@@ -71,11 +71,11 @@ DRAW = Write(
     body=_DRAWING,
     reply=_draw,
 )
-RETURN = Write(
+RETURN = http.Write(
     route="DELETE /v1/node/{id}/ticket",
     name="returnTicket",
     denial="the secret of the node",
     summary="Declare that no process of a node's host can use a ticket any more",
-    parameters=(Parameter("ticket_id", "The ID with which the node drew the ticket.", required=True),),
+    parameters=(http.Parameter("ticket_id", "The ID with which the node drew the ticket.", required=True),),
     reply=_return,
 )

@@ -10,29 +10,29 @@ from volstore.api.common.paging import wanted
 from volstore.api.common.resource import Watched, showing
 from volstore.api.common.schemas import TYPE
 from volstore.formats.filter.schema import Record
-from volstore.http.toolkit import BLOCKING, BOOLEAN, LISTING, NOTHING, PREFIX, Call, Parameter, Query, Read, nothing
+from volstore.http import toolkit as http
 
 
-def _ask(call: Call) -> Query:
+def _ask(call: http.Call) -> http.Query:
     """Answer with an empty list. A blocking query waits for its full time, because clients would otherwise poll without
     a pause."""
     wanted(call.query, Record({}, "structs.Job"))  # A malformed filter or page is an error here too.
-    return Watched(NOTHING, lambda state, index: False, showing(lambda state: []))
+    return Watched(http.NOTHING, lambda state, index: False, showing(lambda state: []))
 
 
-def _list(route: str, name: str, *parameters: Parameter) -> Read:
-    return Read(
+def _list(route: str, name: str, *parameters: http.Parameter) -> http.Read:
+    return http.Read(
         route=route,
         name=name,
-        need=nothing,
+        need=http.nothing,
         summary="An empty list: volstore keeps volumes, and runs nothing",
         answer=list[None],
-        parameters=(PREFIX, *parameters, *LISTING, *BLOCKING),
+        parameters=(http.PREFIX, *parameters, *http.LISTING, *http.BLOCKING),
         ask=_ask,
     )
 
 
-_JOB = Parameter("job", "Only rows of this job; there are none.")
+_JOB = http.Parameter("job", "Only rows of this job; there are none.")
 EMPTY_LISTS = (
     _list("GET /v1/allocation/{id}/services", "listServicesOfAllocation"),
     _list("GET /v1/deployments", "listDeployments"),
@@ -40,13 +40,13 @@ EMPTY_LISTS = (
         "GET /v1/evaluations",
         "listEvaluations",
         _JOB,
-        Parameter("status", "Only rows with this status; there are none."),
+        http.Parameter("status", "Only rows with this status; there are none."),
     ),
-    _list("GET /v1/jobs", "listJobs", Parameter("meta", "Show each job's Meta; there are none.", BOOLEAN)),
+    _list("GET /v1/jobs", "listJobs", http.Parameter("meta", "Show each job's Meta; there are none.", http.BOOLEAN)),
     _list(
         "GET /v1/jobs/statuses",
         "listJobStatuses",
-        Parameter("include_children", "List jobs that others dispatched; there are none.", BOOLEAN),
+        http.Parameter("include_children", "List jobs that others dispatched; there are none.", http.BOOLEAN),
     ),
     _list("GET /v1/node/pool/{id}/jobs", "listJobsOfNodePool"),
     _list("GET /v1/scaling/policies", "listScalingPolicies", _JOB, TYPE),

@@ -17,17 +17,7 @@ import click
 from volstore.backup.archive import LAYOUT, LAYOUT_HEADER, BackupMeta, BadBackup, digest_header, unpack
 from volstore.backup.destinations import DestinationError, StoredBackup, destination_at, located, new_name
 from volstore.backup.pruning import prune, survey
-from volstore.cli.common.arguments import (
-    MOMENT,
-    Duration,
-    Group,
-    SingleDash,
-    connected,
-    output_options,
-    polled,
-    read_moment,
-    reading,
-)
+from volstore.cli.common import arguments
 from volstore.cli.common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.common.questions import is_typed_by_hand
@@ -52,7 +42,7 @@ _NEWEST = {LAYOUT_HEADER: str(LAYOUT)}
 """The layout is asked for in a header, because an older server would refuse an unknown parameter."""
 
 
-@click.group(cls=Group)
+@click.group(cls=arguments.Group)
 def snapshot() -> None:
     """Nomad's name for `operator backup`, which saves and restores backups of the registry."""
 
@@ -75,8 +65,8 @@ def snapshot() -> None:
     is_flag=True,
     help="As --stale, but the server first replays all of its log that is committed for certain.",
 )
-@click.option("--as-of", "moment", metavar=MOMENT, help="Save the state at that time. See `list`.")
-@connected
+@click.option("--as-of", "moment", metavar=arguments.MOMENT, help="Save the state at that time. See `list`.")
+@arguments.connected
 def save(client: SyncClient, file: str | None, stale: bool, from_log: bool, moment: str | None) -> None:
     """Save a registry backup to FILE, or into a folder under a name with the time (default: here).
 
@@ -116,7 +106,7 @@ def fetch(
     """
     query = {name: "true" for name, given in (("stale", stale or from_log), ("from_log", from_log)) if given}
     if moment:
-        query["as_of"] = read_moment(moment)
+        query["as_of"] = arguments.read_moment(moment)
     path = f"/v1/operator/snapshot?{urlencode(query)}".rstrip("?")
     if moment or from_log:
         content, headers = _of_past(client, path)
@@ -174,9 +164,9 @@ def ask_far_back(client: SyncClient, ask: Callable[[SyncClient], T]) -> T:
 )
 @click.argument("place_address", metavar="[PLACE]", required=False, type=click.Path())
 @choice_options
-@output_options
-@polled
-@connected
+@arguments.output_options
+@arguments.polled
+@arguments.connected
 def list_backups(client: SyncClient, place_address: str | None, paging: Paging, form: Form) -> None:
     """List the registry backups in PLACE, the newest first.
 
@@ -242,7 +232,7 @@ def inspect(file: str, as_json: bool) -> None:
 @click.option("--allow-unsealed", is_flag=True, help="Take a backup that isn't encrypted where backups are.")
 @click.option("--hosts-checked", is_flag=True, help="In a new cluster: each node that the backup lacks is off or here.")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask. A script is never asked.")
-@connected
+@arguments.connected
 def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     """Bring back the settings and volumes of the registry backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
 
@@ -372,7 +362,7 @@ def _checked(content: bytes, what: str) -> BackupMeta:
 # `volstore operator backup` lists and prunes the backups in a place, and shows those that the leader saves by itself.
 
 
-@click.group(cls=Group)
+@click.group(cls=arguments.Group)
 def backup() -> None:
     """Save, list, restore and prune backups of the registry. They don't contain the data on volumes.
 
@@ -402,7 +392,9 @@ def _list_backups(place_address: str, paging: Paging, form: Form) -> None:
 
 @backup.command("prune", examples=["volstore operator backup prune --keep=336h s3://backups/volstore"])
 @click.argument("place_address", metavar="PLACE", type=click.Path())
-@click.option("--keep", required=True, type=Duration(), help="How much older than the newest one a backup may be.")
+@click.option(
+    "--keep", required=True, type=arguments.Duration(), help="How much older than the newest one a backup may be."
+)
 def prune_backups(place_address: str, keep: float) -> None:
     """Remove the registry backups in PLACE that are much older than the newest one.
 
@@ -419,8 +411,8 @@ def prune_backups(place_address: str, keep: float) -> None:
 
 
 @backup.command(examples=["volstore operator backup schedule"])
-@output_options
-@reading
+@arguments.output_options
+@arguments.reading
 def schedule(client: SyncClient, form: Form) -> None:
     """Show the registry backups that the leader makes by itself.
 
@@ -468,7 +460,7 @@ NOW = "now"
 
 
 @click.command(
-    cls=SingleDash,
+    cls=arguments.SingleDash,
     short_help="Show what changed between two registry backups, or two moments.",
     examples=["volstore operator diff 14:05", "volstore operator diff before.snap after.snap"],
 )
@@ -476,7 +468,7 @@ NOW = "now"
 @click.argument("after", metavar="B", default=NOW)
 @click.option("--backup-key-file", metavar="FILE", type=click.Path(path_type=Path), help="Opens encrypted backups.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-@connected
+@arguments.connected
 def diff(client: SyncClient, before: str, after: str, backup_key_file: Path | None, as_json: bool) -> None:
     """Show what was added, removed, changed, claimed and released from A to B.
 

@@ -9,18 +9,8 @@ from typing import Any, NoReturn
 
 import click
 
+from volstore.cli.common import output
 from volstore.cli.common.arguments import Group, connected, output_options, read_file, reading
-from volstore.cli.common.output import (
-    Failed,
-    Form,
-    bytes_text,
-    complain,
-    echo,
-    failing,
-    fields,
-    table,
-    write_example,
-)
 from volstore.cli.common.verbs import add_list
 from volstore.cli.volumes.views import schedule_text
 from volstore.client import ClientError, HttpError, SyncClient, segment
@@ -117,7 +107,7 @@ def init(file: str | None, as_json: bool) -> None:
     The default is class.hcl or class.json.
     """
     path = Path(file or f"class.{'json' if as_json else 'hcl'}")
-    write_example(path, _SAMPLE_JSON if as_json else _SAMPLE_HCL, "class specification")
+    output.write_example(path, _SAMPLE_JSON if as_json else _SAMPLE_HCL, "class specification")
 
 
 @classes.command(examples=["volstore class apply class.hcl", "volstore class apply --dry-run class.hcl"])
@@ -136,18 +126,18 @@ def apply(client: SyncClient, file: str, dry_run: bool) -> None:
     try:
         found, warnings = class_file.parse(*read_file(file))
     except class_file.ClassFileError as error:
-        raise Failed(f"Error decoding the class: {error}") from None
+        raise output.Failed(f"Error decoding the class: {error}") from None
     for warning in warnings:
-        complain(f"Warning: {warning}")
+        output.complain(f"Warning: {warning}")
     if dry_run:
         _dry_run(client, found)
     for given in found:
-        with failing(f'applying class "{given["Name"]}"'):
+        with output.failing(f'applying class "{given["Name"]}"'):
             plan = _plan(client, given)
             client.put(_path(given["Name"]), given)
         if plan is not None and plan["Old"] is not None and (changes := _changes(plan)):
-            complain(printable(f"~ {given['Name']}: {changes}"))
-        echo(f'Successfully applied class "{given["Name"]}"!')
+            output.complain(printable(f"~ {given['Name']}: {changes}"))
+        output.echo(f'Successfully applied class "{given["Name"]}"!')
         _warn_of_plugin(client, given.get("PluginID", ""))
 
 
@@ -178,23 +168,23 @@ def _value_text(name: str, value: Any) -> str:
         return "nothing"
     if name == "SnapshotSchedule":
         return schedule_text(value)
-    return bytes_text(value) if name.endswith("Size") else json.dumps(value, ensure_ascii=False)
+    return output.bytes_text(value) if name.endswith("Size") else json.dumps(value, ensure_ascii=False)
 
 
 def _dry_run(client: SyncClient, classes: list[dict[str, Any]]) -> NoReturn:
     lines = []
     for given in classes:
-        with failing(f'comparing class "{given["Name"]}"'):
+        with output.failing(f'comparing class "{given["Name"]}"'):
             plan = _plan(client, given)
         if plan is None:
-            raise Failed("Error: the server is too old for --dry-run; nothing was changed")
+            raise output.Failed("Error: the server is too old for --dry-run; nothing was changed")
         if plan["Old"] is None:
             lines.append(f"+ {given['Name']}")
         elif changes := _changes(plan):
             lines.append(f"~ {given['Name']}: {changes}")
     for line in lines:
-        echo(printable(line))
-    echo(f"{len(lines)} to create or change; nothing was changed")
+        output.echo(printable(line))
+    output.echo(f"{len(lines)} to create or change; nothing was changed")
     raise click.exceptions.Exit(2 if lines else 0)
 
 
@@ -204,15 +194,15 @@ def _warn_of_plugin(client: SyncClient, plugin_id: str) -> None:
     try:
         known = [plugin["ID"] for plugin in client.get("/v1/plugins", type="csi")]
     except ClientError as error:
-        complain(f"Warning: plugins can't be listed: {error}")
+        output.complain(f"Warning: plugins can't be listed: {error}")
         return
     if plugin_id not in known:
         others = f"; there are: {', '.join(known[:10])}" if known else ""
-        complain(f'Warning: no node runs plugin "{plugin_id}" yet{others}')
+        output.complain(f'Warning: no node runs plugin "{plugin_id}" yet{others}')
 
 
 def _size(number: int) -> str:
-    return bytes_text(number) if number else ""
+    return output.bytes_text(number) if number else ""
 
 
 add_list(
@@ -237,14 +227,14 @@ add_list(
 @_NAME
 @output_options
 @reading
-def status(client: SyncClient, name: str, form: Form) -> None:
+def status(client: SyncClient, name: str, form: output.Form) -> None:
     """Show a class, without its secrets and mount flags."""
-    with failing("querying class"):
+    with output.failing("querying class"):
         found: dict[str, Any] = client.get(_path(name))
     if form.prints(found):
         return
     options = found["MountOptions"] or {}
-    fields(
+    output.fields(
         [
             ("Name", found["Name"]),
             ("Description", found["Description"]),
@@ -263,23 +253,23 @@ def status(client: SyncClient, name: str, form: Form) -> None:
             ("Protected", found.get("Protected", False)),
         ]
     )
-    echo("\nCapabilities")
+    output.echo("\nCapabilities")
     modes = [[capability["AccessMode"], capability["AttachmentMode"]] for capability in found["Capabilities"]]
-    table(["Access Mode", "Attachment Mode"], modes)
+    output.table(["Access Mode", "Attachment Mode"], modes)
     if found["Parameters"]:
-        echo("\nParameters")
-        fields(sorted(found["Parameters"].items()))
+        output.echo("\nParameters")
+        output.fields(sorted(found["Parameters"].items()))
     if found.get("SnapshotParameters"):
-        echo("\nSnapshot Parameters")
-        fields(sorted(found["SnapshotParameters"].items()))
+        output.echo("\nSnapshot Parameters")
+        output.fields(sorted(found["SnapshotParameters"].items()))
     places = [
         [kind.lower(), ", ".join(f"{key}={value}" for key, value in sorted(topology["Segments"].items()))]
         for kind in ("Required", "Preferred")
         for topology in (found["Topologies"] or {}).get(kind, ())
     ]
     if places:
-        echo("\nTopologies")
-        table(["Request", "Segments"], places)
+        output.echo("\nTopologies")
+        output.table(["Request", "Segments"], places)
 
 
 @classes.command(examples=["volstore class delete fast"])
@@ -287,6 +277,6 @@ def status(client: SyncClient, name: str, form: Form) -> None:
 @connected
 def delete(client: SyncClient, name: str) -> None:
     """Remove a class that has no volumes."""
-    with failing("deleting class"):
+    with output.failing("deleting class"):
         client.delete(_path(name))
-    echo(f'Successfully deleted class "{name}"!')
+    output.echo(f'Successfully deleted class "{name}"!')

@@ -1,4 +1,4 @@
-"""Everything that `volstore.http` offers to endpoints. The modules of `volstore.api` import from here alone.
+"""Everything that `volstore.http` offers to endpoints. The modules of `volstore.api` import it as `http`.
 
 Without this module, the author of an endpoint would have to know in which of twenty modules each name lives, and moving
 a name within `volstore.http` would change dozens of files. The imports below show where each name is defined:

@@ -16,15 +16,7 @@ from volstore.common.private_files import replace_private
 from volstore.common.text import host_and_port
 from volstore.server.config.config import AgentConfig
 from volstore.server.config.tls import Tls, TlsError, authority_of
-from volstore.tls.certificates import (
-    CertificateError,
-    Role,
-    hosts_of,
-    names_of,
-    read_certificates,
-    read_public_key,
-    role_name,
-)
+from volstore.tls import certificates
 from volstore.tls.revocation import id_of, read_revoked
 
 LONGEST_PAUSE = 60.0
@@ -39,24 +31,26 @@ def renew(config: AgentConfig, in_use: Tls | None = None) -> bool:
     authority, file = authority_of(config), config.tls_cert_file
     if authority is None or authority.key_file is None or file is None:
         return False
-    now, old = datetime.datetime.now(datetime.UTC), read_certificates(file)[0]
-    hosts, advertised = hosts_of(old), host_and_port(config.http_advertise)[0]
+    now, old = datetime.datetime.now(datetime.UTC), certificates.read_certificates(file)[0]
+    hosts, advertised = certificates.hosts_of(old), host_and_port(config.http_advertise)[0]
     if not authority.is_due(old, now) and advertised in hosts:
         return False
-    if not {config.name, role_name(Role.SERVER, config.region)} <= names_of(old):
-        raise CertificateError(f"{file} is not the certificate of the server {config.name}")
+    if not {config.name, certificates.role_name(certificates.Role.SERVER, config.region)} <= certificates.names_of(old):
+        raise certificates.CertificateError(f"{file} is not the certificate of the server {config.name}")
     crl = config.tls_crl_file
-    if crl is not None and id_of(old) in read_revoked(crl, read_certificates(authority.ca_file)):
-        raise CertificateError(f"{file} was revoked")
+    if crl is not None and id_of(old) in read_revoked(crl, certificates.read_certificates(authority.ca_file)):
+        raise certificates.CertificateError(f"{file} was revoked")
     if in_use is not None and authority.signer(now)[0] not in in_use.authorities:
-        raise CertificateError(
+        raise certificates.CertificateError(
             f"the authority of {authority.key_file} is new: reload all servers, so that they trust it"
         )
-    new = authority.sign(read_public_key(file), Role.SERVER, config.name, (*hosts, advertised), now)
+    new = authority.sign(
+        certificates.read_public_key(file), certificates.Role.SERVER, config.name, (*hosts, advertised), now
+    )
     try:
         replace_private(file, new)
     except OSError as error:
-        raise CertificateError(f"can't write {file}: {error.strerror}") from None
+        raise certificates.CertificateError(f"can't write {file}: {error.strerror}") from None
     _log.info("certificate_renewed", file=str(file))
     return True
 
@@ -66,7 +60,7 @@ def renew_before_start(config: AgentConfig) -> None:
     goes on to check whether the old certificate is still usable."""
     try:
         renew(config)
-    except CertificateError as error:
+    except certificates.CertificateError as error:
         _log.warning("certificate_not_renewed", reason=str(error))
 
 
@@ -86,7 +80,7 @@ async def keep_renewed(
             if is_unused:
                 use()
             is_unused, fault = False, ""
-        except (CertificateError, TlsError) as error:
+        except (certificates.CertificateError, TlsError) as error:
             fault = str(error)
         if fault and fault != last:
             _log.warning("certificate_not_renewed", reason=fault)

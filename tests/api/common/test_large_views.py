@@ -13,8 +13,8 @@ from tests.core.machine import put_managed_node
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import MANAGEMENT, client, served, with_token
 from volstore.api.common import large_views
-from volstore.api.volumes import views as volume_views
 from volstore.core.nodes.rows import Fingerprint, Node
+from volstore.http import toolkit
 from volstore.http.limits.scheduler import next_slice
 
 SHARED = volume("v", AccessMode="multi-node-multi-writer")
@@ -38,7 +38,7 @@ async def api() -> AsyncIterator[Api]:
 
 @pytest.fixture
 def slices() -> Iterator[AsyncMock]:
-    with patch.object(large_views, "next_slice", side_effect=next_slice) as counted:
+    with patch.object(toolkit, "next_slice", side_effect=next_slice) as counted:
         yield counted
 
 
@@ -47,7 +47,7 @@ async def test_a_crowded_volume_is_rendered_in_slices_once_until_it_changes(api:
     await do(api, "volumes", volume("other"))
     assert first == second == await do(api, "volume/csi/v")
     assert slices.call_count == 4
-    with patch.object(volume_views, "AT_ONCE_BYTES", 10**9):
+    with patch.object(large_views, "AT_ONCE_BYTES", 10**9):
         assert repr(await do(api, "volume/csi/v")) == repr(first)
     await do(api, "allocation/a", stub("a", NodeID="n1", Other="new"))
     assert (await do(api, "volume/csi/v"))["Allocations"][2]["Other"] == "new"

@@ -19,6 +19,7 @@ from volstore.core.events import VolumeChanged
 from volstore.core.host_volumes.rows import HostVolume
 from volstore.core.volumes import queries
 from volstore.core.volumes.rows import Topology, Volume
+from volstore.http import toolkit
 from volstore.http.watch.waiters import ByPrefixes
 from volstore.server.leader import duties
 
@@ -30,7 +31,7 @@ def slices(monkeypatch: pytest.MonkeyPatch) -> list[None]:
     async def next_slice() -> None:
         made.append(None)
 
-    monkeypatch.setattr(paging, "next_slice", next_slice)
+    monkeypatch.setattr(toolkit, "next_slice", next_slice)
     return made
 
 

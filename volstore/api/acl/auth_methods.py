@@ -18,64 +18,37 @@ from volstore.api.common.views import View
 from volstore.api.login.binding import DEFAULT_NAME, check_template
 from volstore.api.login.provider import ProviderError, check_url
 from volstore.api.login.signed import ALGORITHMS, public_key
-from volstore.core.acl.methods import (
-    METHOD_NOT_FOUND,
-    OIDC,
-    REDACTED,
-    DeleteAuthMethod,
-    PutAuthMethod,
-    method_refusal,
-    with_kept_secret,
-)
+from volstore.core.acl import methods
 from volstore.core.acl.rows import AuthMethod, MethodConfig
 from volstore.core.acl.tables import METHOD
 from volstore.core.rules import Refusal
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    BLOCKING,
-    LISTING,
-    Boolean,
-    Call,
-    InvalidBody,
-    ListOf,
-    MapOf,
-    Object,
-    Read,
-    Reply,
-    Schema,
-    Text,
-    Write,
-    commit,
-    management,
-    must_be_on,
-    nothing,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 _MISSING = "Missing Auth Method Name"
-_PEM, _TEXTS = Text(longest=64 * 1024), ListOf(LINE, most=256)
+_PEM, _TEXTS = http.Text(longest=64 * 1024), http.ListOf(LINE, most=256)
 
-FIELDS: dict[str, tuple[str, Schema[Any]]] = {
+FIELDS: dict[str, tuple[str, http.Schema[Any]]] = {
     "AllowedRedirectURIs": ("redirect_uris", _TEXTS),
     "BoundAudiences": ("audiences", _TEXTS),
     "BoundIssuer": ("issuers", _TEXTS),
-    "ClaimMappings": ("claims", MapOf(LINE, most=256)),
+    "ClaimMappings": ("claims", http.MapOf(LINE, most=256)),
     "ClockSkewLeeway": ("clock_leeway", TtlSchema()),
-    "DiscoveryCaPem": ("discovery_ca", ListOf(_PEM, most=16)),
+    "DiscoveryCaPem": ("discovery_ca", http.ListOf(_PEM, most=16)),
     "ExpirationLeeway": ("expiration_leeway", TtlSchema()),
     "JWKSCACert": ("jwks_ca", _PEM),
     "JWKSURL": ("jwks_url", LINE),
-    "JWTValidationPubKeys": ("public_keys", ListOf(_PEM, most=16)),
-    "ListClaimMappings": ("list_claims", MapOf(LINE, most=256)),
+    "JWTValidationPubKeys": ("public_keys", http.ListOf(_PEM, most=16)),
+    "ListClaimMappings": ("list_claims", http.MapOf(LINE, most=256)),
     "NotBeforeLeeway": ("not_before_leeway", TtlSchema()),
     "OIDCClientID": ("client_id", LINE),
     "OIDCClientSecret": ("client_secret", LINE),
-    "OIDCDisableUserInfo": ("no_user_info", Boolean()),
+    "OIDCDisableUserInfo": ("no_user_info", http.Boolean()),
     "OIDCDiscoveryURL": ("discovery_url", LINE),
-    "OIDCEnablePKCE": ("pkce", Boolean()),
+    "OIDCEnablePKCE": ("pkce", http.Boolean()),
     "OIDCScopes": ("scopes", _TEXTS),
     "SigningAlgs": ("algorithms", _TEXTS),
-    "VerboseLogging": ("verbose", Boolean()),
+    "VerboseLogging": ("verbose", http.Boolean()),
 }
 """These are Nomad's names for a method's settings, in the order in which answers have them."""
 
@@ -92,7 +65,7 @@ class MethodBody:
 
 
 _CONFIG: Callable[..., MethodConfig] = MethodConfig
-BODY: Object[MethodBody] = Object(
+BODY: http.Object[MethodBody] = http.Object(
     MethodBody,
     {
         "Name": ("name", LINE),
@@ -100,8 +73,8 @@ BODY: Object[MethodBody] = Object(
         "TokenLocality": ("locality", LINE),
         "TokenNameFormat": ("name_format", LINE),
         "MaxTokenTTL": ("max_ttl", TtlSchema()),
-        "Default": ("default", Boolean()),
-        "Config": ("config", Object(_CONFIG, FIELDS)),
+        "Default": ("default", http.Boolean()),
+        "Config": ("config", http.Object(_CONFIG, FIELDS)),
     },
     passed=ROW,
 )
@@ -161,7 +134,7 @@ def method_view(method: AuthMethod) -> MethodView:
 
 def _shown(name: str, value: Any) -> Any:
     if name == "OIDCClientSecret":
-        return REDACTED if value else ""
+        return methods.REDACTED if value else ""
     if name.endswith("Leeway"):
         return go_duration(value)
     return (list(value) if isinstance(value, tuple) else value) or (None if isinstance(value, tuple | dict) else value)
@@ -182,27 +155,27 @@ METHODS = Resource[AuthMethod](
     item=method_item,
     schema=schema_of(MethodItem, "structs.ACLAuthMethodStub"),
     missing_id=_MISSING,
-    not_found=METHOD_NOT_FOUND.text,
+    not_found=methods.METHOD_NOT_FOUND.text,
     events=Events(topic="ACLAuthMethod", right=MANAGEMENT, payload="AuthMethod", summary=access_summary),
     search=None,
 )
 
 
-async def _put(call: Call) -> Reply:
-    must_be_on(call)
-    return await _store(call, read_json(call.body, BODY))
+async def _put(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
+    return await _store(call, http.read_json(call.body, BODY))
 
 
-async def _change(call: Call) -> Reply:
-    must_be_on(call)
-    name, body = call.path_id(_MISSING), read_json(call.body, BODY)
+async def _change(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
+    name, body = call.path_id(_MISSING), http.read_json(call.body, BODY)
     if body.name != name:
         raise ApiError(400, "ACL auth method name does not match request path")
     return await _store(call, body)
 
 
-async def _store(call: Call, body: MethodBody) -> Reply:
-    command = PutAuthMethod(
+async def _store(call: http.Call, body: MethodBody) -> http.Reply:
+    command = methods.PutAuthMethod(
         name=body.name,
         kind=body.type,
         locality=body.locality,
@@ -211,24 +184,24 @@ async def _store(call: Call, body: MethodBody) -> Reply:
         key=os.urandom(32),
         name_format=body.name_format,
         default=body.default,
-        keeps_secret=body.config.client_secret in ("", REDACTED),
+        keeps_secret=body.config.client_secret in ("", methods.REDACTED),
     )
-    refusal = method_refusal(command)
+    refusal = methods.method_refusal(command)
     if refusal is not None:
         raise ApiError(*refusal)
     try:
         check_template(body.name_format, of_method=True)
         _check_config(body.type, body.config)
     except (ValueError, ProviderError) as error:
-        raise InvalidBody(f"Config: {error}") from None
-    done = await commit(call, command, _with_secret)
+        raise http.InvalidBody(f"Config: {error}") from None
+    done = await http.commit(call, command, _with_secret)
     return METHODS.reply_with_row(call, command.name, done)
 
 
 def _check_config(kind: str, config: MethodConfig) -> None:
     """Check, without asking the provider, that logins by this method could work. Raises ValueError and
     ProviderError."""
-    if kind == OIDC:
+    if kind == methods.OIDC:
         for name, value in (("OIDCDiscoveryURL", config.discovery_url), ("OIDCClientID", config.client_id)):
             if not value:
                 raise ValueError(f"{name} is missing")
@@ -252,34 +225,34 @@ def _check_config(kind: str, config: MethodConfig) -> None:
             raise ValueError(f"SigningAlgs: {algorithm!r} is none of {', '.join(ALGORITHMS)}")
 
 
-async def _with_secret(call: Call, command: PutAuthMethod) -> PutAuthMethod:
+async def _with_secret(call: http.Call, command: methods.PutAuthMethod) -> methods.PutAuthMethod:
     await call.barrier()
-    completed = with_kept_secret(call.service.registry.state, command)
+    completed = methods.with_kept_secret(call.service.registry.state, command)
     if isinstance(completed, Refusal):
         raise ApiError(*completed)
     return completed
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/acl/auth-methods",
     name="listAuthMethods",
-    need=nothing,
+    need=http.nothing,
     summary="List the ways to log in",
     answer=list[MethodItem],
-    parameters=(*LISTING, *BLOCKING),
+    parameters=(*http.LISTING, *http.BLOCKING),
     ask=METHODS.list_where,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/acl/auth-method/{id}",
     name="readAuthMethod",
-    need=management,
+    need=http.management,
     summary="Read one auth method",
     answer=MethodView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=METHODS.read,
 )
-MAKE = Write(
+MAKE = http.Write(
     route="PUT /v1/acl/auth-method",
     name="makeAuthMethod",
     summary="Make or replace the auth method that the body names",
@@ -288,7 +261,7 @@ MAKE = Write(
     body=BODY,
     reply=_put,
 )
-CHANGE = Write(
+CHANGE = http.Write(
     route="PUT /v1/acl/auth-method/{id}",
     name="changeAuthMethod",
     summary="Make or replace an auth method",
@@ -297,10 +270,10 @@ CHANGE = Write(
     body=BODY,
     reply=_change,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/acl/auth-method/{id}",
     name="deleteAuthMethod",
     summary="Remove an auth method, and its binding rules",
     statuses=(404,),
-    reply=METHODS.deleting_by(DeleteAuthMethod),
+    reply=METHODS.deleting_by(methods.DeleteAuthMethod),
 )

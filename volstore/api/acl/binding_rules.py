@@ -17,21 +17,7 @@ from volstore.core.acl.methods import RULE_NOT_FOUND, DeleteBindingRule, PutBind
 from volstore.core.acl.rows import BindingRule
 from volstore.core.acl.tables import RULE
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    BLOCKING,
-    LISTING,
-    Call,
-    InvalidBody,
-    Object,
-    Read,
-    Reply,
-    Text,
-    Write,
-    commit,
-    management,
-    must_be_on,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 _MISSING = "Missing Binding Rule ID"
 
@@ -45,13 +31,13 @@ class RuleBody(Struct, frozen=True):
     bind_name: str = ""
 
 
-BODY: Object[RuleBody] = Object(
+BODY: http.Object[RuleBody] = http.Object(
     RuleBody,
     {
         "ID": ("id", LINE),
-        "Description": ("description", Text(longest=4096)),
+        "Description": ("description", http.Text(longest=4096)),
         "AuthMethod": ("method", LINE),
-        "Selector": ("selector", Text(longest=4096)),
+        "Selector": ("selector", http.Text(longest=4096)),
         "BindType": ("bind_type", LINE),
         "BindName": ("bind_name", LINE),
     },
@@ -104,20 +90,20 @@ RULES = Resource[BindingRule](
 )
 
 
-async def _put(call: Call) -> Reply:
-    must_be_on(call)
-    return await _store(call, read_json(call.body, BODY))
+async def _put(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
+    return await _store(call, http.read_json(call.body, BODY))
 
 
-async def _change(call: Call) -> Reply:
-    must_be_on(call)
-    id, body = call.path_id(_MISSING), read_json(call.body, BODY)
+async def _change(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
+    id, body = call.path_id(_MISSING), http.read_json(call.body, BODY)
     if body.id != id:
         raise ApiError(400, "ACL binding rule ID does not match request path")
     return await _store(call, body)
 
 
-async def _store(call: Call, body: RuleBody) -> Reply:
+async def _store(call: http.Call, body: RuleBody) -> http.Reply:
     command = PutBindingRule(
         id=body.id or str(uuid.uuid4()),
         description=body.description,
@@ -134,31 +120,31 @@ async def _store(call: Call, body: RuleBody) -> Reply:
         check_selector(body.selector)
         check_template(body.bind_name)
     except ValueError as error:
-        raise InvalidBody(str(error)) from None
-    done = await commit(call, command)
+        raise http.InvalidBody(str(error)) from None
+    done = await http.commit(call, command)
     return RULES.reply_with_row(call, command.id, done)
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/acl/binding-rules",
     name="listBindingRules",
-    need=management,
+    need=http.management,
     summary="List binding rules",
     answer=list[RuleView],
-    parameters=(*LISTING, *BLOCKING),
+    parameters=(*http.LISTING, *http.BLOCKING),
     ask=RULES.list_where,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/acl/binding-rule/{id}",
     name="readBindingRule",
-    need=management,
+    need=http.management,
     summary="Read one binding rule",
     answer=RuleView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=RULES.read,
 )
-MAKE = Write(
+MAKE = http.Write(
     route="PUT /v1/acl/binding-rule",
     name="makeBindingRule",
     summary="Make a binding rule, or change the one that the body names",
@@ -167,7 +153,7 @@ MAKE = Write(
     body=BODY,
     reply=_put,
 )
-CHANGE = Write(
+CHANGE = http.Write(
     route="PUT /v1/acl/binding-rule/{id}",
     name="changeBindingRule",
     summary="Change a binding rule",
@@ -176,7 +162,7 @@ CHANGE = Write(
     body=BODY,
     reply=_change,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/acl/binding-rule/{id}",
     name="deleteBindingRule",
     summary="Remove a binding rule",

@@ -13,10 +13,10 @@ from msgspec import Struct
 from volstore.common.units import parse_duration
 from volstore.core.acl.commands import MOST_POLICIES, MOST_ROLES, RoleName
 from volstore.core.acl.rows import JobAcl
-from volstore.http.toolkit import REQUESTS, Boolean, ListOf, Nullable, Object, SchemaError, Text, expected
+from volstore.http import toolkit as http
 
-LINE = Text(longest=1024, one_line=True)
-NAME = Text(longest=128, one_line=True)
+LINE = http.Text(longest=1024, one_line=True)
+NAME = http.Text(longest=128, one_line=True)
 LONGEST_TTL = 100 * 365 * 86400 * 10**9
 ROW = ("Hash", "CreateTime", "ModifyTime", "CreateIndex", "ModifyIndex", "Region")
 """The registry computes these fields itself. They are ignored in a body, because clients send back what they have
@@ -34,8 +34,8 @@ class SecretBody(Struct, frozen=True):
         return "SecretBody(…)"
 
 
-def secret_as(name: str) -> Object[SecretBody]:
-    return Object(SecretBody, {name: ("secret", Text(longest=1024, one_line=True))}, passed=REQUESTS)
+def secret_as(name: str) -> http.Object[SecretBody]:
+    return http.Object(SecretBody, {name: ("secret", http.Text(longest=1024, one_line=True))}, passed=http.REQUESTS)
 
 
 class TtlSchema:
@@ -48,10 +48,10 @@ class TtlSchema:
             try:
                 return round(parse_duration(value) * 10**9)
             except ValueError as error:
-                raise SchemaError(str(error)) from None
+                raise http.SchemaError(str(error)) from None
         if isinstance(value, int) and not isinstance(value, bool) and 0 <= value <= LONGEST_TTL:
             return value
-        raise expected('a duration like "8h"', value)
+        raise http.expected('a duration like "8h"', value)
 
     def schema(self) -> dict[str, object]:
         return {"type": ["string", "integer", "null"], "pattern": "^([0-9]+h)?$", "minimum": 0, "maximum": LONGEST_TTL}
@@ -65,11 +65,11 @@ class DateSchema:
             return 0
         found = _DATE.fullmatch(value) if isinstance(value, str) else None
         if found is None:
-            raise SchemaError('expected a date like "2030-01-31T08:00:00Z"')
+            raise http.SchemaError('expected a date like "2030-01-31T08:00:00Z"')
         try:
             seconds = datetime.fromisoformat(found[1] + found[3].replace("Z", "+00:00")).timestamp()
         except (ValueError, OverflowError):
-            raise SchemaError("there is no such date") from None
+            raise http.SchemaError("there is no such date") from None
         return int(seconds) * 10**9 + int((found[2] or "").ljust(9, "0"))
 
     def schema(self) -> dict[str, object]:
@@ -85,7 +85,7 @@ class UuidSchema:
             if text and str(uuid.UUID(text)) != text.lower():
                 raise ValueError
         except ValueError:
-            raise SchemaError("expected a UUID, like 5b78ea2c-0f4d-4f0c-8a55-0d6f3f0c5f41") from None
+            raise http.SchemaError("expected a UUID, like 5b78ea2c-0f4d-4f0c-8a55-0d6f3f0c5f41") from None
         return text
 
     def schema(self) -> dict[str, object]:
@@ -108,16 +108,19 @@ class TokenBody(Struct, frozen=True):
         return f"TokenBody({self.accessor_id})"
 
 
-TOKEN: Object[TokenBody] = Object(
+TOKEN: http.Object[TokenBody] = http.Object(
     TokenBody,
     {
         "AccessorID": ("accessor_id", LINE),
         "SecretID": ("secret", UuidSchema()),
         "Name": ("name", LINE),
-        "Type": ("type", Text(longest=64, one_line=True)),
-        "Policies": ("policies", ListOf(NAME, most=MOST_POLICIES)),
-        "Roles": ("roles", ListOf(Object(RoleName, {"ID": ("id", LINE), "Name": ("name", NAME)}), most=MOST_ROLES)),
-        "Global": ("global_", Boolean()),
+        "Type": ("type", http.Text(longest=64, one_line=True)),
+        "Policies": ("policies", http.ListOf(NAME, most=MOST_POLICIES)),
+        "Roles": (
+            "roles",
+            http.ListOf(http.Object(RoleName, {"ID": ("id", LINE), "Name": ("name", NAME)}), most=MOST_ROLES),
+        ),
+        "Global": ("global_", http.Boolean()),
         "ExpirationTTL": ("ttl", TtlSchema()),
         "ExpirationTime": ("expiration_time", DateSchema()),
         "NodeID": ("node_id", LINE),
@@ -137,15 +140,15 @@ def _named(name: str = "") -> str:
     return name
 
 
-ROLE: Object[RoleBody] = Object(
+ROLE: http.Object[RoleBody] = http.Object(
     RoleBody,
     {
         "ID": ("id", LINE),
         "Name": ("name", LINE),
-        "Description": ("description", Text(longest=4096)),
-        "Policies": ("policies", ListOf(Object(_named, {"Name": ("name", NAME)}), most=MOST_POLICIES)),
+        "Description": ("description", http.Text(longest=4096)),
+        "Policies": ("policies", http.ListOf(http.Object(_named, {"Name": ("name", NAME)}), most=MOST_POLICIES)),
     },
-    passed=(*ROW, *REQUESTS),
+    passed=(*ROW, *http.REQUESTS),
 )
 
 
@@ -157,16 +160,16 @@ class PolicyBody(Struct, frozen=True):
 
 
 _JOB: Callable[..., Any] = JobAcl
-POLICY: Object[PolicyBody] = Object(
+POLICY: http.Object[PolicyBody] = http.Object(
     PolicyBody,
     {
         "Name": ("name", LINE),
-        "Description": ("description", Text(longest=4096)),
-        "Rules": ("text", Text()),
+        "Description": ("description", http.Text(longest=4096)),
+        "Rules": ("text", http.Text()),
         "JobACL": (
             "job_acl",
-            Nullable(
-                Object(
+            http.Nullable(
+                http.Object(
                     _JOB,
                     {
                         "Namespace": ("namespace", LINE),
@@ -178,5 +181,5 @@ POLICY: Object[PolicyBody] = Object(
             ),
         ),
     },
-    passed=("Hash", "RulesJSON", "CreateIndex", "ModifyIndex", *REQUESTS),
+    passed=("Hash", "RulesJSON", "CreateIndex", "ModifyIndex", *http.REQUESTS),
 )

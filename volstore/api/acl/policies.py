@@ -19,22 +19,7 @@ from volstore.core.acl.tables import POLICY
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.formats.hcl import json_form, parser
-from volstore.http.toolkit import (
-    BLOCKING,
-    LIGHT_BODY,
-    LISTING,
-    PREFIX,
-    Call,
-    Query,
-    Read,
-    Reply,
-    Write,
-    apart,
-    commit,
-    must_be_on,
-    nothing,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 _MISSING = "Missing Policy Name"
 
@@ -55,14 +40,14 @@ POLICIES = Resource[AclPolicy](
 )
 
 
-def _own_policies(call: Call, state: State) -> list[AclPolicy]:
+def _own_policies(call: http.Call, state: State) -> list[AclPolicy]:
     """List the policies of the caller's token and of its roles. A management token needs none."""
     token = call.caller.rights(state).token
     own = state.access.policies_of(token) if token is not None else ()
     return [policy for policy in state.access.policies if policy.name in own]
 
 
-def _list_policies(call: Call) -> Query:
+def _list_policies(call: http.Call) -> http.Query:
     def visible(state: State) -> Iterable[AclPolicy]:
         return state.access.policies if call.caller.rights(state).acl.management else _own_policies(call, state)
 
@@ -70,23 +55,23 @@ def _list_policies(call: Call) -> Query:
     return POLICIES.list_where(call, lambda policy: policy.name.startswith(prefix), visible)
 
 
-def _list_own(call: Call) -> Query:
+def _list_own(call: http.Call) -> http.Query:
     return POLICIES.list_where(call, among=partial(_own_policies, call))
 
 
-async def _put_policy(call: Call) -> Reply:
-    if len(call.body) > LIGHT_BODY:  # Long rules are parsed in a thread.
+async def _put_policy(call: http.Call) -> http.Reply:
+    if len(call.body) > http.LIGHT_BODY:  # Long rules are parsed in a thread.
         with call.in_slices():
-            command = await apart(partial(_policy_command, call))
+            command = await http.apart(partial(_policy_command, call))
     else:
         command = _policy_command(call)
-    done = await commit(call, command)
+    done = await http.commit(call, command)
     return done.reply(index_only=True)
 
 
-def _policy_command(call: Call) -> PutAclPolicy | PutJobPolicy:
-    must_be_on(call)
-    name, body = call.path_id(_MISSING), read_json(call.body, bodies.POLICY)
+def _policy_command(call: http.Call) -> PutAclPolicy | PutJobPolicy:
+    http.must_be_on(call)
+    name, body = call.path_id(_MISSING), http.read_json(call.body, bodies.POLICY)
     if body.name != name:
         raise ApiError(400, "ACL policy name does not match request path")
     # A text that is only a byte order mark is left as it is, so that it is refused instead of emptying the policy.
@@ -118,48 +103,48 @@ def _hint(text: str) -> str:
     return "" if items else "; it has no rules"
 
 
-def _own(call: Call, state: State, rights: Rights) -> bool:
+def _own(call: http.Call, state: State, rights: Rights) -> bool:
     token = rights.token
     return token is not None and call.ids[0] in state.access.policies_of(token)
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/acl/policies",
     name="listAclPolicies",
-    need=nothing,
+    need=http.nothing,
     summary="List policies: all for management, otherwise the caller's own",
     answer=list[AclPolicyItem],
-    parameters=(PREFIX, *LISTING, *BLOCKING),
+    parameters=(http.PREFIX, *http.LISTING, *http.BLOCKING),
     ask=_list_policies,
 )
-LIST_OWN = Read(
+LIST_OWN = http.Read(
     route="GET /v1/acl/policy/self",
     name="listOwnAclPolicies",
-    need=nothing,
+    need=http.nothing,
     summary="List the policies of the caller's own token",
     answer=list[AclPolicyItem],
-    parameters=(*LISTING, *BLOCKING),
+    parameters=(*http.LISTING, *http.BLOCKING),
     ask=_list_own,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/acl/policy/{id}",
     name="readAclPolicy",
     need=_own,
     denial="a management token, or one that has this policy",
     summary="Read one policy",
     answer=AclPolicyView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=POLICIES.read,
 )
-PUT = Write(
+PUT = http.Write(
     route="PUT /v1/acl/policy/{id}",
     name="putAclPolicy",
     summary="Make or replace a policy",
     body=bodies.POLICY,
     reply=_put_policy,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/acl/policy/{id}",
     name="deleteAclPolicy",
     summary="Remove a policy",

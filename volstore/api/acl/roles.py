@@ -16,22 +16,7 @@ from volstore.core.acl.rows import AclRole
 from volstore.core.acl.tables import ROLE
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    BLOCKING,
-    LISTING,
-    PREFIX,
-    Call,
-    ListTopic,
-    NotFound,
-    Query,
-    Read,
-    Reply,
-    Write,
-    commit,
-    must_be_on,
-    nothing,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 _MISSING = "Missing Role ID"
 
@@ -55,7 +40,7 @@ ROLES = Resource[AclRole](
 )
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     def visible(state: State) -> list[AclRole]:
         rights = call.caller.rights(state)
         return [role for role in state.access.roles if _sees(state, rights, role)]
@@ -64,8 +49,8 @@ def _list(call: Call) -> Query:
     return ROLES.list_where(call, lambda role: role.id.startswith(prefix), visible)
 
 
-def _read_named(call: Call) -> Query:
-    must_be_on(call)
+def _read_named(call: http.Call) -> http.Query:
+    http.must_be_on(call)
     name = call.path_id("Missing Role Name")
 
     def moved(state: State, index: int) -> bool:
@@ -75,78 +60,78 @@ def _read_named(call: Call) -> Query:
     def view(state: State) -> AclRoleView:
         role = state.access.role_named(name)
         if role is None:
-            raise NotFound(ROLES.not_found)
+            raise http.NotFound(ROLES.not_found)
         return role_view(role)
 
-    return Watched(ListTopic(ROLE), moved, showing(view))
+    return Watched(http.ListTopic(ROLE), moved, showing(view))
 
 
-async def _put(call: Call) -> Reply:
+async def _put(call: http.Call) -> http.Reply:
     """Make a role, or change the role that the body names."""
-    must_be_on(call)
-    return await _store(call, read_json(call.body, bodies.ROLE))
+    http.must_be_on(call)
+    return await _store(call, http.read_json(call.body, bodies.ROLE))
 
 
-async def _change(call: Call) -> Reply:
-    must_be_on(call)
-    id, body = call.path_id(_MISSING), read_json(call.body, bodies.ROLE)
+async def _change(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
+    id, body = call.path_id(_MISSING), http.read_json(call.body, bodies.ROLE)
     if body.id != id:
         raise ApiError(400, "ACL role ID does not match request path")
     return await _store(call, body)
 
 
-async def _store(call: Call, body: RoleBody) -> Reply:
+async def _store(call: http.Call, body: RoleBody) -> http.Reply:
     new = not body.id
     command = PutAclRole(body.id or str(uuid.uuid4()), body.name, body.description, body.policies, new)
     refusal = role_refusal(command)
     if refusal is not None:
         raise ApiError(*refusal)
-    done = await commit(call, command)
+    done = await http.commit(call, command)
     return ROLES.reply_with_row(call, command.id, done)
 
 
-def _own(call: Call, state: State, rights: Rights) -> bool:
+def _own(call: http.Call, state: State, rights: Rights) -> bool:
     role = state.access.roles.get(call.ids[0])
     return role is not None and _sees(state, rights, role)
 
 
-def _own_named(call: Call, state: State, rights: Rights) -> bool:
+def _own_named(call: http.Call, state: State, rights: Rights) -> bool:
     role = state.access.role_named(call.ids[0])
     return role is not None and _sees(state, rights, role)
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/acl/roles",
     name="listAclRoles",
-    need=nothing,
+    need=http.nothing,
     summary="List roles: all for management, otherwise the caller's own",
     answer=list[AclRoleView],
-    parameters=(PREFIX, *LISTING, *BLOCKING),
+    parameters=(http.PREFIX, *http.LISTING, *http.BLOCKING),
     ask=_list,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/acl/role/{id}",
     name="readAclRole",
     need=_own,
     denial="a management token, or one that has this role",
     summary="Read one role",
     answer=AclRoleView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=ROLES.read,
 )
-READ_NAMED = Read(
+READ_NAMED = http.Read(
     route="GET /v1/acl/role/name/{id}",
     name="readNamedAclRole",
     need=_own_named,
     denial="a management token, or one that has this role",
     summary="Read the role of this name",
     answer=AclRoleView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=_read_named,
 )
-MAKE = Write(
+MAKE = http.Write(
     route="PUT /v1/acl/role",
     name="makeAclRole",
     summary="Make a role, or change the one that the body names",
@@ -155,7 +140,7 @@ MAKE = Write(
     body=bodies.ROLE,
     reply=_put,
 )
-CHANGE = Write(
+CHANGE = http.Write(
     route="PUT /v1/acl/role/{id}",
     name="changeAclRole",
     summary="Change a role",
@@ -164,7 +149,7 @@ CHANGE = Write(
     body=bodies.ROLE,
     reply=_change,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/acl/role/{id}",
     name="deleteAclRole",
     summary="Remove a role; its tokens lose the role's policies",

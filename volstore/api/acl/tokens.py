@@ -20,49 +20,14 @@ from volstore.api.common.resource import MANAGEMENT, Events, Resource, Watched, 
 from volstore.api.common.views import View, encode
 from volstore.backup.token_secrets import SecretUnreadable, TokenSecrets
 from volstore.common.text_files import decode
+from volstore.core.acl import commands as acl_commands
 from volstore.core.acl.callers import PERMISSION_DENIED, TOKEN_NOT_FOUND, Rights
-from volstore.core.acl.commands import (
-    SECRET_IN_USE,
-    BootstrapAcl,
-    DeleteAclToken,
-    OfferSession,
-    OpenSession,
-    PutAclToken,
-    bootstrap_refusal,
-    grant_refusal,
-    session_refusal,
-)
 from volstore.core.acl.rows import AclToken, GrantedToken
 from volstore.core.acl.tables import TOKEN
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    BLOCKING,
-    BOOLEAN,
-    LISTING,
-    PREFIX,
-    Call,
-    Denied,
-    HttpCaller,
-    InvalidBody,
-    Json,
-    ListTopic,
-    NotFound,
-    Parameter,
-    Query,
-    Read,
-    Reply,
-    SchemaError,
-    Write,
-    commit,
-    hash_secret,
-    management,
-    must_be_on,
-    nothing,
-    read_json,
-    unless,
-)
+from volstore.http import toolkit as http
 
 SHOWN_ONCE = "The secret is in this answer and in no other."
 READ_BACK = " Tools that read it back, as Terraform's nomad_acl_token does, need acl_readable_secrets on the servers."
@@ -98,14 +63,14 @@ def _kept(secrets: TokenSecrets | None, token: AclToken) -> str | None:
     return secrets.open(token.accessor_id, token.sealed)
 
 
-def _list_tokens(call: Call) -> Query:
-    must_be_on(call)
+def _list_tokens(call: http.Call) -> http.Query:
+    http.must_be_on(call)
     query = call.query
     # `?global` without a value counts as true.
     only_global = query.flag("global") or (query.given("global") and not query.text("global"))
     prefix, want = query.text("prefix"), wanted(query, TOKENS.schema)
 
-    def reply(state: State) -> Awaitable[Reply]:
+    def reply(state: State) -> Awaitable[http.Reply]:
         access, now = state.access, call.caller.now(state)
 
         def is_listed(token: AclToken) -> bool:
@@ -118,7 +83,7 @@ def _list_tokens(call: Call) -> Query:
     return TOKENS.watch_list(reply)
 
 
-def _token_query(caller: HttpCaller, secrets: TokenSecrets | None, accessor_id: str | None = None) -> Query:
+def _token_query(caller: http.HttpCaller, secrets: TokenSecrets | None, accessor_id: str | None = None) -> http.Query:
     """Make the query for a token, or with `accessor_id` None for the caller's own. `secrets` decrypts the stored copy
     of its secret, for callers that may read the token."""
 
@@ -132,7 +97,7 @@ def _token_query(caller: HttpCaller, secrets: TokenSecrets | None, accessor_id: 
     def view(state: State) -> AclTokenView:
         token = find(state)
         if token is None:
-            raise Denied(*TOKEN_NOT_FOUND) if accessor_id is None else NotFound(TOKENS.not_found)
+            raise http.Denied(*TOKEN_NOT_FOUND) if accessor_id is None else http.NotFound(TOKENS.not_found)
         try:
             secret = _kept(secrets, token)
         # This must be an error, because Terraform would otherwise conclude that the token has no secret.
@@ -143,19 +108,19 @@ def _token_query(caller: HttpCaller, secrets: TokenSecrets | None, accessor_id: 
             secret = None
         return token_view(state.access, token, secret)
 
-    return Watched(ListTopic(TOKEN), moved, showing(view))
+    return Watched(http.ListTopic(TOKEN), moved, showing(view))
 
 
-def _read_token(call: Call) -> Query:
-    must_be_on(call)
+def _read_token(call: http.Call) -> http.Query:
+    http.must_be_on(call)
     return _token_query(call.caller, call.service.settings.token_secrets, call.path_id(_MISSING))
 
 
-def _read_own_token(call: Call) -> Query | Reply:
+def _read_own_token(call: http.Call) -> http.Query | http.Reply:
     """Show the caller's own token. This also answers while access control is off, because that is how clients find
     out."""
     if not call.service.settings.acl_enabled:
-        return Reply(json=Json(encode(_OFF)))
+        return http.Reply(json=http.Json(encode(_OFF)))
     return _token_query(call.caller, call.service.settings.token_secrets)
 
 
@@ -175,44 +140,46 @@ _OFF = AclTokenView(
 )
 
 
-async def _make_token(call: Call) -> Reply:
+async def _make_token(call: http.Call) -> http.Reply:
     """Make a token or, as Nomad does, change the token that the body names."""
-    must_be_on(call)
-    body = read_json(call.body, bodies.TOKEN)
-    done = await commit(call, _token_command(call, body))
+    http.must_be_on(call)
+    body = http.read_json(call.body, bodies.TOKEN)
+    done = await http.commit(call, _token_command(call, body))
     return done.reply(_made(call, done.command.accessor_id, done.index), index_only=True)
 
 
-async def _change_token(call: Call) -> Reply:
-    must_be_on(call)
-    accessor_id, body = call.path_id(_MISSING), read_json(call.body, bodies.TOKEN)
+async def _change_token(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
+    accessor_id, body = call.path_id(_MISSING), http.read_json(call.body, bodies.TOKEN)
     if body.accessor_id != accessor_id:
         raise ApiError(400, "Token accessor does not match request path")
-    done = await commit(call, _token_command(call, body))
+    done = await http.commit(call, _token_command(call, body))
     return done.reply(_made(call, done.command.accessor_id, done.index), index_only=True)
 
 
-def _token_command(call: Call, body: TokenBody) -> PutAclToken:
+def _token_command(call: http.Call, body: TokenBody) -> acl_commands.PutAclToken:
     if body.ttl > LONGEST_TTL:
-        raise InvalidBody("ExpirationTTL: at most 100 years")
+        raise http.InvalidBody("ExpirationTTL: at most 100 years")
     new = not body.accessor_id
     if new and body.secret:
-        raise InvalidBody("SecretID: give an AccessorID too to store a token of your own, or neither for a new one")
+        raise http.InvalidBody(
+            "SecretID: give an AccessorID too to store a token of your own, or neither for a new one"
+        )
     if body.secret:
         _check_own_id(body.accessor_id)
         call.drawn.append(body.secret)
     if new and body.ttl and body.expiration_time:
-        raise InvalidBody("ExpirationTime: give it or ExpirationTTL, not both")
+        raise http.InvalidBody("ExpirationTime: give it or ExpirationTTL, not both")
     lasts = body.expiration_time - time.time_ns() if body.expiration_time else body.ttl
     if body.expiration_time and lasts < SHORTEST:
         was = go_time(body.expiration_time)
         raise ApiError(400, f"token 0 invalid: expiration time cannot be less than 1s in the future (was {was})")
     if lasts > LONGEST_TTL:
-        raise InvalidBody("ExpirationTime: at most 100 years from now")
+        raise http.InvalidBody("ExpirationTime: at most 100 years from now")
     accessor_id = str(uuid.uuid4()) if new else body.accessor_id
-    secret_hash = draw(call) if new else hash_secret(body.secret) if body.secret else b""
+    secret_hash = draw(call) if new else http.hash_secret(body.secret) if body.secret else b""
     secrets = call.service.settings.token_secrets
-    command = PutAclToken(
+    command = acl_commands.PutAclToken(
         accessor_id=accessor_id,
         secret_hash=secret_hash,
         name=body.name,
@@ -226,7 +193,7 @@ def _token_command(call: Call, body: TokenBody) -> PutAclToken:
         node_id=body.node_id,
         sealed=secrets.seal(accessor_id, call.drawn[0]) if secrets is not None and call.drawn else b"",
     )
-    refusal = grant_refusal(command)
+    refusal = acl_commands.grant_refusal(command)
     if refusal is not None:
         raise ApiError(*refusal)
     return command
@@ -237,19 +204,19 @@ def _check_own_id(accessor_id: str) -> None:
     example, could never be read. Raises InvalidBody."""
     try:
         UuidSchema().read(accessor_id)
-    except SchemaError as error:
-        raise InvalidBody(f"AccessorID: {error}") from None
+    except http.SchemaError as error:
+        raise http.InvalidBody(f"AccessorID: {error}") from None
 
 
-def draw(call: Call) -> bytes:
+def draw(call: http.Call) -> bytes:
     """Draw a new secret, which is a UUID with 122 random bits, and return its hash for the command. The secret itself
     goes only into this request's answer."""
     secret = str(uuid.uuid4())
     call.drawn.append(secret)
-    return hash_secret(secret)
+    return http.hash_secret(secret)
 
 
-def _made(call: Call, accessor_id: str, index: int) -> Json:
+def _made(call: http.Call, accessor_id: str, index: int) -> http.Json:
     """Show the new or changed token. Its secret is included if this request made it, or if a copy is stored. Otherwise
     the field is empty but present, because Ansible's module requires it.
 
@@ -264,31 +231,36 @@ def _made(call: Call, accessor_id: str, index: int) -> Json:
             # Without a stored copy, the secret is shown only this once. The bootstrap token never has a copy.
             if not (isinstance(token, GrantedToken) and token.sealed):
                 view.warnings = SHOWN_ONCE + (READ_BACK if secrets is None else "")
-            return Json(encode(view))
+            return http.Json(encode(view))
         # The change is done, so it isn't an error if the secret can't be shown.
         with contextlib.suppress(SecretUnreadable):
-            return Json(encode(token_view(access, token, _kept(secrets, token) or "")))
-        return Json(encode(token_view(access, token, "")))
+            return http.Json(encode(token_view(access, token, _kept(secrets, token) or "")))
+        return http.Json(encode(token_view(access, token, "")))
     first = next((row for row in access.tokens if row.create_index == index), None)
     if first is None:
         raise ApiError(404, "ACL token not found: somebody else has removed it meanwhile")
-    return Json(encode(token_view(access, first, "")))
+    return http.Json(encode(token_view(access, first, "")))
 
 
-def _own(call: Call, state: State, rights: Rights) -> bool:
+def _own(call: http.Call, state: State, rights: Rights) -> bool:
     return rights.token is not None and rights.token.accessor_id == call.ids[0]
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/acl/tokens",
     name="listAclTokens",
-    need=management,
+    need=http.management,
     summary="List tokens",
     answer=list[AclTokenView],
-    parameters=(PREFIX, Parameter("global", "Only global tokens.", BOOLEAN), *LISTING, *BLOCKING),
+    parameters=(
+        http.PREFIX,
+        http.Parameter("global", "Only global tokens.", http.BOOLEAN),
+        *http.LISTING,
+        *http.BLOCKING,
+    ),
     ask=_list_tokens,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/acl/token/{id}",
     name="readAclToken",
     need=_own,
@@ -296,20 +268,20 @@ READ = Read(
     reveals=True,
     summary="Read one token",
     answer=AclTokenView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=_read_token,
 )
-READ_OWN = Read(
+READ_OWN = http.Read(
     route="GET /v1/acl/token/self",
     name="readOwnAclToken",
-    need=nothing,
+    need=http.nothing,
     summary="Read the caller's own token",
     answer=AclTokenView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     ask=_read_own_token,
 )
-MAKE = Write(
+MAKE = http.Write(
     route="PUT /v1/acl/token",
     name="makeAclToken",
     summary="Make a token; its secret is in this answer",
@@ -318,7 +290,7 @@ MAKE = Write(
     body=bodies.TOKEN,
     reply=_make_token,
 )
-CHANGE = Write(
+CHANGE = http.Write(
     route="PUT /v1/acl/token/{id}",
     name="changeAclToken",
     summary="Change a token",
@@ -327,11 +299,11 @@ CHANGE = Write(
     body=bodies.TOKEN,
     reply=_change_token,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/acl/token/{id}",
     name="deleteAclToken",
     summary="Remove a token",
-    reply=TOKENS.deleting_by(DeleteAclToken),
+    reply=TOKENS.deleting_by(acl_commands.DeleteAclToken),
 )
 
 
@@ -341,32 +313,32 @@ DELETE = Write(
 _BOOTSTRAP = secret_as("BootstrapSecret")
 
 
-async def _bootstrap(call: Call) -> Reply:
+async def _bootstrap(call: http.Call) -> http.Reply:
     """Make the first management token, with the secret that the operator sends or else with a new secret."""
-    must_be_on(call)
-    secret = read_json(call.body or b"{}", _BOOTSTRAP).secret
+    http.must_be_on(call)
+    secret = http.read_json(call.body or b"{}", _BOOTSTRAP).secret
     if secret:
         try:
             UuidSchema().read(secret)
-        except SchemaError:
+        except http.SchemaError:
             raise ApiError(400, "invalid acl token: BootstrapSecret must be a UUID") from None
         call.drawn.append(secret)
-    secret_hash = hash_secret(secret) if secret else draw(call)
+    secret_hash = http.hash_secret(secret) if secret else draw(call)
     if call.service.settings.bootstrap_hash not in (b"", secret_hash):
         await call.barrier()
         if call.service.registry.state.access.bootstrapped is None:
             raise ApiError(400, "the first token must have the secret of acl_bootstrap_hash: run volstore setup server")
-    command = BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call))
-    done = await commit(call, command, unless(_foreseen))
+    command = acl_commands.BootstrapAcl(str(uuid.uuid4()), secret_hash, _reset_index(call))
+    done = await http.commit(call, command, http.unless(_foreseen))
     return done.reply(_made(call, command.accessor_id, done.index), index_only=True)
 
 
-def _foreseen(state: State, command: BootstrapAcl) -> Refusal | None:
-    refusal = bootstrap_refusal(state, command)
-    return refusal or (SECRET_IN_USE if state.access.knows_secret(command.secret_hash) else None)
+def _foreseen(state: State, command: acl_commands.BootstrapAcl) -> Refusal | None:
+    refusal = acl_commands.bootstrap_refusal(state, command)
+    return refusal or (acl_commands.SECRET_IN_USE if state.access.knows_secret(command.secret_hash) else None)
 
 
-def _reset_index(call: Call) -> int:
+def _reset_index(call: http.Call) -> int:
     """Read the index from the operator's reset file, which allows another bootstrap. Returns 0 if there is no valid
     file."""
     file = call.service.settings.bootstrap_reset
@@ -389,14 +361,14 @@ def _reset_index(call: Call) -> int:
         return 0
 
 
-BOOTSTRAP = Write(
+BOOTSTRAP = http.Write(
     route="PUT /v1/acl/bootstrap",
     name="bootstrapAcl",
-    need=nothing,
+    need=http.nothing,
     summary="Make the first management token",
     answer=AclTokenView,
     reply=_bootstrap,
-    before_body=nothing,
+    before_body=http.nothing,
     body=_BOOTSTRAP,
 )
 
@@ -432,13 +404,13 @@ class OpenedView(View):
 _EXCHANGE = secret_as("OneTimeSecretID")
 
 
-async def _offer(call: Call) -> Reply:
-    must_be_on(call)
+async def _offer(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
     token = call.caller.rights(call.service.registry.state).token
     if token is None:
-        raise Denied(*PERMISSION_DENIED)
-    command = OfferSession(token.accessor_id, draw(call))
-    done = await commit(call, command)
+        raise http.Denied(*PERMISSION_DENIED)
+    command = acl_commands.OfferSession(token.accessor_id, draw(call))
+    done = await http.commit(call, command)
     row = call.service.registry.state.access.one_time.get(command.accessor_id)
     if row is None or row.secret_hash != command.secret_hash:
         raise ApiError(409, "another one-time token was made for this token meanwhile: repeat")
@@ -449,24 +421,26 @@ async def _offer(call: Call) -> Reply:
         modify_index=row.create_index,
         one_time_secret_id=call.drawn[0],
     )
-    return done.reply(Json(encode(OfferedView(done.index, view))), index_only=True)
+    return done.reply(http.Json(encode(OfferedView(done.index, view))), index_only=True)
 
 
-async def _exchange(call: Call) -> Reply:
-    must_be_on(call)
-    body = read_json(call.body, _EXCHANGE)
+async def _exchange(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
+    body = http.read_json(call.body, _EXCHANGE)
     if not body.secret:
         raise ApiError(400, "missing one-time token")
-    command = OpenSession(hash_secret(body.secret), str(uuid.uuid4()), draw(call), SESSION)
-    done = await commit(call, command, unless(session_refusal))
+    command = acl_commands.OpenSession(http.hash_secret(body.secret), str(uuid.uuid4()), draw(call), SESSION)
+    done = await http.commit(call, command, http.unless(acl_commands.session_refusal))
     access = call.service.registry.state.access
     token = access.token(command.accessor_id)
     if token is None:
         raise ApiError(404, "ACL token not found: it was removed meanwhile")
-    return done.reply(Json(encode(OpenedView(done.index, token_view(access, token, call.drawn[0])))), index_only=True)
+    return done.reply(
+        http.Json(encode(OpenedView(done.index, token_view(access, token, call.drawn[0])))), index_only=True
+    )
 
 
-OFFER = Write(
+OFFER = http.Write(
     route="PUT /v1/acl/token/onetime",
     name="makeOneTimeToken",
     denial="a token",
@@ -474,11 +448,11 @@ OFFER = Write(
     answer=OfferedView,
     reply=_offer,
 )
-OPEN = Write(
+OPEN = http.Write(
     route="PUT /v1/acl/token/onetime/exchange",
     name="exchangeOneTimeToken",
-    need=nothing,
-    before_body=nothing,
+    need=http.nothing,
+    before_body=http.nothing,
     summary="Open a session with a one-time token: a token that ends after eight hours, or with the first one",
     answer=OpenedView,
     body=_EXCHANGE,

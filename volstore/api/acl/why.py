@@ -12,20 +12,7 @@ from volstore.core.acl.rights import AREAS, CAPABILITIES, OPERATOR_CAPABILITIES
 from volstore.core.acl.why import Verdict, askable, explain
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    READ_VOLUME,
-    READS,
-    Call,
-    Denied,
-    HttpCaller,
-    NotFound,
-    Parameter,
-    Query,
-    Read,
-    must_be_on,
-    nothing,
-    printable,
-)
+from volstore.http import toolkit as http
 
 BESIDES = {MOUNT: ("to claim and to detach", "plugin:read"), WRITE_VOLUME: ("to register", "plugin:read")}
 """Requests that need one of these capabilities need this further right too."""
@@ -59,19 +46,21 @@ class WhyView(View):
     volume: str
 
 
-def _why(state: State, caller: HttpCaller, accessor_id: str, capability: str, namespace: str, volume: str) -> WhyView:
+def _why(
+    state: State, caller: http.HttpCaller, accessor_id: str, capability: str, namespace: str, volume: str
+) -> WhyView:
     rights, access = caller.rights(state), state.access
     token = rights.token
     if accessor_id and (token is None or token.accessor_id != accessor_id):
         if not rights.acl.management:
-            raise Denied(*PERMISSION_DENIED)
+            raise http.Denied(*PERMISSION_DENIED)
         token = access.tokens.get(accessor_id)
         if token is None:
-            raise NotFound("ACL token not found: it was removed, or it expired long ago")
+            raise http.NotFound("ACL token not found: it was removed, or it expired long ago")
     # A caller that may see no volume in the namespace learns only about the rights, and not whether the volume exists.
-    may_see = volume and rights.acl.allows_one(READ_VOLUME, namespace)
+    may_see = volume and rights.acl.allows_one(http.READ_VOLUME, namespace)
     if may_see and state.volume(namespace, volume) is None:
-        raise NotFound(f"volume not found: {printable(volume)}")
+        raise http.NotFound(f"volume not found: {http.printable(volume)}")
     if token is not None and access.expired(token, caller.now(state)):
         verdict = Verdict(False, f"the token expired at {go_time(access.expiration_date(token))}")
     else:
@@ -93,8 +82,8 @@ def _why(state: State, caller: HttpCaller, accessor_id: str, capability: str, na
     )
 
 
-def _ask(call: Call) -> Query:
-    must_be_on(call)
+def _ask(call: http.Call) -> http.Query:
+    http.must_be_on(call)
     query = call.query
     capability = query.text("capability")
     if not askable(capability):
@@ -103,24 +92,24 @@ def _ask(call: Call) -> Query:
             capability, [name for name in (*CAPABILITIES, *OPERATOR_CAPABILITIES, *areas) if askable(name)]
         )
         hint = f'; did you mean "{near}"?' if near else ", like csi-write-volume, plugin:read or snapshot-save"
-        raise ApiError(400, f'validation: capability: "{printable(capability, 64)}" is none{hint}')
+        raise ApiError(400, f'validation: capability: "{http.printable(capability, 64)}" is none{hint}')
     accessor_id = query.text("accessor")
     asked = "" if accessor_id == "self" else accessor_id, capability, query.namespace, query.text("volume")
     return immediate(lambda state: _why(state, call.caller, *asked))
 
 
-WHY = Read(
+WHY = http.Read(
     route="GET /v1/acl/why",
     name="whyAllowed",
-    need=nothing,
+    need=http.nothing,
     denial="a management token: others may ask about their own",
     summary="Which rule of which policy allows or denies something: for one's own token, or (management) any",
     answer=WhyView,
     parameters=(
-        Parameter("accessor", "A token by its AccessorID; absent: the caller's own."),
-        Parameter("capability", "A capability, or the level of an area, like plugin:read.", required=True),
-        Parameter("volume", "A volume of that namespace; 404 if it isn't there."),
-        *READS,
+        http.Parameter("accessor", "A token by its AccessorID; absent: the caller's own."),
+        http.Parameter("capability", "A capability, or the level of an area, like plugin:read.", required=True),
+        http.Parameter("volume", "A volume of that namespace; 404 if it isn't there."),
+        *http.READS,
     ),
     statuses=(404,),
     ask=_ask,

@@ -13,25 +13,7 @@ from operator import attrgetter
 from msgspec import Struct
 from msgspec.structs import replace
 
-from volstore.api.attachments.views import (
-    AssignedView,
-    AttachmentStatusView,
-    Body,
-    CallStatusView,
-    FenceBody,
-    HostAttachmentView,
-    HostClaimView,
-    HostReportBody,
-    HostStatusView,
-    HostVolumeWorkView,
-    OutcomeBody,
-    ReportedView,
-    RevokedView,
-    StandbyWorkView,
-    TargetStatusView,
-    UnexpectedBody,
-    WorkView,
-)
+from volstore.api.attachments import views
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
 from volstore.api.failover.work import fencing_view, secrets_in
@@ -42,21 +24,9 @@ from volstore.api.standbys import service_work
 from volstore.api.turns import ticket_views
 from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import Rights
+from volstore.core.attachments import rows as attachment_rows
 from volstore.core.attachments.commands import CancelOperation, FenceNode, ReportAttachments, ReportOutcome
 from volstore.core.attachments.reports import TARGET_STATES, says_nothing_new
-from volstore.core.attachments.rows import (
-    ASSIGNED,
-    ATTACH,
-    ATTACHED,
-    ATTACHING,
-    DETACHING,
-    QUEUED,
-    Attachment,
-    Operation,
-    TargetState,
-    UnexpectedMount,
-    VolumeState,
-)
 from volstore.core.backups.commands import ConfirmNodes
 from volstore.core.backups.restored import call_waits, waits
 from volstore.core.claims.rows import READ
@@ -72,30 +42,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.store.logtime import MAX_STEP
 from volstore.core.volumes.rows import Capability, MountOptions
 from volstore.core.wording import for_people, node_name
-from volstore.http.toolkit import (
-    BLOCKING,
-    BODY_WEIGHT,
-    NOT_AUDITED,
-    PIECE_WEIGHT,
-    READ_VOLUME,
-    READS,
-    AuditedRequest,
-    Call,
-    Contact,
-    HttpCaller,
-    Json,
-    Need,
-    NotFound,
-    Query,
-    Read,
-    Reply,
-    Topic,
-    Unchanged,
-    Write,
-    at_once,
-    commit,
-    printable,
-)
+from volstore.http import toolkit as http
 
 # A node agent reads its work here, and people read the same node's volumes.
 
@@ -108,9 +55,9 @@ class ReadWork(Struct, frozen=True):
     asked_at: float
     now: Callable[[], float]
     log_now: Callable[[], int]
-    audited: AuditedRequest = NOT_AUDITED
+    audited: http.AuditedRequest = http.NOT_AUDITED
 
-    def topic(self, state: State) -> tuple[Topic, str]:
+    def topic(self, state: State) -> tuple[http.Topic, str]:
         return work_of(self.node_id), ""
 
     def moved_since(self, state: State, index: int) -> bool:
@@ -119,15 +66,17 @@ class ReadWork(Struct, frozen=True):
         host = state.attachments.host(self.node_id)
         return host is None or host.work_index > index or index > state.index
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         host = state.attachments.host(self.node_id)
         if host is None:
-            raise NotFound(f"node {printable(self.node_id)} is none that manages its volumes: report it so first")
+            raise http.NotFound(
+                f"node {http.printable(self.node_id)} is none that manages its volumes: report it so first"
+            )
         attached = state.attachments.on_node(host.id)
         operations = [
             operation for operation in state.attachments.assigned_to(host.id) if not call_waits(state, operation)
         ]
-        view = WorkView(
+        view = views.WorkView(
             index=max(state.index, 1),
             held_ns=round((self.now() - self.asked_at) * 1e9),
             attachments=[_attachment(state, row) for row in attached],
@@ -135,7 +84,9 @@ class ReadWork(Struct, frozen=True):
             host_volumes=[_host_volume(row) for row in state.host_volumes.on_node(host.id)],
             operations=[_assigned(state, operation, self.log_now()) for operation in operations],
             restored_index=state.attachments.restored_at,
-            revoked=[RevokedView(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked],
+            revoked=[
+                views.RevokedView(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked
+            ],
             standbys=[_standby(state, row) for row in state.standbys.on_node(host.id)],
             tickets=ticket_views(state, host.id),
         )
@@ -157,11 +108,11 @@ class ReadWork(Struct, frozen=True):
         if shown:
             self.audited.concerns(sorted(shown))
             await self.audited.attempted()
-        return Reply(json=Json(encode(view)), headers={"Cache-Control": "no-store"})
+        return http.Reply(json=http.Json(encode(view)), headers={"Cache-Control": "no-store"})
 
 
-def _standby(state: State, row: Standby) -> StandbyWorkView:
-    return StandbyWorkView(
+def _standby(state: State, row: Standby) -> views.StandbyWorkView:
+    return views.StandbyWorkView(
         holder=node_name(state, row.holder),
         namespace=row.namespace,
         obstacle=row.obstacle,
@@ -172,8 +123,8 @@ def _standby(state: State, row: Standby) -> StandbyWorkView:
     )
 
 
-def _host_volume(row: HostVolume) -> HostVolumeWorkView:
-    return HostVolumeWorkView(
+def _host_volume(row: HostVolume) -> views.HostVolumeWorkView:
+    return views.HostVolumeWorkView(
         capacity_max_bytes=row.capacity_max,
         capacity_min_bytes=row.capacity_min,
         host_path=row.path,
@@ -189,22 +140,22 @@ def _host_volume(row: HostVolume) -> HostVolumeWorkView:
     )
 
 
-def _attachment(state: State, row: Attachment) -> HostAttachmentView:
+def _attachment(state: State, row: attachment_rows.Attachment) -> views.HostAttachmentView:
     why, operation = waits(state, row), state.attachments.call(row.operation_id)
     if state.failover.under_way(row.node_id):
         why = BEING_FENCED.format(row.node_id)
     disk = state.lifecycle.disks.get((row.plugin_id, row.external_id))
-    return HostAttachmentView(
+    return views.HostAttachmentView(
         one_writer=one_writer.is_guarded(state, row),
         expand_to=owed_by(disk, row),
         root=lifecycle.root_view(disk),
         namespace=row.namespace,
         volume_id=row.volume_id,
         awaits=_awaited(state, operation) if operation is not None else "",
-        code=operation.code if operation is not None and operation.state != ASSIGNED else "",
+        code=operation.code if operation is not None and operation.state != attachment_rows.ASSIGNED else "",
         plugin_id=row.plugin_id,
         external_id=row.external_id,
-        state=ATTACHING if why and row.state == ATTACHED else row.state,
+        state=attachment_rows.ATTACHING if why and row.state == attachment_rows.ATTACHED else row.state,
         epoch=row.epoch,
         staged=row.staged,
         access_mode=row.access_mode,
@@ -213,9 +164,9 @@ def _attachment(state: State, row: Attachment) -> HostAttachmentView:
         mount_flags=list(row.mount_flags),
         volume_context=row.volume_context,
         publish_context=row.publish_context,
-        secrets=_secrets(state, row) if row.live and row.state != DETACHING else {},
+        secrets=_secrets(state, row) if row.live and row.state != attachment_rows.DETACHING else {},
         claims=[
-            HostClaimView(
+            views.HostClaimView(
                 allocation_id=claim.allocation_id,
                 namespace=claim.namespace,
                 volume_id=claim.volume_id,
@@ -232,7 +183,7 @@ def _attachment(state: State, row: Attachment) -> HostAttachmentView:
     )
 
 
-def _awaited(state: State, operation: Operation) -> str:
+def _awaited(state: State, operation: attachment_rows.Operation) -> str:
     """Say which running call of the plugin this operation waits for: its own, or another disk's. Returns "" during the
     backoff after a failure."""
     if operation.not_before > state.log_time:
@@ -241,7 +192,7 @@ def _awaited(state: State, operation: Operation) -> str:
     running = state.attachments.call(calls.get(operation.external_id) or min(calls.values(), default=""))
     if running is None:
         return f"a node with a healthy controller of plugin {operation.plugin_id}, for operation {operation.id}"
-    name = "ControllerPublishVolume" if running.kind == ATTACH else "ControllerUnpublishVolume"
+    name = "ControllerPublishVolume" if running.kind == attachment_rows.ATTACH else "ControllerUnpublishVolume"
     node = state.node(running.executor)
     by = f"operation {running.id} on node {(node and node.name) or running.executor}"
     if running.id == operation.id:
@@ -252,21 +203,21 @@ def _awaited(state: State, operation: Operation) -> str:
     return f"{name} of another volume ({by}), as plugin {operation.plugin_id} gets {most} at a time"
 
 
-def _secrets(state: State, row: Attachment) -> dict[str, str]:
+def _secrets(state: State, row: attachment_rows.Attachment) -> dict[str, str]:
     """Return the secrets of the volume for which the disk was attached. Other volumes on the same disk are required to
     have the same secrets."""
     volume = state.volume(row.namespace, row.volume_id)
     return volume.secrets if volume is not None else {}
 
 
-def _assigned(state: State, operation: Operation, log_now: int) -> AssignedView:
+def _assigned(state: State, operation: attachment_rows.Operation, log_now: int) -> views.AssignedView:
     row = state.attachments.get(operation.attachment_key)
     args: dict[str, object] = {"volume_id": operation.external_id}
     secrets: dict[str, str] = {}
     if row is not None:
         args["node_id"] = row.external_node_id
         secrets = _secrets(state, row)
-        if operation.kind == ATTACH:
+        if operation.kind == attachment_rows.ATTACH:
             args |= {
                 "volume_capability": lifecycle.csi_capability(
                     Capability(row.access_mode, row.attachment_mode), MountOptions(row.fs_type, row.mount_flags)
@@ -274,7 +225,7 @@ def _assigned(state: State, operation: Operation, log_now: int) -> AssignedView:
                 "readonly": False,
                 "volume_context": row.volume_context,
             }
-    return AssignedView(
+    return views.AssignedView(
         id=operation.id,
         attempt=operation.attempt,
         kind=operation.kind,
@@ -292,26 +243,26 @@ class ReadHost(Struct, frozen=True):
     may not read, because a disk's external ID is enough to register that disk elsewhere."""
 
     node_id: str
-    caller: HttpCaller
+    caller: http.HttpCaller
 
-    def topic(self, state: State) -> tuple[Topic, str]:
+    def topic(self, state: State) -> tuple[http.Topic, str]:
         return work_of(self.node_id), ""
 
     def moved_since(self, state: State, index: int) -> bool:
         host = state.attachments.host(self.node_id)
         return host is None or host.work_index > index
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         host = state.attachments.host(self.node_id)
         if host is None:
-            raise NotFound(f"node {printable(self.node_id)} is none that manages its volumes")
+            raise http.NotFound(f"node {http.printable(self.node_id)} is none that manages its volumes")
         acl = self.caller.rights(state).acl
 
         def sees(namespace: str) -> bool:
-            return acl.allows_one(READ_VOLUME, namespace)
+            return acl.allows_one(http.READ_VOLUME, namespace)
 
         sees_all = all(sees(row.name) for row in state.namespaces())
-        view = HostStatusView(
+        view = views.HostStatusView(
             node_id=host.id,
             fenced=host.fenced,
             reason=host.reason,
@@ -324,11 +275,11 @@ class ReadHost(Struct, frozen=True):
             ]
             + [fence for fence in _fences(state) if host.id in (fence.node_id, fence.executor)],
             revoked=[
-                RevokedView(plugin_id=note.plugin_id, external_id=note.external_id if sees_all else "")
+                views.RevokedView(plugin_id=note.plugin_id, external_id=note.external_id if sees_all else "")
                 for note in host.revoked
             ],
             unexpected=[
-                UnexpectedBody(
+                views.UnexpectedBody(
                     path=mount.path,
                     plugin_id=mount.plugin_id,
                     external_id=mount.external_id if sees_all else "",
@@ -337,13 +288,15 @@ class ReadHost(Struct, frozen=True):
                 for mount in host.unexpected
             ],
         )
-        return Reply(json=Json(encode(view)))
+        return http.Reply(json=http.Json(encode(view)))
 
 
-def _operation_status(state: State, operation: Operation, sees: Callable[[str], bool]) -> CallStatusView:
+def _operation_status(
+    state: State, operation: attachment_rows.Operation, sees: Callable[[str], bool]
+) -> views.CallStatusView:
     row = state.attachments.get(operation.attachment_key)
     seen = row is not None and _is_seen(row, sees)
-    return CallStatusView(
+    return views.CallStatusView(
         id=operation.id,
         kind=operation.kind,
         plugin_id=operation.plugin_id,
@@ -357,16 +310,16 @@ def _operation_status(state: State, operation: Operation, sees: Callable[[str], 
     )
 
 
-def _fences(state: State) -> list[CallStatusView]:
+def _fences(state: State) -> list[views.CallStatusView]:
     """Show the fences that have no proof yet in the form of operations."""
     return [
-        CallStatusView(
+        views.CallStatusView(
             id=fence.id,
             kind="fence",
             plugin_id="",
             external_id="",
             node_id=fence.node_id,
-            state=ASSIGNED if fence.lease_until else QUEUED,
+            state=attachment_rows.ASSIGNED if fence.lease_until else attachment_rows.QUEUED,
             attempt=fence.attempt,
             executor=fence.executor,
             code="FAILED" if fence.error else "",
@@ -377,13 +330,13 @@ def _fences(state: State) -> list[CallStatusView]:
     ]
 
 
-def _is_seen(row: Attachment, sees: Callable[[str], bool]) -> bool:
+def _is_seen(row: attachment_rows.Attachment, sees: Callable[[str], bool]) -> bool:
     return any(map(sees, (row.namespace, *(claim.namespace for claim in row.claims))))
 
 
-def _status(state: State, row: Attachment, sees: Callable[[str], bool]) -> AttachmentStatusView:
+def _status(state: State, row: attachment_rows.Attachment, sees: Callable[[str], bool]) -> views.AttachmentStatusView:
     seen = _is_seen(row, sees)
-    return AttachmentStatusView(
+    return views.AttachmentStatusView(
         namespace=row.namespace if sees(row.namespace) else "",
         volume_id=row.volume_id if sees(row.namespace) else "",
         plugin_id=row.plugin_id,
@@ -392,7 +345,7 @@ def _status(state: State, row: Attachment, sees: Callable[[str], bool]) -> Attac
         staged=row.staged,
         error=for_people(state, waits(state, row) or row.error) if seen else "",
         claims=[
-            TargetStatusView(
+            views.TargetStatusView(
                 allocation_id=claim.allocation_id,
                 namespace=claim.namespace,
                 volume_id=claim.volume_id,
@@ -420,27 +373,27 @@ PUBLISH_CONTEXT_BYTES = 16 * 1024
 
 _MISSING = "missing node ID"
 
-_REPORT, _OUTCOME, _FENCE = Body(HostReportBody), Body(OutcomeBody), Body(FenceBody)
+_REPORT, _OUTCOME, _FENCE = views.Body(views.HostReportBody), views.Body(views.OutcomeBody), views.Body(views.FenceBody)
 
 
-def _work(call: Call) -> Query:
+def _work(call: http.Call) -> http.Query:
     now = asyncio.get_running_loop().time
     return ReadWork(call.path_id(_MISSING), now(), now, call.service.registry.log_now, call.audited)
 
 
-def _host(call: Call) -> Query:
+def _host(call: http.Call) -> http.Query:
     return ReadHost(call.path_id(_MISSING), call.caller)
 
 
-async def _report(call: Call) -> Reply:
-    report: ReportAttachments = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
-    done = await commit(call, replace(report, node_id=call.path_id(_MISSING)), _only_news)
-    return done.reply(Json(encode(ReportedView(index=done.index))))
+async def _report(call: http.Call) -> http.Reply:
+    report: ReportAttachments = http.at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
+    done = await http.commit(call, replace(report, node_id=call.path_id(_MISSING)), _only_news)
+    return done.reply(http.Json(encode(views.ReportedView(index=done.index))))
 
 
 def _read_report(text: bytes) -> Generator[None, None, ReportAttachments]:
     """Read a report in steps, and return it as a command that still lacks its node. Raises ApiError."""
-    body = yield from _REPORT.in_steps(text, BODY_WEIGHT)
+    body = yield from _REPORT.in_steps(text, http.BODY_WEIGHT)
     if len(body.attachments) > MOST_VOLUMES or len(body.unexpected) > MOST_VOLUMES:
         raise ApiError(400, f"validation: at most {MOST_VOLUMES} attachments and unexpected mounts are taken")
     volumes, unexpected = [], []
@@ -450,20 +403,22 @@ def _read_report(text: bytes) -> Generator[None, None, ReportAttachments]:
             if target.state not in TARGET_STATES:
                 raise ApiError(
                     400,
-                    f'validation: unknown target state "{printable(target.state, 64)}", one of: '
+                    f'validation: unknown target state "{http.printable(target.state, 64)}", one of: '
                     f"{', '.join(TARGET_STATES)}",
                 )
-            targets.append(TargetState(_id(target.allocation_id), target.state, target.error[:LONGEST]))
+            targets.append(attachment_rows.TargetState(_id(target.allocation_id), target.state, target.error[:LONGEST]))
             yield
         volumes.append(
-            VolumeState(
+            attachment_rows.VolumeState(
                 _id(report.plugin_id), _id(report.external_id), report.staged, tuple(targets), report.error[:LONGEST]
             )
         )
         yield
     for mount in body.unexpected:
         unexpected.append(
-            UnexpectedMount(*map(_id, (mount.path, mount.plugin_id, mount.external_id, mount.allocation_id)))
+            attachment_rows.UnexpectedMount(
+                *map(_id, (mount.path, mount.plugin_id, mount.external_id, mount.allocation_id))
+            )
         )
         yield
     return ReportAttachments("", _id(body.boot_id), body.work_index, tuple(volumes), tuple(unexpected))
@@ -475,24 +430,24 @@ def _id(text: str) -> str:
     return text
 
 
-async def _only_news(call: Call, command: ReportAttachments) -> ReportAttachments | Unchanged:
+async def _only_news(call: http.Call, command: ReportAttachments) -> ReportAttachments | http.Unchanged:
     """Keep a report that says nothing new out of the log."""
     registry = call.service.registry
     if not says_nothing_new(registry.state, command):
         return command
     # Check again on the current state, because this server may not have applied another report yet.
     contact = await call.barrier()
-    return Unchanged(contact) if says_nothing_new(registry.state, command) else command
+    return http.Unchanged(contact) if says_nothing_new(registry.state, command) else command
 
 
-async def _outcome(call: Call) -> Reply:
-    body: OutcomeBody = _OUTCOME.of(call.body) if call.batch is None else call.batch[0]
+async def _outcome(call: http.Call) -> http.Reply:
+    body: views.OutcomeBody = _OUTCOME.of(call.body) if call.batch is None else call.batch[0]
     id = call.path_id("missing operation ID")
-    done = await commit(call, lifecycle.outcome_command(id, body) or _attach_outcome(id, body))
-    return done.reply(Json(encode(ReportedView(index=done.index))))
+    done = await http.commit(call, lifecycle.outcome_command(id, body) or _attach_outcome(id, body))
+    return done.reply(http.Json(encode(views.ReportedView(index=done.index))))
 
 
-def _attach_outcome(id: str, body: OutcomeBody) -> ReportOutcome:
+def _attach_outcome(id: str, body: views.OutcomeBody) -> ReportOutcome:
     context = body.result.get("publish_context") or {}
     if not isinstance(context, dict) or not all(isinstance(value, str) for value in context.values()):
         raise ApiError(400, "validation: Result.publish_context: expected an object of strings")
@@ -501,80 +456,82 @@ def _attach_outcome(id: str, body: OutcomeBody) -> ReportOutcome:
     return ReportOutcome(id, body.attempt, body.code[:64], body.message[:LONGEST], context, body.unanswered)
 
 
-async def _fence(call: Call) -> Reply:
+async def _fence(call: http.Call) -> http.Reply:
     body = _FENCE.of(call.body or b"{}")
-    done = await commit(call, FenceNode(call.path_id(_MISSING), True, body.reason, body.force))
+    done = await http.commit(call, FenceNode(call.path_id(_MISSING), True, body.reason, body.force))
     return done.reply()
 
 
-async def _unfence(call: Call) -> Reply:
-    done = await commit(call, FenceNode(call.path_id(_MISSING), False))
+async def _unfence(call: http.Call) -> http.Reply:
+    done = await http.commit(call, FenceNode(call.path_id(_MISSING), False))
     return done.reply()
 
 
-async def _confirm(call: Call) -> Reply:
-    done = await commit(call, ConfirmNodes())
+async def _confirm(call: http.Call) -> http.Reply:
+    done = await http.commit(call, ConfirmNodes())
     return done.reply()
 
 
-async def _cancel(call: Call) -> Reply:
+async def _cancel(call: http.Call) -> http.Reply:
     id = call.path_id("missing operation ID")
-    done = await commit(call, CancelVolumeOperation(id) if id.startswith(OPERATION_PREFIX) else CancelOperation(id))
+    done = await http.commit(
+        call, CancelVolumeOperation(id) if id.startswith(OPERATION_PREFIX) else CancelOperation(id)
+    )
     return done.reply()
 
 
-def _own(call: Call, state: State, rights: Rights) -> bool:
+def _own(call: http.Call, state: State, rights: Rights) -> bool:
     """Allow only the node itself, because the answer contains secrets."""
     node = state.node(call.ids[0])
     return node is not None and bool(node.secret_hash) and node.secret_hash == rights.node_secret_hash
 
 
-WORK = Read(
+WORK = http.Read(
     route="GET /v1/node/{id}/work",
     name="readNodeWork",
     need=_own,
     denial="the secret of the node",
     summary="The work of a node agent; a blocking query, for that node alone",
-    answer=WorkView,
-    parameters=BLOCKING,
+    answer=views.WorkView,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=_work,
     gives_leases=True,
 )
-STATUS = Read(
+STATUS = http.Read(
     route="GET /v1/node/{id}/volumes",
     name="readNodeVolumes",
-    need=Need(area=("node", "read")),
+    need=http.Need(area=("node", "read")),
     summary="The volumes of a node whose node agent manages them",
-    answer=HostStatusView,
-    parameters=BLOCKING,
+    answer=views.HostStatusView,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=_host,
 )
-REPORT = Write(
+REPORT = http.Write(
     route="PUT /v1/node/{id}/attachments",
     name="reportAttachments",
     before_body=some_node,
     denial="the secret of the node",
     stepwise=_read_report,
     summary="Report all volumes of a node",
-    answer=ReportedView,
+    answer=views.ReportedView,
     statuses=(404,),
     body=_REPORT,
     reply=_report,
 )
-OUTCOME = Write(
+OUTCOME = http.Write(
     route="PUT /v1/operation/{id}/outcome",
     name="reportOutcome",
     before_body=some_node,
     denial="the secret of the node",
     summary="Report the result of an operation's attempt",
-    answer=ReportedView,
+    answer=views.ReportedView,
     body=_OUTCOME,
-    stepwise=lambda body: _OUTCOME.in_steps(body, PIECE_WEIGHT),  # A job's report may list thousands of backups.
+    stepwise=lambda body: _OUTCOME.in_steps(body, http.PIECE_WEIGHT),  # A job's report may list thousands of backups.
     reply=_outcome,
 )
-FENCE = Write(
+FENCE = http.Write(
     route="PUT /v1/node/{id}/fence",
     name="fenceNode",
     summary="Declare that a node's host is off",
@@ -582,14 +539,14 @@ FENCE = Write(
     body=_FENCE,
     reply=_fence,
 )
-UNFENCE = Write(
+UNFENCE = http.Write(
     route="DELETE /v1/node/{id}/fence",
     name="unfenceNode",
     summary="Let a node have volumes again",
     statuses=(404,),
     reply=_unfence,
 )
-CANCEL = Write(
+CANCEL = http.Write(
     route="DELETE /v1/operation/{id}",
     name="cancelOperation",
     denial='a management token; for a volume\'s own operation, csi-write-volume there and plugin { policy = "read" }',
@@ -597,7 +554,7 @@ CANCEL = Write(
     statuses=(404,),
     reply=_cancel,
 )
-CONFIRM = Write(
+CONFIRM = http.Write(
     route="PUT /v1/operator/hosts-checked",
     name="confirmHosts",
     summary="Declare after a recovery or restore that each node with a node agent is off or known",
@@ -616,14 +573,16 @@ class OperationsView(View):
     first 100 leaked and unfinished operations on volumes."""
 
     node_names: dict[str, str]
-    operations: list[CallStatusView]
+    operations: list[views.CallStatusView]
     total: int
     volume_operations: list[OperationView]
 
 
-def _operations(caller: HttpCaller, state: State) -> OperationsView:
-    sees = partial(caller.rights(state).acl.allows_one, READ_VOLUME)
-    operations: list[Operation] = heapq.nlargest(MOST, state.attachments.calls, key=attrgetter("failures"))
+def _operations(caller: http.HttpCaller, state: State) -> OperationsView:
+    sees = partial(caller.rights(state).acl.allows_one, http.READ_VOLUME)
+    operations: list[attachment_rows.Operation] = heapq.nlargest(
+        MOST, state.attachments.calls, key=attrgetter("failures")
+    )
     fences = _fences(state)
     shown = [*fences, *(_operation_status(state, operation, sees) for operation in operations)]
     of_volumes = (
@@ -637,13 +596,13 @@ def _operations(caller: HttpCaller, state: State) -> OperationsView:
     )
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/operations",
     name="listOperations",
-    need=Need(area=("node", "read")),
+    need=http.Need(area=("node", "read")),
     summary="The attaches, detaches, fences and operations on volumes that haven't ended yet, and leaks",
     answer=OperationsView,
-    parameters=READS,
+    parameters=http.READS,
     ask=lambda call: immediate(partial(_operations, call.caller)),
     blocking=False,
 )

@@ -56,7 +56,7 @@ from volstore.core.volume_backups.problems import (
     BACKUPS_INCONSISTENT,
 )
 from volstore.core.wording import for_people
-from volstore.http.toolkit import NAMESPACE, READ_VOLUME, READS, Need, NotFound, Read
+from volstore.http import toolkit as http
 
 WINDOW_SECONDS = 600.0
 LOSSES = 3
@@ -140,7 +140,7 @@ def details(state: State, flapping: Flapping) -> list[Problem]:
 def storage_details(state: State, board: StorageBoard, acl: Acl) -> list[Problem]:
     """List the problems of storage. They name only the volumes that `acl` may read."""
     found = storages(board, state, time.monotonic())
-    return _limited(of_storages(state, found, partial(acl.allows_one, READ_VOLUME)))
+    return _limited(of_storages(state, found, partial(acl.allows_one, http.READ_VOLUME)))
 
 
 def _limited(found: Iterable[Problem]) -> list[Problem]:
@@ -230,19 +230,19 @@ def problem_view(problem: Problem) -> ProblemView:
 def _problems(board: StorageBoard, namespace: str, id: str, state: State) -> list[ProblemView]:
     volume = state.volume(namespace, id)
     if volume is None:
-        raise NotFound("volume not found")
+        raise http.NotFound("volume not found")
     stored = of_volumes_storage(state, storages(board, state, time.monotonic()), volume)
     found = islice(chain(stored, of_volume(state, volume, time.time_ns())), MOST)
     return [problem_view(problem) for problem in found]
 
 
-READ = Read(
+READ = http.Read(
     route="GET /v1/volume/csi/{id}/problems",
     name="readVolumeProblems",
-    need=Need(READ_VOLUME),
+    need=http.Need(http.READ_VOLUME),
     summary="What is wrong with a volume now: its mounts, its nodes, its plugin",
     answer=list[ProblemView],
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     statuses=(404,),
     ask=lambda call: immediate(
         partial(_problems, call.service.registry.storage, call.query.namespace, call.path_id("missing volume ID"))

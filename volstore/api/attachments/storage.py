@@ -32,20 +32,7 @@ from volstore.core.usage.storages import (
     takers,
 )
 from volstore.core.wording import node_name
-from volstore.http.toolkit import (
-    BODY_WEIGHT,
-    NAMESPACE,
-    READ_VOLUME,
-    READS,
-    Admin,
-    Call,
-    Json,
-    Need,
-    NotFound,
-    Read,
-    Reply,
-    at_once,
-)
+from volstore.http import toolkit as http
 
 MOST_PLUGINS = 64
 """A node agent has no more plugins than this, so the servers keep no more reports of one node."""
@@ -97,7 +84,7 @@ _REPORT = Body(ReportBody)
 
 
 def _read_report(text: bytes) -> Generator[None, None, ReportBody]:
-    return _REPORT.in_steps(text, BODY_WEIGHT)
+    return _REPORT.in_steps(text, http.BODY_WEIGHT)
 
 
 def _contents(body: ContentsBody) -> Contents:
@@ -107,24 +94,24 @@ def _contents(body: ContentsBody) -> Contents:
     return Contents(disks, snapshots, body.listed_after)
 
 
-async def _report(call: Call) -> Reply:
+async def _report(call: http.Call) -> http.Reply:
     node_id, registry, now = call.path_id("missing node ID"), call.service.registry, time.monotonic()
-    body: ReportBody = at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
+    body: ReportBody = http.at_once(_read_report(call.body)) if call.batch is None else call.batch[0]
     board, key, listed = registry.storage, (body.plugin_id, node_id), body.contents
     if registry.state.node(node_id) is None:
-        raise NotFound("node not found")
+        raise http.NotFound("node not found")
     if board.get(key, now) is not None or sum(known[1] == node_id for known, _ in board.all(now)) < MOST_PLUGINS:
         limits = tuple(Limit(limit.kind, limit.used, limit.available, limit.cure) for limit in body.limits)
         contents = None if listed is None else _contents(listed)
         board.tell(key, Report(body.name, body.shared_id, limits, body.faults, contents, body.error), now)
     wanted = is_to_list(board, registry.state, *key, now)
-    return Reply(json=Json(encode(ReportTakenView(index=registry.state.index, wants_contents=wanted))))
+    return http.Reply(json=http.Json(encode(ReportTakenView(index=registry.state.index, wants_contents=wanted))))
 
 
-REPORT = Admin(
+REPORT = http.Admin(
     route="PUT /v1/node/{id}/storage-report",
     name="reportStorage",
-    need=Need(own_node=True),
+    need=http.Need(own_node=True),
     denial="the secret of the node",
     summary="Report a plugin's storage as a whole; it is kept in memory only",
     answer=ReportTakenView,
@@ -216,13 +203,13 @@ def _view(state: State, storage: Storage, found: list[Taker]) -> StorageView:
     )
 
 
-def _list(call: Call, state: State) -> list[StorageView]:
+def _list(call: http.Call, state: State) -> list[StorageView]:
     """A token that may not read nodes sees only the storages that hold something of its namespaces."""
     acl, asked = call.caller.rights(state).acl, call.query.namespace
     sees_all, views = acl.allows_area("node", "read"), []
 
     def is_visible(namespace: str) -> bool:
-        return asked in ("*", namespace) and acl.allows_one(READ_VOLUME, namespace)
+        return asked in ("*", namespace) and acl.allows_one(http.READ_VOLUME, namespace)
 
     for storage in storages(call.service.registry.storage, state, time.monotonic()):
         found = takers(state, storage, is_visible)
@@ -231,13 +218,13 @@ def _list(call: Call, state: State) -> list[StorageView]:
     return sorted(views, key=lambda view: (view.plugin_id, view.node_name, view.name))
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/volumes/storage",
     name="listStorage",
-    need=Need(READ_VOLUME, area=("node", "read")),
+    need=http.Need(http.READ_VOLUME, area=("node", "read")),
     summary="Each export, folder and volume group once: how full it is, and what volumes, snapshots and the bin take",
     answer=list[StorageView],
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     ask=lambda call: immediate(partial(_list, call)),
     blocking=False,
 )

@@ -28,20 +28,7 @@ from volstore.core.state import State
 from volstore.core.usage.board import Board, Measured, Usage
 from volstore.core.usage.commands import ReportConditions, is_news
 from volstore.core.volumes.rows import Key
-from volstore.http.toolkit import (
-    NAMESPACE,
-    READ_VOLUME,
-    READS,
-    Admin,
-    Call,
-    Json,
-    Need,
-    NotFound,
-    Read,
-    Reply,
-    Write,
-    commit,
-)
+from volstore.http import toolkit as http
 
 LONGEST_MESSAGE = 300
 MOST_LISTED = 20
@@ -96,28 +83,28 @@ def _conditions(node_id: str, body: MeasuresBody) -> tuple[Condition, ...]:
     )
 
 
-async def _report_usage(call: Call) -> Reply:
+async def _report_usage(call: http.Call) -> http.Reply:
     node_id, body, registry = call.path_id("missing node ID"), _MEASURES.of(call.body), call.service.registry
     for report in body.volumes:
         key = report.plugin_id, report.external_id, node_id
         if report.usage is not None and registry.state.attachments.get(key) is not None:
             registry.usage.tell(key, Usage(**asdict(report.usage)), time.monotonic())
     differ = any(is_news(registry.state, entry) for entry in _conditions(node_id, body))
-    return Reply(json=Json(encode(MeasuredView(conditions_differ=differ))))
+    return http.Reply(json=http.Json(encode(MeasuredView(conditions_differ=differ))))
 
 
-async def _report_conditions(call: Call) -> Reply:
+async def _report_conditions(call: http.Call) -> http.Reply:
     node_id = call.path_id("missing node ID")
     told = _conditions(node_id, _MEASURES.of(call.body))
     news = tuple(entry for entry in told if is_news(call.service.registry.state, entry))
-    done = await commit(call, ReportConditions(node_id, news))
+    done = await http.commit(call, ReportConditions(node_id, news))
     return done.reply()
 
 
-REPORT_USAGE = Admin(
+REPORT_USAGE = http.Admin(
     route="PUT /v1/node/{id}/usage",
     name="reportUsage",
-    need=Need(own_node=True),
+    need=http.Need(own_node=True),
     denial="the secret of the node",
     summary="Report what volumes on a node use; it is kept in memory only",
     answer=MeasuredView,
@@ -125,10 +112,10 @@ REPORT_USAGE = Admin(
     reply=_report_usage,
     quiet=True,
 )
-REPORT_CONDITIONS = Write(
+REPORT_CONDITIONS = http.Write(
     route="PUT /v1/node/{id}/conditions",
     name="reportConditions",
-    before_body=Need(own_node=True),
+    before_body=http.Need(own_node=True),
     denial="the secret of the node",
     summary="Report that a plugin finds volumes on a node abnormal, or normal again",
     body=_MEASURES,
@@ -198,7 +185,7 @@ def _view(found: _Found) -> UsageView:
 def _of_volume(board: Board, key: Key, state: State) -> VolumeUsageView:
     volume = state.volume(*key)
     if volume is None:
-        raise NotFound("volume not found")
+        raise http.NotFound("volume not found")
     rows = [row for row in state.attachments.of_volume(volume.plugin_id, volume.external_id) if key in row.volumes]
     found = _latest(board, key, rows, time.monotonic())
     said = ((row.node_id, state.attachments.condition(row.key)) for row in rows)
@@ -256,12 +243,12 @@ def _by_namespace(board: Board, state: State) -> dict[str, _Total]:
     return totals
 
 
-def _of_all(call: Call, state: State) -> TotalUsageView:
+def _of_all(call: http.Call, state: State) -> TotalUsageView:
     acl, asked = call.caller.rights(state).acl, call.query.namespace
     totals = [
         total
         for namespace, total in _by_namespace(call.service.registry.usage, state).items()
-        if asked in ("*", namespace) and acl.allows_one(READ_VOLUME, namespace)
+        if asked in ("*", namespace) and acl.allows_one(http.READ_VOLUME, namespace)
     ]
     fullest = heapq.nlargest(MOST_LISTED, (mounted for total in totals for mounted in total.fullest), key=_fullness)
     return TotalUsageView(
@@ -273,26 +260,26 @@ def _of_all(call: Call, state: State) -> TotalUsageView:
     )
 
 
-READ = Read(
+READ = http.Read(
     route="GET /v1/volume/csi/{id}/usage",
     name="readVolumeUsage",
-    need=Need(READ_VOLUME),
+    need=http.Need(http.READ_VOLUME),
     summary="The bytes and inodes that a mounted volume uses, and its condition",
     answer=VolumeUsageView,
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     statuses=(404,),
     ask=lambda call: immediate(
         partial(_of_volume, call.service.registry.usage, (call.query.namespace, call.path_id("missing volume ID")))
     ),
     blocking=False,
 )
-TOTAL = Read(
+TOTAL = http.Read(
     route="GET /v1/volumes/usage",
     name="readTotalUsage",
-    need=Need(READ_VOLUME),
+    need=http.Need(http.READ_VOLUME),
     summary="The space that mounted volumes use in all, and the fullest of them",
     answer=TotalUsageView,
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     ask=lambda call: immediate(partial(_of_all, call)),
     blocking=False,
 )

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from volstore.api.common.views import go_name
 from volstore.api.failover.work import FencingView
-from volstore.http.toolkit import PIECE_WEIGHT, InvalidBody, Outline, SchemaError, as_utf8, at_once, outline
+from volstore.http import toolkit as http
 
 T = TypeVar("T")
 
@@ -333,21 +333,21 @@ class Body(Generic[T]):
         try:
             return msgspec.convert(value, self._struct)
         except msgspec.ValidationError as error:
-            raise SchemaError(str(error)) from None
+            raise http.SchemaError(str(error)) from None
 
     def of(self, body: bytes) -> T:
         """Read a body that is small enough to be read without a pause for other tasks. Raises InvalidBody."""
-        return at_once(self.in_steps(body, PIECE_WEIGHT))
+        return http.at_once(self.in_steps(body, http.PIECE_WEIGHT))
 
     def in_steps(self, body: bytes, weight: int) -> Generator[None, None, T]:
         """Check in small steps that the body is neither too deep nor heavier than `weight`, and then decode it. Raises
         InvalidBody."""
         try:
-            body = as_utf8(body)
-            yield from outline(body, Outline(), weight)
+            body = http.as_utf8(body)
+            yield from http.outline(body, http.Outline(), weight)
             return self._decoder.decode(body)
-        except (SchemaError, msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise InvalidBody(str(error)) from None
+        except (http.SchemaError, msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise http.InvalidBody(str(error)) from None
 
     def schema(self) -> dict[str, Any]:
         schemas, components = msgspec.json.schema_components([self._struct], ref_template="{name}")

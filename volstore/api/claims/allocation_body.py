@@ -13,27 +13,7 @@ from typing import Any, NamedTuple
 
 from volstore.api.common.schemas import IDENTIFIER, NAME, TimeSchema
 from volstore.core.claims.rows import CLIENT_STATUSES, DESIRED_STATUSES, Allocation
-from volstore.http.toolkit import (
-    DEEPEST,
-    INT64_MIN,
-    MOST_MEMBERS,
-    PIECE_WEIGHT,
-    REQUESTS,
-    Boolean,
-    FlatOrWrapped,
-    Integer,
-    ListOf,
-    MapOf,
-    Names,
-    Schema,
-    SchemaError,
-    Text,
-    expected,
-    printable,
-    read_json,
-    too_many,
-    weight_at_most,
-)
+from volstore.http import toolkit as http
 
 _UINT64_MAX = 2**64 - 1
 _DIGITS = re.compile("[0-9]{1,18}")
@@ -48,21 +28,21 @@ class AnythingSchema:
         return value
 
     def _check(self, value: object, depth: int) -> None:
-        if depth > DEEPEST:
-            raise SchemaError(f"nested more than {DEEPEST} levels deep")
+        if depth > http.DEEPEST:
+            raise http.SchemaError(f"nested more than {http.DEEPEST} levels deep")
         match value:
             case None | bool():
                 pass
             case int():
-                if not INT64_MIN <= value <= _UINT64_MAX:
-                    raise SchemaError("a number beyond 64 bits")
+                if not http.INT64_MIN <= value <= _UINT64_MAX:
+                    raise http.SchemaError("a number beyond 64 bits")
             case float():
                 if not math.isfinite(value):
-                    raise SchemaError("a number beyond what 64 bits can hold")
+                    raise http.SchemaError("a number beyond what 64 bits can hold")
             case str():
                 _TEXT.read(value)
-            case list() | dict() if len(value) > MOST_MEMBERS:
-                raise too_many(f"{len(value)} members", MOST_MEMBERS)
+            case list() | dict() if len(value) > http.MOST_MEMBERS:
+                raise http.too_many(f"{len(value)} members", http.MOST_MEMBERS)
             case list():
                 for place, member in enumerate(value):
                     self._inside(place, member, depth)
@@ -71,12 +51,12 @@ class AnythingSchema:
                     _TEXT.read(name)
                     self._inside(name, member, depth)
             case _:
-                raise expected("JSON", value)
+                raise http.expected("JSON", value)
 
     def _inside(self, step: str | int, member: object, depth: int) -> None:
         try:
             self._check(member, depth + 1)
-        except SchemaError as error:
+        except http.SchemaError as error:
             raise error.inside(step) from None
 
     def schema(self) -> dict[str, Any]:
@@ -90,7 +70,7 @@ class GoTimeSchema:
 
     def read(self, value: object) -> str:
         if value == "":
-            raise SchemaError('expected a time like "2006-01-02T15:04:05Z" or null, got an empty text')
+            raise http.SchemaError('expected a time like "2006-01-02T15:04:05Z" or null, got an empty text')
         return self._time.read(value)
 
     def schema(self) -> dict[str, Any]:
@@ -117,7 +97,7 @@ class Checked:
     refused.
     """
 
-    def __init__(self, members: Mapping[str, Schema[Any]]) -> None:
+    def __init__(self, members: Mapping[str, http.Schema[Any]]) -> None:
         self.members = members
         self._names = {name.lower(): name for name in members}
 
@@ -125,14 +105,14 @@ class Checked:
         if value is None:
             return {}
         if not isinstance(value, dict):
-            raise expected("an object", value)
+            raise http.expected("an object", value)
         for name, member in value.items():
             try:
                 if name not in self.members and (meant := self._names.get(name.lower())):
-                    raise SchemaError(f"Go's clients would take it for {meant}: write it so, or leave it out")
+                    raise http.SchemaError(f"Go's clients would take it for {meant}: write it so, or leave it out")
                 _TEXT.read(name)
                 self.members.get(name, ANYTHING).read(member)
-            except SchemaError as error:
+            except http.SchemaError as error:
                 raise error.inside(name) from None
         return value
 
@@ -145,10 +125,10 @@ class Checked:
 
 
 ANYTHING = AnythingSchema()
-_TEXT = Text()
-_INT = Integer()
-_UINT = Integer(minimum=0, maximum=_UINT64_MAX)
-_BOOLEAN = Boolean()
+_TEXT = http.Text()
+_INT = http.Integer()
+_UINT = http.Integer(minimum=0, maximum=_UINT64_MAX)
+_BOOLEAN = http.Boolean()
 _TIME = GoTimeSchema()
 _DELAY = NanosecondsSchema()
 
@@ -158,7 +138,7 @@ _TASK_EVENT = Checked(
         "Time": _INT,
         "Message": _TEXT,
         "DisplayMessage": _TEXT,
-        "Details": MapOf(_TEXT, key=_TEXT),
+        "Details": http.MapOf(_TEXT, key=_TEXT),
         "FailsTask": _BOOLEAN,
         "RestartReason": _TEXT,
         "SetupError": _TEXT,
@@ -189,7 +169,7 @@ _TASK_STATE = Checked(
         "LastRestart": _TIME,
         "StartedAt": _TIME,
         "FinishedAt": _TIME,
-        "Events": ListOf(_TASK_EVENT),
+        "Events": http.ListOf(_TASK_EVENT),
     }
 )
 _RESCHEDULE_EVENT = Checked({"RescheduleTime": _INT, "PrevAllocID": _TEXT, "PrevNodeID": _TEXT, "Delay": _DELAY})
@@ -208,18 +188,18 @@ _STUB = Checked(
         "JobType": _TEXT,
         "JobVersion": _UINT,
         "TaskGroup": _TEXT,
-        "DesiredStatus": Text(one_of=DESIRED_STATUSES),
+        "DesiredStatus": http.Text(one_of=DESIRED_STATUSES),
         "DesiredDescription": _TEXT,
         "DesiredTransition": _TRANSITION,
-        "ClientStatus": Text(one_of=CLIENT_STATUSES),
+        "ClientStatus": http.Text(one_of=CLIENT_STATUSES),
         "ClientDescription": _TEXT,
-        "TaskStates": MapOf(_TASK_STATE, key=_TEXT),
+        "TaskStates": http.MapOf(_TASK_STATE, key=_TEXT),
         "DeploymentStatus": _DEPLOYMENT,
         "FollowupEvalID": _TEXT,
-        "RescheduleTracker": Checked({"Events": ListOf(_RESCHEDULE_EVENT)}),
+        "RescheduleTracker": Checked({"Events": http.ListOf(_RESCHEDULE_EVENT)}),
         "PreviousAllocation": _TEXT,
         "NextAllocation": _TEXT,
-        "PreemptedAllocations": ListOf(_TEXT),
+        "PreemptedAllocations": http.ListOf(_TEXT),
         "PreemptedByAllocation": _TEXT,
         "CreateIndex": _UINT,
         "ModifyIndex": _UINT,
@@ -234,7 +214,7 @@ class AllocationSchema:
 
     def read(self, value: object) -> Allocation:
         if value is None:
-            raise SchemaError("missing allocation definition: expected an object, got null")
+            raise http.SchemaError("missing allocation definition: expected an object, got null")
         stub = _STUB.read(value)
         return Allocation(
             id=stub.get("ID") or "",
@@ -275,9 +255,11 @@ class _ListedSchema:
     def read(self, value: object) -> Listed:
         try:
             return ALLOCATION.read(value)
-        except SchemaError as error:
+        except http.SchemaError as error:
             id = value.get("ID") if isinstance(value, dict) else None
-            return Malformed(printable(id, IDENTIFIER.longest) if isinstance(id, str) else "", error.path, error.text)
+            return Malformed(
+                http.printable(id, IDENTIFIER.longest) if isinstance(id, str) else "", error.path, error.text
+            )
 
     def schema(self) -> dict[str, Any]:
         return ALLOCATION.schema()
@@ -286,27 +268,27 @@ class _ListedSchema:
 class ManySchema:
     """Reads `{"Allocations": [{…}, …]}`, with at least one allocation."""
 
-    member: Schema[Listed] = _ListedSchema()
-    _list = ListOf(member)
+    member: http.Schema[Listed] = _ListedSchema()
+    _list = http.ListOf(member)
     list_name, most = "Allocations", _list.most
-    names = Names(("Allocations",), REQUESTS)
+    names = http.Names(("Allocations",), http.REQUESTS)
 
     def read(self, value: object) -> tuple[Listed, ...]:
         if not isinstance(value, dict):
-            raise expected("an object", value)
+            raise http.expected("an object", value)
         value = self.names.exact(value)
         try:
             allocations = self._list.read(value.get("Allocations"))
-        except SchemaError as error:
+        except http.SchemaError as error:
             raise error.inside("Allocations") from None
         if not allocations:
-            raise SchemaError('missing allocation definition: expected {"Allocations": [...]}')
+            raise http.SchemaError('missing allocation definition: expected {"Allocations": [...]}')
         return allocations
 
     def stored_values(self, member: Listed, text: bytes) -> int:
-        return 0 if isinstance(member, Malformed) else min(weight_at_most(text), PIECE_WEIGHT)
+        return 0 if isinstance(member, Malformed) else min(http.weight_at_most(text), http.PIECE_WEIGHT)
 
-    def too_large(self, error: SchemaError) -> Listed:
+    def too_large(self, error: http.SchemaError) -> Listed:
         return Malformed("", (), error.text)
 
     def schema(self) -> dict[str, Any]:
@@ -318,15 +300,15 @@ class ManySchema:
         }
 
 
-ONE = FlatOrWrapped("Allocation", ALLOCATION)
+ONE = http.FlatOrWrapped("Allocation", ALLOCATION)
 MANY = ManySchema()
 
 
 def read_allocation(body: bytes) -> Allocation:
     """Read the report of a single allocation. Raises InvalidBody."""
-    return read_json(body, ONE)
+    return http.read_json(body, ONE)
 
 
 def read_allocations(body: bytes) -> tuple[Listed, ...]:
     """Read the report of several allocations. Raises InvalidBody."""
-    return read_json(body, MANY)
+    return http.read_json(body, MANY)

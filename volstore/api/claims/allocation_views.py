@@ -12,17 +12,7 @@ from typing import Any
 
 from volstore.core.claims.rows import Allocation
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
-from volstore.formats.filter.schema import (
-    DYNAMIC,
-    INT64,
-    STRING,
-    UINT64,
-    Getter,
-    Record,
-    Schema,
-    Sequence,
-    Table,
-)
+from volstore.formats.filter import schema as filter_schema
 
 _TRANSITION = {
     "ForceReschedule": None,
@@ -101,7 +91,7 @@ def stub_of(allocation: Allocation) -> dict[str, Any]:
     }
 
 
-def _allocation_schema() -> Record:
+def _allocation_schema() -> filter_schema.Record:
     texts = (
         "ID",
         "EvalID",
@@ -119,17 +109,19 @@ def _allocation_schema() -> Record:
         "FollowupEvalID",
         "NextAllocation",
     )
-    fields: dict[str, tuple[Schema, Getter]] = {name: (STRING, _member(name, "")) for name in texts}
+    fields: dict[str, tuple[filter_schema.Schema, filter_schema.Getter]] = {
+        name: (filter_schema.STRING, _member(name, "")) for name in texts
+    }
     for name in ("JobVersion", "CreateIndex", "ModifyIndex"):
-        fields[name] = UINT64, _member(name, 0)
+        fields[name] = filter_schema.UINT64, _member(name, 0)
     for name in ("CreateTime", "ModifyTime"):
-        fields[name] = INT64, _member(name, 0)
-    fields["TaskStates"] = Table(DYNAMIC), _member("TaskStates", {})
-    fields["PreemptedAllocations"] = Sequence(STRING), _member("PreemptedAllocations", [])
-    fields["PreemptedByAllocation"] = STRING, _member("PreemptedByAllocation", "")
+        fields[name] = filter_schema.INT64, _member(name, 0)
+    fields["TaskStates"] = filter_schema.Table(filter_schema.DYNAMIC), _member("TaskStates", {})
+    fields["PreemptedAllocations"] = filter_schema.Sequence(filter_schema.STRING), _member("PreemptedAllocations", [])
+    fields["PreemptedByAllocation"] = filter_schema.STRING, _member("PreemptedByAllocation", "")
     for name in ("AllocatedResources", "DeploymentStatus", "RescheduleTracker"):
-        fields[name] = DYNAMIC, methodcaller("get", name)
-    return Record(fields, "structs.Allocation")
+        fields[name] = filter_schema.DYNAMIC, methodcaller("get", name)
+    return filter_schema.Record(fields, "structs.Allocation")
 
 
 def _member(name: str, absent: str | int | dict[str, Any] | list[str]) -> Callable[[dict[str, Any]], Any]:

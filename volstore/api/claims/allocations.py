@@ -38,33 +38,7 @@ from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import RowChanged
-from volstore.http.toolkit import (
-    BLOCKING,
-    BOOLEAN,
-    LISTING,
-    NAMESPACE,
-    NODE_WRITE_OR_SECRET,
-    PREFIX,
-    Call,
-    Committed,
-    InvalidBody,
-    Json,
-    ListTopic,
-    Parameter,
-    Pieces,
-    Query,
-    Read,
-    Reply,
-    Write,
-    allows_somewhere,
-    commit,
-    has_quota,
-    next_slice,
-    path_disagrees,
-    path_text,
-    repeats,
-    speaks_for_nodes,
-)
+from volstore.http import toolkit as http
 
 LeftOut = list[tuple[str, str]]
 """This collects the ID and the refusal of each allocation of a batch that isn't stored, for the answer."""
@@ -74,7 +48,7 @@ _AT_ONCE = 16
 KiB."""
 
 
-async def _fitting(left_out: LeftOut, call: Call, command: AllocationReport) -> AllocationReport:
+async def _fitting(left_out: LeftOut, call: http.Call, command: AllocationReport) -> AllocationReport:
     """Leave out the allocations that exceed their namespace's quota, or the limit of a single command. Raises ApiError
     413 if no allocation is left."""
     with call.in_slices():
@@ -94,7 +68,7 @@ def _without(command: AllocationReport, refused: dict[str, Refusal], left_out: L
     )
 
 
-async def _refused_for_quota(call: Call, command: AllocationReport) -> dict[str, Refusal]:
+async def _refused_for_quota(call: http.Call, command: AllocationReport) -> dict[str, Refusal]:
     refused, compared, most_bytes = {}, 0, call.service.settings.namespace_bytes
     for allocation in command.allocations:
         state = call.service.registry.state
@@ -103,7 +77,7 @@ async def _refused_for_quota(call: Call, command: AllocationReport) -> dict[str,
         compared += state.allocation_sizes.of(allocation.namespace) >= most_bytes
         if compared == _AT_ONCE:
             compared = 0
-            await next_slice()
+            await http.next_slice()
     others = PutAllocations(tuple(allocation for allocation in command.allocations if allocation.id not in refused))
     return refused | too_much_claimed(call.service.registry.state, others)
 
@@ -170,7 +144,7 @@ ALLOCATIONS = Resource[Allocation](
 )
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     """List allocations. The table may be large, so a blocking query wakes only for its own prefix and namespace."""
     query = call.query
     prefix, namespace = query.text("prefix"), None if query.namespace == "*" else query.namespace
@@ -185,7 +159,7 @@ def _list(call: Call) -> Query:
             stub["TaskStates"] = None
         return stub
 
-    def reply(state: State) -> Awaitable[Reply]:
+    def reply(state: State) -> Awaitable[http.Reply]:
         may_see = cache(partial(call.caller.rights(state).acl.allows_one, READ_JOB))
         found = list(islice(state.allocations(prefix, namespace), SORTED))
         if len(found) == SORTED:
@@ -198,21 +172,21 @@ def _list(call: Call) -> Query:
         return answer(found, want, order, item, ALLOCATION, stub_of, only=is_listed)
 
     return Watched(
-        ListTopic(ALLOCATIONS.kind, prefix, namespace),
+        http.ListTopic(ALLOCATIONS.kind, prefix, namespace),
         lambda state, index: state.allocation_rows.list_moved_since(prefix, namespace, index),
         reply,
     )
 
 
-async def _put(call: Call) -> Reply:
+async def _put(call: http.Call) -> http.Reply:
     path_id, allocation = call.new_id(_MISSING), read_allocation(call.body)
     if allocation.id not in ("", path_id):
-        raise path_disagrees("allocation", path_id, allocation.id)
-    done = await commit(call, _storing(call, (_placed(call, replace(allocation, id=path_id)),)))
+        raise http.path_disagrees("allocation", path_id, allocation.id)
+    done = await http.commit(call, _storing(call, (_placed(call, replace(allocation, id=path_id)),)))
     return done.reply()
 
 
-async def _put_many(call: Call) -> Reply:
+async def _put_many(call: http.Call) -> http.Reply:
     """Store a batch of allocations. Malformed allocations are left out before the log, and the request is refused only
     if no other is left."""
     listed = read_allocations(call.body) if call.batch is None else call.batch
@@ -229,31 +203,31 @@ async def _put_many(call: Call) -> Reply:
     command = _storing(call, tuple(sound))
     if call.cuts:
         return await _put_in_pieces(call, command, left_out)
-    done = await commit(call, command, partial(_sifted, left_out), quota=partial(_fitting, left_out))
+    done = await http.commit(call, command, partial(_sifted, left_out), quota=partial(_fitting, left_out))
     refused = _refused(call, done, check=call.caller.restricted or not _is_short(done.command))
     stored = [allocation.id for allocation in done.command.allocations if allocation.id not in refused]
     return done.reply(_reported(call, stored, [*left_out, *refused.items()]))
 
 
-def _storing(call: Call, allocations: tuple[Allocation, ...]) -> AllocationReport:
+def _storing(call: http.Call, allocations: tuple[Allocation, ...]) -> AllocationReport:
     """Choose the command that stores the allocations. A caller with a quota may use only namespaces that exist, because
     each invented name would give it another quota."""
     state = call.service.registry.state
     unknown = sorted(
         name for name in {allocation.namespace for allocation in allocations} if state.namespace(name) is None
     )
-    if not unknown or any(map(name_errors, unknown)) or (call.caller.restricted and has_quota(call)):
+    if not unknown or any(map(name_errors, unknown)) or (call.caller.restricted and http.has_quota(call)):
         return PutAllocations(allocations)
     call.remarks.append(f"namespace {quoted(unknown[0])} doesn't exist: its allocations can claim no volume yet")
     return PutAllocationsAnywhere(allocations)
 
 
-async def _put_in_pieces(call: Call, command: AllocationReport, left_out: LeftOut) -> Reply:
-    pieces = await Pieces.begin(call, command)
+async def _put_in_pieces(call: http.Call, command: AllocationReport, left_out: LeftOut) -> http.Reply:
+    pieces = await http.Pieces.begin(call, command)
     sound, stored = {allocation.id: allocation for allocation in command.allocations}, []
     with call.in_slices():
         for number, listed in enumerate(pieces.of(call.batch or ())):
-            await next_slice()
+            await http.next_slice()
             piece = replace(command, allocations=tuple(sound[entry.id] for entry in listed if entry.id in sound))
             piece = _without(piece, refused_parts_of(call.service.registry.state, piece), left_out)
             if piece.allocations:
@@ -270,19 +244,19 @@ def _is_short(command: AllocationReport) -> bool:
     return len(command.allocations) <= MOST_REFUSED
 
 
-async def _sifted(left_out: LeftOut, call: Call, command: AllocationReport) -> AllocationReport:
+async def _sifted(left_out: LeftOut, call: http.Call, command: AllocationReport) -> AllocationReport:
     """For a batch whose refusals might not fit into an outcome, leave out beforehand the allocations that the state
     would refuse, unless that is all of them."""
     if _is_short(command):
         return command
     await call.barrier()
-    if repeats(call):
+    if http.repeats(call):
         return command
     refused: dict[str, Refusal] = {}
     with call.in_slices():
         for start in range(0, len(command.allocations), _SIFTED_AT_ONCE):
             if start:
-                await next_slice()
+                await http.next_slice()
             some = replace(command, allocations=command.allocations[start : start + _SIFTED_AT_ONCE])
             refused |= refused_parts_of(call.service.registry.state, some)
     return _without(command, refused, left_out) if MOST_REFUSED < len(refused) < len(command.allocations) else command
@@ -292,17 +266,17 @@ def _sound(entry: Listed, place: int, times: int) -> Allocation:
     """Return the allocation at this place of the list. `times` says how often the list has its ID. Raises ApiError if
     the allocation is malformed."""
     if isinstance(entry, Malformed):
-        raise InvalidBody(f"{path_text((MANY.list_name, place, *entry.path))}: {entry.text}")
+        raise http.InvalidBody(f"{http.path_text((MANY.list_name, place, *entry.path))}: {entry.text}")
     if refusal := allocation_refusal(entry):
         raise ApiError(400, refusal if entry.id else f"{refusal}, in {MANY.list_name}[{place}]")
     if entry.id in (".", ".."):
-        raise InvalidBody(f'"{entry.id}" can\'t be an ID')
+        raise http.InvalidBody(f'"{entry.id}" can\'t be an ID')
     if times > 1:
-        raise InvalidBody(f"allocation id {quoted(entry.id)} is given twice")
+        raise http.InvalidBody(f"allocation id {quoted(entry.id)} is given twice")
     return entry
 
 
-def _placed(call: Call, allocation: Allocation) -> Allocation:
+def _placed(call: http.Call, allocation: Allocation) -> Allocation:
     """Give the allocation the namespace that it names, or else the query's. Schedulers report the allocations of all
     namespaces in one request. Raises ApiError for "*"."""
     namespace = allocation.namespace or call.query.namespace
@@ -311,7 +285,7 @@ def _placed(call: Call, allocation: Allocation) -> Allocation:
     return replace(allocation, namespace=namespace)
 
 
-def _refused(call: Call, done: Committed[AllocationReport], *, check: bool) -> dict[str, str]:
+def _refused(call: http.Call, done: http.Committed[AllocationReport], *, check: bool) -> dict[str, str]:
     """Return the refusals of a batch by ID.
 
     `check` is set if some allocations may have been left out before the log. A repeated request gets the outcome of the
@@ -328,77 +302,77 @@ def _refused(call: Call, done: Committed[AllocationReport], *, check: bool) -> d
     return refused
 
 
-def _reported(call: Call, stored: list[str], left_out: LeftOut) -> Json:
+def _reported(call: http.Call, stored: list[str], left_out: LeftOut) -> http.Json:
     if left_out:
         call.remarks.append(f"{len(left_out)} allocation(s) of this report were not stored: see Refused")
-    return Json(encode(ReportedView([RefusedView(error=error, id=id) for id, error in left_out], stored)))
+    return http.Json(encode(ReportedView([RefusedView(error=error, id=id) for id, error in left_out], stored)))
 
 
-async def _delete(call: Call) -> Reply:
-    done = await commit(call, DeleteAllocation(call.path_id(_MISSING)))
+async def _delete(call: http.Call) -> http.Reply:
+    done = await http.commit(call, DeleteAllocation(call.path_id(_MISSING)))
     return done.reply()
 
 
-def _may_read(call: Call, state: State, rights: Rights) -> bool:
+def _may_read(call: http.Call, state: State, rights: Rights) -> bool:
     """Check the right in the allocation's namespace, or in the request's if there is no such allocation."""
     allocation = state.allocation(call.ids[0])
     namespace = call.query.namespace if allocation is None else allocation.namespace
-    return allows_somewhere(state, rights.acl, READ_JOB, namespace)
+    return http.allows_somewhere(state, rights.acl, READ_JOB, namespace)
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/allocations",
     name="listAllocations",
     need=ALLOCATIONS.right,
     summary="List allocations",
     answer=list[dict[str, Any]],
     parameters=(
-        NAMESPACE,
-        PREFIX,
+        http.NAMESPACE,
+        http.PREFIX,
         RESOURCES,
-        Parameter("task_states", "Show TaskStates; true when absent.", BOOLEAN),
-        *LISTING,
-        *BLOCKING,
+        http.Parameter("task_states", "Show TaskStates; true when absent.", http.BOOLEAN),
+        *http.LISTING,
+        *http.BLOCKING,
     ),
     ask=_list,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/allocation/{id}",
     name="readAllocation",
     need=_may_read,
     denial="read-job in its namespace",
     summary="Read one allocation",
     answer=dict[str, Any],
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=ALLOCATIONS.read,
 )
-PUT = Write(
+PUT = http.Write(
     route="PUT /v1/allocation/{id}",
     name="reportAllocation",
-    before_body=speaks_for_nodes,
-    denial=f"{NODE_WRITE_OR_SECRET}, which places no new allocation",
+    before_body=http.speaks_for_nodes,
+    denial=f"{http.NODE_WRITE_OR_SECRET}, which places no new allocation",
     summary="Report an allocation",
-    parameters=(NAMESPACE,),
+    parameters=(http.NAMESPACE,),
     body=ONE,
     reply=_put,
 )
-PUT_MANY = Write(
+PUT_MANY = http.Write(
     route="PUT /v1/allocations",
     name="reportAllocations",
-    before_body=speaks_for_nodes,
-    denial=f"{NODE_WRITE_OR_SECRET}, which places no new allocation",
+    before_body=http.speaks_for_nodes,
+    denial=f"{http.NODE_WRITE_OR_SECRET}, which places no new allocation",
     summary="Report allocations; one that is malformed, lacks room or contradicts its claims is refused alone",
     answer=ReportedView,
-    parameters=(NAMESPACE,),
+    parameters=(http.NAMESPACE,),
     body=MANY,
     batch=MANY,
     reply=_put_many,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/allocation/{id}",
     name="deleteAllocation",
-    denial=NODE_WRITE_OR_SECRET,
+    denial=http.NODE_WRITE_OR_SECRET,
     summary="Forget an allocation",
     statuses=(404,),
     reply=_delete,

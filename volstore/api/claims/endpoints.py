@@ -24,16 +24,8 @@ from volstore.common.refusals import LEAVING, NO_CLAIM, NOT_YET, REASON_HEADER, 
 from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.attachments.rows import ATTACHED, Attachment
 from volstore.core.backups.restored import waits
+from volstore.core.claims import commands as claim_commands
 from volstore.core.claims.access_modes import is_used_as_stored
-from volstore.core.claims.commands import (
-    ClaimVolume,
-    DetachVolume,
-    ReleaseClaim,
-    check_use,
-    foreseen_refusal,
-    is_held,
-    nothing_to_detach,
-)
 from volstore.core.claims.reasons import reason_of_conflict
 from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN
 from volstore.core.commands import Command, may
@@ -42,31 +34,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.store.outcomes import Outcome
 from volstore.core.wording import for_people
-from volstore.http.toolkit import (
-    NAMESPACE,
-    WAIT,
-    Boolean,
-    Call,
-    Committed,
-    Denied,
-    Integer,
-    Json,
-    Nullable,
-    Object,
-    Parameter,
-    Refused,
-    Reply,
-    SchemaError,
-    Text,
-    Unchanged,
-    Write,
-    commit,
-    expected,
-    permission_denied,
-    printable,
-    read_json,
-    repeats,
-)
+from volstore.http import toolkit as http
 
 C = TypeVar("C", bound=Command)
 
@@ -75,17 +43,17 @@ LOOK_SECONDS = 1.0
 reports don't wake it."""
 
 
-def attachment_of(state: State, command: ClaimVolume) -> Attachment | None:
+def attachment_of(state: State, command: claim_commands.ClaimVolume) -> Attachment | None:
     """Return the attachment that serves the claim, or None if its node has no node agent. Raises ApiError 409 if the
     claim isn't held."""
     volume = state.volume(command.namespace, command.id)
-    if volume is None or not is_held(volume, command):
+    if volume is None or not claim_commands.is_held(volume, command):
         raise ApiError(409, "the claim was released while it waited for its volume", NOT_YET)
     claim = (volume.read_claims if command.mode == READ else volume.write_claims)[command.allocation_id]
     return state.attachments.get((volume.plugin_id, volume.external_id, claim.node_id))
 
 
-async def _until_attached(call: Call, command: ClaimVolume) -> None:
+async def _until_attached(call: http.Call, command: claim_commands.ClaimVolume) -> None:
     """Wait until the claimed volume is attached. Raises ApiError 503 when the time is over, and 403 if the caller has
     meanwhile lost its right to the secrets in the answer."""
     registry, loop, caller = call.service.registry, asyncio.get_running_loop(), call.caller
@@ -106,7 +74,7 @@ async def _until_attached(call: Call, command: ClaimVolume) -> None:
         if call.is_in_a_crowd():
             await call.turn()
         if caller.restricted and not may(registry.state, caller.rights(registry.state), command):
-            raise permission_denied()
+            raise http.permission_denied()
 
 
 MODES = ("read", "write", "release")
@@ -121,8 +89,12 @@ class ModeSchema:
         if isinstance(value, int) and not isinstance(value, bool) and 0 <= value < len(MODES):
             return value
         if isinstance(value, str):
-            raise SchemaError(f'unknown claim mode "{printable(value, 64)}", one of: {", ".join(MODES)}')
-        raise SchemaError(f"unknown claim mode {value}") if isinstance(value, int) else expected("a claim mode", value)
+            raise http.SchemaError(f'unknown claim mode "{http.printable(value, 64)}", one of: {", ".join(MODES)}')
+        raise (
+            http.SchemaError(f"unknown claim mode {value}")
+            if isinstance(value, int)
+            else http.expected("a claim mode", value)
+        )
 
     def schema(self) -> dict[str, Any]:
         return {"enum": [*MODES, *range(len(MODES))]}
@@ -144,11 +116,11 @@ class ClaimRequest(Struct, frozen=True):
     resume: bool = False
 
 
-class _RequestSchema(Object[ClaimRequest]):
+class _RequestSchema(http.Object[ClaimRequest]):
     __slots__ = ()
 
     def schema(self) -> dict[str, Any]:
-        return {**Object.schema(self), "type": "object", "required": ["AllocationID", "Mode"]}
+        return {**http.Object.schema(self), "type": "object", "required": ["AllocationID", "Mode"]}
 
 
 REQUEST = _RequestSchema(
@@ -157,33 +129,33 @@ REQUEST = _RequestSchema(
         "AllocationID": ("allocation_id", IDENTIFIER),
         "NodeID": ("node_id", IDENTIFIER),
         "Mode": ("mode", ModeSchema()),
-        "State": ("state", Nullable(Integer(minimum=TAKEN, maximum=READY_TO_FREE))),
-        "Path": ("path", Text(longest=1024)),
-        "Force": ("force", Nullable(Boolean())),
+        "State": ("state", http.Nullable(http.Integer(minimum=TAKEN, maximum=READY_TO_FREE))),
+        "Path": ("path", http.Text(longest=1024)),
+        "Force": ("force", http.Nullable(http.Boolean())),
         "AccessMode": ("access_mode", NAME),
         "AttachmentMode": ("attachment_mode", NAME),
-        "Share": ("share", Boolean()),
-        "Resume": ("resume", Boolean()),
+        "Share": ("share", http.Boolean()),
+        "Resume": ("resume", http.Boolean()),
     },
 )
 
 
-async def _claim(call: Call) -> Reply:
+async def _claim(call: http.Call) -> http.Reply:
     """Claim or release a volume. With `wait` the request counts as a blocking query, so a caller at its limit of those
     is refused before anything is written."""
     blocks = call.query.given("wait")
     with call.service.waiters.one(call.caller.name(call.service.registry.state)) if blocks else nullcontext():
-        asked = read_json(call.body, REQUEST)
+        asked = http.read_json(call.body, REQUEST)
         command = _claim_or_release(call, asked)
         try:
             done = await _commit_repeatable(call, command, _foreseen, partial(_released_already, asked))
-        except Refused as refused:
-            if refused.status == 409 and isinstance(command, ClaimVolume):
+        except http.Refused as refused:
+            if refused.status == 409 and isinstance(command, claim_commands.ClaimVolume):
                 refused.reason = reason_of_conflict(call.service.registry.state, command, refused.reason)
                 if refused.reason == LEAVING:
                     await make_way(call, command.namespace, command.id, for_good=False)
             raise
-        if blocks and isinstance(command, ClaimVolume):
+        if blocks and isinstance(command, claim_commands.ClaimVolume):
             await _until_attached(call, command)
     reply = done.reply(_claimed(call, command))
     if call.remarks:
@@ -192,36 +164,36 @@ async def _claim(call: Call) -> Reply:
 
 
 async def _commit_repeatable(
-    call: Call, command: C, check: Callable[[State, C], Refusal | None], is_done: Callable[[State, C], bool]
-) -> Committed[C]:
+    call: http.Call, command: C, check: Callable[[State, C], Refusal | None], is_done: Callable[[State, C], bool]
+) -> http.Committed[C]:
     """Commit a command, unless `check` refuses it on the current state. If the refusal says that there is no claim,
     and `is_done` takes the request for a repeat, the request succeeds with the refusal's text in `call.remarks`."""
     registry = call.service.registry
 
-    async def prepare(call: Call, command: C) -> C | Unchanged:
+    async def prepare(call: http.Call, command: C) -> C | http.Unchanged:
         if check(registry.state, command) is None:
             return command
         contact = await call.barrier()
         refusal = check(registry.state, command)
-        if refusal is None or repeats(call):
+        if refusal is None or http.repeats(call):
             return command
         if refusal.reason != NO_CLAIM or not is_done(registry.state, command):
-            raise Refused(registry.state, command, *refusal)
+            raise http.Refused(registry.state, command, *refusal)
         call.remarks.append(refusal.text)
-        return Unchanged(contact)
+        return http.Unchanged(contact)
 
     try:
-        return await commit(call, command, prepare)
-    except Refused as refused:
+        return await http.commit(call, command, prepare)
+    except http.Refused as refused:
         # An outcome that was remembered for an Idempotency-Key may have lost its code.
         reason = reason_in(refused.status, refused.reason, refused.text)
         if reason != NO_CLAIM or not is_done(registry.state, command):
             raise
         call.remarks.append(refused.text)
-        return Committed(command, Outcome(refused.index))
+        return http.Committed(command, Outcome(refused.index))
 
 
-def _claim_or_release(call: Call, asked: ClaimRequest) -> ClaimVolume | ReleaseClaim:
+def _claim_or_release(call: http.Call, asked: ClaimRequest) -> claim_commands.ClaimVolume | claim_commands.ReleaseClaim:
     if asked.mode is None:
         raise ApiError(400, f"validation: missing claim mode, one of: {', '.join(MODES)}")
     namespace, id, state = call.query.namespace, call.path_id(MISSING_ID), asked.state
@@ -231,7 +203,7 @@ def _claim_or_release(call: Call, asked: ClaimRequest) -> ClaimVolume | ReleaseC
         if wait is not None:
             raise ApiError(400, "validation: wait is for claims to read or write: a release is answered at once")
         state = READY_TO_FREE if state is None else state
-        return ReleaseClaim(namespace, id, asked.allocation_id, state, asked.node_id, bool(asked.force))
+        return claim_commands.ReleaseClaim(namespace, id, asked.allocation_id, state, asked.node_id, bool(asked.force))
     if state not in (None, TAKEN):
         raise ApiError(400, f"validation: claim state {state} is for releases: a claim begins as 0 (taken)")
     fields = (
@@ -245,7 +217,9 @@ def _claim_or_release(call: Call, asked: ClaimRequest) -> ClaimVolume | ReleaseC
         asked.attachment_mode,
     )
     known = call.service.registry.state
-    return ClaimVolume(*fields, asked.share, asked.resume, is_used_as_stored(known, known.volume(namespace, id)))
+    return claim_commands.ClaimVolume(
+        *fields, asked.share, asked.resume, is_used_as_stored(known, known.volume(namespace, id))
+    )
 
 
 def _foreseen(state: State, command: Command) -> Refusal | None:
@@ -253,21 +227,21 @@ def _foreseen(state: State, command: Command) -> Refusal | None:
 
     A claim with `as_stored` is checked in full here, because the older command to which it may fall back checks less.
     """
-    if isinstance(command, ClaimVolume) and (refusal := _unmountable(state, command)):
+    if isinstance(command, claim_commands.ClaimVolume) and (refusal := _unmountable(state, command)):
         return refusal
-    if not (isinstance(command, ClaimVolume) and command.as_stored):
-        return foreseen_refusal(state, command)
-    used = check_use(state, command)
+    if not (isinstance(command, claim_commands.ClaimVolume) and command.as_stored):
+        return claim_commands.foreseen_refusal(state, command)
+    used = claim_commands.check_use(state, command)
     return used if isinstance(used, Refusal) else None
 
 
-def _unmountable(state: State, command: ClaimVolume) -> Refusal | None:
+def _unmountable(state: State, command: claim_commands.ClaimVolume) -> Refusal | None:
     """Refuse a new claim on a volume without an external ID, which a node agent could never mount. On a node without an
     agent, a claim is only a record, and is allowed."""
     volume, allocation = state.volume(command.namespace, command.id), state.allocation(command.allocation_id)
     if volume is None or volume.external_id or allocation is None or allocation.namespace != volume.namespace:
         return None
-    if state.attachments.host(allocation.node_id) is None or is_held(volume, command):
+    if state.attachments.host(allocation.node_id) is None or claim_commands.is_held(volume, command):
         return None
     return Refusal(
         400,
@@ -282,7 +256,7 @@ def _released_already(asked: ClaimRequest, state: State, command: Command) -> bo
     Two callers need the 404 instead. The command line reacts to it by looking for a claimant whose ID begins with the
     given ID. And a node agent, which always sends `Force`, would otherwise wait for work that never comes.
     """
-    if not isinstance(command, ReleaseClaim):
+    if not isinstance(command, claim_commands.ReleaseClaim):
         return False
     id = command.allocation_id
     volume = state.volume(command.namespace, command.id)
@@ -295,18 +269,18 @@ def _begins_any(short: str, ids: Iterable[str]) -> bool:
     return any(id.startswith(short) and id != short for id in ids)
 
 
-def _claimed(call: Call, command: ClaimVolume | ReleaseClaim) -> Json:
+def _claimed(call: http.Call, command: claim_commands.ClaimVolume | claim_commands.ReleaseClaim) -> http.Json:
     """Make the answer to a claim or release, which is the volume as in reads. If the allocation now holds the claim,
     the answer has all that is needed to mount the volume, because the right to claim includes mounting."""
     state = call.service.registry.state
     volume = state.volume(command.namespace, command.id)
     if volume is None:  # Another request has removed the volume meanwhile.
-        raise ApiError(404, f"volume not found: {printable(command.id)}")
+        raise ApiError(404, f"volume not found: {http.printable(command.id)}")
     plugin = state.plugin_row(volume.plugin_id)
     try:
         sees: Sees = partial(sees_allocation, state, call.caller.rights(state))
     # The token was removed after the claim was granted. The claim stays valid, so the request isn't refused.
-    except Denied:
+    except http.Denied:
         sees = nobody
     view = claimed_volume_view(
         state,
@@ -314,24 +288,24 @@ def _claimed(call: Call, command: ClaimVolume | ReleaseClaim) -> Json:
         plugin,
         command.allocation_id,
         sees,
-        held=isinstance(command, ClaimVolume) and is_held(volume, command),
+        held=isinstance(command, claim_commands.ClaimVolume) and claim_commands.is_held(volume, command),
     )
-    if call.query.given("wait") and isinstance(command, ClaimVolume):
+    if call.query.given("wait") and isinstance(command, claim_commands.ClaimVolume):
         row = attachment_of(state, command)
         view.publish_context = {} if row is None else row.publish_context
-    return Json(encode(view))
+    return http.Json(encode(view))
 
 
-async def _detach(call: Call) -> Reply:
+async def _detach(call: http.Call) -> http.Reply:
     node_id = call.query.text("node")
     if not node_id:
         raise ApiError(400, "detach requires node ID")
-    command = DetachVolume(call.query.namespace, call.path_id(MISSING_ID), node_id)
-    done = await _commit_repeatable(call, command, nothing_to_detach, _detached_already)
+    command = claim_commands.DetachVolume(call.query.namespace, call.path_id(MISSING_ID), node_id)
+    done = await _commit_repeatable(call, command, claim_commands.nothing_to_detach, _detached_already)
     return done.reply()
 
 
-def _detached_already(state: State, command: DetachVolume) -> bool:
+def _detached_already(state: State, command: claim_commands.DetachVolume) -> bool:
     """Tell whether a refused detach is only a repeat, and should succeed. If the caller gave a claiming node's name or
     the beginning of its ID, it needs the 404, so that it looks the whole ID up."""
     id = command.node_id
@@ -342,30 +316,30 @@ def _detached_already(state: State, command: DetachVolume) -> bool:
     return not _begins_any(id, nodes) and all(node.name != id for node in filter(None, map(state.node, nodes)))
 
 
-def _may_claim(call: Call, state: State, rights: Rights) -> bool:
+def _may_claim(call: http.Call, state: State, rights: Rights) -> bool:
     if rights.node_secret_hash:
         return True
     return rights.acl.allows(MOUNT, call.query.namespace) and rights.acl.allows_area("plugin", "read")
 
 
-CLAIM = Write(
+CLAIM = http.Write(
     route="PUT /v1/volume/csi/{id}/claim",
     name="claimVolume",
     before_body=_may_claim,
     denial='csi-mount-volume in {namespace} with plugin { policy = "read" }, or the secret of the node',
     summary="Claim a volume for an allocation, or release it",
     answer=ClaimedVolumeView,
-    parameters=(NAMESPACE, WAIT),
+    parameters=(http.NAMESPACE, http.WAIT),
     statuses=(404,),
     body=REQUEST,
     reply=_claim,
 )
-DETACH = Write(
+DETACH = http.Write(
     route="DELETE /v1/volume/csi/{id}/detach",
     name="detachVolume",
     denial='csi-mount-volume in {namespace} with plugin { policy = "read" }, or the secret of the node',
     summary="Release a volume's claims on a node where no claimant runs",
-    parameters=(NAMESPACE, Parameter("node", "The node to detach from.", required=True)),
+    parameters=(http.NAMESPACE, http.Parameter("node", "The node to detach from.", required=True)),
     statuses=(404,),
     reply=_detach,
 )

@@ -20,22 +20,8 @@ from msgspec import UNSET, UnsetType
 from volstore.core.store.errors import ApiError
 from volstore.formats import filter
 from volstore.formats.filter import EvaluationError, Predicate, SyntaxFault
-from volstore.formats.filter.schema import (
-    BOOL,
-    DYNAMIC,
-    FLOAT64,
-    INT,
-    INT64,
-    STRING,
-    UINT64,
-    Getter,
-    Nullable,
-    Record,
-    Schema,
-)
-from volstore.formats.filter.schema import Sequence as ListSchema
-from volstore.formats.filter.schema import Table as MapSchema
-from volstore.http.toolkit import SLICE, next_slice
+from volstore.formats.filter import schema as filter_schema
+from volstore.http import toolkit as http
 
 T = TypeVar("T")
 
@@ -50,24 +36,27 @@ HIDDEN = frozenset(("Secrets", "MountFlags", "Hash", "SecretID", "Allocations"))
 """Filters can't use these fields, because the matching rows would reveal a secret, or an allocation that the caller may
 not read."""
 
-_BY_TYPE: dict[Any, Schema] = {
-    str: STRING,
-    bool: BOOL,
-    float: FLOAT64,
-    Any: DYNAMIC,
-    NoneType: Nullable(DYNAMIC),
-    None: Nullable(DYNAMIC),
+_BY_TYPE: dict[Any, filter_schema.Schema] = {
+    str: filter_schema.STRING,
+    bool: filter_schema.BOOL,
+    float: filter_schema.FLOAT64,
+    Any: filter_schema.DYNAMIC,
+    NoneType: filter_schema.Nullable(filter_schema.DYNAMIC),
+    None: filter_schema.Nullable(filter_schema.DYNAMIC),
 }
 
-TOPOLOGY = Record({"Segments": (MapSchema(STRING), lambda seen: seen.get("Segments", seen))}, "structs.CSITopology")
-_TOPOLOGIES = ListSchema(Nullable(TOPOLOGY))
-_BY_NAME: dict[str, Schema] = {
+TOPOLOGY = filter_schema.Record(
+    {"Segments": (filter_schema.Table(filter_schema.STRING), lambda seen: seen.get("Segments", seen))},
+    "structs.CSITopology",
+)
+_TOPOLOGIES = filter_schema.Sequence(filter_schema.Nullable(TOPOLOGY))
+_BY_NAME: dict[str, filter_schema.Schema] = {
     **dict.fromkeys(("Topologies", "Required", "Preferred"), _TOPOLOGIES),
-    "AccessibleTopology": Nullable(TOPOLOGY),
+    "AccessibleTopology": filter_schema.Nullable(TOPOLOGY),
 }
 
 
-def compiled(text: str, schema: Record) -> Predicate:
+def compiled(text: str, schema: filter_schema.Record) -> Predicate:
     """Compile a request's filter. Raises ApiError 400 with Nomad's text."""
     found = _compiled(text, schema)
     if isinstance(found, SyntaxFault):
@@ -76,7 +65,7 @@ def compiled(text: str, schema: Record) -> Predicate:
 
 
 @lru_cache(KEPT)
-def _compiled(text: str, schema: Record) -> Predicate | SyntaxFault:
+def _compiled(text: str, schema: filter_schema.Record) -> Predicate | SyntaxFault:
     try:
         return filter.compile_filter(text, schema)
     except SyntaxFault as fault:
@@ -90,7 +79,7 @@ async def chosen(rows: Sequence[T], test: Callable[[T], bool], predicate: Predic
     at_once = 2 if predicate.is_costly else max(BETWEEN_LOOKS // max(comparisons, 1), 1)
     found: list[T] = []
     affordable = MOST_COMPARISONS // max(comparisons, 1)
-    until = time.perf_counter() + SLICE
+    until = time.perf_counter() + http.SLICE
     try:
         for start in range(0, len(rows), at_once):
             if start >= affordable:
@@ -99,8 +88,8 @@ async def chosen(rows: Sequence[T], test: Callable[[T], bool], predicate: Predic
                     f"{len(rows)} rows; ask for fewer by prefix, namespace or a shorter expression"
                 )
             if time.perf_counter() > until:
-                await next_slice()
-                until = time.perf_counter() + SLICE
+                await http.next_slice()
+                until = time.perf_counter() + http.SLICE
             for row in rows[start : start + at_once]:
                 if test(row):
                     found.append(row)
@@ -111,24 +100,24 @@ async def chosen(rows: Sequence[T], test: Callable[[T], bool], predicate: Predic
     return found
 
 
-def schema_of(view: type[msgspec.Struct], name: str = "") -> Record:
+def schema_of(view: type[msgspec.Struct], name: str = "") -> filter_schema.Record:
     """Describe a view's fields for filters, with Go's types and without the hidden fields."""
-    fields: dict[str, tuple[Schema, Getter]] = {}
+    fields: dict[str, tuple[filter_schema.Schema, filter_schema.Getter]] = {}
     for field in msgspec.structs.fields(view):
         if field.encode_name not in HIDDEN:
             schema = _BY_NAME.get(field.encode_name) or _schema(field.type, field.encode_name)
             fields[field.encode_name] = schema, _getter(field.name, field.type)
-    return Record(fields, name or f"structs.{view.__name__.removesuffix('View')}")
+    return filter_schema.Record(fields, name or f"structs.{view.__name__.removesuffix('View')}")
 
 
-def _getter(name: str, type_: Any) -> Getter:
+def _getter(name: str, type_: Any) -> filter_schema.Getter:
     get = attrgetter(name)
     if UnsetType not in get_args(type_):
         return get
     return lambda view: None if (found := get(view)) is UNSET else found
 
 
-def _schema(type_: Any, name: str) -> Schema:
+def _schema(type_: Any, name: str) -> filter_schema.Schema:
     if type_ is int:
         return _integer(name)
     if type_ in _BY_TYPE:
@@ -137,15 +126,19 @@ def _schema(type_: Any, name: str) -> Schema:
     if origin in (UnionType, Union):
         (target,) = [argument for argument in arguments if argument not in (None, NoneType, UnsetType)]
         schema = _schema(target, name)
-        return schema if isinstance(schema, ListSchema | MapSchema) else Nullable(schema)
+        return (
+            schema
+            if isinstance(schema, filter_schema.Sequence | filter_schema.Table)
+            else filter_schema.Nullable(schema)
+        )
     if origin in (list, tuple):
-        return ListSchema(_schema(arguments[0], name))
+        return filter_schema.Sequence(_schema(arguments[0], name))
     if origin is dict:
-        return MapSchema(_schema(arguments[1], name))
-    return Nullable(schema_of(type_))
+        return filter_schema.Table(_schema(arguments[1], name))
+    return filter_schema.Nullable(schema_of(type_))
 
 
-def _integer(name: str) -> Schema:
+def _integer(name: str) -> filter_schema.Schema:
     if name.endswith("Index"):
-        return UINT64
-    return INT64 if "Capacity" in name or name.endswith(("Time", "At")) else INT
+        return filter_schema.UINT64
+    return filter_schema.INT64 if "Capacity" in name or name.endswith(("Time", "At")) else filter_schema.INT

@@ -18,7 +18,7 @@ from volstore.api.claims.allocation_views import stub_of
 from volstore.api.common.views import View, encode_into
 from volstore.core.claims.rows import Allocation
 from volstore.core.state import State
-from volstore.http.toolkit import Call, Json, Reply, next_slice
+from volstore.http import toolkit as http
 
 AT_ONCE_BYTES = 256 * 1024
 """An answer whose other rows weigh up to so many bytes is made in one pass of the event loop."""
@@ -55,7 +55,7 @@ async def encoded(view: View, **parts: Pieces) -> bytes:
     """Encode `view` as JSON, and let other tasks run between the slices. `encode_in_slices` explains `parts`."""
     buffer = bytearray()
     for _ in encode_in_slices(view, parts, buffer):
-        await next_slice()
+        await http.next_slice()
     return cast(bytes, buffer)  # The buffer is returned as it is, because a copy of a long answer would take too long.
 
 
@@ -90,7 +90,7 @@ class _Shared:
     def __init__(self, state: State, render: Render) -> None:
         self.state, self.index = ref(state), state.index
         self.lock = asyncio.Lock()
-        self.answer: Render | Json = render
+        self.answer: Render | http.Json = render
 
 
 class LargeViews:
@@ -101,28 +101,28 @@ class LargeViews:
         self._shared: WeakValueDictionary[Hashable, _Shared] = WeakValueDictionary()
         self._kept: deque[_Shared] = deque(maxlen=_KEPT)
 
-    async def json(self, state: State, key: Hashable, begin: Callable[[], Render], moved: Moved | None) -> Json:
+    async def json(self, state: State, key: Hashable, begin: Callable[[], Render], moved: Moved | None) -> http.Json:
         """Return the shared answer for `key`, which must identify both the object and the caller's rights. `begin`
         reads the state before any other task runs. Without `moved`, each command counts as a change of the answer."""
         shared = self._shared.get(key)
         if shared is None or not _is_current(shared, state, moved):
             shared = self._shared[key] = _Shared(state, begin())
         async with shared.lock:  # If the first request is cancelled or refused, the next request renders the answer.
-            if not isinstance(shared.answer, Json):
-                shared.answer = Json(await shared.answer())
+            if not isinstance(shared.answer, http.Json):
+                shared.answer = http.Json(await shared.answer())
                 if len(shared.answer.raw) <= _KEPT_BYTES:
                     self._kept.append(shared)
             return shared.answer
 
 
 async def large_reply(
-    call: Call, state: State, what: Hashable, begin: Callable[[], Render], moved: Moved | None = None
-) -> Reply:
+    call: http.Call, state: State, what: Hashable, begin: Callable[[], Render], moved: Moved | None = None
+) -> http.Reply:
     """Render the object `what` as it is now, in slices, and only once for all callers with the same rights."""
     rights = call.caller.rights(state)
     key = what, rights.acl, rights.node_secret_hash
     with call.in_slices():
-        return Reply(json=await call.service.caches.of(LargeViews).json(state, key, begin, moved))
+        return http.Reply(json=await call.service.caches.of(LargeViews).json(state, key, begin, moved))
 
 
 def _is_current(shared: _Shared, state: State, moved: Moved | None) -> bool:

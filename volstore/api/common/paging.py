@@ -18,7 +18,7 @@ from volstore.api.common.filters import chosen, compiled
 from volstore.api.common.views import encode_into
 from volstore.core.store.errors import ApiError
 from volstore.formats.filter.schema import Record
-from volstore.http.toolkit import Json, Parameters, Reply, next_slice, printable
+from volstore.http import toolkit as http
 
 Row = TypeVar("Row")
 
@@ -43,7 +43,7 @@ class PageRequest(Struct, frozen=True):
     filter: str = ""
 
 
-def wanted(query: Parameters, schema: Record) -> PageRequest:
+def wanted(query: http.Parameters, schema: Record) -> PageRequest:
     """Read the page's parameters from the query. An invalid filter is refused here, before a blocking query begins to
     wait. Raises ApiError."""
     want = PageRequest(query.per_page, query.text("next_token"), query.reverse, query.text("filter"))
@@ -85,7 +85,7 @@ def _index_and_id(token: str) -> tuple[int, str]:
     index, _, id = token.partition(".")
     if not (index.isascii() and index.isdigit()) or len(index) > 20:
         raise ApiError(
-            400, f'Invalid next_token: "{printable(token, 64)}"; give back {NEXT} as it came, like 123.some-id'
+            400, f'Invalid next_token: "{http.printable(token, 64)}"; give back {NEXT} as it came, like 123.some-id'
         )
     return int(index), id
 
@@ -99,7 +99,7 @@ async def answer(
     seen: Callable[[Row], Any] | None = None,
     *,
     only: Callable[[Row], bool] | None = None,
-) -> Reply:
+) -> http.Reply:
     """Make the reply with the wanted page of `rows`. Raises ApiError 400.
 
     `shown` makes a row's view. `seen` makes the value that filters read, which `schema` describes; the default is the
@@ -123,7 +123,7 @@ async def answer(
     if want.size and len(found) > want.size:
         headers[NEXT] = order.text(order.key(found[want.size]))
         found = found[: want.size]
-    return Reply(json=Json(await rendered([shown(row)] for row in found)), headers=headers)
+    return http.Reply(json=http.Json(await rendered([shown(row)] for row in found)), headers=headers)
 
 
 async def picked(rows: list[Row], test: Callable[[Row], bool]) -> list[Row]:
@@ -131,7 +131,7 @@ async def picked(rows: list[Row], test: Callable[[Row], bool]) -> list[Row]:
     found: list[Row] = []
     for start in range(0, len(rows), SORTED):
         if start:
-            await next_slice()
+            await http.next_slice()
         found += filter(test, rows[start : start + SORTED])
     return found
 
@@ -145,12 +145,12 @@ async def in_order(
     runs = []
     for start in range(0, len(rows), SORTED):
         if start:
-            await next_slice()
+            await http.next_slice()
         runs.append(sorted(rows[start : start + SORTED], key=key, reverse=reverse)[:most])
     merged = islice(heapq.merge(*runs, key=key, reverse=reverse), most)
     found = list(islice(merged, SORTED))
     while len(found) < min(len(rows), most):
-        await next_slice()
+        await http.next_slice()
         found += islice(merged, SORTED)
     return found
 
@@ -170,7 +170,7 @@ async def rendered(portions: Iterable[list[Any]], around: tuple[bytes, bytes] = 
     for views in portions:
         place = len(buffer) - 1
         if rows >= RENDERED or place >= last_byte:
-            await next_slice()
+            await http.next_slice()
             rows, last_byte = 0, place + RENDERED_BYTES
         rows += len(views)
         encode_into(views, buffer, place)

@@ -23,28 +23,11 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import Row, RowChanged
 from volstore.formats.filter.schema import Record
-from volstore.http.toolkit import (
-    EVERY,
-    NOTHING,
-    Call,
-    Committed,
-    Contact,
-    Json,
-    ListTopic,
-    Need,
-    NotFound,
-    Query,
-    Reply,
-    RowTopic,
-    Topic,
-    allows_somewhere,
-    commit,
-    must_be_on,
-)
+from volstore.http import toolkit as http
 
 Found = TypeVar("Found", covariant=True)
 
-Answer = Callable[[State], Awaitable[Reply]]
+Answer = Callable[[State], Awaitable[http.Reply]]
 """This makes a query's answer, and may raise NotFound. It must read the state before its first await, so that the
 answer is of a single moment."""
 
@@ -53,42 +36,42 @@ class Watched(Struct, frozen=True):
     """A query that is made of functions. It waits on the topic `about` until `moved` says that its answer has
     changed."""
 
-    about: Topic
+    about: http.Topic
     moved: Callable[[State, int], bool]
     reply: Answer
 
-    def topic(self, state: State) -> tuple[Topic, str]:
+    def topic(self, state: State) -> tuple[http.Topic, str]:
         return self.about, ""
 
     def moved_since(self, state: State, index: int) -> bool:
         return self.moved(state, index)
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         return await self.reply(state)
 
 
 def showing(view: Callable[[State], object]) -> Answer:
     """Make an `Answer` that sends this view as JSON."""
 
-    async def reply(state: State) -> Reply:
-        return Reply(json=Json(encode(view(state))))
+    async def reply(state: State) -> http.Reply:
+        return http.Reply(json=http.Json(encode(view(state))))
 
     return reply
 
 
-def immediate(view: Callable[[State], object]) -> Query:
+def immediate(view: Callable[[State], object]) -> http.Query:
     """Make a query that answers at once, and never blocks."""
-    return Watched(NOTHING, lambda state, index: True, showing(view))
+    return Watched(http.NOTHING, lambda state, index: True, showing(view))
 
 
-class Right(Need, frozen=True):
+class Right(http.Need, frozen=True):
     """Says who may see a resource. If it has neither capabilities nor an area, only management tokens may."""
 
     def somewhere(self, state: State, acl: Acl, namespace: str) -> bool:
         """Tell whether `acl` may see any rows of the namespace, or with EVERY of any namespace."""
         if acl.management or (self.area is not None and acl.allows_area(*self.area)):
             return True
-        return bool(self.one_of) and allows_somewhere(state, acl, self.one_of, namespace)
+        return bool(self.one_of) and http.allows_somewhere(state, acl, self.one_of, namespace)
 
     def inside(self, acl: Acl, namespace: str) -> bool:
         """Tell whether a caller that has passed `somewhere` may see the rows of this namespace."""
@@ -178,37 +161,37 @@ class Resource(Generic[Row]):
     events: Events[Row] | None
     search: Search[Row] | None
 
-    def read(self, call: Call) -> Query:
+    def read(self, call: http.Call) -> http.Query:
         """Make the query for the row whose ID is in the path."""
         if self.needs_acl:
-            must_be_on(call)
+            http.must_be_on(call)
         id = call.path_id(self.missing_id)
 
-        async def reply(state: State) -> Reply:
-            return Reply(json=Json(encode(self.view(state, self.find(state, id)))))
+        async def reply(state: State) -> http.Reply:
+            return http.Reply(json=http.Json(encode(self.view(state, self.find(state, id)))))
 
         return self.watch_row(id, reply)
 
-    def list(self, call: Call) -> Query:
+    def list(self, call: http.Call) -> http.Query:
         """Make the query for the rows whose ID begins with the request's `prefix`."""
         prefix = call.query.text("prefix")
         return self.list_where(call, (lambda row: self.id(row).startswith(prefix)) if prefix else None)
 
     def list_where(
         self,
-        call: Call,
+        call: http.Call,
         only: Callable[[Row], bool] | None = None,
         among: Callable[[State], Iterable[Row]] | None = None,
-    ) -> Query:
+    ) -> http.Query:
         """Make the query for the rows that pass `only`, are in the request's namespace, and are visible to the caller.
         `among` gives the candidates, if they aren't all rows. `only` must not read the state, because it runs in
         slices."""
         if self.needs_acl:
-            must_be_on(call)
-        namespace = call.query.namespace if self.right.one_of else EVERY
+            http.must_be_on(call)
+        namespace = call.query.namespace if self.right.one_of else http.EVERY
         want = wanted(call.query, self.schema)
 
-        def reply(state: State) -> Awaitable[Reply]:
+        def reply(state: State) -> Awaitable[http.Reply]:
             rows, shown = (among or self.rows)(state), self.item or partial(self.view, state)
             listed = self._listed(call, state, namespace, only)
             return answer(rows, want, self.list_order, shown, self.schema, self.filtered, only=listed)
@@ -216,7 +199,7 @@ class Resource(Generic[Row]):
         return self.watch_list(reply)
 
     def _listed(
-        self, call: Call, state: State, namespace: str, only: Callable[[Row], bool] | None
+        self, call: http.Call, state: State, namespace: str, only: Callable[[Row], bool] | None
     ) -> Callable[[Row], bool] | None:
         """Extend the test `only` by the checks of the namespace and of the caller's rights. None means that all rows
         are listed."""
@@ -225,22 +208,24 @@ class Resource(Generic[Row]):
             # token.
             return only
         acl = call.caller.rights(state).acl
-        if acl.management and namespace == EVERY:
+        if acl.management and namespace == http.EVERY:
             return only
 
         def is_listed(row: Row) -> bool:
             home = self.namespace(row)
-            return namespace in (EVERY, home) and (only is None or only(row)) and self.right.inside(acl, home)
+            return namespace in (http.EVERY, home) and (only is None or only(row)) and self.right.inside(acl, home)
 
         return is_listed
 
-    def watch_row(self, id: str, reply: Answer) -> Query:
+    def watch_row(self, id: str, reply: Answer) -> http.Query:
         """Make a query whose answer changes with a single row."""
-        return Watched(RowTopic(self.kind, id), lambda state, index: self.rows(state).moved_since(id, index), reply)
+        return Watched(
+            http.RowTopic(self.kind, id), lambda state, index: self.rows(state).moved_since(id, index), reply
+        )
 
-    def watch_list(self, reply: Answer) -> Query:
+    def watch_list(self, reply: Answer) -> http.Query:
         """Make a query whose answer may change with any row."""
-        return Watched(ListTopic(self.kind), lambda state, index: self.rows(state).any_moved_since(index), reply)
+        return Watched(http.ListTopic(self.kind), lambda state, index: self.rows(state).any_moved_since(index), reply)
 
     @cached_property
     def list_order(self) -> Order:
@@ -250,10 +235,10 @@ class Resource(Generic[Row]):
         """Return the row with this ID. Raises NotFound."""
         row = self.rows(state).get(id)
         if row is None:
-            raise NotFound(self.not_found)
+            raise http.NotFound(self.not_found)
         return row
 
-    def reply_with_row(self, call: Call, id: str, done: Committed[Any]) -> Reply:
+    def reply_with_row(self, call: http.Call, id: str, done: http.Committed[Any]) -> http.Reply:
         """Answer a write with the row that it made or changed. Raises ApiError 404.
 
         If a request is repeated with an Idempotency-Key, the server has drawn a second ID, which no row has. The row of
@@ -264,20 +249,20 @@ class Resource(Generic[Row]):
         row: Row | None = rows.get(id) or next((row for row in rows if row.create_index == done.index), None)
         if row is None:
             raise ApiError(404, f"{self.not_found}: somebody else has removed it meanwhile")
-        return done.reply(Json(encode(self.view(state, row))), index_only=True)
+        return done.reply(http.Json(encode(self.view(state, row))), index_only=True)
 
-    def deleting_by(self, command: Callable[[str], Command]) -> Callable[[Call], Awaitable[Reply]]:
+    def deleting_by(self, command: Callable[[str], Command]) -> Callable[[http.Call], Awaitable[http.Reply]]:
         """Make the `reply` of the endpoint that deletes a row. `command` gets the ID in the request's path."""
 
-        async def delete(call: Call) -> Reply:
+        async def delete(call: http.Call) -> http.Reply:
             if self.needs_acl:
-                must_be_on(call)
-            done = await commit(call, command(call.path_id(self.missing_id)))
+                http.must_be_on(call)
+            done = await http.commit(call, command(call.path_id(self.missing_id)))
             return done.reply(index_only=True)
 
         return delete
 
-    def may_read(self, call: Call, state: State, rights: Rights) -> bool:
+    def may_read(self, call: http.Call, state: State, rights: Rights) -> bool:
         """Check the right for `read`: in the row's own namespace, or in any namespace if there is no such row."""
         row = self.rows(state).get(call.ids[0])
-        return self.right.somewhere(state, rights.acl, EVERY if row is None else self.namespace(row))
+        return self.right.somewhere(state, rights.acl, http.EVERY if row is None else self.namespace(row))

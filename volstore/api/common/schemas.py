@@ -7,24 +7,13 @@ from datetime import datetime
 from typing import Any
 
 from volstore.core.volumes.rows import Capability, MountOptions, Topology, TopologyRequest
-from volstore.http.toolkit import (
-    BOOLEAN,
-    ListOf,
-    MapOf,
-    Nullable,
-    Object,
-    Parameter,
-    SchemaError,
-    Text,
-    expected,
-    printable,
-)
+from volstore.http import toolkit as http
 
 LONGEST_ID = 256
 LONGEST_NAME = 1024
-NAME = Text(longest=LONGEST_NAME, one_line=True)
-IDENTIFIER = Text(longest=LONGEST_ID, one_line=True)
-TEXT_MAP = MapOf(Text())
+NAME = http.Text(longest=LONGEST_NAME, one_line=True)
+IDENTIFIER = http.Text(longest=LONGEST_ID, one_line=True)
+TEXT_MAP = http.MapOf(http.Text())
 
 
 class TopologySchema:
@@ -32,18 +21,18 @@ class TopologySchema:
     form in which it was given."""
 
     typed = dict[str, str | dict[str, str] | None]
-    _segments: Nullable[dict[str, str]] = Nullable(TEXT_MAP)
+    _segments: http.Nullable[dict[str, str]] = http.Nullable(TEXT_MAP)
 
     def read(self, value: object) -> Topology:
         if value is None:
             return Topology()
         if not isinstance(value, dict):
-            raise expected("an object", value)
+            raise http.expected("an object", value)
         # A flat topology may have a segment of the name "Segments": then its value is a string.
         if not value or ("Segments" in value and not isinstance(value["Segments"], str)):
             try:
                 return Topology(segments=self._segments.read(value.get("Segments")))
-            except SchemaError as error:
+            except http.SchemaError as error:
                 raise error.inside("Segments") from None
         return Topology(segments=TEXT_MAP.read(value), flat=True)
 
@@ -59,14 +48,15 @@ class TopologySchema:
 
 
 TOPOLOGY = TopologySchema()
-MOUNT_OPTIONS: Object[MountOptions] = Object(
-    MountOptions, {"FSType": ("fs_type", NAME), "MountFlags": ("mount_flags", ListOf(Text(longest=4096)))}
+MOUNT_OPTIONS: http.Object[MountOptions] = http.Object(
+    MountOptions, {"FSType": ("fs_type", NAME), "MountFlags": ("mount_flags", http.ListOf(http.Text(longest=4096)))}
 )
-CAPABILITY: Object[Capability] = Object(
+CAPABILITY: http.Object[Capability] = http.Object(
     Capability, {"AccessMode": ("access_mode", NAME), "AttachmentMode": ("attachment_mode", NAME)}
 )
-TOPOLOGY_REQUEST: Object[TopologyRequest] = Object(
-    TopologyRequest, {"Required": ("required", ListOf(TOPOLOGY)), "Preferred": ("preferred", ListOf(TOPOLOGY))}
+TOPOLOGY_REQUEST: http.Object[TopologyRequest] = http.Object(
+    TopologyRequest,
+    {"Required": ("required", http.ListOf(TOPOLOGY)), "Preferred": ("preferred", http.ListOf(TOPOLOGY))},
 )
 
 
@@ -81,13 +71,15 @@ class TimeSchema:
         if value is None or value == "":
             return ""
         if not isinstance(value, str):
-            raise expected("a time", value)
+            raise http.expected("a time", value)
         try:
             if not _RFC3339.fullmatch(value):
                 raise ValueError
             datetime.fromisoformat(re.sub(r"\.\d+", "", value))
         except ValueError:
-            raise SchemaError(f'expected a time like "2006-01-02T15:04:05Z", got "{printable(value, 64)}"') from None
+            raise http.SchemaError(
+                f'expected a time like "2006-01-02T15:04:05Z", got "{http.printable(value, 64)}"'
+            ) from None
         return value
 
     def schema(self) -> dict[str, Any]:
@@ -97,11 +89,11 @@ class TimeSchema:
 # The query parameters below are used by several resources.
 
 
-AS_OF = Parameter("as_of", "As it was after this index, or at this time (RFC 3339).")
-FORCE = Parameter("force", "Deregister though claimed, if every claimant is gone.", BOOLEAN)
-NODE_ID = Parameter("node_id", "Only volumes claimed on nodes whose ID begins with this.")
-OS = Parameter("os", "Show each node's Attributes, as far as they were reported.", BOOLEAN)
-PLUGIN_ID = Parameter("plugin_id", "Only volumes of plugins whose ID begins with this.")
-RESOURCES = Parameter("resources", "Show resources, as far as they were reported.", BOOLEAN)
-SERVER_ID = Parameter("server_id", "The name of the server that is asked.")
-TYPE = Parameter("type", "csi or host; without it the list is empty.")
+AS_OF = http.Parameter("as_of", "As it was after this index, or at this time (RFC 3339).")
+FORCE = http.Parameter("force", "Deregister though claimed, if every claimant is gone.", http.BOOLEAN)
+NODE_ID = http.Parameter("node_id", "Only volumes claimed on nodes whose ID begins with this.")
+OS = http.Parameter("os", "Show each node's Attributes, as far as they were reported.", http.BOOLEAN)
+PLUGIN_ID = http.Parameter("plugin_id", "Only volumes of plugins whose ID begins with this.")
+RESOURCES = http.Parameter("resources", "Show resources, as far as they were reported.", http.BOOLEAN)
+SERVER_ID = http.Parameter("server_id", "The name of the server that is asked.")
+TYPE = http.Parameter("type", "csi or host; without it the list is empty.")

@@ -21,7 +21,7 @@ from volstore.core.events import Event, HostChanged, PluginChanged, VolumeChange
 from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
 from volstore.core.store.errors import Overloaded
-from volstore.http.toolkit import Deadlines, Waiter, wake
+from volstore.http import toolkit as http
 
 WOKEN_AT_ONCE = 256
 """At most so many streams are woken in one pass of the event loop, which is about 5 ms of work."""
@@ -45,7 +45,7 @@ class _Group:
 
     def __init__(self, subjects: frozenset[Subject]) -> None:
         self.subjects = subjects
-        self.waiters: dict[Waiter, None] = {}
+        self.waiters: dict[http.Waiter, None] = {}
         self.woken_at: Place | None = None
 
 
@@ -61,8 +61,8 @@ class Sleepers:
         self.place = Place(0, 0)
         self.groups: dict[frozenset[Subject], _Group] = {}
         self._by_subject: dict[Subject, dict[_Group, None]] = {}
-        self._woken: deque[Waiter] = deque()
-        self._deadlines = Deadlines()
+        self._woken: deque[http.Waiter] = deque()
+        self._deadlines = http.Deadlines()
 
     async def sleep(self, subjects: frozenset[Subject], until: float) -> Place:
         """Wait for an event with any of the `subjects`, or until shortly after `until`, which is a time of the event
@@ -72,7 +72,7 @@ class Sleepers:
             group = self.groups[subjects] = _Group(subjects)
             for subject in subjects:
                 self._by_subject.setdefault(subject, {})[group] = None
-        waiter: Waiter = asyncio.get_running_loop().create_future()
+        waiter: http.Waiter = asyncio.get_running_loop().create_future()
         group.waiters[waiter] = None
         self._deadlines.add(until, waiter)
         try:
@@ -119,7 +119,7 @@ class Sleepers:
         self._woken.extend(group.waiters)
 
     def _wake_some(self) -> None:
-        wake(self._woken.popleft() for _ in range(min(WOKEN_AT_ONCE, len(self._woken))))
+        http.wake(self._woken.popleft() for _ in range(min(WOKEN_AT_ONCE, len(self._woken))))
         if self._woken:
             asyncio.get_running_loop().call_soon(self._wake_some)
 

@@ -16,7 +16,7 @@ from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import Acl
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader
-from volstore.http.toolkit import INDEX, STALE, Call, Denied, HttpCaller, Parameter, Reply, Streaming, prepare_rights
+from volstore.http import toolkit as http
 
 HEARTBEAT_EVERY = 10.0
 """A stream sends a heartbeat after so many seconds without an event."""
@@ -61,7 +61,7 @@ class EventStream:
         self,
         buffer: EventBuffer,
         state: Callable[[], State],
-        caller: HttpCaller,
+        caller: http.HttpCaller,
         topics: Topics,
         start: int,
         turn: Callable[[], Awaitable[None]],
@@ -111,7 +111,7 @@ class EventStream:
         while True:
             if self._next < self._news or (self._next < buffer.end and (lags or self._is_in_a_crowd())):
                 await self._wait_for_slice()
-            await prepare_rights(self._caller, self._state, self._wait_for_slice)
+            await http.prepare_rights(self._caller, self._state, self._wait_for_slice)
             if buffer.closed or (buffer.cut_off and not self._stale) or not self._may_go_on():
                 return b""
             if self._is_ahead():
@@ -184,7 +184,7 @@ class EventStream:
         state = self._state()
         try:
             acl = self._caller.rights(state).acl
-        except Denied:
+        except http.Denied:
             acl = None
         # A change of policies replaces the object with the rights, so the topics need a new check only then.
         if acl is None or (acl is not self._acl and not self._topics.allowed(state, acl)):
@@ -252,11 +252,11 @@ FIRST_INDEX = "X-Volstore-First-Index"
 """This header tells the first index whose events the server still has."""
 
 
-def _topics(call: Call) -> Topics:
+def _topics(call: http.Call) -> Topics:
     return Topics(call.query.topics, call.query.namespace)
 
 
-def _start(call: Call) -> int:
+def _start(call: http.Call) -> int:
     """Return the first index of the stream. That is the parameter `index`, or the index after `Last-Event-ID`, which a
     browser sends when it reconnects."""
     seen = call.origin.headers.get("Last-Event-ID", "").strip()
@@ -270,7 +270,7 @@ def _start(call: Call) -> int:
     return int(seen) + 1
 
 
-def _open(call: Call) -> Reply:
+def _open(call: http.Call) -> http.Reply:
     registry = call.service.registry
     events = cast(EventBuffer, registry.events)
     framed = _SERVER_SENT in call.origin.headers.get("Accept", "")
@@ -293,7 +293,7 @@ def _open(call: Call) -> Reply:
     if events.cut_off and not call.query.stale:
         raise NoLeader
     events.check_capacity()
-    return Reply(
+    return http.Reply(
         stream=stream,
         headers={
             "Content-Type": _SERVER_SENT if framed else "application/json",
@@ -304,18 +304,22 @@ def _open(call: Call) -> Reply:
     )
 
 
-def _allowed(call: Call, state: State, rights: Rights) -> bool:
+def _allowed(call: http.Call, state: State, rights: Rights) -> bool:
     return _topics(call).allowed(state, rights.acl)
 
 
-STREAM = Streaming(
+STREAM = http.Streaming(
     route="GET /v1/event/stream",
     name="streamEvents",
     need=_allowed,
     denial="the right to read all that is asked for: csi-read-volume for CSIVolume, node:read for Node, …",
     summary="Follow changes: a line of JSON for each index",
     answer=LineView,
-    parameters=(Parameter("topic", "TOPIC or TOPIC:KEY; repeat it for more. Absent: everything."), INDEX, STALE),
+    parameters=(
+        http.Parameter("topic", "TOPIC or TOPIC:KEY; repeat it for more. Absent: everything."),
+        http.INDEX,
+        http.STALE,
+    ),
     statuses=(503,),
     open=_open,
 )

@@ -13,42 +13,7 @@ from volstore.common.text import shortened
 from volstore.common.volume_users import User, listed, users_in_words, users_of
 from volstore.core.claims.rows import CONTROLLER_DETACHED, NODE_DETACHED, READY_TO_FREE, UNPUBLISHING, Claim
 from volstore.core.events import PluginChanged, VolumeChanged
-from volstore.core.history.changes import (
-    ALLOCATION_ENDED,
-    ANYBODY,
-    BACKUP_NAME,
-    BINNED,
-    BROUGHT_BACK,
-    CANCELLED,
-    CLUSTER,
-    CONDITION,
-    DELETED,
-    DETACHED,
-    FAILOVER_AUTOMATIC,
-    FAILOVER_MANUAL,
-    FROM_BACKUP,
-    MOVED,
-    NODE_DRAINED,
-    NODE_FENCED,
-    NODE_GONE,
-    NODE_REPORTED,
-    PLUGIN_BACK,
-    PLUGIN_LOST,
-    POWERED_OFF,
-    PROOF,
-    RESTORED,
-    REVERTED,
-    SNAPSHOT_NAME,
-    SWEPT,
-    TOKEN,
-    USERS,
-    Change,
-    ClaimMoved,
-    FieldMoved,
-    Who,
-    users_in,
-    values,
-)
+from volstore.core.history import changes as history_changes
 from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
 from volstore.core.volumes.rows import REDACTED, Volume
@@ -164,57 +129,57 @@ def _healthy(plugin: Plugin) -> str:
 
 
 CAUSES = {
-    ALLOCATION_ENDED: "its allocation ended",
-    NODE_GONE: "its node was removed",
-    DETACHED: "detached from its node",
-    SWEPT: "found hanging",
-    NODE_REPORTED: "its node reported it",
-    NODE_FENCED: "its node was fenced",
-    POWERED_OFF: "its node was fenced: its fence program confirmed that the host is off",
-    NODE_DRAINED: "its node is drained",
-    MOVED: "it was moved to a standby",
-    REVERTED: "it was reverted to a snapshot",
-    FROM_BACKUP: "it got a new disk with the files of a backup",
-    CANCELLED: "an operator took its detach for done",
+    history_changes.ALLOCATION_ENDED: "its allocation ended",
+    history_changes.NODE_GONE: "its node was removed",
+    history_changes.DETACHED: "detached from its node",
+    history_changes.SWEPT: "found hanging",
+    history_changes.NODE_REPORTED: "its node reported it",
+    history_changes.NODE_FENCED: "its node was fenced",
+    history_changes.POWERED_OFF: "its node was fenced: its fence program confirmed that the host is off",
+    history_changes.NODE_DRAINED: "its node is drained",
+    history_changes.MOVED: "it was moved to a standby",
+    history_changes.REVERTED: "it was reverted to a snapshot",
+    history_changes.FROM_BACKUP: "it got a new disk with the files of a backup",
+    history_changes.CANCELLED: "an operator took its detach for done",
 }
 _BESIDE = {
-    PLUGIN_LOST: "can't be mounted: its plugin has no healthy instance",
-    PLUGIN_BACK: "can be mounted again: its plugin is healthy",
-    FAILOVER_AUTOMATIC: "updated: failover is automatic",
-    FAILOVER_MANUAL: "updated: failover is manual",
-    RESTORED: "a backup was restored",
+    history_changes.PLUGIN_LOST: "can't be mounted: its plugin has no healthy instance",
+    history_changes.PLUGIN_BACK: "can be mounted again: its plugin is healthy",
+    history_changes.FAILOVER_AUTOMATIC: "updated: failover is automatic",
+    history_changes.FAILOVER_MANUAL: "updated: failover is manual",
+    history_changes.RESTORED: "a backup was restored",
 }
 _LONGEST_VALUE = 60
 """A text shows at most so many characters of a value."""
 
 
-def _claim_in(moved: ClaimMoved) -> Claim:
+def _claim_in(moved: history_changes.ClaimMoved) -> Claim:
     return next(filter(None, (*moved.new, *moved.old)))
 
 
-def _users_then(state: State, change: Change, claim: Claim) -> list[User]:
+def _users_then(state: State, change: history_changes.Change, claim: Claim) -> list[User]:
     """Return the containers or mounts behind the claim at the time of the change.
 
     If they weren't recorded, the allocation's present users may be different ones, and aren't shown. Only the path of a
     `volstore mount` is, because it stays with its allocation for good.
     """
-    if (recorded := users_in(change).get(claim.allocation_id)) is not None:
+    if (recorded := history_changes.users_in(change).get(claim.allocation_id)) is not None:
         return recorded[1]
     allocation = state.allocation(claim.allocation_id)
     lasting = None if allocation is None else {"Job": allocation.stub.get("Job")}
     return users_of(claim.allocation_id, claim.job_id, lasting)
 
 
-def holders_in(state: State, change: Change) -> str:
+def holders_in(state: State, change: history_changes.Change) -> str:
     """Say whose claims the change is about, or return "" if it is about no claim."""
     claims = map(_claim_in, change.claims[:SHOWN])
     words = [holder_words(state, claim, claim.node_id, _users_then(state, change, claim)) for claim in claims]
-    recorded = users_in(change).values()
+    recorded = history_changes.users_in(change).values()
     words = words or [f"{users_in_words(users)} on {host_name(state, node_id)}" for node_id, users in recorded]
     return listed(words, len(change.claims))
 
 
-def change_words(change: Change, state: State | None = None) -> str:
+def change_words(change: history_changes.Change, state: State | None = None) -> str:
     """Describe a change, for example as `updated: name "a" → "b", secrets changed` or `released by container pg on db-a
     (its node was fenced)`.
 
@@ -222,21 +187,35 @@ def change_words(change: Change, state: State | None = None) -> str:
     """
     if change.cause in _BESIDE and not (change.fields or change.came or change.gone):
         return _BESIDE[change.cause]
-    if change.fields and change.fields[0].name == CONDITION and (said_of_it := values(change.fields[0])):
+    if (
+        change.fields
+        and change.fields[0].name == history_changes.CONDITION
+        and (said_of_it := history_changes.values(change.fields[0]))
+    ):
         return f"abnormal, says its plugin: {said_of_it[1]}" if said_of_it[1] else "normal again, says its plugin"
-    if change.fields and change.fields[0].name == SNAPSHOT_NAME and (names := values(change.fields[0])):
+    if (
+        change.fields
+        and change.fields[0].name == history_changes.SNAPSHOT_NAME
+        and (names := history_changes.values(change.fields[0]))
+    ):
         return f"snapshot {names[1]} taken" if names[1] else f"snapshot {names[0]} deleted"
-    if change.fields and change.fields[0].name == BACKUP_NAME and (names := values(change.fields[0])):
+    if (
+        change.fields
+        and change.fields[0].name == history_changes.BACKUP_NAME
+        and (names := history_changes.values(change.fields[0]))
+    ):
         return f"backup {names[1]} made" if names[1] else f"backups deleted: {names[0]}"
-    if change.came and change.cause == FROM_BACKUP:
+    if change.came and change.cause == history_changes.FROM_BACKUP:
         return "created from a backup"
     if change.came:
-        return "restored" if change.cause == BROUGHT_BACK else "registered"
+        return "restored" if change.cause == history_changes.BROUGHT_BACK else "registered"
     if change.gone:
-        return {DELETED: "deleted with its disk", BINNED: "deleted into the bin"}.get(change.cause, "deregistered")
-    if not change.claims and users_in(change):
+        return {history_changes.DELETED: "deleted with its disk", history_changes.BINNED: "deleted into the bin"}.get(
+            change.cause, "deregistered"
+        )
+    if not change.claims and history_changes.users_in(change):
         if state is None:
-            return f"new users of alloc {next(iter(users_in(change)))[:8]}"
+            return f"new users of alloc {next(iter(history_changes.users_in(change)))[:8]}"
         return f"used by {holders_in(state, change)}"
     said = []
     for claims in change.claims[:SHOWN]:
@@ -244,17 +223,25 @@ def change_words(change: Change, state: State | None = None) -> str:
         said.append(claim_words(state, claims.allocation_id, claims.old, claims.new, users))
     if len(change.claims) > SHOWN:
         said.append(f"{len(change.claims) - SHOWN} claims more")
-    untold = (PROOF, USERS, "access_mode", "attachment_mode") if said else (PROOF, USERS)
+    untold = (
+        (history_changes.PROOF, history_changes.USERS, "access_mode", "attachment_mode")
+        if said
+        else (history_changes.PROOF, history_changes.USERS)
+    )
     moved = [field for field in change.fields if field.name not in untold]
     if moved:
         said.append("updated: " + ", ".join(map(_field_words, moved)))
     text = "; ".join(said) or "updated"
-    if change.fields and change.fields[-1].name == PROOF and (proof := values(change.fields[-1])):
+    if (
+        change.fields
+        and change.fields[-1].name == history_changes.PROOF
+        and (proof := history_changes.values(change.fields[-1]))
+    ):
         return f"{text} ({proof[1]})"
     return f"{text} ({CAUSES[change.cause]})" if change.cause in CAUSES else text
 
 
-def _field_words(moved: FieldMoved) -> str:
+def _field_words(moved: history_changes.FieldMoved) -> str:
     known = shown(moved)
     if known is None:
         return f"{moved.name} changed"
@@ -262,9 +249,9 @@ def _field_words(moved: FieldMoved) -> str:
     return f"{moved.name} {old} → {new}"
 
 
-def shown(moved: FieldMoved) -> tuple[Any, Any] | None:
+def shown(moved: history_changes.FieldMoved) -> tuple[Any, Any] | None:
     """Return a changed field's old and new value for a reader, or None if they are secret or weren't stored."""
-    known = values(moved)
+    known = history_changes.values(moved)
     if known is None:
         return None
     if moved.name == "mount_options":
@@ -277,16 +264,16 @@ def _options(value: Any) -> Any:
     return None if value is None else {"FSType": value.fs_type, "MountFlags": [REDACTED] if value.mount_flags else None}
 
 
-def who_words(who: Who | None, state: State | None = None) -> str:
+def who_words(who: history_changes.Who | None, state: State | None = None) -> str:
     """Name who made a change, as in `token deploy (1b2c3d4e)`. Returns "" if access control was off. With `state`, a
     node is called by its name."""
     if who is None:
         return ""
-    if who.kind == CLUSTER:
+    if who.kind == history_changes.CLUSTER:
         return "the cluster itself"
-    if who.kind == ANYBODY:
+    if who.kind == history_changes.ANYBODY:
         return "somebody without a token"
-    if who.kind == TOKEN:
+    if who.kind == history_changes.TOKEN:
         return f"token {who.name} ({who.id[:8]})" if who.name else f"token {who.id[:8]}"
     node = None if state is None else state.node(who.id)
     return f"node {node.name if node is not None and node.name else who.id[:8]}"

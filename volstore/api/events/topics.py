@@ -19,7 +19,7 @@ from volstore.core.events import NodeChanged, PluginChanged, VolumeChanged
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume
-from volstore.http.toolkit import EVERY, READ_VOLUME, printable
+from volstore.http import toolkit as http
 
 ANY = "*"
 _NEVER_HERE = (
@@ -42,7 +42,7 @@ _MARKS_AT_A_GLANCE = 1024
 """An entry with at most so many changes gets its marks without being rendered."""
 READERS = {
     "CSIPlugin": Right(READ_JOB, area=("plugin", "read")),
-    "CSIVolume": Right(READ_VOLUME),
+    "CSIVolume": Right(http.READ_VOLUME),
     "Operator": Right(area=("operator", "read")),
     **{resource.events.topic: resource.events.right for resource in RESOURCES if resource.events},
 }
@@ -65,12 +65,13 @@ class Topics:
                 raise ApiError(
                     400,
                     "Invalid topic query: error parsing topics: Invalid key value pair for topic, topic: "
-                    + printable(text, 128),
+                    + http.printable(text, 128),
                 )
             if topic != ANY and topic not in TOPICS and topic not in _NEVER_HERE:
                 known = ", ".join(TOPICS)
                 raise ApiError(
-                    400, f'Invalid topic query: there is no topic "{printable(topic, 64)}"; known are {known} and *'
+                    400,
+                    f'Invalid topic query: there is no topic "{http.printable(topic, 64)}"; known are {known} and *',
                 )
             self._keys[topic] = self._keys.get(topic, frozenset()) | {key if colon and key else ANY}
         if not self._keys:
@@ -85,7 +86,7 @@ class Topics:
         """Tell whether the stream has asked for this event. Keys that were given for `*` count for every topic."""
         if event.for_all:
             return True
-        if event.namespace and self._namespace not in (EVERY, event.namespace):
+        if event.namespace and self._namespace not in (http.EVERY, event.namespace):
             return False
         for topic in (event.topic, ANY):
             keys = self._keys.get(topic)

@@ -12,17 +12,17 @@ import structlog
 
 from volstore.api.failover.endpoints import step_type, step_words
 from volstore.core.failover.rows import Fence
-from volstore.http.toolkit import AuditEntry, AuditLog
+from volstore.http import toolkit as http
 
 _log = structlog.get_logger("volstore.leading")
 
 
-def record(fence: Fence, audit: AuditLog | None) -> None:
+def record(fence: Fence, audit: http.AuditLog | None) -> None:
     words = step_words(fence)
     _log.warning("fence_moved", fence=fence.id, node=fence.node_id, name=fence.node_name, state=fence.state, why=words)
     if audit is not None:
         audit.note(
-            AuditEntry(
+            http.AuditEntry(
                 time=datetime.now(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z"),
                 request_id=fence.id,
                 address="",

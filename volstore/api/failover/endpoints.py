@@ -17,6 +17,7 @@ from volstore.api.nodes.endpoints import READS_NODES
 from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.failover import brakes, fencing
+from volstore.core.failover import rows as failover_rows
 from volstore.core.failover.brakes import paused
 from volstore.core.failover.commands import (
     DeleteFenceDevice,
@@ -27,50 +28,16 @@ from volstore.core.failover.commands import (
 )
 from volstore.core.failover.device_commands import SetFenceDevice, set_refusal
 from volstore.core.failover.devices import MOST_GROUPS, device_problem, unusable
-from volstore.core.failover.rows import (
-    CANCELLED,
-    DUE,
-    FENCE,
-    FENCE_DEVICE,
-    LIFTED,
-    OFF,
-    RUNNING,
-    VOLUME_FAILOVER,
-    WAITING,
-    Fence,
-    FenceDevice,
-    Switch,
-    VolumeFailover,
-    caused,
-    grouped,
-)
 from volstore.core.failover.rules import failover_of, own_failover
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
 from volstore.core.wording import for_people, node_name
-from volstore.http.toolkit import (
-    BLOCKING,
-    LISTING,
-    NAMESPACE,
-    PREFIX,
-    READ_VOLUME,
-    READS,
-    Call,
-    Json,
-    Need,
-    NotFound,
-    Query,
-    Read,
-    Reply,
-    Write,
-    commit,
-    unless,
-)
+from volstore.http import toolkit as http
 
 _MISSING_NODE, _MISSING_FENCE, _MISSING_VOLUME = "missing node ID", "missing fence ID", "missing volume ID"
 
 
-def some_node(call: Call, state: State, rights: Rights) -> bool:
+def some_node(call: http.Call, state: State, rights: Rights) -> bool:
     return bool(rights.node_secret_hash)
 
 
@@ -126,8 +93,8 @@ class SwitchBody(StrictBody, frozen=True, kw_only=True):
     off_seconds: Count = OFF_SECONDS
     status_seconds: Count = STATUS_SECONDS
 
-    def switch(self) -> Switch:
-        return Switch(
+    def switch(self) -> failover_rows.Switch:
+        return failover_rows.Switch(
             program=self.program,
             options=self.options,
             never_suspended=self.never_suspended,
@@ -152,7 +119,7 @@ class CheckBody(StrictBody, frozen=True, kw_only=True):
     again: bool = False
 
 
-def _device_view(state: State, device: FenceDevice) -> FenceDeviceView:
+def _device_view(state: State, device: failover_rows.FenceDevice) -> FenceDeviceView:
     return FenceDeviceView(
         checks=[
             CheckView(check.error, check.node_id, node_name(state, check.node_id), check.result, _date(check.date))
@@ -174,16 +141,16 @@ def _device_view(state: State, device: FenceDevice) -> FenceDeviceView:
                 switch.program,
                 switch.status_seconds,
             )
-            for number, group in enumerate(grouped(device).groups, 1)
+            for number, group in enumerate(failover_rows.grouped(device).groups, 1)
             for switch in group
         ],
-        power_on=grouped(device).power_on,
+        power_on=failover_rows.grouped(device).power_on,
         usable=not unusable(state, device),
     )
 
 
-FENCE_DEVICES = Resource[FenceDevice](
-    kind=FENCE_DEVICE,
+FENCE_DEVICES = Resource[failover_rows.FenceDevice](
+    kind=failover_rows.FENCE_DEVICE,
     rows=lambda state: state.failover.devices,
     id=attrgetter("node_id"),
     right=READS_NODES,
@@ -197,51 +164,51 @@ FENCE_DEVICES = Resource[FenceDevice](
 _DEVICE, _FURTHER, _CHECK = Body(FenceDeviceBody), Body(FurtherDeviceBody), Body(CheckBody)
 
 
-async def _put_device(call: Call) -> Reply:
+async def _put_device(call: http.Call) -> http.Reply:
     body = _DEVICE.of(call.body)
     command = SetFenceDevice(call.path_id(_MISSING_NODE), body.switch(), power_on=body.power_on)
-    return (await commit(call, command, unless(set_refusal))).reply()
+    return (await http.commit(call, command, http.unless(set_refusal))).reply()
 
 
-async def _add_device(call: Call) -> Reply:
+async def _add_device(call: http.Call) -> http.Reply:
     body = _FURTHER.of(call.body)
     command = SetFenceDevice(call.path_id(_MISSING_NODE), body.switch(), body.group)
-    return (await commit(call, command, unless(set_refusal))).reply()
+    return (await http.commit(call, command, http.unless(set_refusal))).reply()
 
 
-async def _delete_device(call: Call) -> Reply:
-    return (await commit(call, DeleteFenceDevice(call.path_id(_MISSING_NODE)))).reply()
+async def _delete_device(call: http.Call) -> http.Reply:
+    return (await http.commit(call, DeleteFenceDevice(call.path_id(_MISSING_NODE)))).reply()
 
 
-async def _report_check(call: Call) -> Reply:
+async def _report_check(call: http.Call) -> http.Reply:
     body = _CHECK.of(call.body)
     message = body.message[: fencing.LONGEST_ERROR]
-    done = await commit(
+    done = await http.commit(
         call, ReportCheck(call.path_id(_MISSING_NODE), body.node_id, body.revision, body.result, message, body.again)
     )
-    return done.reply(Json(encode(ReportedView(index=done.index))))
+    return done.reply(http.Json(encode(ReportedView(index=done.index))))
 
 
-LIST_DEVICES = Read(
+LIST_DEVICES = http.Read(
     route="GET /v1/fence-devices",
     name="listFenceDevices",
     need=READS_NODES,
     summary="List the nodes' fence devices, with their checks",
     answer=list[FenceDeviceView],
-    parameters=(PREFIX, *LISTING, *BLOCKING),
+    parameters=(http.PREFIX, *http.LISTING, *http.BLOCKING),
     ask=FENCE_DEVICES.list,
 )
-READ_DEVICE = Read(
+READ_DEVICE = http.Read(
     route="GET /v1/node/{id}/fence-device",
     name="readFenceDevice",
     need=READS_NODES,
     summary="Read a node's fence device, without its secrets",
     answer=FenceDeviceView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=FENCE_DEVICES.read,
 )
-PUT_DEVICE = Write(
+PUT_DEVICE = http.Write(
     route="PUT /v1/node/{id}/fence-device",
     name="putFenceDevice",
     summary="Set the program that powers a node's host off, and its options",
@@ -249,7 +216,7 @@ PUT_DEVICE = Write(
     body=_DEVICE,
     reply=_put_device,
 )
-ADD_DEVICE = Write(
+ADD_DEVICE = http.Write(
     route="PUT /v1/node/{id}/fence-group",
     name="addFenceDevice",
     summary="Add a further fence device to one of a node's groups",
@@ -257,14 +224,14 @@ ADD_DEVICE = Write(
     body=_FURTHER,
     reply=_add_device,
 )
-DELETE_DEVICE = Write(
+DELETE_DEVICE = http.Write(
     route="DELETE /v1/node/{id}/fence-device",
     name="deleteFenceDevice",
     summary="Remove a node's fence device",
     statuses=(404,),
     reply=_delete_device,
 )
-REPORT_CHECK = Write(
+REPORT_CHECK = http.Write(
     route="PUT /v1/node/{id}/fence-check",
     name="reportFenceCheck",
     before_body=some_node,
@@ -279,11 +246,11 @@ REPORT_CHECK = Write(
 
 
 EVENT_TYPES = {
-    RUNNING: "FenceBegun",
-    WAITING: "FenceFailed",
-    OFF: "FenceConfirmed",
-    LIFTED: "FenceLifted",
-    CANCELLED: "FenceCancelled",
+    failover_rows.RUNNING: "FenceBegun",
+    failover_rows.WAITING: "FenceFailed",
+    failover_rows.OFF: "FenceConfirmed",
+    failover_rows.LIFTED: "FenceLifted",
+    failover_rows.CANCELLED: "FenceCancelled",
 }
 
 
@@ -318,7 +285,7 @@ class FenceOutcomeBody(StrictBody, frozen=True, kw_only=True):
     unanswered: bool = False
 
 
-def fence_view(fence: Fence) -> FenceView:
+def fence_view(fence: failover_rows.Fence) -> FenceView:
     return FenceView(
         attempt=fence.attempt,
         begun_at=_date(fence.begun_at),
@@ -334,27 +301,31 @@ def fence_view(fence: Fence) -> FenceView:
         off_at=_date(fence.off_at),
         program=fence.program,
         proof=fence.proof,
-        cause=caused(fence).cause,
-        power_on="it is being switched on again" if caused(fence).power_on == DUE else caused(fence).power_on,
+        cause=failover_rows.caused(fence).cause,
+        power_on="it is being switched on again"
+        if failover_rows.caused(fence).power_on == failover_rows.DUE
+        else failover_rows.caused(fence).power_on,
         state=fence.state,
     )
 
 
-def step_type(fence: Fence) -> str:
-    return "FenceUpserted" if fence.state == WAITING and not fence.error else EVENT_TYPES[fence.state]
+def step_type(fence: failover_rows.Fence) -> str:
+    return "FenceUpserted" if fence.state == failover_rows.WAITING and not fence.error else EVENT_TYPES[fence.state]
 
 
-def step_words(fence: Fence) -> str:
+def step_words(fence: failover_rows.Fence) -> str:
     """Describe the fence's latest step in words."""
     running = f"node {fence.executor} runs {fence.program} (attempt {fence.attempt})"
-    if cause := caused(fence).cause:
+    if cause := failover_rows.caused(fence).cause:
         running += f": {cause}"
     waiting = fence.error or "the power was cut, and the host must now fall silent"
-    return {RUNNING: running, WAITING: waiting, OFF: fence.proof}.get(fence.state, fence.ending)
+    return {failover_rows.RUNNING: running, failover_rows.WAITING: waiting, failover_rows.OFF: fence.proof}.get(
+        fence.state, fence.ending
+    )
 
 
-FENCES = Resource[Fence](
-    kind=FENCE,
+FENCES = Resource[failover_rows.Fence](
+    kind=failover_rows.FENCE,
     rows=lambda state: state.failover.fences,
     id=attrgetter("id"),
     right=READS_NODES,
@@ -375,40 +346,40 @@ FENCES = Resource[Fence](
 _OUTCOME = Body(FenceOutcomeBody)
 
 
-def _event_type(event: RowChanged[Fence]) -> str:
+def _event_type(event: RowChanged[failover_rows.Fence]) -> str:
     if event.new is None:
         return "FenceDeleted"
     return step_type(event.new) if event.new.is_step_after(event.old) else "FenceUpserted"
 
 
-async def _report_outcome(call: Call) -> Reply:
+async def _report_outcome(call: http.Call) -> http.Reply:
     body = _OUTCOME.of(call.body)
     message = body.message[: fencing.LONGEST_ERROR]
     command = ReportFence(call.path_id(_MISSING_FENCE), body.attempt, body.result[:64], message, body.unanswered)
-    done = await commit(call, command)
-    return done.reply(Json(encode(ReportedView(index=done.index))))
+    done = await http.commit(call, command)
+    return done.reply(http.Json(encode(ReportedView(index=done.index))))
 
 
-LIST_FENCES = Read(
+LIST_FENCES = http.Read(
     route="GET /v1/fences",
     name="listFences",
     need=READS_NODES,
     summary="List the automatic fences, oldest first, with their proofs",
     answer=list[FenceView],
-    parameters=(PREFIX, *LISTING, *BLOCKING),
+    parameters=(http.PREFIX, *http.LISTING, *http.BLOCKING),
     ask=FENCES.list,
 )
-READ_FENCE = Read(
+READ_FENCE = http.Read(
     route="GET /v1/fence/{id}",
     name="readFence",
     need=READS_NODES,
     summary="Read one automatic fence",
     answer=FenceView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=FENCES.read,
 )
-REPORT_OUTCOME = Write(
+REPORT_OUTCOME = http.Write(
     route="PUT /v1/fence/{id}/outcome",
     name="reportFenceOutcome",
     before_body=some_node,
@@ -443,22 +414,22 @@ def _failover_view(state: State) -> FailoverView:
     return FailoverView(brake=brake, paused=bool(paused(state)), reason=paused(state))
 
 
-async def _pause(call: Call) -> Reply:
+async def _pause(call: http.Call) -> http.Reply:
     body = _PAUSE.of(call.body)
-    return (await commit(call, PauseFailover(body.paused, body.reason))).reply()
+    return (await http.commit(call, PauseFailover(body.paused, body.reason))).reply()
 
 
-READ_PAUSE = Read(
+READ_PAUSE = http.Read(
     route="GET /v1/operator/failover",
     name="readFailover",
     need=READS_NODES,
     summary="Whether failover is paused, or a brake holds",
     answer=FailoverView,
-    parameters=READS,
+    parameters=http.READS,
     ask=lambda call: immediate(_failover_view),
     blocking=False,
 )
-PAUSE = Write(
+PAUSE = http.Write(
     route="PUT /v1/operator/failover",
     name="pauseFailover",
     before_body=lambda call, state, rights: rights.acl.allows_area("operator", "write"),
@@ -484,12 +455,12 @@ class VolumeFailoverBody(StrictBody, frozen=True, kw_only=True):
     failover: str
 
 
-SETTINGS = Resource[VolumeFailover](
-    kind=VOLUME_FAILOVER,
+SETTINGS = Resource[failover_rows.VolumeFailover](
+    kind=failover_rows.VOLUME_FAILOVER,
     rows=lambda state: state.failover.volumes,
     id=attrgetter("id"),
     namespace=attrgetter("namespace"),
-    right=Right(READ_VOLUME),
+    right=Right(http.READ_VOLUME),
     view=lambda state, row: VolumeFailoverView(row.failover, row.volume_id, row.namespace, row.failover),
     schema=schema_of(VolumeFailoverView, "structs.VolumeFailover"),
     missing_id=_MISSING_VOLUME,
@@ -500,50 +471,50 @@ SETTINGS = Resource[VolumeFailover](
 _SETTING = Body(VolumeFailoverBody)
 
 
-def _read_setting(call: Call) -> Query:
+def _read_setting(call: http.Call) -> http.Query:
     key = call.query.namespace, call.path_id(_MISSING_VOLUME)
 
     def view(state: State) -> VolumeFailoverView:
         volume = state.volume(*key)
         if volume is None:
-            raise NotFound(SETTINGS.not_found)
+            raise http.NotFound(SETTINGS.not_found)
         return VolumeFailoverView(failover_of(state, volume), volume.id, volume.namespace, own_failover(state, volume))
 
     return immediate(view)
 
 
-async def _set(call: Call) -> Reply:
+async def _set(call: http.Call) -> http.Reply:
     command = SetFailover(call.query.namespace, call.path_id(_MISSING_VOLUME), _SETTING.of(call.body).failover[:64])
-    return (await commit(call, command)).reply()
+    return (await http.commit(call, command)).reply()
 
 
-LIST_SETTINGS = Read(
+LIST_SETTINGS = http.Read(
     route="GET /v1/volumes/failover",
     name="listVolumeFailover",
     need=SETTINGS.right,
     summary="List the volumes that have a setting of failover of their own",
     answer=list[VolumeFailoverView],
-    parameters=(NAMESPACE, *LISTING, *BLOCKING),
+    parameters=(http.NAMESPACE, *http.LISTING, *http.BLOCKING),
     ask=SETTINGS.list_where,
 )
-READ_SETTING = Read(
+READ_SETTING = http.Read(
     route="GET /v1/volume/csi/{id}/failover",
     name="readVolumeFailover",
-    need=Need(READ_VOLUME),
+    need=http.Need(http.READ_VOLUME),
     summary="Whether a volume fails over by itself",
     answer=VolumeFailoverView,
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     statuses=(404,),
     ask=_read_setting,
     blocking=False,
 )
-SET = Write(
+SET = http.Write(
     route="PUT /v1/volume/csi/{id}/failover",
     name="setVolumeFailover",
     before_body=lambda call, state, rights: rights.acl.allows(WRITE_VOLUME, call.query.namespace),
     denial=WRITE_VOLUME,
     summary="Set whether a volume fails over by itself",
-    parameters=(NAMESPACE,),
+    parameters=(http.NAMESPACE,),
     statuses=(404,),
     body=_SETTING,
     reply=_set,

@@ -16,7 +16,7 @@ from volstore.core.failover.fencing import LONGEST_ERROR
 from volstore.core.failover.host_commands import ReportAgent, RequestPowerOff
 from volstore.core.state import State
 from volstore.core.wording import for_people
-from volstore.http.toolkit import READS, Call, NotFound, Query, Read, Reply, Write, commit
+from volstore.http import toolkit as http
 
 _MISSING = "missing node ID"
 
@@ -44,12 +44,12 @@ class AgentStateBody(StrictBody, frozen=True, kw_only=True):
 _POWER_OFF, _AGENT_STATE = Body(PowerOffBody), Body(AgentStateBody)
 
 
-def _read_request(call: Call) -> Query:
+def _read_request(call: http.Call) -> http.Query:
     node_id = call.path_id(_MISSING)
 
     def view(state: State) -> PowerOffView:
         if state.node(node_id) is None:
-            raise NotFound("node not found")
+            raise http.NotFound("node not found")
         notes = state.failover.notes_of(node_id)
         fences = [fence for fence in state.failover.fences if fence.node_id == node_id]
         last = max(fences, key=lambda fence: fence.create_index, default=None)
@@ -59,33 +59,33 @@ def _read_request(call: Call) -> Query:
     return immediate(view)
 
 
-async def _request(call: Call) -> Reply:
+async def _request(call: http.Call) -> http.Reply:
     reason = _POWER_OFF.of(call.body or b"{}").reason[:LONGEST_REASON]
-    return (await commit(call, RequestPowerOff(call.path_id(_MISSING), reason=reason))).reply()
+    return (await http.commit(call, RequestPowerOff(call.path_id(_MISSING), reason=reason))).reply()
 
 
-async def _withdraw(call: Call) -> Reply:
-    return (await commit(call, RequestPowerOff(call.path_id(_MISSING), on=False))).reply()
+async def _withdraw(call: http.Call) -> http.Reply:
+    return (await http.commit(call, RequestPowerOff(call.path_id(_MISSING), on=False))).reply()
 
 
-async def _report_agent(call: Call) -> Reply:
+async def _report_agent(call: http.Call) -> http.Reply:
     body = _AGENT_STATE.of(call.body)
     command = ReportAgent(call.path_id(_MISSING), body.state[:64], body.problem[:LONGEST_ERROR])
-    return (await commit(call, command)).reply()
+    return (await http.commit(call, command)).reply()
 
 
-READ_POWER_OFF = Read(
+READ_POWER_OFF = http.Read(
     route="GET /v1/node/{id}/power-off",
     name="readPowerOff",
     need=READS_NODES,
     summary="How the last request to switch a node's host off is going",
     answer=PowerOffView,
-    parameters=READS,
+    parameters=http.READS,
     statuses=(404,),
     ask=_read_request,
     blocking=False,
 )
-POWER_OFF = Write(
+POWER_OFF = http.Write(
     route="PUT /v1/node/{id}/power-off",
     name="requestPowerOff",
     summary="Have a node's fence device switch its host off, and free its volumes after the proof",
@@ -93,14 +93,14 @@ POWER_OFF = Write(
     body=_POWER_OFF,
     reply=_request,
 )
-WITHDRAW_POWER_OFF = Write(
+WITHDRAW_POWER_OFF = http.Write(
     route="DELETE /v1/node/{id}/power-off",
     name="withdrawPowerOff",
     summary="Withdraw that request; a fence program that already runs goes on",
     statuses=(404,),
     reply=_withdraw,
 )
-REPORT_AGENT = Write(
+REPORT_AGENT = http.Write(
     route="PUT /v1/node/{id}/agent-state",
     name="reportAgentState",
     before_body=some_node,

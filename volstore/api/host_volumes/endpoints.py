@@ -28,13 +28,7 @@ from volstore.api.common.resource import Events, Resource, Right, Search
 from volstore.api.common.schemas import CAPABILITY, FORCE, IDENTIFIER, NAME, TEXT_MAP
 from volstore.api.common.views import IndexView, View, encode
 from volstore.api.volumes.views import CapabilityView
-from volstore.core.acl.callers import (
-    HOST_VOLUME_CREATE,
-    HOST_VOLUME_READ,
-    HOST_VOLUME_REGISTER,
-    Rights,
-    sees_allocation,
-)
+from volstore.core.acl import callers
 from volstore.core.claims.rows import Allocation
 from volstore.core.host_volumes.commands import (
     DeleteHostVolume,
@@ -52,38 +46,7 @@ from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Capability
 from volstore.core.wording import for_people
 from volstore.formats.filter.compiler import MOST_PATTERNS, MOST_STEPS_OF_ROW, BadPattern, compile_pattern
-from volstore.http.toolkit import (
-    BLOCKING,
-    EVERY,
-    NAMESPACE,
-    REQUESTS,
-    SLICE,
-    Boolean,
-    Call,
-    Committed,
-    Denied,
-    FlatOrWrapped,
-    Integer,
-    Json,
-    ListOf,
-    NotFound,
-    Object,
-    Query,
-    Read,
-    Refused,
-    Reply,
-    RowTopic,
-    SchemaError,
-    Text,
-    Write,
-    allows_somewhere,
-    as_cluster,
-    commit,
-    further,
-    next_slice,
-    printable,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 # The part below has the views.
 
@@ -161,9 +124,9 @@ def host_volume_item(volume: HostVolume) -> HostVolumeItem:
     )
 
 
-def visible_users(state: State, rights: Rights, volume: HostVolume) -> list[Allocation]:
+def visible_users(state: State, rights: callers.Rights, volume: HostVolume) -> list[Allocation]:
     used_by = filter(None, map(state.allocation, users(state, volume)))
-    return [allocation for allocation in used_by if sees_allocation(state, rights, allocation)]
+    return [allocation for allocation in used_by if callers.sees_allocation(state, rights, allocation)]
 
 
 def host_volume_view(volume: HostVolume, allocations: Iterable[Allocation] = ()) -> HostVolumeView:
@@ -201,31 +164,31 @@ def host_volume_view(volume: HostVolume, allocations: Iterable[Allocation] = ())
 # The part below reads bodies of the form `{"Volume": {…}}`, as Nomad's client sends them.
 
 
-_PATH = Text(longest=1024, one_line=True)
-CONSTRAINT: Object[Constraint] = Object(
+_PATH = http.Text(longest=1024, one_line=True)
+CONSTRAINT: http.Object[Constraint] = http.Object(
     Constraint,
     {"LTarget": ("left", NAME), "RTarget": ("right", NAME), "Operand": ("operand", NAME)},
 )
-_CONSTRAINTS = ListOf(CONSTRAINT, most=MOST_CONSTRAINTS)
-_CAPABILITIES: ListOf[Capability] = ListOf(CAPABILITY, most=64)
+_CONSTRAINTS = http.ListOf(CONSTRAINT, most=MOST_CONSTRAINTS)
+_CAPABILITIES: http.ListOf[Capability] = http.ListOf(CAPABILITY, most=64)
 
 
 def _volume(override: bool = False, **members: Any) -> HostVolume:
     if override:
-        raise SchemaError("PolicyOverride: volstore has no Sentinel policies that could be overridden")
+        raise http.SchemaError("PolicyOverride: volstore has no Sentinel policies that could be overridden")
     plugin_id = members.pop("plugin_id", "") or DEFAULT_PLUGIN
     return HostVolume(**{"id": "", "namespace": "", "node_pool": "", "plugin_id": plugin_id, **members})
 
 
-class _VolumeSchema(Object[HostVolume]):
+class _VolumeSchema(http.Object[HostVolume]):
     """Reads a host volume, and refuses null."""
 
     __slots__ = ()
 
     def read(self, value: object) -> HostVolume:
         if value is None:
-            raise SchemaError("missing volume definition")
-        return Object.read(self, value)
+            raise http.SchemaError("missing volume definition")
+        return http.Object.read(self, value)
 
 
 HOST_VOLUME_BODY = _VolumeSchema(
@@ -238,13 +201,13 @@ HOST_VOLUME_BODY = _VolumeSchema(
         "NodePool": ("node_pool", IDENTIFIER),
         "NodeID": ("node_id", IDENTIFIER),
         "Constraints": ("constraints", _CONSTRAINTS),
-        "RequestedCapacityMinBytes": ("capacity_min", Integer()),
-        "RequestedCapacityMaxBytes": ("capacity_max", Integer()),
-        "CapacityBytes": ("capacity", Integer()),
+        "RequestedCapacityMinBytes": ("capacity_min", http.Integer()),
+        "RequestedCapacityMaxBytes": ("capacity_max", http.Integer()),
+        "CapacityBytes": ("capacity", http.Integer()),
         "RequestedCapabilities": ("capabilities", _CAPABILITIES),
         "Parameters": ("parameters", TEXT_MAP),
         "HostPath": ("path", _PATH),
-        "PolicyOverride": ("override", Boolean()),
+        "PolicyOverride": ("override", http.Boolean()),
     },
     passed=(
         "Allocations",
@@ -253,15 +216,15 @@ HOST_VOLUME_BODY = _VolumeSchema(
         "ModifyIndex",
         "ModifyTime",
         "State",
-        *REQUESTS,
+        *http.REQUESTS,
     ),
 )
-BODY = FlatOrWrapped("Volume", HOST_VOLUME_BODY)
+BODY = http.FlatOrWrapped("Volume", HOST_VOLUME_BODY)
 
 
 def read_host_volume(body: bytes) -> HostVolume:
     """Read the body of a create or a register. Raises ApiError 400, also for a constraint that can't be evaluated."""
-    volume = read_json(body, BODY)
+    volume = http.read_json(body, BODY)
     patterns = sum(constraint.operand == "regexp" for constraint in volume.constraints)
     if patterns > MOST_PATTERNS:
         raise ApiError(400, f"validation: {patterns} constraints have the operand regexp, at most {MOST_PATTERNS} may")
@@ -317,7 +280,7 @@ def _summary(event: RowChanged[HostVolume]) -> str:
     return new.state if new.state == old.state else f"{old.state} → {new.state}"
 
 
-READS_HOST_VOLUMES = Right((HOST_VOLUME_READ,))
+READS_HOST_VOLUMES = Right((callers.HOST_VOLUME_READ,))
 HOST_VOLUMES = Resource[HostVolume](
     kind=tombstones.HOST_VOLUME,
     rows=lambda state: state.host_volumes.volumes,
@@ -349,7 +312,7 @@ HOST_VOLUMES = Resource[HostVolume](
 )
 
 
-def list_host_volumes(call: Call) -> Query:
+def list_host_volumes(call: http.Call) -> http.Query:
     """Make the query of `/v1/volumes?type=host`. As in Nomad, a caller without the right in any namespace gets an empty
     list."""
     prefix, node_id, node_pool, plugin_id = map(call.query.text, ("prefix", "node_id", "node_pool", "plugin_id"))
@@ -365,15 +328,15 @@ def list_host_volumes(call: Call) -> Query:
     return HOST_VOLUMES.list_where(call, is_listed)
 
 
-def _read(call: Call) -> Query:
+def _read(call: http.Call) -> http.Query:
     """Read a host volume by its ID alone. If the request gives a namespace, the volume must be in it."""
-    namespace = call.query.namespace if call.query.given("namespace") else EVERY
+    namespace = call.query.namespace if call.query.given("namespace") else http.EVERY
     id = call.path_id(MISSING)
 
-    async def reply(state: State) -> Reply:
+    async def reply(state: State) -> http.Reply:
         volume = HOST_VOLUMES.find(state, id)
-        if namespace not in (EVERY, volume.namespace):
-            raise NotFound(HOST_VOLUMES.not_found)
+        if namespace not in (http.EVERY, volume.namespace):
+            raise http.NotFound(HOST_VOLUMES.not_found)
 
         def begin() -> Render:
             shown = visible_users(state, call.caller.rights(state), volume)
@@ -387,7 +350,7 @@ def _read(call: Call) -> Query:
 # The part below makes and changes host volumes.
 
 
-async def _create(call: Call) -> Reply:
+async def _create(call: http.Call) -> http.Reply:
     volume = read_host_volume(call.body)
     if volume.path:
         raise ApiError(
@@ -395,21 +358,21 @@ async def _create(call: Call) -> Reply:
             "validation: HostPath: its node says where a new volume is; to register one that is there, "
             "use /v1/volume/host/register",
         )
-    done = await commit(call, _put(call, volume), _placed)
+    done = await http.commit(call, _put(call, volume), _placed)
     await _until_made(call, done)
     return _answer(call, done)
 
 
-async def _register(call: Call) -> Reply:
+async def _register(call: http.Call) -> http.Reply:
     volume = read_host_volume(call.body)
     if not volume.node_id:
         raise ApiError(400, "validation: cannot register volume: node ID is required")
     if not volume.path:
         raise ApiError(400, "validation: cannot register volume: host path is required")
-    return _answer(call, await commit(call, _put(call, replace(volume, registered=True))))
+    return _answer(call, await http.commit(call, _put(call, replace(volume, registered=True))))
 
 
-def _put(call: Call, volume: HostVolume) -> PutHostVolume:
+def _put(call: http.Call, volume: HostVolume) -> PutHostVolume:
     """Make the command that stores a volume. A volume without an ID is new. The body's namespace takes precedence over
     the query's."""
     new = not volume.id
@@ -421,7 +384,7 @@ def _put(call: Call, volume: HostVolume) -> PutHostVolume:
     return PutHostVolume(named, update=not new)
 
 
-async def _placed(call: Call, command: PutHostVolume) -> PutHostVolume:
+async def _placed(call: http.Call, command: PutHostVolume) -> PutHostVolume:
     """Choose a node for a new volume, and put it into the command. Raises ApiError."""
     await call.barrier()
     state = call.service.registry.state
@@ -438,7 +401,7 @@ async def _placed(call: Call, command: PutHostVolume) -> PutHostVolume:
 
 async def _result(steps: Generator[None, None, T]) -> T:
     """Run the steps until they return their result, and let other tasks run in between."""
-    until = time.perf_counter() + SLICE
+    until = time.perf_counter() + http.SLICE
     while True:
         try:
             next(steps)
@@ -446,84 +409,88 @@ async def _result(steps: Generator[None, None, T]) -> T:
             result: T = end.value
             return result
         if time.perf_counter() > until:
-            await next_slice()
-            until = time.perf_counter() + SLICE
+            await http.next_slice()
+            until = time.perf_counter() + http.SLICE
 
 
-def _made(state: State, done: Committed[PutHostVolume]) -> HostVolume | None:
+def _made(state: State, done: http.Committed[PutHostVolume]) -> HostVolume | None:
     """Return the new volume. A request that is repeated with an Idempotency-Key gets the first request's volume."""
     return state.host_volumes.get(done.command.volume.id) or next(
         (row for row in state.host_volumes.volumes if row.create_index == done.index), None
     )
 
 
-async def _until_made(call: Call, done: Committed[PutHostVolume]) -> None:
+async def _until_made(call: http.Call, done: http.Committed[PutHostVolume]) -> None:
     """Wait until the volume is made. Raises ApiError if the node fails; a new volume is then removed."""
     registry = call.service.registry
     until = asyncio.get_running_loop().time() + call.service.settings.deadline
     while (row := _made(registry.state, done)) is not None and row.todo and not _late(until):
-        await registry.watch.wait(RowTopic(HOST_VOLUMES.kind, row.id), until)
+        await registry.watch.wait(http.RowTopic(HOST_VOLUMES.kind, row.id), until)
     if row is not None and row.error:
         if not row.path:
-            with suppress(Refused):  # A refusal means that the volume was changed or removed meanwhile.
-                await commit(as_cluster(further(call)), DeleteHostVolume(row.id, True, row.modify_index))
+            with suppress(http.Refused):  # A refusal means that the volume was changed or removed meanwhile.
+                await http.commit(http.as_cluster(http.further(call)), DeleteHostVolume(row.id, True, row.modify_index))
         node = for_people(registry.state, f"node {row.node_id}")
-        raise ApiError(409, f"could not create volume {printable(row.name)} on {node}: {row.error}")
+        raise ApiError(409, f"could not create volume {http.printable(row.name)} on {node}: {row.error}")
 
 
 def _late(until: float) -> bool:
     return asyncio.get_running_loop().time() >= until
 
 
-def _answer(call: Call, done: Committed[PutHostVolume]) -> Reply:
+def _answer(call: http.Call, done: http.Committed[PutHostVolume]) -> http.Reply:
     state = call.service.registry.state
     row = _made(state, done)
     if row is None:
         raise ApiError(404, "volume not found: somebody else has removed it meanwhile")
     try:
         shown, warnings = visible_users(state, call.caller.rights(state), row), ""
-    except Denied:
+    except http.Denied:
         shown, warnings = [], ""
     if weight(state, (allocation.id for allocation in shown)) > AT_ONCE_BYTES:
         shown, warnings = [], "this answer has no room for the volume's allocations: a read shows them"
     view = HostVolumePutView(index=done.index, volume=host_volume_view(row, shown), warnings=warnings)
-    return done.reply(Json(encode(view)))
+    return done.reply(http.Json(encode(view)))
 
 
 # The part below removes host volumes.
 
 
-async def _delete(call: Call) -> Reply:
+async def _delete(call: http.Call) -> http.Reply:
     text = call.query.text("force")
     if text not in ("", "true", "false", "1", "0"):
         raise ApiError(400, "invalid force value")
     command = DeleteHostVolume(call.path_id("missing volume ID to delete"), text in ("true", "1"))
-    done = await commit(call, command, _in_its_namespace)
+    done = await http.commit(call, command, _in_its_namespace)
     await _until_removed(call, command)
     # The answer needs a body, because Go's client treats an empty answer as an error.
-    return done.reply(Json(encode(IndexView(index=done.index))))
+    return done.reply(http.Json(encode(IndexView(index=done.index))))
 
 
-async def _in_its_namespace(call: Call, command: DeleteHostVolume) -> DeleteHostVolume:
+async def _in_its_namespace(call: http.Call, command: DeleteHostVolume) -> DeleteHostVolume:
     """Raise ApiError 404 if the request names another namespace than the volume's."""
     await call.barrier()
     volume = call.service.registry.state.host_volumes.get(command.id)
-    if volume is not None and call.query.given("namespace") and call.query.namespace not in (EVERY, volume.namespace):
-        raise ApiError(404, f"no such volume: {printable(command.id)}")
+    if (
+        volume is not None
+        and call.query.given("namespace")
+        and call.query.namespace not in (http.EVERY, volume.namespace)
+    ):
+        raise ApiError(404, f"no such volume: {http.printable(command.id)}")
     return command
 
 
-async def _until_removed(call: Call, command: DeleteHostVolume) -> None:
+async def _until_removed(call: http.Call, command: DeleteHostVolume) -> None:
     """Wait until the volume is removed. Raises ApiError if the node fails; its agent keeps trying."""
     registry = call.service.registry
     until = asyncio.get_running_loop().time() + call.service.settings.deadline
     while (row := registry.state.host_volumes.get(command.id)) is not None and not row.error and not _late(until):
-        await registry.watch.wait(RowTopic(HOST_VOLUMES.kind, row.id), until)
+        await registry.watch.wait(http.RowTopic(HOST_VOLUMES.kind, row.id), until)
     if row is not None and row.error:
         node = for_people(registry.state, f"node {row.node_id}")
         raise ApiError(
             409,
-            f"could not delete volume {printable(row.name)} on {node}: {row.error}; its agent goes on "
+            f"could not delete volume {http.printable(row.name)} on {node}: {row.error}; its agent goes on "
             "trying; force=true forgets the volume and leaves what is there",
         )
 
@@ -531,44 +498,44 @@ async def _until_removed(call: Call, command: DeleteHostVolume) -> None:
 # The part below takes the outcome that a node agent reports.
 
 
-async def _report(call: Call) -> Reply:
+async def _report(call: http.Call) -> http.Reply:
     body = _REPORT.of(call.body)
     if len(body.path.encode(errors="surrogatepass")) > _LONGEST:
         raise ApiError(400, f"validation: Path has more than {_LONGEST} bytes")
     command = ReportHostVolume(
         call.path_id("missing node ID"), body.id, body.path, body.capacity_bytes, body.removed, body.error[:_LONGEST]
     )
-    done = await commit(call, command)
-    return done.reply(Json(encode(ReportedView(index=done.index))))
+    done = await http.commit(call, command)
+    return done.reply(http.Json(encode(ReportedView(index=done.index))))
 
 
 # The part below checks rights.
 
 
-def _anywhere(capability: str, call: Call, state: State, rights: Rights) -> bool:
+def _anywhere(capability: str, call: http.Call, state: State, rights: callers.Rights) -> bool:
     """Check for the right in any namespace. The volume's namespace is in the body, which hasn't been read yet."""
-    return allows_somewhere(state, rights.acl, (capability,), EVERY)
+    return http.allows_somewhere(state, rights.acl, (capability,), http.EVERY)
 
 
-def _some_node(call: Call, state: State, rights: Rights) -> bool:
+def _some_node(call: http.Call, state: State, rights: callers.Rights) -> bool:
     return bool(rights.node_secret_hash)
 
 
-READ = Read(
+READ = http.Read(
     route="GET /v1/volume/host/{id}",
     name="readHostVolume",
     need=HOST_VOLUMES.may_read,
     denial="host-volume-read in its namespace",
     summary="Read one host volume",
     answer=HostVolumeView,
-    parameters=(NAMESPACE, *BLOCKING),
+    parameters=(http.NAMESPACE, *http.BLOCKING),
     statuses=(404,),
     ask=_read,
 )
-CREATE = Write(
+CREATE = http.Write(
     route="PUT /v1/volume/host/create",
     name="createHostVolume",
-    before_body=partial(_anywhere, HOST_VOLUME_CREATE),
+    before_body=partial(_anywhere, callers.HOST_VOLUME_CREATE),
     denial="host-volume-create in its namespace",
     summary="Create a host volume on a node, or change one",
     answer=HostVolumePutView,
@@ -576,10 +543,10 @@ CREATE = Write(
     body=BODY,
     reply=_create,
 )
-REGISTER = Write(
+REGISTER = http.Write(
     route="PUT /v1/volume/host/register",
     name="registerHostVolume",
-    before_body=partial(_anywhere, HOST_VOLUME_REGISTER),
+    before_body=partial(_anywhere, callers.HOST_VOLUME_REGISTER),
     denial="host-volume-register in its namespace",
     summary="Register a host volume that is on its node already",
     answer=HostVolumePutView,
@@ -587,7 +554,7 @@ REGISTER = Write(
     body=BODY,
     reply=_register,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/volume/host/{id}",
     name="deleteHostVolume",
     denial="host-volume-delete in its namespace",
@@ -599,7 +566,7 @@ DELETE = Write(
 )
 DELETE_SO = replaced(DELETE, route="DELETE /v1/volume/host/{id}/delete", name="deleteHostVolumeSo")
 """This is the same delete under a longer path, which some clients use."""
-REPORT = Write(
+REPORT = http.Write(
     route="PUT /v1/node/{id}/host-volume",
     name="reportHostVolume",
     before_body=_some_node,

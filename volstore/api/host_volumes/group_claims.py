@@ -14,21 +14,7 @@ from volstore.core.host_volumes.commands import DeleteGroupClaim
 from volstore.core.host_volumes.rows import GroupClaim
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    BLOCKING,
-    EVERY,
-    LISTING,
-    NAMESPACE,
-    PREFIX,
-    Call,
-    Parameter,
-    Query,
-    Read,
-    Reply,
-    Write,
-    commit,
-    nothing,
-)
+from volstore.http import toolkit as http
 
 
 class GroupClaimView(View):
@@ -75,7 +61,7 @@ GROUP_CLAIMS = Resource[GroupClaim](
 )
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     prefix, job_id, group, volume_name = map(call.query.text, ("prefix", "job_id", "task_group", "volume_name"))
 
     def is_listed(claim: GroupClaim) -> bool:
@@ -89,38 +75,42 @@ def _list(call: Call) -> Query:
     return GROUP_CLAIMS.list_where(call, is_listed)
 
 
-async def _delete(call: Call) -> Reply:
-    done = await commit(call, DeleteGroupClaim(call.path_id(GROUP_CLAIMS.missing_id)), _in_its_namespace)
+async def _delete(call: http.Call) -> http.Reply:
+    done = await http.commit(call, DeleteGroupClaim(call.path_id(GROUP_CLAIMS.missing_id)), _in_its_namespace)
     return done.reply()
 
 
-async def _in_its_namespace(call: Call, command: DeleteGroupClaim) -> DeleteGroupClaim:
+async def _in_its_namespace(call: http.Call, command: DeleteGroupClaim) -> DeleteGroupClaim:
     """Raise ApiError 404 if the request names another namespace than the claim's."""
     await call.barrier()
     claim = call.service.registry.state.host_volumes.claims.get(command.id)
-    if claim is not None and call.query.given("namespace") and call.query.namespace not in (EVERY, claim.namespace):
+    if (
+        claim is not None
+        and call.query.given("namespace")
+        and call.query.namespace not in (http.EVERY, claim.namespace)
+    ):
         raise ApiError(404, GROUP_CLAIMS.not_found)
     return command
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/volumes/claims",
     name="listGroupClaims",
-    need=nothing,
+    need=http.nothing,
     summary="List task groups' claims on host volumes",
     answer=list[GroupClaimView],
     parameters=(
-        NAMESPACE,
-        PREFIX,
-        Parameter("job_id", "Only claims of this job's groups."),
-        Parameter("task_group", "Only claims of groups of this name."),
-        Parameter("volume_name", "Only claims of volumes of this name."),
-        *LISTING,
-        *BLOCKING,
+        http.NAMESPACE,
+        http.PREFIX,
+        http.Parameter("job_id", "Only claims of this job's groups."),
+        http.Parameter("task_group", "Only claims of groups of this name."),
+        http.Parameter("volume_name", "Only claims of volumes of this name."),
+        *http.LISTING,
+        *http.BLOCKING,
     ),
     ask=_list,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/volumes/claim/{id}",
     name="deleteGroupClaim",
     denial="host-volume-delete in its namespace",

@@ -17,7 +17,7 @@ from volstore.core.lifecycle.rows import Question
 from volstore.core.nodes.executors import executors
 from volstore.core.rules import operations_in
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import SECRETS_HEADER, Call, as_cluster, commit, further
+from volstore.http import toolkit as http
 
 T = TypeVar("T")
 
@@ -26,27 +26,27 @@ _LIST_COST = 16 * 1024
 writes."""
 
 
-def header_secrets(call: Call) -> dict[str, str]:
+def header_secrets(call: http.Call) -> dict[str, str]:
     """The secrets in the request's header. A malformed header raises ApiError 400, whose text quotes none of it."""
     secrets = {}
-    for pair in filter(None, call.origin.headers.get(SECRETS_HEADER, "").split(",")):
+    for pair in filter(None, call.origin.headers.get(http.SECRETS_HEADER, "").split(",")):
         key, equals, value = pair.partition("=")
         if not (key.strip() and equals) or not pair.isprintable():
             raise ApiError(
                 400,
-                f"validation: {SECRETS_HEADER} is KEY=VALUE,KEY=VALUE, so a value can't have a comma: "
+                f"validation: {http.SECRETS_HEADER} is KEY=VALUE,KEY=VALUE, so a value can't have a comma: "
                 "store such a secret with the volume",
             )
         secrets[key.strip()] = value
     return secrets
 
 
-async def ask(call: Call, asked: Sequence[Question], seconds: float) -> list[Question | None]:
+async def ask(call: http.Call, asked: Sequence[Question], seconds: float) -> list[Question | None]:
     """Ask the questions, and return them with their answers. A question that gets no answer in time is None in the
     result. This checks no rights, so the endpoint must have done that."""
     registry, loop = call.service.registry, asyncio.get_running_loop()
     with call.service.waiters.one(call.caller.name(registry.state)):
-        done = await commit(as_cluster(further(call)), AskPlugins(tuple(asked)))
+        done = await http.commit(http.as_cluster(http.further(call)), AskPlugins(tuple(asked)))
         until, answers = loop.time() + seconds, []
         for id in operations_in(done.outcome):
             while (question := registry.state.lifecycle.questions.get(id)) is not None and not question.code:
@@ -57,7 +57,7 @@ async def ask(call: Call, asked: Sequence[Question], seconds: float) -> list[Que
     return answers
 
 
-async def page(call: Call, method: str, plugin_id: str, ability: str, form: type[T], secrets: dict[str, str]) -> T:
+async def page(call: http.Call, method: str, plugin_id: str, ability: str, form: type[T], secrets: dict[str, str]) -> T:
     """Ask the driver for the page of its list that the request names. The endpoint must have checked that a controller
     with this ability is up. Raises ApiError if the driver gives no valid page."""
     state, token = call.service.registry.state, call.query.text("next_token")

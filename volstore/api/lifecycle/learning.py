@@ -24,7 +24,7 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Key, Volume
-from volstore.http.toolkit import Call, as_cluster, commit, further
+from volstore.http import toolkit as http
 
 SECONDS = 10.0
 """A request waits this long for the driver's answers."""
@@ -42,7 +42,7 @@ def note_of(state: State, volume: Volume) -> NoteDisk:
     return NoteDisk(volume.namespace, volume.id, volume.external_id, birth, doubtful_size)
 
 
-async def registered(call: Call, keys: Sequence[Key]) -> list[Volume]:
+async def registered(call: http.Call, keys: Sequence[Key]) -> list[Volume]:
     """Those of the named volumes that exist and have a disk. If one is missing, this server first catches up with the
     leader, because the volume may be new."""
     if not all(call.service.registry.state.volume(*key) for key in keys):
@@ -77,7 +77,7 @@ def validation(volume: Volume, node_id: str) -> Question:
     )
 
 
-async def _home(call: Call, volume: Volume, seconds: float = SECONDS, *, may_be_gone: bool = False) -> str:
+async def _home(call: http.Call, volume: Volume, seconds: float = SECONDS, *, may_be_gone: bool = False) -> str:
     """Find the only node whose controller knows the disk. The result is empty if the registry already knows where to
     call, or if any controller will do.
 
@@ -114,7 +114,7 @@ def _has_further_places(state: State, plugin_id: str, nodes: Sequence[str]) -> b
     return state.has(levels.DISK_PLACES) and any(placement.topology_of(state, node_id, plugin_id) for node_id in nodes)
 
 
-async def located(call: Call, command: DeleteVolume) -> DeleteVolume:
+async def located(call: http.Call, command: DeleteVolume) -> DeleteVolume:
     """Return the delete with the node that must make its call filled in. Raises ApiError if the disk can't be found."""
     for volume in await registered(call, [(command.namespace, command.id)]):
         state = call.service.registry.state
@@ -127,7 +127,7 @@ async def located(call: Call, command: DeleteVolume) -> DeleteVolume:
     return command
 
 
-async def home_for_delete(call: Call, volume: Volume) -> str:
+async def home_for_delete(call: http.Call, volume: Volume) -> str:
     """The node whose controller must delete the disk, or an empty text if any controller may. Raises ApiError if the
     disk may lie at a controller that can't be asked."""
     try:
@@ -137,22 +137,22 @@ async def home_for_delete(call: Call, volume: Volume) -> str:
         raise
 
 
-async def learn_homes(call: Call, volumes: Iterable[Volume], seconds: float = SECONDS) -> None:
+async def learn_homes(call: http.Call, volumes: Iterable[Volume], seconds: float = SECONDS) -> None:
     """For each disk that only one controller knows, record that controller's node. Raises ApiError if a disk can't be
     found."""
     for volume in volumes if call.service.registry.state.has(levels.DISK_PLACES) else ():
         note = note_of(call.service.registry.state, volume)
         if home := await _home(call, volume, seconds):
-            await commit(as_cluster(further(call)), replace(note, home=home))
+            await http.commit(http.as_cluster(http.further(call)), replace(note, home=home))
 
 
-async def note_homes(call: Call, homes: Mapping[Key, str]) -> None:
+async def note_homes(call: http.Call, homes: Mapping[Key, str]) -> None:
     """Record the homes that the check of a register has found. They are stored at once, because a host can't be asked
     later if it is switched off."""
     for key, home in homes.items():
         state = call.service.registry.state
         if state.has(levels.DISK_PLACES) and (volume := state.volume(*key)) is not None and not volume.topologies:
-            await commit(as_cluster(further(call)), replace(note_of(state, volume), home=home))
+            await http.commit(http.as_cluster(http.further(call)), replace(note_of(state, volume), home=home))
 
 
 # How large a disk is.
@@ -167,7 +167,7 @@ class _DiskPage(Struct):
     next_token: str = ""
 
 
-async def learn_capacities(call: Call, volumes: Sequence[Volume], seconds: float = SECONDS) -> None:
+async def learn_capacities(call: http.Call, volumes: Sequence[Volume], seconds: float = SECONDS) -> None:
     """Record the capacities that the drivers list for these volumes. The registry's figure may be outdated, because
     somebody may have grown a disk with the storage's own tools. If a driver doesn't answer in time, nothing changes."""
     state, until = call.service.registry.state, asyncio.get_running_loop().time() + seconds
@@ -180,7 +180,7 @@ async def learn_capacities(call: Call, volumes: Sequence[Volume], seconds: float
         for note in asked:
             capacity, stored = listed.get(note.external_id, 0), state.volume(note.namespace, note.id)
             if stored is not None and capacity > 0 and (capacity > stored.capacity or note.doubtful_size > capacity):
-                await commit(as_cluster(further(call)), replace(note, capacity=capacity))
+                await http.commit(http.as_cluster(http.further(call)), replace(note, capacity=capacity))
 
 
 def _lister(state: State, volume: Volume) -> str:
@@ -194,7 +194,9 @@ def _lister(state: State, volume: Volume) -> str:
     return next((executor.node_id for executor in fitting or ([] if home else executors)), "")
 
 
-async def _listed_sizes(call: Call, plugin_id: str, node_id: str, wanted: set[str], until: float) -> dict[str, int]:
+async def _listed_sizes(
+    call: http.Call, plugin_id: str, node_id: str, wanted: set[str], until: float
+) -> dict[str, int]:
     sizes: dict[str, int] = {}
     token = ""
     for _ in range(_MOST_PAGES):

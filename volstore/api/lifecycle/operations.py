@@ -38,27 +38,15 @@ from volstore.core.lifecycle.rows import (
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.wording import node_name
-from volstore.http.toolkit import (
-    BLOCKING,
-    BOOLEAN,
-    LISTING,
-    NAMESPACE,
-    READ_VOLUME,
-    Call,
-    Parameter,
-    Query,
-    Read,
-    RowTopic,
-    Topic,
-)
+from volstore.http import toolkit as http
 
 WAIT_SECONDS = 120.0
 """A request waits this long for its operations, unless it has a `wait` parameter."""
 _REFUSALS = 3
 """After this many errors of the driver in a row, the request is answered with the error, while its operation goes
 on."""
-DETACH = Parameter("detach", "Answer as soon as the operations are in the log.", BOOLEAN)
-VOLUME_ID = Parameter("volume_id", "Only those of this volume.")
+DETACH = http.Parameter("detach", "Answer as soon as the operations are in the log.", http.BOOLEAN)
+VOLUME_ID = http.Parameter("volume_id", "Only those of this volume.")
 
 
 class OperationView(View):
@@ -170,7 +158,7 @@ def _step(operation: VolumeOperation, executor: str) -> str:
     return f"{doing}: waiting for its turn at a healthy controller of plugin {operation.plugin_id}{where}"
 
 
-READS = Right((*READ_VOLUME, WRITE_VOLUME))
+READS = Right((*http.READ_VOLUME, WRITE_VOLUME))
 OPERATIONS = Resource[VolumeOperation](
     kind=OPERATION,
     rows=lambda state: state.lifecycle.operations,
@@ -195,7 +183,7 @@ OPERATIONS = Resource[VolumeOperation](
 )
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     namespace, volume_id, plugin_id = call.query.namespace, call.query.text("volume_id"), call.query.text("plugin_id")
     return OPERATIONS.list_where(
         call,
@@ -204,7 +192,7 @@ def _list(call: Call) -> Query:
     )
 
 
-def _may_read(call: Call, state: State, rights: Rights) -> bool:
+def _may_read(call: http.Call, state: State, rights: Rights) -> bool:
     """A node may read the operations of namespaces in which it may mount, because it waits for the creates that it
     begins at first use."""
     if not rights.node_secret_hash:
@@ -213,23 +201,23 @@ def _may_read(call: Call, state: State, rights: Rights) -> bool:
     return operation is None or state.access.acl_of_node(own).allows(MOUNT, operation.namespace)
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/volumes/operations",
     name="listVolumeOperations",
     need=READS,
     summary="List creates, expansions, snapshots, deletes and clean-ups, oldest first; ended ones stay for an hour",
     answer=list[OperationView],
-    parameters=(NAMESPACE, VOLUME_ID, PLUGIN_ID, *LISTING, *BLOCKING),
+    parameters=(http.NAMESPACE, VOLUME_ID, PLUGIN_ID, *http.LISTING, *http.BLOCKING),
     ask=_list,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/operation/{id}",
     name="readVolumeOperation",
     need=_may_read,
     denial="csi-read-volume or csi-write-volume in the operation's namespace",
     summary="Read one operation on a volume",
     answer=OperationView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=OPERATIONS.read,
 )
@@ -241,13 +229,13 @@ class Waiting:
     """Lets a request wait for its operations. Create it before proposing any command, because it parses the query, and
     a malformed query must be refused before anything has changed."""
 
-    def __init__(self, call: Call, usual_seconds: float = WAIT_SECONDS) -> None:
+    def __init__(self, call: http.Call, usual_seconds: float = WAIT_SECONDS) -> None:
         self._call = call
         self.detached = call.query.flag("detach")
         seconds = call.query.wait if call.query.given("wait") else usual_seconds
         self._until = asyncio.get_running_loop().time() + seconds
 
-    async def until(self, topic: Topic, is_over: Callable[[State], bool], seconds: float = 0.0) -> bool:
+    async def until(self, topic: http.Topic, is_over: Callable[[State], bool], seconds: float = 0.0) -> bool:
         """Wait until `is_over` is true, and return whether that happened in time. `seconds` can set a shorter limit
         than the request's own."""
         call, loop = self._call, asyncio.get_running_loop()
@@ -276,7 +264,7 @@ class Waiting:
                 or (operation.state == QUEUED and operation.refusals >= refusals)
             )
 
-        await self.until(RowTopic(OPERATION, id), is_over)
+        await self.until(http.RowTopic(OPERATION, id), is_over)
         operation = registry.state.lifecycle.operations.get(id)
         if operation is None:
             raise ApiError(409, f"operation {id} has ended, and its result is forgotten: read the volume")

@@ -30,12 +30,14 @@ from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import RegisterVolumes, Registration, rewriting_refusal, stated_capacity
 from volstore.core.volumes.rows import REDACTED, Key, Volume
-from volstore.http.toolkit import BOOLEAN, Call, Parameter, commit, unless
+from volstore.http import toolkit as http
 
 Warnings = list[tuple[str, str]]
 """Each warning is a pair of a volume's ID and a text."""
 
-STRICT = Parameter("strict", "Wait for the plugin, and refuse what it objects to, instead of warning.", BOOLEAN)
+STRICT = http.Parameter(
+    "strict", "Wait for the plugin, and refuse what it objects to, instead of warning.", http.BOOLEAN
+)
 _QUESTION_SECONDS, _ALL_SECONDS = 1.0, 3.5
 """A register that isn't strict waits `_QUESTION_SECONDS` for each kind of answer, and `_ALL_SECONDS` for its
 expansions, counted from the start of the request."""
@@ -54,7 +56,7 @@ def unchecked(command: Registration) -> Warnings:
     return [(command.volumes[0].id, f"plugins check and expand at most {MOST} volumes of a request, so none of these")]
 
 
-async def register(call: Call, whole: RegisterVolumes, facts: FactsByVolume) -> tuple[int, Warnings]:
+async def register(call: http.Call, whole: RegisterVolumes, facts: FactsByVolume) -> tuple[int, Warnings]:
     """Check, register and expand the volumes. Returns the warnings, and an index at which all changes are visible.
     Raises ApiError if the request is refused."""
     strict, registry = call.query.flag("strict"), call.service.registry
@@ -62,8 +64,8 @@ async def register(call: Call, whole: RegisterVolumes, facts: FactsByVolume) -> 
     warnings: Warnings = []
     homes: dict[Key, str] = {}
 
-    async def prepare(call: Call, command: Registration) -> Registration:
-        await unless(lambda state, it: rewriting_refusal(state, it) or registering.merge_refusal(state, command))(
+    async def prepare(call: http.Call, command: Registration) -> Registration:
+        await http.unless(lambda state, it: rewriting_refusal(state, it) or registering.merge_refusal(state, command))(
             call, command
         )
         warnings.extend(await validate(call, command, strict=strict, homes=homes))
@@ -75,7 +77,7 @@ async def register(call: Call, whole: RegisterVolumes, facts: FactsByVolume) -> 
         # register.
         return whole
 
-    done = await commit(call, RegisterAndExpand(*astuple(whole)), with_facts(prepare, facts))
+    done = await http.commit(call, RegisterAndExpand(*astuple(whole)), with_facts(prepare, facts))
     await learning.note_homes(call, homes)
     ids = operations_in(done.outcome)
     keys = []
@@ -96,7 +98,7 @@ async def register(call: Call, whole: RegisterVolumes, facts: FactsByVolume) -> 
     return registry.state.index if ids else done.index, warnings
 
 
-async def _prepare_growth(call: Call, command: Registration, *, strict: bool) -> Warnings:
+async def _prepare_growth(call: http.Call, command: Registration, *, strict: bool) -> Warnings:
     """For the volumes whose minimum is raised, ask the drivers where their disks lie and how large they are. Returns a
     warning for each disk that can't grow."""
     state = call.service.registry.state
@@ -133,7 +135,7 @@ def _growth_refusal(state: State, given: Volume) -> Refusal | None:
     return registering.growth_refusal(state, given) or sizes.shrink_refusal(state, stored, low, stated)
 
 
-async def until_grown(call: Call, waiting: Waiting, keys: Sequence[Key]) -> Warnings:
+async def until_grown(call: http.Call, waiting: Waiting, keys: Sequence[Key]) -> Warnings:
     """Wait a while for the nodes that have these volumes mounted to grow their file systems. Returns a warning for each
     file system that hasn't grown by then."""
     registry, warnings = call.service.registry, []
@@ -168,7 +170,7 @@ class _Validated(Struct):
 
 
 async def validate(
-    call: Call, command: Registration, *, strict: bool = True, homes: dict[Key, str] | None = None
+    call: http.Call, command: Registration, *, strict: bool = True, homes: dict[Key, str] | None = None
 ) -> Warnings:
     """Ask the drivers whether the volumes' disks exist and suit their capabilities, and return warnings.
 

@@ -29,31 +29,7 @@ from volstore.core.rules import operations_in
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume
-from volstore.http.toolkit import (
-    BLOCKING,
-    LIST_VOLUMES,
-    LISTING,
-    NAMESPACE,
-    NEXT_TOKEN,
-    NOTHING,
-    PER_PAGE,
-    PREFIX,
-    READS,
-    REQUESTS,
-    WAIT,
-    Call,
-    Json,
-    ListOf,
-    Need,
-    Object,
-    Parameter,
-    Query,
-    Read,
-    Reply,
-    Write,
-    commit,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 
 class SnapshotView(View):
@@ -131,7 +107,7 @@ def snapshot_view(state: State, row: VolumeSnapshot) -> SnapshotView:
 
 _SIZE_SECONDS = 2.0
 """Before a snapshot, the request waits this long for the driver to tell the source's capacity."""
-_LISTS = Right(LIST_VOLUMES)
+_LISTS = Right(http.LIST_VOLUMES)
 SNAPSHOTS = Resource[VolumeSnapshot](
     kind=VOLUME_SNAPSHOT,
     rows=lambda state: state.lifecycle.snapshots,
@@ -153,7 +129,7 @@ SNAPSHOTS = Resource[VolumeSnapshot](
 )
 
 
-def _ours(call: Call) -> Query:
+def _ours(call: http.Call) -> http.Query:
     query = call.query
     namespace, volume_id, plugin_id = query.namespace, query.text("volume_id"), query.text("plugin_id")
     prefix = query.text("prefix")
@@ -185,7 +161,7 @@ class _SnapshotPage(Struct):
     next_token: str = ""
 
 
-async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply:
+async def _of_driver(call: http.Call, secrets: dict[str, str], state: State) -> http.Reply:
     """Answer with a page of the driver's own list. Snapshots of namespaces that the caller may not list are left out,
     so the page may be shorter than requested."""
     plugin_id = call.query.text("plugin_id")
@@ -199,7 +175,7 @@ async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply
         snapshot = entry.snapshot
         row, source = state.lifecycle.snapshot(plugin_id, snapshot.snapshot_id), (plugin_id, snapshot.source_volume_id)
         owner = row or state.first_on_disk(*source) or state.lifecycle.disks.get(source)
-        if owner is None or acl.allows_one(LIST_VOLUMES, owner.namespace):
+        if owner is None or acl.allows_one(http.LIST_VOLUMES, owner.namespace):
             views.append(
                 SnapshotView(
                     class_="",
@@ -224,14 +200,14 @@ async def _of_driver(call: Call, secrets: dict[str, str], state: State) -> Reply
                     volume_id=snapshot_sources.volume_id(state, row) if row else "",
                 )
             )
-    return Reply(json=Json(encode(SnapshotsView(listed.next_token, views))))
+    return http.Reply(json=http.Json(encode(SnapshotsView(listed.next_token, views))))
 
 
 class _Wanted(Struct, frozen=True):
     snapshots: tuple[WantedSnapshot, ...] = ()
 
 
-_SNAPSHOT: Object[WantedSnapshot] = Object(
+_SNAPSHOT: http.Object[WantedSnapshot] = http.Object(
     WantedSnapshot,
     {
         "SourceVolumeID": ("volume_id", NAME),
@@ -242,10 +218,12 @@ _SNAPSHOT: Object[WantedSnapshot] = Object(
     },
     passed=("ID", "ExternalSourceVolumeID", "SizeBytes", "CreateTime", "IsReady"),
 )
-_WANTED: Object[_Wanted] = Object(_Wanted, {"Snapshots": ("snapshots", ListOf(_SNAPSHOT, most=MOST))}, passed=REQUESTS)
+_WANTED: http.Object[_Wanted] = http.Object(
+    _Wanted, {"Snapshots": ("snapshots", http.ListOf(_SNAPSHOT, most=MOST))}, passed=http.REQUESTS
+)
 
 
-async def _before_take(call: Call, command: TakeSnapshots) -> TakeSnapshots:
+async def _before_take(call: http.Call, command: TakeSnapshots) -> TakeSnapshots:
     """Ask the drivers where the source disks lie, and how large they are if that is unknown. A volume that is later
     made from the snapshot needs that size."""
     volumes = await learning.registered(call, [(command.namespace, wanted.volume_id) for wanted in command.wanted])
@@ -264,9 +242,9 @@ def _may_tell_size(state: State, volume: Volume) -> bool:
     return not lives.known_size(state, volume) and (disk is None or not disk.csi_name)
 
 
-async def _take(call: Call) -> Reply:
-    waiting, wanted, namespace = Waiting(call), read_json(call.body, _WANTED).snapshots, call.query.namespace
-    done = await commit(call, TakeSnapshots(namespace, wanted), _before_take)
+async def _take(call: http.Call) -> http.Reply:
+    waiting, wanted, namespace = Waiting(call), http.read_json(call.body, _WANTED).snapshots, call.query.namespace
+    done = await http.commit(call, TakeSnapshots(namespace, wanted), _before_take)
     state, ids = call.service.registry.state, operations_in(done.outcome)
     plugins = {
         snapshot.volume_id: row.plugin_id for snapshot in wanted if (row := state.volume(namespace, snapshot.volume_id))
@@ -280,70 +258,70 @@ async def _take(call: Call) -> Reply:
     )
 
 
-async def _delete(call: Call) -> Reply:
+async def _delete(call: http.Call) -> http.Reply:
     waiting, query = Waiting(call), call.query
     command = DeleteSnapshot(query.namespace, query.text("plugin_id"), query.text("snapshot_id"), header_secrets(call))
-    ids = operations_in((await commit(call, command)).outcome)
+    ids = operations_in((await http.commit(call, command)).outcome)
     await waiting.succeeded(ids)
     return answer(call, BegunView(waiting.views(ids)) if waiting.detached else None)
 
 
-async def _forget(call: Call) -> Reply:
+async def _forget(call: http.Call) -> http.Reply:
     query = call.query
     command = ForgetSnapshot(query.namespace, query.text("plugin_id"), query.text("snapshot_id"))
-    return (await commit(call, command)).reply()
+    return (await http.commit(call, command)).reply()
 
 
-_SNAPSHOT_ID = Parameter("snapshot_id", "The snapshot's ID at its provider.")
+_SNAPSHOT_ID = http.Parameter("snapshot_id", "The snapshot's ID at its provider.")
 _WRITES_ITS_NAMESPACE = 'csi-write-volume in the snapshot\'s namespace, and plugin { policy = "read" }'
-FORGET = Write(
+FORGET = http.Write(
     route="DELETE /v1/snapshots",
     name="forgetSnapshot",
     denial=_WRITES_ITS_NAMESPACE,
     summary="Remove a snapshot from the registry, and leave it at its plugin",
-    parameters=(NAMESPACE, PLUGIN_ID, _SNAPSHOT_ID),
+    parameters=(http.NAMESPACE, PLUGIN_ID, _SNAPSHOT_ID),
     statuses=(404,),
     reply=_forget,
 )
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/snapshots",
     name="listVolumeSnapshots",
     need=_LISTS,
     summary="List the snapshots that were taken here, oldest first",
     answer=list[SnapshotView],
-    parameters=(NAMESPACE, VOLUME_ID, PLUGIN_ID, PREFIX, *LISTING, *BLOCKING),
+    parameters=(http.NAMESPACE, VOLUME_ID, PLUGIN_ID, http.PREFIX, *http.LISTING, *http.BLOCKING),
     ask=_ours,
 )
-LIST_AT_PLUGIN = Read(
+LIST_AT_PLUGIN = http.Read(
     route="GET /v1/volumes/snapshot",
     name="listSnapshots",
-    need=Need(LIST_VOLUMES),
+    need=http.Need(http.LIST_VOLUMES),
     summary="Ask a plugin for its snapshots",
     answer=SnapshotsView,
-    parameters=(NAMESPACE, PLUGIN_ID, PER_PAGE, NEXT_TOKEN, *READS),
+    parameters=(http.NAMESPACE, PLUGIN_ID, http.PER_PAGE, http.NEXT_TOKEN, *http.READS),
     statuses=(404, 409, 501, 502),
     takes_secrets=True,
-    ask=lambda call: Watched(NOTHING, lambda state, index: True, partial(_of_driver, call, header_secrets(call))),
+    ask=lambda call: Watched(http.NOTHING, lambda state, index: True, partial(_of_driver, call, header_secrets(call))),
     blocking=False,
 )
-TAKE = Write(
+TAKE = http.Write(
     route="PUT /v1/volumes/snapshot",
     name="createSnapshot",
     before_body=may_change,
     denial=WRITES,
     summary="Take snapshots of volumes",
     answer=TakenView,
-    parameters=(NAMESPACE, DETACH, WAIT, *READS),
+    parameters=(http.NAMESPACE, DETACH, http.WAIT, *http.READS),
     statuses=(404, 501, 502),
     body=_WANTED,
     reply=_take,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/volumes/snapshot",
     name="deleteSnapshot",
     denial=_WRITES_ITS_NAMESPACE,
     summary="Delete a snapshot through its plugin",
-    parameters=(NAMESPACE, PLUGIN_ID, _SNAPSHOT_ID, DETACH, WAIT, *READS),
+    parameters=(http.NAMESPACE, PLUGIN_ID, _SNAPSHOT_ID, DETACH, http.WAIT, *http.READS),
     statuses=(404, 501, 502),
     takes_secrets=True,
     reply=_delete,

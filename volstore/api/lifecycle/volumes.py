@@ -39,41 +39,11 @@ from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import rewriting_refusal
 from volstore.core.volumes.rows import Key, Volume
-from volstore.http.toolkit import (
-    BOOLEAN,
-    NAMESPACE,
-    PIECE_BYTES,
-    READ_VOLUME,
-    READS,
-    REQUESTS,
-    WAIT,
-    WRITING,
-    Call,
-    Contact,
-    Integer,
-    InvalidBody,
-    Json,
-    Local,
-    Need,
-    NotFound,
-    Object,
-    Parameter,
-    Read,
-    Reply,
-    SchemaError,
-    Write,
-    commit,
-    freshness,
-    further,
-    nothing,
-    path_disagrees,
-    read_json,
-    unless,
-)
+from volstore.http import toolkit as http
 
 WRITES = 'csi-write-volume in {namespace} and in the namespace that owns the disk, and plugin { policy = "read" }'
-DESPITE_SNAPSHOTS = Parameter(
-    "despite_snapshots", "Also if the plugin may destroy the snapshots with the disk.", BOOLEAN
+DESPITE_SNAPSHOTS = http.Parameter(
+    "despite_snapshots", "Also if the plugin may destroy the snapshots with the disk.", http.BOOLEAN
 )
 
 
@@ -112,11 +82,11 @@ class _CreateSchema:
         for member in members if isinstance(members, list) else ():
             try:
                 classes.append(_asked_class(member) if isinstance(member, dict) else "")
-            except SchemaError as error:
+            except http.SchemaError as error:
                 raise error.inside("Class") from None
         volumes = REGISTER.read(value)
         if len(volumes) > MOST:
-            raise SchemaError(f"Volumes: one request creates at most {MOST}")
+            raise http.SchemaError(f"Volumes: one request creates at most {MOST}")
         return list(zip(volumes, classes if len(classes) == len(volumes) else [""] * len(volumes), strict=True))
 
     def schema(self) -> dict[str, Any]:
@@ -129,10 +99,10 @@ class _CreateSchema:
 _CREATE = _CreateSchema()
 
 
-def _create_command(call: Call) -> tuple[CreateVolumes, FactsByVolume]:
+def _create_command(call: http.Call) -> tuple[CreateVolumes, FactsByVolume]:
     try:
-        read = read_json(call.body, _CREATE)
-    except InvalidBody as error:
+        read = http.read_json(call.body, _CREATE)
+    except http.InvalidBody as error:
         raise ApiError(
             error.status, error.text.replace("validation: missing volume def", "missing volume def")
         ) from None
@@ -141,7 +111,7 @@ def _create_command(call: Call) -> tuple[CreateVolumes, FactsByVolume]:
         if not volume.id and (class_name or volume.plugin_id):
             read = [(replace(volume, id=path_id), class_name)]
         elif volume.id not in ("", path_id):
-            raise path_disagrees("volume", path_id, volume.id)
+            raise http.path_disagrees("volume", path_id, volume.id)
     volumes, empty, failover, facts = placed([volume for volume, _ in read], call.query.namespace)
     for volume in volumes:
         given = facts.get((volume.namespace, volume.id), {})
@@ -160,18 +130,18 @@ def _create_command(call: Call) -> tuple[CreateVolumes, FactsByVolume]:
     ), facts
 
 
-async def _create(call: Call) -> Reply:
+async def _create(call: http.Call) -> http.Reply:
     waiting, (command, facts) = Waiting(call), _create_command(call)
     with telling_of_other_disks(call, command.volumes):
-        done = await commit(call, command, with_facts(_before_create, facts))
+        done = await http.commit(call, command, with_facts(_before_create, facts))
     keys = [(volume.namespace, volume.id) for volume in command.volumes]
     return await finished(call, waiting, operations_in(done.outcome), keys)
 
 
-async def _before_create(call: Call, command: CreateVolumes) -> CreateVolumes:
+async def _before_create(call: http.Call, command: CreateVolumes) -> CreateVolumes:
     """Ask the drivers where the sources of clones lie and how large they are. Ask the same about existing volumes that
     the request would expand."""
-    await unless(rewriting_refusal)(call, command)
+    await http.unless(rewriting_refusal)(call, command)
     state = call.service.registry.state
     for given in command.volumes:
         key = given.namespace, given.id
@@ -186,7 +156,7 @@ async def _before_create(call: Call, command: CreateVolumes) -> CreateVolumes:
     return command
 
 
-async def _before_growth(call: Call, volume: Volume, low: int) -> None:
+async def _before_growth(call: http.Call, volume: Volume, low: int) -> None:
     """Ask the driver where the disk lies and how large it is, before an expansion. Below level 10, this also raises
     ApiError if the disk might shrink. From level 10 on, the state machine checks that itself."""
     state = call.service.registry.state
@@ -196,7 +166,7 @@ async def _before_growth(call: Call, volume: Volume, low: int) -> None:
     await learning.learn_capacities(call, [volume])
 
 
-async def finished(call: Call, waiting: Waiting, ids: Sequence[str], keys: Sequence[Key]) -> Reply:
+async def finished(call: http.Call, waiting: Waiting, ids: Sequence[str], keys: Sequence[Key]) -> http.Reply:
     """Wait for the operations and for the file systems to grow, and then answer with the volumes `keys`."""
     await waiting.succeeded(ids)
     warnings = await until_grown(call, waiting, () if call.query.flag("if_missing") else keys)
@@ -229,11 +199,11 @@ async def finished(call: Call, waiting: Waiting, ids: Sequence[str], keys: Seque
     return answer(call, view)
 
 
-def answer(call: Call, view: View | None) -> Reply:
+def answer(call: http.Call, view: View | None) -> http.Reply:
     """Build the reply of a request that has waited. It carries the present index, because the operations have changed
     the state since the request's own command."""
-    headers = freshness(call.service.registry.state.index, Contact(last_contact=0, known_leader=True))
-    return Reply(json=None if view is None else Json(encode(view)), headers=headers)
+    headers = http.freshness(call.service.registry.state.index, http.Contact(last_contact=0, known_leader=True))
+    return http.Reply(json=None if view is None else http.Json(encode(view)), headers=headers)
 
 
 class _Bounds(Struct, frozen=True):
@@ -242,37 +212,37 @@ class _Bounds(Struct, frozen=True):
     current: int = 0
 
 
-_BOUNDS: Object[_Bounds] = Object(
+_BOUNDS: http.Object[_Bounds] = http.Object(
     _Bounds,
     {
-        "RequestedCapacityMin": ("low", Integer(minimum=0)),
-        "RequestedCapacityMax": ("high", Integer(minimum=0)),
-        "CurrentCapacity": ("current", Integer(minimum=0)),
+        "RequestedCapacityMin": ("low", http.Integer(minimum=0)),
+        "RequestedCapacityMax": ("high", http.Integer(minimum=0)),
+        "CurrentCapacity": ("current", http.Integer(minimum=0)),
     },
-    passed=REQUESTS,
+    passed=http.REQUESTS,
 )
 
 
-async def _expand(call: Call) -> Reply:
-    waiting, bounds = Waiting(call), read_json(call.body, _BOUNDS)
+async def _expand(call: http.Call) -> http.Reply:
+    waiting, bounds = Waiting(call), http.read_json(call.body, _BOUNDS)
     if not bounds.low:
         raise ApiError(400, "validation: missing RequestedCapacityMin: the bytes that the volume shall have")
     key = call.query.namespace, call.path_id(MISSING_ID)
 
-    async def prepare(call: Call, command: ExpandVolume) -> ExpandVolume:
+    async def prepare(call: http.Call, command: ExpandVolume) -> ExpandVolume:
         for volume in await learning.registered(call, [key]):
             if bounds.current:
                 note = learning.note_of(call.service.registry.state, volume)
-                await commit(further(call), replace(note, capacity=bounds.current))
+                await http.commit(http.further(call), replace(note, capacity=bounds.current))
             if bounds.low > lives.known_size(call.service.registry.state, volume):
                 await _before_growth(call, volume, bounds.low)
         return command
 
-    done = await commit(call, ExpandVolume(*key, bounds.low, bounds.high), prepare)
+    done = await http.commit(call, ExpandVolume(*key, bounds.low, bounds.high), prepare)
     return await finished(call, waiting, operations_in(done.outcome), [key])
 
 
-async def _completed(call: Call, command: DeleteVolume) -> DeleteVolume:
+async def _completed(call: http.Call, command: DeleteVolume) -> DeleteVolume:
     """Add what the state machine can't find out by itself: whether the disk's snapshots survive the delete, and on
     which host the disk lies."""
     await call.barrier()
@@ -288,7 +258,7 @@ async def _completed(call: Call, command: DeleteVolume) -> DeleteVolume:
     return await learning.located(call, command)
 
 
-async def _delete(call: Call) -> Reply:
+async def _delete(call: http.Call) -> http.Reply:
     waiting, query = Waiting(call), call.query
     command = DeleteVolume(
         query.namespace,
@@ -296,7 +266,7 @@ async def _delete(call: Call) -> Reply:
         header_secrets(call),
         despite_snapshots=query.flag("despite_snapshots"),
     )
-    ids = operations_in((await commit(call, command, _completed)).outcome)
+    ids = operations_in((await http.commit(call, command, _completed)).outcome)
     if waiting.detached:
         return answer(call, BegunView(waiting.views(ids)))
     # No operation was begun, because the volume went to the bin.
@@ -313,11 +283,11 @@ async def _delete(call: Call) -> Reply:
     return answer(call, None)
 
 
-def may_change(call: Call, state: State, rights: Rights) -> bool:
+def may_change(call: http.Call, state: State, rights: Rights) -> bool:
     return may_write(rights, call.query.namespace)
 
 
-def _may_create(call: Call, state: State, rights: Rights) -> bool:
+def _may_create(call: http.Call, state: State, rights: Rights) -> bool:
     return bool(rights.node_secret_hash) or may_register(call, state, rights)
 
 
@@ -337,7 +307,7 @@ class DiskView(View):
 def _disk(namespace: str, id: str, state: State) -> DiskView:
     volume = state.volume(namespace, id)
     if volume is None:
-        raise NotFound("volume not found")
+        raise http.NotFound("volume not found")
     disk = state.lifecycle.disk_of(volume)
     operations = [named_view(state, operation) for operation in state.lifecycle.unfinished_of(namespace, id)]
     if disk is None:
@@ -345,21 +315,21 @@ def _disk(namespace: str, id: str, state: State) -> DiskView:
     return DiskView(disk.csi_name, disk.class_name, disk.expand_error, disk.expand_to, operations, root_view(disk))
 
 
-def _not_by_post(call: Call) -> Reply:
+def _not_by_post(call: http.Call) -> http.Reply:
     raise ApiError(501, "Invalid method: create volumes by PUT")
 
 
-CREATE_BY_POST = Local(
+CREATE_BY_POST = http.Local(
     route="POST /v1/volume/csi/{id}/create",
     name="createVolumeByPost",
-    need=nothing,
+    need=http.nothing,
     summary="Not supported, as in Nomad: use PUT",
-    parameters=(NAMESPACE, *WRITING, *READS),
-    largest_body=PIECE_BYTES,
+    parameters=(http.NAMESPACE, *http.WRITING, *http.READS),
+    largest_body=http.PIECE_BYTES,
     statuses=(501,),
     reply=_not_by_post,
 )
-CREATE_VOLUMES = Write(
+CREATE_VOLUMES = http.Write(
     route="PUT /v1/volume/csi/{id}/create",
     by_post=False,
     name="createVolume",
@@ -369,47 +339,47 @@ CREATE_VOLUMES = Write(
     summary="Create volumes through their plugin; a known ID is updated, and expanded if it asks for more",
     answer=CreatedView,
     parameters=(
-        NAMESPACE,
+        http.NAMESPACE,
         DETACH,
-        WAIT,
-        Parameter("if_missing", "Leave an existing volume as it is, and join any create of its ID.", BOOLEAN),
-        Parameter("node_id", "Create it where this node can reach it."),
-        Parameter("keep_secrets", "An existing volume keeps its secrets if none are given.", BOOLEAN),
-        *READS,
+        http.WAIT,
+        http.Parameter("if_missing", "Leave an existing volume as it is, and join any create of its ID.", http.BOOLEAN),
+        http.Parameter("node_id", "Create it where this node can reach it."),
+        http.Parameter("keep_secrets", "An existing volume keeps its secrets if none are given.", http.BOOLEAN),
+        *http.READS,
     ),
     statuses=(404, 412, 501, 502),
     body=_CREATE,
     reply=_create,
 )
-EXPAND = Write(
+EXPAND = http.Write(
     route="PUT /v1/volume/csi/{id}/expand",
     name="expandVolume",
     before_body=may_change,
     denial=WRITES,
     summary="Expand a volume, and change nothing else",
     answer=CreatedView,
-    parameters=(NAMESPACE, DETACH, WAIT),
+    parameters=(http.NAMESPACE, DETACH, http.WAIT),
     statuses=(404, 501, 502),
     body=_BOUNDS,
     reply=_expand,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/volume/csi/{id}/delete",
     name="deleteVolume",
     denial=WRITES,
     summary="Delete a volume's disk through its plugin, and then the volume; or put both into its class's bin",
-    parameters=(NAMESPACE, DESPITE_SNAPSHOTS, DETACH, WAIT, *READS),
+    parameters=(http.NAMESPACE, DESPITE_SNAPSHOTS, DETACH, http.WAIT, *http.READS),
     statuses=(404, 501, 502),
     takes_secrets=True,
     reply=_delete,
 )
-DISK = Read(
+DISK = http.Read(
     route="GET /v1/volume/csi/{id}/disk",
     name="readVolumeDisk",
-    need=Need(READ_VOLUME, node_secret=True),
+    need=http.Need(http.READ_VOLUME, node_secret=True),
     summary="How a volume's disk was made, and what is pending for it",
     answer=DiskView,
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     statuses=(404,),
     ask=lambda call: immediate(partial(_disk, call.query.namespace, call.path_id(MISSING_ID))),
     blocking=False,

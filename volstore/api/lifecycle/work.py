@@ -11,17 +11,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Struct
 
-from volstore.api.attachments.views import (
-    AssignedView,
-    Body,
-    Count,
-    ExpansionBody,
-    LeaseBody,
-    LeaseView,
-    OutcomeBody,
-    ReportedView,
-    RootView,
-)
+from volstore.api.attachments import views as attachment_views
 from volstore.api.common.views import encode
 from volstore.api.volume_backups import work as backups
 from volstore.common import backup_jobs
@@ -38,7 +28,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.store.logtime import MAX_STEP
 from volstore.core.volumes.rows import READER_AS_INIT_WRITES, READER_ONLY, Capability, MountOptions, Topology, Volume
-from volstore.http.toolkit import Call, Json, Reply, Write, commit
+from volstore.http import toolkit as http
 
 _LONGEST = 4096
 """An ID or a message from a driver may have at most this many characters."""
@@ -51,11 +41,11 @@ _REPORT_BYTES = 1024 * 1024
 # The work.
 
 
-def assigned(state: State, node_id: str) -> list[AssignedView]:
+def assigned(state: State, node_id: str) -> list[attachment_views.AssignedView]:
     """The attempts and questions that the node shall run. The state must be up to date, or the node could be given an
     attempt that has already gone to another node."""
     views = [
-        AssignedView(
+        attachment_views.AssignedView(
             id=operation.id,
             attempt=operation.attempt,
             kind=operation.call,
@@ -71,7 +61,7 @@ def assigned(state: State, node_id: str) -> list[AssignedView]:
         for operation in state.lifecycle.assigned_to(node_id)
     ]
     return views + [
-        AssignedView(
+        attachment_views.AssignedView(
             id=question.id,
             attempt=1,
             kind=question.call,
@@ -107,10 +97,10 @@ def _lease(state: State, operation: VolumeOperation) -> int:
     return max(0, operation.lease_until - MAX_STEP - state.log_time)
 
 
-def root_view(disk: Disk | None) -> RootView | None:
+def root_view(disk: Disk | None) -> attachment_views.RootView | None:
     if disk is None or (root := disk.root) is None:
         return None
-    return RootView(group=root.group, mode=root.mode, owner=root.owner, subdirectory=root.subdirectory)
+    return attachment_views.RootView(group=root.group, mode=root.mode, owner=root.owner, subdirectory=root.subdirectory)
 
 
 def args_of(operation: VolumeOperation) -> dict[str, Any]:
@@ -214,7 +204,7 @@ class CsiSnapshot(Struct):
 class _CsiAnswer(Struct):
     volume: CsiVolume | None = None
     snapshot: CsiSnapshot | None = None
-    capacity_bytes: Count = 0
+    capacity_bytes: attachment_views.Count = 0
     node_expansion_required: bool = False
     job: dict[str, str] | None = None
     """The result of a job, which the node agent sends in place of a driver's answer."""
@@ -243,7 +233,7 @@ def result_of(answer: dict[str, Any]) -> CallResult:
     return CallResult(size=read.capacity_bytes, needs_node=read.node_expansion_required)
 
 
-def outcome_command(id: str, body: OutcomeBody) -> Command | None:
+def outcome_command(id: str, body: attachment_views.OutcomeBody) -> Command | None:
     """The command that reports this outcome of a question or a volume operation. None means that the ID belongs to an
     attach or a detach, which the caller handles."""
     code, message = body.code[:64], body.message[:_LONGEST]
@@ -257,56 +247,58 @@ def outcome_command(id: str, body: OutcomeBody) -> Command | None:
 # Leases and expansions.
 
 
-class RenewalBody(LeaseBody, frozen=True, kw_only=True):
+class RenewalBody(attachment_views.LeaseBody, frozen=True, kw_only=True):
     """A job may say how many of its bytes are done."""
 
-    done_bytes: Count = 0
-    total_bytes: Count = 0
+    done_bytes: attachment_views.Count = 0
+    total_bytes: attachment_views.Count = 0
 
 
-_LEASE, _EXPANSION = Body(RenewalBody), Body(ExpansionBody)
+_LEASE, _EXPANSION = attachment_views.Body(RenewalBody), attachment_views.Body(attachment_views.ExpansionBody)
 
 
-async def _renew(call: Call) -> Reply:
+async def _renew(call: http.Call) -> http.Reply:
     id, body = call.path_id("missing operation ID"), _LEASE.of(call.body)
     command: RenewLease | ReportProgress = RenewLease(id, body.attempt)
     if body.total_bytes:
         command = ReportProgress(id, body.attempt, body.done_bytes, body.total_bytes)
-    done = await commit(call, command)
+    done = await http.commit(call, command)
     state = call.service.registry.state
     operation = state.lifecycle.operations.get(command.id)
     lease = _lease(state, operation) if operation is not None and operation.attempt == command.attempt else 0
-    return done.reply(Json(encode(LeaseView(index=done.index, lease_ns=lease))))
+    return done.reply(http.Json(encode(attachment_views.LeaseView(index=done.index, lease_ns=lease))))
 
 
-async def _expanded(call: Call) -> Reply:
+async def _expanded(call: http.Call) -> http.Reply:
     body = _EXPANSION.of(call.body)
     node_id, error = call.path_id("missing node ID"), body.error[:_LONGEST]
-    done = await commit(call, ReportExpansion(node_id, body.plugin_id, body.external_id, body.capacity_bytes, error))
-    return done.reply(Json(encode(ReportedView(index=done.index))))
+    done = await http.commit(
+        call, ReportExpansion(node_id, body.plugin_id, body.external_id, body.capacity_bytes, error)
+    )
+    return done.reply(http.Json(encode(attachment_views.ReportedView(index=done.index))))
 
 
-def some_node(call: Call, state: State, rights: Rights) -> bool:
+def some_node(call: http.Call, state: State, rights: Rights) -> bool:
     return bool(rights.node_secret_hash)
 
 
-RENEW = Write(
+RENEW = http.Write(
     route="PUT /v1/operation/{id}/lease",
     name="renewLease",
     before_body=some_node,
     denial="the secret of the node",
     summary="Renew the lease of an operation's attempt",
-    answer=LeaseView,
+    answer=attachment_views.LeaseView,
     body=_LEASE,
     reply=_renew,
 )
-EXPANDED = Write(
+EXPANDED = http.Write(
     route="PUT /v1/node/{id}/expansion",
     name="reportExpansion",
     before_body=some_node,
     denial="the secret of the node",
     summary="Report that a node has grown a volume's file system, or why it couldn't",
-    answer=ReportedView,
+    answer=attachment_views.ReportedView,
     body=_EXPANSION,
     reply=_expanded,
 )

@@ -17,7 +17,7 @@ from volstore.core.acl.rows import AuthMethod, BindingRule
 from volstore.core.acl.tables import Access
 from volstore.formats.filter import EvaluationError, Predicate, SyntaxFault, compile_filter
 from volstore.formats.filter.schema import STRING, Record, Sequence, Table
-from volstore.http.toolkit import printable
+from volstore.http import toolkit as http
 
 DEFAULT_NAME = "${auth_method_type}-${auth_method_name}"
 _STEP = re.compile(r"\$\{([^{}]*)\}")
@@ -130,7 +130,7 @@ def check_template(text: str, *, of_method: bool = False) -> None:
     allowed too."""
     for name in _STEP.findall(text):
         if not (name.startswith("value.") or (of_method and name in _OF_METHOD)):
-            raise ValueError(f"${{{printable(name, 64)}}} means nothing here; write ${{value.NAME}}")
+            raise ValueError(f"${{{http.printable(name, 64)}}} means nothing here; write ${{value.NAME}}")
     if "${" in _STEP.sub("", text):
         raise ValueError("a ${ has no end")
 
@@ -146,7 +146,7 @@ def filled(template: str, known: Known, method: AuthMethod | None = None) -> str
 
 
 def token_name(method: AuthMethod, known: Known) -> str:
-    name = printable(filled(method.name_format or DEFAULT_NAME, known, method) or method.name, LONGEST_TOKEN_NAME)
+    name = http.printable(filled(method.name_format or DEFAULT_NAME, known, method) or method.name, LONGEST_TOKEN_NAME)
     return name.encode()[:LONGEST_TOKEN_NAME].decode(errors="ignore")
 
 

@@ -21,29 +21,14 @@ from volstore.api.login.signed import Unverified, address, claims_for, verified
 from volstore.core.acl.methods import JWT, OIDC, LogIn
 from volstore.core.acl.rows import AuthMethod
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    REQUESTS,
-    Admin,
-    Call,
-    Json,
-    Object,
-    Reply,
-    Text,
-    as_cluster,
-    commit,
-    hash_secret,
-    must_be_on,
-    nothing,
-    printable,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 LONGEST_SUBJECT = 512
 SHARES = 64
 """The tokens of a subject's programs are spread over so many groups, and a new token can replace only the oldest of its
 own group. All jobs of a CI system may have the same subject, and a new job must not end the tokens of those that still
 run."""
-_LONG = Text(longest=64 * 1024, one_line=True)
+_LONG = http.Text(longest=64 * 1024, one_line=True)
 
 _log = structlog.get_logger("volstore.login")
 
@@ -56,8 +41,8 @@ class LoginBody(msgspec.Struct, frozen=True):
         return f"LoginBody({self.method})"
 
 
-_LOGIN: Object[LoginBody] = Object(
-    LoginBody, {"AuthMethodName": ("method", LINE), "LoginToken": ("token", _LONG)}, passed=REQUESTS
+_LOGIN: http.Object[LoginBody] = http.Object(
+    LoginBody, {"AuthMethodName": ("method", LINE), "LoginToken": ("token", _LONG)}, passed=http.REQUESTS
 )
 
 
@@ -80,9 +65,11 @@ _FIRST = {
     "RedirectURI": ("redirect_uri", LINE),
     "ClientNonce": ("nonce", LINE),
 }
-_ADDRESS: Object[OidcBody] = Object(OidcBody, _FIRST, passed=REQUESTS)
-_COMPLETE: Object[OidcBody] = Object(
-    OidcBody, {**_FIRST, "State": ("state", LINE), "Code": ("code", _LONG), "Iss": ("issuer", LINE)}, passed=REQUESTS
+_ADDRESS: http.Object[OidcBody] = http.Object(OidcBody, _FIRST, passed=http.REQUESTS)
+_COMPLETE: http.Object[OidcBody] = http.Object(
+    OidcBody,
+    {**_FIRST, "State": ("state", LINE), "Code": ("code", _LONG), "Iss": ("issuer", LINE)},
+    passed=http.REQUESTS,
 )
 
 
@@ -90,7 +77,7 @@ class AddressView(View):
     auth_url: str = msgspec.field(name="AuthURL")
 
 
-async def _ready_to_verify(call: Call) -> None:
+async def _ready_to_verify(call: http.Call) -> None:
     """If many requests are waiting, wait until the scheduler gives this caller a slice, because checking a signature is
     costly.
     """
@@ -98,21 +85,21 @@ async def _ready_to_verify(call: Call) -> None:
         await call.turn()
 
 
-async def _login(call: Call) -> Reply:
-    must_be_on(call)
-    body = read_json(call.body, _LOGIN)
+async def _login(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
+    body = http.read_json(call.body, _LOGIN)
     method = await _method(call, body.method, JWT)
     await _ready_to_verify(call)
     try:
         claims = await verified(body.token, method.config, call.service.settings.caches.of(Providers), time.time_ns())
     except (Unverified, ProviderError) as error:
         raise _unverified(call, method, error) from None
-    return await _token_for(call, method, claims, f"\n{hash_secret(body.token)[0] % SHARES}")
+    return await _token_for(call, method, claims, f"\n{http.hash_secret(body.token)[0] % SHARES}")
 
 
-async def _begin(call: Call) -> Reply:
-    must_be_on(call)
-    body = read_json(call.body, _ADDRESS)
+async def _begin(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
+    body = http.read_json(call.body, _ADDRESS)
     method = await _method(call, body.method, OIDC)
     if not body.nonce:
         raise ApiError(400, "missing client nonce")
@@ -125,12 +112,12 @@ async def _begin(call: Call) -> Reply:
         raise ApiError(400, f"unauthorized redirect_uri: {error}") from None
     except ProviderError as error:
         raise _unverified(call, method, error) from None
-    return Reply(json=Json(encode(AddressView(url))))
+    return http.Reply(json=http.Json(encode(AddressView(url))))
 
 
-async def _complete(call: Call) -> Reply:
-    must_be_on(call)
-    body = read_json(call.body, _COMPLETE)
+async def _complete(call: http.Call) -> http.Reply:
+    http.must_be_on(call)
+    body = http.read_json(call.body, _COMPLETE)
     method = await _method(call, body.method, OIDC)
     await _ready_to_verify(call)
     try:
@@ -149,24 +136,24 @@ async def _complete(call: Call) -> Reply:
     return await _token_for(call, method, claims)
 
 
-async def _method(call: Call, name: str, kind: str) -> AuthMethod:
+async def _method(call: http.Call, name: str, kind: str) -> AuthMethod:
     """Find the auth method on the current state, because the method, its rules or their roles may just have been made
     through another server."""
     await call.barrier()
     method = call.service.registry.state.access.methods.get(name)
     if method is None:
-        raise ApiError(400, f'auth-method "{printable(name, 128)}" not found')
+        raise ApiError(400, f'auth-method "{http.printable(name, 128)}" not found')
     if method.type != kind:
         raise ApiError(400, f'auth-method "{method.name}" is of type {method.type}, not {kind}')
     return method
 
 
-def _unverified(call: Call, method: AuthMethod, error: Exception) -> ApiError:
+def _unverified(call: http.Call, method: AuthMethod, error: Exception) -> ApiError:
     call.warn("login_refused", method=method.name, reason=str(error))
     return ApiError(401, f"unable to validate provided token: {error}")
 
 
-async def _token_for(call: Call, method: AuthMethod, claims: Mapping[str, Any], share: str = "") -> Reply:
+async def _token_for(call: http.Call, method: AuthMethod, claims: Mapping[str, Any], share: str = "") -> http.Reply:
     """Make a new token with the rights that the binding rules give. `share` names the subject's group of tokens; see
     SHARES. Raises ApiError."""
     registry = call.service.registry
@@ -175,7 +162,7 @@ async def _token_for(call: Call, method: AuthMethod, claims: Mapping[str, Any], 
     # A subject's new token replaces its oldest, so users must be told apart. If the claims have no subject, the mapped
     # claims serve for that.
     named = claims.get("sub") or " ".join(f"{name}={value}" for name, value in sorted(known.value.items()))
-    subject = printable(str(named), LONGEST_SUBJECT)
+    subject = http.printable(str(named), LONGEST_SUBJECT)
     if method.config.verbose:
         _log.info("login_claims", method=method.name, subject=subject, value=known.value, list=known.list)
     if not bound.rules:
@@ -194,19 +181,19 @@ async def _token_for(call: Call, method: AuthMethod, claims: Mapping[str, Any], 
         management=bound.management,
     )
     # The caller has no token yet. Its verified claims are what entitles it.
-    done = await commit(as_cluster(call), command)
+    done = await http.commit(http.as_cluster(call), command)
     access = registry.state.access
     token = access.token(command.accessor_id)
     if token is None:
         raise ApiError(404, "ACL token not found: it was removed meanwhile")
     _log.info("logged_in", method=method.name, subject=subject, accessor_id=token.accessor_id)
-    return done.reply(Json(encode(token_view(access, token, call.drawn[0]))), index_only=True)
+    return done.reply(http.Json(encode(token_view(access, token, call.drawn[0]))), index_only=True)
 
 
-LOGIN = Admin(
+LOGIN = http.Admin(
     route="PUT /v1/acl/login",
     name="login",
-    need=nothing,
+    need=http.nothing,
     summary="Log in with a token that somebody else signed (JWT)",
     answer=AclTokenView,
     statuses=(401, 404, 409, 503),
@@ -214,10 +201,10 @@ LOGIN = Admin(
     reply=_login,
     quiet=True,
 )
-BEGIN = Admin(
+BEGIN = http.Admin(
     route="PUT /v1/acl/oidc/auth-url",
     name="beginOidcLogin",
-    need=nothing,
+    need=http.nothing,
     summary="Where a browser logs in",
     answer=AddressView,
     statuses=(401, 503),
@@ -225,10 +212,10 @@ BEGIN = Admin(
     reply=_begin,
     quiet=True,
 )
-COMPLETE = Admin(
+COMPLETE = http.Admin(
     route="PUT /v1/acl/oidc/complete-auth",
     name="completeOidcLogin",
-    need=nothing,
+    need=http.nothing,
     summary="Complete a login with the code from the browser",
     answer=AclTokenView,
     statuses=(401, 404, 409, 503),

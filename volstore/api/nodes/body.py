@@ -13,41 +13,20 @@ from typing import Any
 
 from volstore.api.claims.allocation_body import Checked, GoTimeSchema
 from volstore.api.common.schemas import IDENTIFIER, LONGEST_NAME, NAME, TOPOLOGY, TimeSchema
-from volstore.core.nodes.rows import (
-    DEFAULT_POOL,
-    NODE_STATUSES,
-    ControllerFlags,
-    FullFingerprint,
-    NodeFlags,
-    ReportedNode,
-    SeenVolume,
-)
-from volstore.http.toolkit import (
-    REQUESTS,
-    Boolean,
-    FlatOrWrapped,
-    Integer,
-    ListOf,
-    MapOf,
-    Nullable,
-    Object,
-    Schema,
-    Text,
-    expected,
-    read_json,
-)
+from volstore.core.nodes import rows as node_rows
+from volstore.http import toolkit as http
 
 # The part below reads secrets and statuses.
 
 
-_STATUS = Text(longest=LONGEST_NAME, one_line=True, one_of=NODE_STATUSES)
+_STATUS = http.Text(longest=LONGEST_NAME, one_line=True, one_of=node_rows.NODE_STATUSES)
 
 
 class SecretSchema:
     """Reads a node's SecretID as its SHA-256, which is empty if there is no secret. The secret itself goes no
     further."""
 
-    _text = Text(longest=4096)
+    _text = http.Text(longest=4096)
 
     def read(self, value: object) -> bytes:
         secret = self._text.read(value)
@@ -57,14 +36,14 @@ class SecretSchema:
         return {**self._text.schema(), "writeOnly": True}
 
 
-STATUS: Object[str] = Object(
-    lambda status="": status, {"Status": ("status", _STATUS)}, passed=("NodeID", "UpdatedAt", *REQUESTS)
+STATUS: http.Object[str] = http.Object(
+    lambda status="": status, {"Status": ("status", _STATUS)}, passed=("NodeID", "UpdatedAt", *http.REQUESTS)
 )
 
 
 def read_status(body: bytes) -> str:
     """Read the status from `{"Status": "down"}`. The state machine checks the value. Raises InvalidBody."""
-    return read_json(body, STATUS)
+    return http.read_json(body, STATUS)
 
 
 # The part below reads the whole report.
@@ -82,13 +61,13 @@ MOST_HOST_VOLUMES = 1000
 """A node may have so many host volumes. The size of the whole report is limited too, because it is read without a
 pause."""
 
-_TEXT, _INT, _BOOLEAN = Text(longest=LONGEST_TEXT), Integer(), Boolean()
-_UINT = Integer(minimum=0)
-_UINT16 = Integer(minimum=0, maximum=2**16 - 1)
-TEXTS = MapOf(_TEXT, most=MOST_TEXTS)
+_TEXT, _INT, _BOOLEAN = http.Text(longest=LONGEST_TEXT), http.Integer(), http.Boolean()
+_UINT = http.Integer(minimum=0)
+_UINT16 = http.Integer(minimum=0, maximum=2**16 - 1)
+TEXTS = http.MapOf(_TEXT, most=MOST_TEXTS)
 
-CONTROLLER_FLAGS: Object[ControllerFlags] = Object(
-    ControllerFlags,
+CONTROLLER_FLAGS: http.Object[node_rows.ControllerFlags] = http.Object(
+    node_rows.ControllerFlags,
     {
         "SupportsReadOnlyAttach": ("supports_read_only_attach", _BOOLEAN),
         "SupportsAttachDetach": ("supports_attach_detach", _BOOLEAN),
@@ -104,20 +83,20 @@ CONTROLLER_FLAGS: Object[ControllerFlags] = Object(
         "SupportsGet": ("supports_get", _BOOLEAN),
     },
 )
-NODE_FLAGS: Object[NodeFlags] = Object(
-    NodeFlags,
+NODE_FLAGS: http.Object[node_rows.NodeFlags] = http.Object(
+    node_rows.NodeFlags,
     {
         "ID": ("id", NAME),
         "MaxVolumes": ("max_volumes", _INT),
-        "AccessibleTopology": ("accessible_topology", Nullable(TOPOLOGY)),
+        "AccessibleTopology": ("accessible_topology", http.Nullable(TOPOLOGY)),
         "RequiresNodeStageVolume": ("requires_node_stage_volume", _BOOLEAN),
         "SupportsStats": ("supports_stats", _BOOLEAN),
         "SupportsExpand": ("supports_expand", _BOOLEAN),
         "SupportsCondition": ("supports_condition", _BOOLEAN),
     },
 )
-FINGERPRINT: Object[FullFingerprint] = Object(
-    FullFingerprint,
+FINGERPRINT: http.Object[node_rows.FullFingerprint] = http.Object(
+    node_rows.FullFingerprint,
     {
         "PluginID": ("plugin_id", IDENTIFIER),
         "AllocID": ("alloc_id", IDENTIFIER),
@@ -128,30 +107,30 @@ FINGERPRINT: Object[FullFingerprint] = Object(
         "ProviderVersion": ("provider_version", NAME),
         "RequiresControllerPlugin": ("requires_controller_plugin", _BOOLEAN),
         "RequiresTopologies": ("requires_topologies", _BOOLEAN),
-        "ControllerInfo": ("controller_info", Nullable(CONTROLLER_FLAGS)),
-        "NodeInfo": ("node_info", Nullable(NODE_FLAGS)),
+        "ControllerInfo": ("controller_info", http.Nullable(CONTROLLER_FLAGS)),
+        "NodeInfo": ("node_info", http.Nullable(NODE_FLAGS)),
     },
 )
-_FINGERPRINTS = MapOf(FINGERPRINT, key=IDENTIFIER, most=MOST_PLUGINS)
+_FINGERPRINTS = http.MapOf(FINGERPRINT, key=IDENTIFIER, most=MOST_PLUGINS)
 
-HOST_VOLUME: Object[SeenVolume] = Object(
-    SeenVolume,
+HOST_VOLUME: http.Object[node_rows.SeenVolume] = http.Object(
+    node_rows.SeenVolume,
     {"Path": ("path", _TEXT), "ReadOnly": ("read_only", _BOOLEAN), "ID": ("id", IDENTIFIER)},
     passed=("Name",),
 )
-_HOST_VOLUMES = MapOf(HOST_VOLUME, key=NAME, most=MOST_HOST_VOLUMES)
+_HOST_VOLUMES = http.MapOf(HOST_VOLUME, key=NAME, most=MOST_HOST_VOLUMES)
 
 _DRIVER = Checked(
     {
-        "Attributes": MapOf(_TEXT),
+        "Attributes": http.MapOf(_TEXT),
         "Detected": _BOOLEAN,
         "Healthy": _BOOLEAN,
         "HealthDescription": _TEXT,
         "UpdateTime": GoTimeSchema(),
     }
 )
-_PORTS = ListOf(Checked({"Label": _TEXT, "Value": _INT, "To": _INT, "HostNetwork": _TEXT}))
-_NETWORKS = ListOf(
+_PORTS = http.ListOf(Checked({"Label": _TEXT, "Value": _INT, "To": _INT, "HostNetwork": _TEXT}))
+_NETWORKS = http.ListOf(
     Checked(
         {
             "Mode": _TEXT,
@@ -174,14 +153,14 @@ _OLD_RESOURCES = Checked(
         "DiskMB": _INT,
         "IOPS": _INT,
         "Networks": _NETWORKS,
-        "Devices": ListOf(Checked({"Name": _TEXT, "Count": _UINT})),
+        "Devices": http.ListOf(Checked({"Name": _TEXT, "Count": _UINT})),
     }
 )
-_INSTANCES = ListOf(Checked({"ID": _TEXT, "Healthy": _BOOLEAN, "HealthDescription": _TEXT}))
-_DEVICES = ListOf(Checked({"Vendor": _TEXT, "Type": _TEXT, "Name": _TEXT, "Instances": _INSTANCES}))
+_INSTANCES = http.ListOf(Checked({"ID": _TEXT, "Healthy": _BOOLEAN, "HealthDescription": _TEXT}))
+_DEVICES = http.ListOf(Checked({"Vendor": _TEXT, "Type": _TEXT, "Name": _TEXT, "Instances": _INSTANCES}))
 _RESOURCES = Checked(
     {
-        "Cpu": Checked({"CpuShares": _INT, "TotalCpuCores": _UINT16, "ReservableCpuCores": ListOf(_UINT16)}),
+        "Cpu": Checked({"CpuShares": _INT, "TotalCpuCores": _UINT16, "ReservableCpuCores": http.ListOf(_UINT16)}),
         "Memory": Checked({"MemoryMB": _INT}),
         "Disk": Checked({"DiskMB": _INT}),
         "Networks": _NETWORKS,
@@ -200,10 +179,10 @@ _RESERVED = Checked(
 )
 _HOST_NETWORK = Checked({"Name": _TEXT, "CIDR": _TEXT, "Interface": _TEXT, "ReservedPorts": _TEXT})
 
-DETAILS: dict[str, Schema[Any]] = {
+DETAILS: dict[str, http.Schema[Any]] = {
     "CgroupParent": _TEXT,
-    "Drivers": MapOf(_DRIVER, key=NAME),
-    "HostNetworks": MapOf(_HOST_NETWORK, key=NAME),
+    "Drivers": http.MapOf(_DRIVER, key=NAME),
+    "HostNetworks": http.MapOf(_HOST_NETWORK, key=NAME),
     "NodeMaxAllocs": _INT,
     "NodeResources": _RESOURCES,
     "Reserved": _OLD_RESOURCES,
@@ -237,7 +216,7 @@ class NodeReport:
     """A node's report. `manages` is true if the node's agent manages its volumes. `says` is true if the body has any
     field of a node."""
 
-    node: ReportedNode
+    node: node_rows.ReportedNode
     manages: bool
     says: bool
 
@@ -245,27 +224,27 @@ class NodeReport:
 def _report(manages: bool = False, **members: Any) -> NodeReport:
     """Build the report from the fields that were read. As in Nomad, a missing status means "initializing"."""
     details = {name: found for name in DETAILS if (found := members.pop(name, None))}
-    node = ReportedNode(
+    node = node_rows.ReportedNode(
         **{
             "id": "",
             **members,
             "status": members.get("status") or "initializing",
-            "node_pool": members.get("node_pool") or DEFAULT_POOL,
+            "node_pool": members.get("node_pool") or node_rows.DEFAULT_POOL,
             "details": details,
         }
     )
     return NodeReport(node, manages, bool(details) or manages or any(v for k, v in members.items() if k != "id"))
 
 
-class _NodeSchema(Object[NodeReport]):
+class _NodeSchema(http.Object[NodeReport]):
     """Reads a node, and refuses null."""
 
     __slots__ = ()
 
     def read(self, value: object) -> NodeReport:
         if value is None:
-            raise expected("an object", value)
-        return Object.read(self, value)
+            raise http.expected("an object", value)
+        return http.Object.read(self, value)
 
 
 NODE = _NodeSchema(
@@ -292,9 +271,9 @@ NODE = _NodeSchema(
     },
     passed=_WORKED_OUT,
 )
-REPORT = FlatOrWrapped("Node", NODE)
+REPORT = http.FlatOrWrapped("Node", NODE)
 
 
 def read_node(body: bytes) -> NodeReport:
     """Read a node's report. Raises InvalidBody."""
-    return read_json(body, REPORT)
+    return http.read_json(body, REPORT)

@@ -21,32 +21,14 @@ from volstore.api.common.resource import Events, Resource, Right, Search, Watche
 from volstore.api.common.schemas import IDENTIFIER, NODE_ID, OS, RESOURCES
 from volstore.api.common.views import View, encode
 from volstore.api.joining import check_name
+from volstore.api.nodes import views
 from volstore.api.nodes.body import REPORT, STATUS, TEXTS, read_node, read_status
-from volstore.api.nodes.views import (
-    NODE,
-    NodeItem,
-    NodeMetaView,
-    NodeReportedView,
-    NodeUpdatedView,
-    NodeView,
-    node_item,
-    node_view,
-    storage_view,
-)
 from volstore.core.acl.callers import Rights, may_control, may_join, sees_allocation
 from volstore.core.attachments.claiming import reaches
 from volstore.core.claims.rows import Allocation
 from volstore.core.events import NodeChanged
 from volstore.core.lifecycle.placement import topology_of
-from volstore.core.nodes.commands import (
-    DeleteNode,
-    EndDrain,
-    ReportNode,
-    SetEligibility,
-    SetNodeStatus,
-    UpdateDrain,
-    not_allowed,
-)
+from volstore.core.nodes import commands as node_commands
 from volstore.core.nodes.executors import as_no_executor
 from volstore.core.nodes.removal import RemoveNode, is_the_node, tokens_of
 from volstore.core.nodes.rows import Drain, Node, reported
@@ -55,46 +37,14 @@ from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError, NoLeader
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Volume
-from volstore.http.toolkit import (
-    BLOCKING,
-    BOOLEAN,
-    LISTING,
-    NODE_WRITE_OR_SECRET,
-    PIECE_BYTES,
-    PREFIX,
-    READS,
-    REQUESTS,
-    Admin,
-    Boolean,
-    Call,
-    Integer,
-    Json,
-    ListTopic,
-    Local,
-    Need,
-    Nullable,
-    Object,
-    Parameter,
-    Query,
-    Read,
-    Refused,
-    Reply,
-    Text,
-    Write,
-    as_cluster,
-    commit,
-    further,
-    nothing,
-    path_disagrees,
-    printable,
-    read_json,
-    speaks_for_nodes,
-)
+from volstore.http import toolkit as http
 
 _ORDER = Order(attrgetter("id"))
 
-_STORAGE = Parameter(
-    "storage", "Show each node's count of volumes, its plugins' health and its fence; only nodes wake a query.", BOOLEAN
+_STORAGE = http.Parameter(
+    "storage",
+    "Show each node's count of volumes, its plugins' health and its fence; only nodes wake a query.",
+    http.BOOLEAN,
 )
 
 _MISSING = "missing node ID"
@@ -168,8 +118,8 @@ NODES = Resource[Node](
     rows=lambda state: state.node_rows,
     id=attrgetter("id"),
     right=READS_NODES,
-    view=lambda state, node: node_view(node),
-    schema=NODE,
+    view=lambda state, node: views.node_view(node),
+    schema=views.NODE,
     missing_id=_MISSING,
     not_found="node not found",
     events=Events(topic="Node", right=READS_NODES, type=_event_type, summary=_summary),
@@ -182,62 +132,64 @@ NODES = Resource[Node](
 )
 
 
-def _read_meta(call: Call) -> Query:
+def _read_meta(call: http.Call) -> http.Query:
     if not call.query.text("node_id"):
         raise ApiError(400, "validation: a server is no node: name one with ?node_id=ID (--node-id)")
 
-    def view(state: State) -> NodeMetaView:
-        meta = node_view(NODES.find(state, call.query.text("node_id"))).meta or {}
-        return NodeMetaView(dynamic={}, meta=meta, static=meta)
+    def view(state: State) -> views.NodeMetaView:
+        meta = views.node_view(NODES.find(state, call.query.text("node_id"))).meta or {}
+        return views.NodeMetaView(dynamic={}, meta=meta, static=meta)
 
     return immediate(view)
 
 
-def _apply_meta(call: Call) -> Reply:
+def _apply_meta(call: http.Call) -> http.Reply:
     raise ApiError(501, "a node reports its own Meta: set it with `volstore node run --meta KEY=VALUE` on the node")
 
 
 def list_nodes(
-    call: Call, nodes: Callable[[State], Iterable[Node]], prefix: str = "", *, storage: bool = False
-) -> Query:
+    call: http.Call, nodes: Callable[[State], Iterable[Node]], prefix: str = "", *, storage: bool = False
+) -> http.Query:
     """Make the query that lists `nodes`, which must come in the order of their IDs. It wakes only for nodes whose ID
     begins with `prefix`."""
     os, resources = (
         call.query.field_flag(name, doing="Failed to parse node list fields: ") for name in ("os", "resources")
     )
-    want = wanted(call.query, NODE)
+    want = wanted(call.query, views.NODE)
 
-    def item(state: State, node: Node) -> NodeItem:
-        shown = node_item(node, os=os, resources=resources)
-        return replace(shown, storage=storage_view(state, node)) if storage else shown
+    def item(state: State, node: Node) -> views.NodeItem:
+        shown = views.node_item(node, os=os, resources=resources)
+        return replace(shown, storage=views.storage_view(state, node)) if storage else shown
 
     return Watched(
-        ListTopic(NODES.kind, prefix),
+        http.ListTopic(NODES.kind, prefix),
         lambda state, index: state.node_rows.list_moved_since(prefix, index),
-        lambda state: answer(nodes(state), want, _ORDER, partial(item, state), NODE, itself),
+        lambda state: answer(nodes(state), want, _ORDER, partial(item, state), views.NODE, itself),
     )
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     prefix = call.query.text("prefix")
     return list_nodes(call, lambda state: state.nodes(prefix), prefix, storage=call.query.flag("storage"))
 
 
-async def _put(call: Call) -> Reply:
+async def _put(call: http.Call) -> http.Reply:
     path_id, report = call.new_id(_MISSING), read_node(call.body)
     if path_id in NO_NODES:
         raise ApiError(400, f"validation: {path_id} is no node's ID, but what is asked of one: /v1/node/ID/{path_id}")
     node = report.node
     if node.id not in ("", path_id):
-        raise path_disagrees("node", path_id, node.id)
+        raise http.path_disagrees("node", path_id, node.id)
     if not report.says:
-        raise ApiError(400, f"validation: the body says nothing of node {printable(path_id)}: give it a Name, at least")
+        raise ApiError(
+            400, f"validation: the body says nothing of node {http.printable(path_id)}: give it a Name, at least"
+        )
     call.caller.shows(call.service.registry.state, node.secret_hash)
-    done = await commit(call, ReportNode(replace(node, id=path_id), report.manages), _vouched)
+    done = await http.commit(call, node_commands.ReportNode(replace(node, id=path_id), report.manages), _vouched)
     return done.reply(_reported(call, done.index))
 
 
-async def _vouched(call: Call, command: ReportNode) -> ReportNode:
+async def _vouched(call: http.Call, command: node_commands.ReportNode) -> node_commands.ReportNode:
     """Mark the controllers that this node may not run as unhealthy in its report. They then get no calls, and so no
     volume's secrets."""
     await call.barrier()
@@ -248,7 +200,7 @@ async def _vouched(call: Call, command: ReportNode) -> ReportNode:
     agent = command.manages or state.attachments.host(command.node.id) is not None
     if may_control(state, call.caller.rights(state), command.node.id, agent=agent):
         return command
-    why = not_allowed(command.node.id)
+    why = node_commands.not_allowed(command.node.id)
     denied = {
         id: replace(plugin, healthy=False, health_description=why)
         for id, plugin in command.node.controller_plugins.items()
@@ -261,23 +213,23 @@ async def _vouched(call: Call, command: ReportNode) -> ReportNode:
     return replace(command, node=node, trusted=False)
 
 
-async def _set_status(call: Call) -> Reply:
-    done = await commit(call, SetNodeStatus(call.path_id(_MISSING), read_status(call.body)))
+async def _set_status(call: http.Call) -> http.Reply:
+    done = await http.commit(call, node_commands.SetNodeStatus(call.path_id(_MISSING), read_status(call.body)))
     return done.reply(_reported(call, done.index))
 
 
-async def _delete(call: Call) -> Reply:
-    done = await commit(call, DeleteNode(call.path_id(_MISSING)))
+async def _delete(call: http.Call) -> http.Reply:
+    done = await http.commit(call, node_commands.DeleteNode(call.path_id(_MISSING)))
     return done.reply()
 
 
-def _reported(call: Call, index: int) -> Json:
+def _reported(call: http.Call, index: int) -> http.Json:
     """Make the answer to a report. A node that is down gets the TTL 0, because it needn't send heartbeats."""
     registry, id = call.service.registry, call.path_id(_MISSING)
     node = registry.state.node(id)
-    return Json(
+    return http.Json(
         encode(
-            NodeReportedView(
+            views.NodeReportedView(
                 heartbeat_ttl=0 if node is None or node.status == "down" else registry.heartbeat_ttl(id),
                 index=index,
                 node_modify_index=index if node is None else node.modify_index,
@@ -287,15 +239,15 @@ def _reported(call: Call, index: int) -> Json:
     )
 
 
-async def _heartbeat(call: Call) -> Reply:
+async def _heartbeat(call: http.Call) -> http.Reply:
     """Take a heartbeat. The leader only notes it in memory, and proposes a command only if the heartbeat makes the node
     ready."""
     deadline = asyncio.get_running_loop().time() + call.service.settings.deadline
     heard = await call.service.registry.heartbeat(call.path_id(_MISSING), deadline)
-    return Reply(
-        json=Json(
+    return http.Reply(
+        json=http.Json(
             encode(
-                NodeReportedView(
+                views.NodeReportedView(
                     heartbeat_ttl=heard.ttl,
                     index=heard.index,
                     node_modify_index=heard.node_modify_index,
@@ -306,7 +258,7 @@ async def _heartbeat(call: Call) -> Reply:
     )
 
 
-def _may_report(call: Call, state: State, rights: Rights) -> bool:
+def _may_report(call: http.Call, state: State, rights: Rights) -> bool:
     """Check the rights before the body is read. The report of a node that has a secret needs no token, because the body
     itself may contain that secret."""
     if rights.acl.allows_area("node", "write") or may_join(state, rights, call.ids[0]):
@@ -315,90 +267,90 @@ def _may_report(call: Call, state: State, rights: Rights) -> bool:
     return known is not None and bool(known.secret_hash)
 
 
-def _is_node(call: Call, state: State, rights: Rights) -> bool:
+def _is_node(call: http.Call, state: State, rights: Rights) -> bool:
     node = state.node(call.ids[0])
     if rights.acl.allows_area("node", "write"):
         return True
     return node is not None and bool(node.secret_hash) and node.secret_hash == rights.node_secret_hash
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/nodes",
     name="listNodes",
     need=READS_NODES,
     summary="List nodes",
-    answer=list[NodeItem],
-    parameters=(PREFIX, OS, RESOURCES, _STORAGE, *LISTING, *BLOCKING),
+    answer=list[views.NodeItem],
+    parameters=(http.PREFIX, OS, RESOURCES, _STORAGE, *http.LISTING, *http.BLOCKING),
     ask=_list,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/node/{id}",
     name="readNode",
     need=READS_NODES,
     summary="Read one node",
-    answer=NodeView,
-    parameters=BLOCKING,
+    answer=views.NodeView,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=NODES.read,
 )
-META = Read(
+META = http.Read(
     route="GET /v1/client/metadata",
     name="readNodeMeta",
     need=READS_NODES,
     summary="Read the Meta of the node whose whole ID is node_id",
-    answer=NodeMetaView,
-    parameters=(NODE_ID, *READS),
+    answer=views.NodeMetaView,
+    parameters=(NODE_ID, *http.READS),
     statuses=(404,),
     blocking=False,
     ask=_read_meta,
 )
-APPLY_META = Local(
+APPLY_META = http.Local(
     route="PUT /v1/client/metadata",
     name="applyNodeMeta",
-    need=nothing,
+    need=http.nothing,
     summary="Not supported",
     parameters=(NODE_ID,),
-    largest_body=PIECE_BYTES,
+    largest_body=http.PIECE_BYTES,
     statuses=(501,),
     reply=_apply_meta,
 )
-PUT = Write(
+PUT = http.Write(
     route="PUT /v1/node/{id}",
     name="reportNode",
     before_body=_may_report,
-    denial=NODE_WRITE_OR_SECRET,
+    denial=http.NODE_WRITE_OR_SECRET,
     summary="Replace a node's earlier report",
-    answer=NodeReportedView,
+    answer=views.NodeReportedView,
     statuses=(403,),
     body=REPORT,
     reply=_put,
 )
-SET_STATUS = Write(
+SET_STATUS = http.Write(
     route="PUT /v1/node/{id}/status",
     name="setNodeStatus",
-    before_body=speaks_for_nodes,
-    denial=NODE_WRITE_OR_SECRET,
+    before_body=http.speaks_for_nodes,
+    denial=http.NODE_WRITE_OR_SECRET,
     summary="Set a node's status",
-    answer=NodeReportedView,
+    answer=views.NodeReportedView,
     statuses=(404,),
     body=STATUS,
     reply=_set_status,
 )
-HEARTBEAT = Admin(
+HEARTBEAT = http.Admin(
     route="PUT /v1/node/{id}/heartbeat",
     name="heartbeat",
     need=_is_node,
-    denial=NODE_WRITE_OR_SECRET,
+    denial=http.NODE_WRITE_OR_SECRET,
     summary="Send a node's heartbeat",
-    answer=NodeReportedView,
+    answer=views.NodeReportedView,
     statuses=(404, 429, 503),
     reply=_heartbeat,
     quiet=True,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/node/{id}",
     name="deleteNode",
-    denial=NODE_WRITE_OR_SECRET,
+    denial=http.NODE_WRITE_OR_SECRET,
     summary="Remove a node",
     statuses=(404,),
     reply=_delete,
@@ -423,19 +375,19 @@ class DrainRequest:
     asks: bool = True
 
 
-_SPEC: Object[Drain] = Object(
-    Drain, {"Deadline": ("deadline", Integer()), "IgnoreSystemJobs": ("ignore_system_jobs", Boolean())}
+_SPEC: http.Object[Drain] = http.Object(
+    Drain, {"Deadline": ("deadline", http.Integer()), "IgnoreSystemJobs": ("ignore_system_jobs", http.Boolean())}
 )
 
 
-class _DrainSchema(Object[DrainRequest]):
+class _DrainSchema(http.Object[DrainRequest]):
     """Reads a drain's body, and refuses a body without DrainSpec. Taking that for null would end a drain that the
     caller wanted to begin."""
 
     __slots__ = ()
 
     def read(self, value: object) -> DrainRequest:
-        request = Object.read(self, value)
+        request = http.Object.read(self, value)
         asks = isinstance(value, dict) and any(name.lower() == "drainspec" for name in value)
         return DrainRequest(request.node_id, request.spec, request.eligible, request.meta, asks)
 
@@ -444,11 +396,11 @@ DRAIN_REQUEST = _DrainSchema(
     DrainRequest,
     {
         "NodeID": ("node_id", IDENTIFIER),
-        "DrainSpec": ("spec", Nullable(_SPEC)),
-        "MarkEligible": ("eligible", Boolean()),
+        "DrainSpec": ("spec", http.Nullable(_SPEC)),
+        "MarkEligible": ("eligible", http.Boolean()),
         "Meta": ("meta", TEXTS),
     },
-    passed=REQUESTS,
+    passed=http.REQUESTS,
 )
 
 
@@ -457,19 +409,19 @@ class EligibilityRequest(Struct, frozen=True):
     eligibility: str = ""
 
 
-ELIGIBILITY_REQUEST: Object[EligibilityRequest] = Object(
+ELIGIBILITY_REQUEST: http.Object[EligibilityRequest] = http.Object(
     EligibilityRequest,
-    {"NodeID": ("node_id", IDENTIFIER), "Eligibility": ("eligibility", Text(one_of=tuple(ELIGIBILITIES)))},
-    passed=REQUESTS,
+    {"NodeID": ("node_id", IDENTIFIER), "Eligibility": ("eligibility", http.Text(one_of=tuple(ELIGIBILITIES)))},
+    passed=http.REQUESTS,
 )
 
 
-def _allocations(call: Call) -> Query:
+def _allocations(call: http.Call) -> http.Query:
     """List a node's allocations in the namespaces in which the caller may read jobs. The node itself sees them all. As
     in Nomad, the list of an unknown node is empty."""
     node_id, want = call.path_id(_MISSING), wanted(call.query, ALLOCATION)
 
-    def reply(state: State) -> Awaitable[Reply]:
+    def reply(state: State) -> Awaitable[http.Reply]:
         rights = call.caller.rights(state)
 
         def is_listed(allocation: Allocation) -> bool:
@@ -480,120 +432,126 @@ def _allocations(call: Call) -> Query:
     return ALLOCATIONS.watch_list(reply)
 
 
-def _id(call: Call, given: str) -> str:
+def _id(call: http.Call, given: str) -> str:
     id = call.path_id(_MISSING)
     if given not in ("", id):
-        raise path_disagrees("node", id, given)
+        raise http.path_disagrees("node", id, given)
     return id
 
 
 _AT_ONCE = -1_000_000_000
 
 
-async def _drain(call: Call) -> Reply:
+async def _drain(call: http.Call) -> http.Reply:
     """Begin or end a drain. The drain of a node without claims ends at once, but by a second command, because Nomad's
     clients wait to see that change."""
     command = _drain_command(call)
-    done = await commit(call, command)
+    done = await http.commit(call, command)
     if command.drain is not None and not call.service.registry.state.volumes_claimed_on(command.id):
-        with suppress(NoLeader, Refused):  # If this fails, a leader ends the drain later, or has ended it already.
-            await commit(as_cluster(further(call)), EndDrain(command.id))
+        with suppress(NoLeader, http.Refused):  # If this fails, a leader ends the drain later, or has ended it already.
+            await http.commit(http.as_cluster(http.further(call)), node_commands.EndDrain(command.id))
     return done.reply(_updated(call, done.index))
 
 
-def _drain_command(call: Call) -> UpdateDrain:
+def _drain_command(call: http.Call) -> node_commands.UpdateDrain:
     if call.query.text("enable"):  # Clients before Nomad 0.8 use this parameter, and python-nomad still does.
         on = call.query.flag("enable")
-        return UpdateDrain(call.path_id(_MISSING), Drain(deadline=_AT_ONCE) if on else None, eligible=not on)
-    request = read_json(call.body, DRAIN_REQUEST)
+        return node_commands.UpdateDrain(
+            call.path_id(_MISSING), Drain(deadline=_AT_ONCE) if on else None, eligible=not on
+        )
+    request = http.read_json(call.body, DRAIN_REQUEST)
     if not request.asks:
         raise ApiError(
             400, 'validation: missing DrainSpec: {"DrainSpec": {"Deadline": 0}} drains a node, null ends its drain'
         )
-    return UpdateDrain(_id(call, request.node_id), request.spec, request.eligible, request.meta)
+    return node_commands.UpdateDrain(_id(call, request.node_id), request.spec, request.eligible, request.meta)
 
 
-async def _undrain(call: Call) -> Reply:
-    done = await commit(call, UpdateDrain(call.path_id(_MISSING), eligible=True))
+async def _undrain(call: http.Call) -> http.Reply:
+    done = await http.commit(call, node_commands.UpdateDrain(call.path_id(_MISSING), eligible=True))
     return done.reply(_updated(call, done.index))
 
 
-async def _eligibility(call: Call) -> Reply:
-    request = read_json(call.body, ELIGIBILITY_REQUEST)
+async def _eligibility(call: http.Call) -> http.Reply:
+    request = http.read_json(call.body, ELIGIBILITY_REQUEST)
     if request.eligibility not in ELIGIBILITIES:
         raise ApiError(
             400,
-            f'validation: invalid scheduling eligibility "{printable(request.eligibility, 64)}", one of: '
+            f'validation: invalid scheduling eligibility "{http.printable(request.eligibility, 64)}", one of: '
             f"{', '.join(ELIGIBILITIES)}",
         )
-    done = await commit(call, SetEligibility(_id(call, request.node_id), ELIGIBILITIES[request.eligibility]))
+    done = await http.commit(
+        call, node_commands.SetEligibility(_id(call, request.node_id), ELIGIBILITIES[request.eligibility])
+    )
     return done.reply(_updated(call, done.index))
 
 
-async def _purge(call: Call) -> Reply:
-    done = await commit(call, DeleteNode(call.path_id(_MISSING)))
+async def _purge(call: http.Call) -> http.Reply:
+    done = await http.commit(call, node_commands.DeleteNode(call.path_id(_MISSING)))
     return done.reply(_updated(call, done.index))
 
 
-def _updated(call: Call, index: int) -> Json:
+def _updated(call: http.Call, index: int) -> http.Json:
     """Make Nomad's answer to a change of a node. Its list of evaluations is empty, because volstore schedules
     nothing."""
     node = call.service.registry.state.node(call.path_id(_MISSING))
     modified = index if node is None else min(node.modify_index, index)
-    return Json(encode(NodeUpdatedView(eval_create_index=0, eval_ids=[], index=index, node_modify_index=modified)))
+    return http.Json(
+        encode(views.NodeUpdatedView(eval_create_index=0, eval_ids=[], index=index, node_modify_index=modified))
+    )
 
 
-def _writes_nodes(call: Call, state: State, rights: Rights) -> bool:
+def _writes_nodes(call: http.Call, state: State, rights: Rights) -> bool:
     return rights.acl.allows_area("node", "write")
 
 
-LIST_ALLOCATIONS = Read(
+LIST_ALLOCATIONS = http.Read(
     route="GET /v1/node/{id}/allocations",
     name="listNodeAllocations",
-    need=Need(area=("node", "read"), own_node=True),
+    need=http.Need(area=("node", "read"), own_node=True),
     summary="List the allocations of a node, whole",
     answer=list[dict[str, Any]],
-    parameters=(*LISTING, *BLOCKING),
+    parameters=(*http.LISTING, *http.BLOCKING),
     ask=_allocations,
 )
-DRAIN = Write(
+DRAIN = http.Write(
     route="PUT /v1/node/{id}/drain",
     name="drainNode",
     before_body=_writes_nodes,
     denial='node { policy = "write" }',
     summary="Release all volumes of a node, and refuse new ones; or end that",
-    answer=NodeUpdatedView,
-    parameters=(Parameter("enable", "Drain it at once, or end its drain; there is no body then.", BOOLEAN),),
+    answer=views.NodeUpdatedView,
+    parameters=(http.Parameter("enable", "Drain it at once, or end its drain; there is no body then.", http.BOOLEAN),),
     statuses=(404,),
     body=DRAIN_REQUEST,
     reply=_drain,
 )
-UNDRAIN = Write(
+UNDRAIN = http.Write(
     route="DELETE /v1/node/{id}/drain",
     name="undrainNode",
     denial='node { policy = "write" }',
     summary="Let a node take volumes again",
-    answer=NodeUpdatedView,
+    answer=views.NodeUpdatedView,
     statuses=(404,),
     reply=_undrain,
 )
-ELIGIBILITY = Write(
+ELIGIBILITY = http.Write(
     route="PUT /v1/node/{id}/eligibility",
     name="setNodeEligibility",
     before_body=_writes_nodes,
     denial='node { policy = "write" }',
     summary="Set whether schedulers may place new allocations on a node",
-    answer=NodeUpdatedView,
+    answer=views.NodeUpdatedView,
     statuses=(404,),
     body=ELIGIBILITY_REQUEST,
     reply=_eligibility,
 )
-PURGE = Write(
+PURGE = http.Write(
     route="PUT /v1/node/{id}/purge",
     name="purgeNode",
-    denial=NODE_WRITE_OR_SECRET,
+    denial=http.NODE_WRITE_OR_SECRET,
     summary="Remove a node",
-    answer=NodeUpdatedView,
+    answer=views.NodeUpdatedView,
     statuses=(404,),
     reply=_purge,
 )
@@ -623,12 +581,12 @@ def _is_reached(state: State, volume: Volume) -> bool:
     return any(reaches(topology_of(state, id, volume.plugin_id), tuple(volume.topologies or ())) for id in nodes)
 
 
-async def _remove(call: Call) -> Reply:
+async def _remove(call: http.Call) -> http.Reply:
     node_id, has_access_control = call.path_id("missing node ID"), call.service.settings.acl_enabled
     await call.barrier()
     by_itself = not call.caller.rights(call.service.registry.state).acl.management
     had_own_token = bool(tokens_of(call.service.registry.state, node_id))
-    done = await commit(call, RemoveNode(node_id, by_itself=by_itself, shut_out=has_access_control))
+    done = await http.commit(call, RemoveNode(node_id, by_itself=by_itself, shut_out=has_access_control))
     warnings = []
     if volumes := _volumes_only_on(call.service.registry.state, node_id):
         # A node gets no names, because it may not see all namespaces.
@@ -644,10 +602,10 @@ async def _remove(call: Call) -> Reply:
             "the node had no token of its own, so it registers again by the token in its token_file: stop its node "
             "agent, or delete that token"
         )
-    return done.reply(Json(encode(NodeRemovedView(warnings))))
+    return done.reply(http.Json(encode(NodeRemovedView(warnings))))
 
 
-REMOVE = Write(
+REMOVE = http.Write(
     route="PUT /v1/node/{id}/remove",
     name="removeNode",
     before_body=lambda call, state, rights: rights.acl.management or is_the_node(state, rights, call.ids[0]),

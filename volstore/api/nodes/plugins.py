@@ -22,7 +22,7 @@ from volstore.core.nodes.rows import Fingerprint, Node, Plugin, plugin_dates, sh
 from volstore.core.nodes.tables import effective
 from volstore.core.state import State
 from volstore.core.store import tombstones
-from volstore.http.toolkit import BLOCKING, LISTING, PREFIX, Call, Json, Need, Query, Read, Reply, printable
+from volstore.http import toolkit as http
 
 # The part below has the views.
 
@@ -190,42 +190,42 @@ PLUGINS = Resource[Plugin](
 `volumes/watch.py`."""
 
 
-def _list(call: Call) -> Query | Reply:
+def _list(call: http.Call) -> http.Query | http.Reply:
     listed = PLUGINS.list(call)
     kind = call.query.text("type")
     if kind not in ("", "csi"):
-        call.remarks.append(f'there are no plugins of type "{printable(kind, 64)}": the type is csi')
-    return listed if kind == "csi" else Reply(json=Json(b"[]"))
+        call.remarks.append(f'there are no plugins of type "{http.printable(kind, 64)}": the type is csi')
+    return listed if kind == "csi" else http.Reply(json=http.Json(b"[]"))
 
 
-def _read(call: Call) -> Query:
+def _read(call: http.Call) -> http.Query:
     """Read a plugin with its instances. There may be thousands, so the answer is rendered in slices."""
     id = call.path_id(PLUGINS.missing_id)
 
-    def reply(state: State) -> Awaitable[Reply]:
+    def reply(state: State) -> Awaitable[http.Reply]:
         begin = partial(plugin_view, state, PLUGINS.find(state, id), call.caller.rights(state).acl)
         return large_reply(call, state, (PLUGINS.kind, id), begin)
 
     return PLUGINS.watch_row(id, reply)
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/plugins",
     name="listPlugins",
     need=PLUGINS.right,
     summary="List plugins",
     answer=list[PluginItem],
-    parameters=(TYPE, PREFIX, *LISTING, *BLOCKING),
+    parameters=(TYPE, http.PREFIX, *http.LISTING, *http.BLOCKING),
     statuses=(404,),
     ask=_list,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/plugin/csi/{id}",
     name="readPlugin",
-    need=Need(area=("plugin", "read")),
+    need=http.Need(area=("plugin", "read")),
     summary="Read one plugin",
     answer=PluginView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=_read,
 )

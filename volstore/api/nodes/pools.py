@@ -23,23 +23,7 @@ from volstore.core.nodes.rows import ALL_NODES, Node, NodePool
 from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    BLOCKING,
-    LISTING,
-    PREFIX,
-    REQUESTS,
-    Boolean,
-    Call,
-    Nullable,
-    Object,
-    Query,
-    Read,
-    Reply,
-    Text,
-    Write,
-    commit,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 
 class NodePoolView(View):
@@ -73,7 +57,7 @@ def _pool(**members: Any) -> NodePool:
     return NodePool(**{"name": "", **members})
 
 
-BODY: Object[NodePool] = Object(
+BODY: http.Object[NodePool] = http.Object(
     _pool,
     {
         "Name": ("name", IDENTIFIER),
@@ -82,10 +66,12 @@ BODY: Object[NodePool] = Object(
         "NodeIdentityTTL": ("identity_ttl", TtlSchema()),
         "SchedulerConfiguration": (
             "scheduler",
-            Nullable(Checked({"SchedulerAlgorithm": Text(longest=64), "MemoryOversubscriptionEnabled": Boolean()})),
+            http.Nullable(
+                Checked({"SchedulerAlgorithm": http.Text(longest=64), "MemoryOversubscriptionEnabled": http.Boolean()})
+            ),
         ),
     },
-    passed=("CreateIndex", "ModifyIndex", "Hash", *REQUESTS),
+    passed=("CreateIndex", "ModifyIndex", "Hash", *http.REQUESTS),
 )
 
 
@@ -103,7 +89,7 @@ POOLS = Resource[NodePool](
 )
 
 
-def _nodes(call: Call) -> Query:
+def _nodes(call: http.Call) -> http.Query:
     name = call.path_id(_MISSING)
 
     def nodes(state: State) -> Iterable[Node]:
@@ -114,64 +100,64 @@ def _nodes(call: Call) -> Query:
     return list_nodes(call, nodes)
 
 
-async def _put(call: Call) -> Reply:
-    name, pool = call.path_id(_MISSING), read_json(call.body, BODY)
+async def _put(call: http.Call) -> http.Reply:
+    name, pool = call.path_id(_MISSING), http.read_json(call.body, BODY)
     if pool.name not in ("", name):
         raise ApiError(400, "Node pool name does not match request path")
-    done = await commit(call, PutNodePool(replace(pool, name=name)))
+    done = await http.commit(call, PutNodePool(replace(pool, name=name)))
     return done.reply(index_only=True)
 
 
-async def _put_unnamed(call: Call) -> Reply:
+async def _put_unnamed(call: http.Call) -> http.Reply:
     """Store a pool whose name is only in the body, as Nomad's clients send it."""
-    done = await commit(call, PutNodePool(read_json(call.body, BODY)))
+    done = await http.commit(call, PutNodePool(http.read_json(call.body, BODY)))
     return done.reply(index_only=True)
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/node/pools",
     name="listNodePools",
     need=POOLS.right,
     summary="List node pools",
     answer=list[NodePoolView],
-    parameters=(PREFIX, *LISTING, *BLOCKING),
+    parameters=(http.PREFIX, *http.LISTING, *http.BLOCKING),
     ask=POOLS.list,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/node/pool/{id}",
     name="readNodePool",
     need=POOLS.right,
     summary="Read one node pool",
     answer=NodePoolView,
-    parameters=BLOCKING,
+    parameters=http.BLOCKING,
     statuses=(404,),
     ask=POOLS.read,
 )
-LIST_NODES = Read(
+LIST_NODES = http.Read(
     route="GET /v1/node/pool/{id}/nodes",
     name="listNodesOfPool",
     need=POOLS.right,
     summary="List the nodes of a pool",
     answer=list[NodeItem],
-    parameters=(OS, RESOURCES, *LISTING, *BLOCKING),
+    parameters=(OS, RESOURCES, *http.LISTING, *http.BLOCKING),
     statuses=(404,),
     ask=_nodes,
 )
-PUT = Write(
+PUT = http.Write(
     route="PUT /v1/node/pool/{id}",
     name="putNodePool",
     summary="Make or change a node pool",
     body=BODY,
     reply=_put,
 )
-PUT_UNNAMED = Write(
+PUT_UNNAMED = http.Write(
     route="PUT /v1/node/pools",
     name="putNamedNodePool",
     summary="Make or change the node pool that the body names",
     body=BODY,
     reply=_put_unnamed,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/node/pool/{id}",
     name="deleteNodePool",
     summary="Remove a node pool without nodes",

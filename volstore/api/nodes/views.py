@@ -18,11 +18,7 @@ from volstore.api.common.views import ZERO_TIME, View
 from volstore.core.nodes.rows import Drain, Fingerprint, LastDrain, Node, ReportedNode, SeenVolume, full, reported
 from volstore.core.state import State
 from volstore.core.volumes.rows import Topology
-from volstore.formats.filter.schema import (
-    Getter,
-    Record,
-    Schema,
-)
+from volstore.formats.filter import schema as filter_schema
 
 TopologyView = dict[str, Any]
 """A topology is shown as it was given: either as `{"Segments": {…}}`, or as a flat map."""
@@ -360,9 +356,9 @@ _NODES_PLUGINS = {"csi_controller_plugins": "controller_plugins", "csi_node_plug
 """This maps the view's fields to the fields of the row."""
 
 
-def _node_schema() -> Record:
+def _node_schema() -> filter_schema.Record:
     names = {field.encode_name: field.name for field in msgspec.structs.fields(NodeView)}
-    fields: dict[str, tuple[Schema, Getter]] = {}
+    fields: dict[str, tuple[filter_schema.Schema, filter_schema.Getter]] = {}
     for name, (schema, of_view) in schema_of(NodeView).fields.items():
         get = attrgetter(names[name])
         if names[name] in _NODES:
@@ -373,18 +369,18 @@ def _node_schema() -> Record:
             fields[name] = schema, _fingerprints(attrgetter(_NODES_PLUGINS[names[name]]))
         else:
             fields[name] = schema, _of_node_view(of_view)
-    return Record(fields, "structs.Node")
+    return filter_schema.Record(fields, "structs.Node")
 
 
-def _of_reported(get: Getter) -> Getter:
+def _of_reported(get: filter_schema.Getter) -> filter_schema.Getter:
     return lambda node: get(reported(node))
 
 
-def _fingerprints(get: Getter) -> Getter:
+def _fingerprints(get: filter_schema.Getter) -> filter_schema.Getter:
     return lambda node: {id: fingerprint_view(seen) for id, seen in get(node).items()}
 
 
-def _of_node_view(of_view: Getter) -> Callable[[Node], Any]:
+def _of_node_view(of_view: filter_schema.Getter) -> Callable[[Node], Any]:
     return lambda node: of_view(node_view(node))
 
 

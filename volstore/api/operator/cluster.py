@@ -19,25 +19,7 @@ from volstore.api.operator.metrics import as_json, as_text
 from volstore.core.acl.callers import Rights
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError, NoLeader
-from volstore.http.toolkit import (
-    BOOLEAN,
-    Call,
-    ClusterView,
-    Denied,
-    Json,
-    Local,
-    Need,
-    Parameter,
-    Reply,
-    Route,
-    ServerView,
-    Stream,
-    Streaming,
-    authorize,
-    nothing,
-    printable,
-    route_of,
-)
+from volstore.http import toolkit as http
 
 
 class MemberView(View):
@@ -74,17 +56,17 @@ class HealthView(Struct, frozen=True):
     server: HealthOfServer
 
 
-def _leader(call: Call) -> Reply:
-    return Reply(json=Json(encode(_led(call).raft_address)))
+def _leader(call: http.Call) -> http.Reply:
+    return http.Reply(json=http.Json(encode(_led(call).raft_address)))
 
 
-def _peers(call: Call) -> Reply:
+def _peers(call: http.Call) -> http.Reply:
     _led(call)
     voters = [server.raft_address for server in _view(call).servers if server.voter]
-    return Reply(json=Json(encode(sorted(voters))))
+    return http.Reply(json=http.Json(encode(sorted(voters))))
 
 
-def _led(call: Call) -> ServerView:
+def _led(call: http.Call) -> http.ServerView:
     """Return the leader. Without one, this raises NoLeader at once instead of waiting for an election, because the
     caller wants the present status."""
     leader = _view(call).leader
@@ -93,22 +75,22 @@ def _led(call: Call) -> ServerView:
     return leader
 
 
-def _health(call: Call) -> Reply:
+def _health(call: http.Call) -> http.Reply:
     """Answer the health check. Like Nomad, this sends bad health as plain text that contains the JSON."""
     kind = call.query.text("type") or "server"
     if kind == "client":
-        return Reply(status=503, text='{"client":{"ok":false,"message":"client not enabled"}}')
+        return http.Reply(status=503, text='{"client":{"ok":false,"message":"client not enabled"}}')
     if kind != "server":
         raise ApiError(400, "Invalid type: expected server or client")
     if _view(call).leader is None:
-        return Reply(status=503, text='{"server":{"ok":false,"message":"No cluster leader"}}')
-    return Reply(json=Json(b'{"server":{"message":"ok","ok":true}}'))
+        return http.Reply(status=503, text='{"server":{"ok":false,"message":"No cluster leader"}}')
+    return http.Reply(json=http.Json(b'{"server":{"message":"ok","ok":true}}'))
 
 
-def _members(call: Call) -> Reply:
+def _members(call: http.Call) -> http.Reply:
     view = _view(call)
-    return Reply(
-        json=Json(
+    return http.Reply(
+        json=http.Json(
             encode(
                 MembersView(
                     members=[_member(view, server) for server in sorted(view.servers, key=lambda server: server.name)],
@@ -121,7 +103,7 @@ def _members(call: Call) -> Reply:
     )
 
 
-def _member(view: ClusterView, server: ServerView) -> MemberView:
+def _member(view: http.ClusterView, server: http.ServerView) -> MemberView:
     host, _, port = server.raft_address.rpartition(":")
     host = host.strip("[]")  # Nomad's clients put an IPv6 address into brackets themselves.
     http_host, _, http_port = server.http_address.rpartition(":")
@@ -155,7 +137,7 @@ def _member(view: ClusterView, server: ServerView) -> MemberView:
     )
 
 
-def _self(call: Call) -> Reply:
+def _self(call: http.Call) -> http.Reply:
     view, settings = _view(call), call.service.settings
     member = next((_member(view, server) for server in view.servers if server.name == view.name), None)
     body: dict[str, Any] = {
@@ -169,10 +151,10 @@ def _self(call: Call) -> Reply:
         "member": member,
         "stats": {**view.stats, "nomad": _stats(view)},
     }
-    return Reply(json=Json(encode(body)))
+    return http.Reply(json=http.Json(encode(body)))
 
 
-def _stats(view: ClusterView) -> dict[str, str]:
+def _stats(view: http.ClusterView) -> dict[str, str]:
     """Return the figures that `nomad check` and monitoring tools for Nomad read."""
     leader = view.leader
     return {
@@ -184,72 +166,77 @@ def _stats(view: ClusterView) -> dict[str, str]:
     }
 
 
-def _servers(call: Call) -> Reply:
-    return Reply(json=Json(encode(sorted(server.raft_address for server in _view(call).servers))))
+def _servers(call: http.Call) -> http.Reply:
+    return http.Reply(json=http.Json(encode(sorted(server.raft_address for server in _view(call).servers))))
 
 
-def _regions(call: Call) -> Reply:
-    return Reply(json=Json(encode([call.service.settings.region])))
+def _regions(call: http.Call) -> http.Reply:
+    return http.Reply(json=http.Json(encode([call.service.settings.region])))
 
 
-def _view(call: Call) -> ClusterView:
+def _view(call: http.Call) -> http.ClusterView:
     return call.service.registry.cluster()
 
 
-LEADER = Local(
+LEADER = http.Local(
     route="GET /v1/status/leader",
     name="leader",
-    need=nothing,
+    need=http.nothing,
     summary="Raft address of the leader",
     answer=str,
     statuses=(503,),
     reply=_leader,
 )
-PEERS = Local(
+PEERS = http.Local(
     route="GET /v1/status/peers",
     name="peers",
-    need=nothing,
+    need=http.nothing,
     summary="Raft addresses of the voters",
     answer=list[str],
     statuses=(503,),
     reply=_peers,
 )
-HEALTH = Local(
+HEALTH = http.Local(
     route="GET /v1/agent/health",
     name="health",
-    need=nothing,
+    need=http.nothing,
     summary="Whether this server can serve",
     answer=HealthView,
     parameters=(TYPE,),
     statuses=(503,),
     reply=_health,
 )
-MEMBERS = Local(
+MEMBERS = http.Local(
     route="GET /v1/agent/members",
     name="members",
-    need=Need(area=("node", "read")),
+    need=http.Need(area=("node", "read")),
     summary="The cluster's servers",
     answer=MembersView,
     reply=_members,
 )
-SELF = Local(
+SELF = http.Local(
     route="GET /v1/agent/self",
     name="self",
-    need=Need(area=("agent", "read")),
+    need=http.Need(area=("agent", "read")),
     summary="This server",
     answer=dict[str, Any],
     reply=_self,
 )
-SERVERS = Local(
+SERVERS = http.Local(
     route="GET /v1/agent/servers",
     name="servers",
-    need=Need(area=("agent", "read")),
+    need=http.Need(area=("agent", "read")),
     summary="Raft addresses of the servers that this one knows",
     answer=list[str],
     reply=_servers,
 )
-REGIONS = Local(
-    route="GET /v1/regions", name="regions", need=nothing, summary="The one region", answer=list[str], reply=_regions
+REGIONS = http.Local(
+    route="GET /v1/regions",
+    name="regions",
+    need=http.nothing,
+    summary="The one region",
+    answer=list[str],
+    reply=_regions,
 )
 
 
@@ -260,7 +247,7 @@ _KIB, _MIB = 1 << 10, 1 << 20
 _NOT_OF_NODES = "volstore doesn't ask its nodes for figures of their hosts; without node_id, it tells its own"
 
 
-def _check_asked_here(call: Call, what: str, of_nodes: str) -> None:
+def _check_asked_here(call: http.Call, what: str, of_nodes: str) -> None:
     """Raise ApiError if the query asks about another server (`server_id`) or about a node (`node_id`). Nomad's agents
     forward such requests, but volstore doesn't. `of_nodes` is the error's text for a node."""
     view = call.service.registry.cluster()
@@ -274,10 +261,10 @@ def _check_asked_here(call: Call, what: str, of_nodes: str) -> None:
     if wanted not in names:
         known = {server.name: server.http_address for server in view.servers}
         where = f" at {known[wanted]}" if known.get(wanted) else ""
-        raise ApiError(400, f'this is {view.name}: ask "{printable(wanted, 64)}" itself for {what}{where}')
+        raise ApiError(400, f'this is {view.name}: ask "{http.printable(wanted, 64)}" itself for {what}{where}')
 
 
-def _host(call: Call) -> Reply:
+def _host(call: http.Call) -> http.Reply:
     """Describe the host. The environment and the hosts file are left out, because they reveal more than a diagnosis
     needs."""
     _check_asked_here(call, "its host", _NOT_OF_NODES)
@@ -293,10 +280,10 @@ def _host(call: Call) -> Reply:
             "ResolvConf": "",
         },
     }
-    return Reply(json=Json(encode(body)))
+    return http.Reply(json=http.Json(encode(body)))
 
 
-def _host_stats(call: Call) -> Reply:
+def _host_stats(call: http.Call) -> http.Reply:
     node_id = call.query.text("node_id")
     if node_id:
         raise ApiError(404, _NOT_OF_NODES)
@@ -310,7 +297,7 @@ def _host_stats(call: Call) -> Reply:
         "Memory": _memory(),
         "Uptime": int(float(Path("/proc/uptime").read_text().split()[0])),
     }
-    return Reply(json=Json(encode(body)))
+    return http.Reply(json=http.Json(encode(body)))
 
 
 def _memory() -> dict[str, int]:
@@ -340,19 +327,19 @@ def _percent(part: int, whole: int) -> float:
     return round(100 * part / whole, 2) if whole else 0.0
 
 
-HOST = Local(
+HOST = http.Local(
     route="GET /v1/agent/host",
     name="agentHost",
-    need=Need(area=("agent", "read")),
+    need=http.Need(area=("agent", "read")),
     summary="This server's host: its system, and the disk of its data",
     answer=dict[str, Any],
     parameters=(NODE_ID, SERVER_ID),
     reply=_host,
 )
-STATS = Local(
+STATS = http.Local(
     route="GET /v1/client/stats",
     name="clientStats",
-    need=Need(area=("node", "read")),
+    need=http.Need(area=("node", "read")),
     summary="Size and use of the host's memory, and of the disk with this server's data",
     answer=dict[str, Any],
     parameters=(NODE_ID,),
@@ -364,7 +351,7 @@ STATS = Local(
 # `GET /v1/metrics` gives this server's metrics, as Nomad's JSON or as Prometheus' text.
 
 
-def _may_read(call: Call, state: State, rights: Rights) -> bool:
+def _may_read(call: http.Call, state: State, rights: Rights) -> bool:
     return not call.service.settings.metrics_require_token or rights.acl.allows_area("agent", "read")
 
 
@@ -374,27 +361,27 @@ def _is_scraper(accept: str) -> bool:
     return "application/json" not in kinds and not kinds.isdisjoint(("text/plain", "application/openmetrics-text"))
 
 
-def metrics_route(families: Callable[[], Iterable[Metric]]) -> Route:
-    def reply(call: Call) -> Reply:
+def metrics_route(families: Callable[[], Iterable[Metric]]) -> http.Route:
+    def reply(call: http.Call) -> http.Reply:
         kind = call.query.text("format")
         if kind == "prometheus" or (not kind and _is_scraper(call.origin.headers.get("Accept", ""))):
-            return Reply(content=as_text(families()), headers={"Content-Type": CONTENT_TYPE_LATEST})
+            return http.Reply(content=as_text(families()), headers={"Content-Type": CONTENT_TYPE_LATEST})
         if kind:
-            raise ApiError(400, f'Invalid format: "{printable(kind, 32)}"; expected prometheus, or none for JSON')
-        return Reply(json=Json(encode(as_json(families(), time.time()))))
+            raise ApiError(400, f'Invalid format: "{http.printable(kind, 32)}"; expected prometheus, or none for JSON')
+        return http.Reply(json=http.Json(encode(as_json(families(), time.time()))))
 
-    endpoint = Local(
+    endpoint = http.Local(
         route="GET /v1/metrics",
         name="metrics",
         need=_may_read,
         denial='agent { policy = "read" }',
         summary="This server's figures since it started",
         answer=dict[str, Any],
-        parameters=(Parameter("format", "prometheus, or absent for JSON."),),
+        parameters=(http.Parameter("format", "prometheus, or absent for JSON."),),
         reply=reply,
         is_costly=True,
     )
-    return route_of(endpoint)
+    return http.route_of(endpoint)
 
 
 # `GET /v1/agent/monitor` streams this server's log, line by line as it is written.
@@ -412,7 +399,7 @@ _ORDER = ("debug", "info", "warning", "error")
 
 
 class OpenTail(Protocol):
-    def __call__(self, level: str, *, framed: bool) -> Stream: ...
+    def __call__(self, level: str, *, framed: bool) -> http.Stream: ...
 
 
 class _WhileAllowed:
@@ -421,7 +408,7 @@ class _WhileAllowed:
 
     __slots__ = ("_allow", "_lines")
 
-    def __init__(self, lines: Stream, allow: Callable[[], None]) -> None:
+    def __init__(self, lines: http.Stream, allow: Callable[[], None]) -> None:
         self._lines = lines
         self._allow = allow
 
@@ -429,7 +416,7 @@ class _WhileAllowed:
         piece = await self._lines.read()
         try:
             self._allow()
-        except Denied:
+        except http.Denied:
             return b""
         return piece
 
@@ -437,16 +424,18 @@ class _WhileAllowed:
         self._lines.close()
 
 
-def monitor_route(open_tail: OpenTail, written: Callable[[], tuple[str, str]]) -> Route:
+def monitor_route(open_tail: OpenTail, written: Callable[[], tuple[str, str]]) -> http.Route:
     """Make the route that streams the log. `written` returns the lowest level that the server logs, and the log's
     format (console or json)."""
 
-    def open_(call: Call) -> Reply:
+    def open_(call: http.Call) -> http.Reply:
         query, (least, format_) = call.query, written()
         asked = query.text("log_level").lower()
         level = _LEVELS.get(asked) if asked else least
         if level is None:
-            raise ApiError(400, f'Unknown log level: "{printable(asked, 32)}"; expected one of {", ".join(_ORDER)}')
+            raise ApiError(
+                400, f'Unknown log level: "{http.printable(asked, 32)}"; expected one of {", ".join(_ORDER)}'
+            )
         if level in _ORDER and _ORDER.index(level) < _ORDER.index(least):
             raise ApiError(
                 400, f"this server logs from level {least} on (log_level; SIGHUP has it read its settings again)"
@@ -459,25 +448,25 @@ def monitor_route(open_tail: OpenTail, written: Callable[[], tuple[str, str]]) -
         plain = query.flag("plain")
         kind = "text/plain; charset=utf-8" if plain else "application/json"
         stream = _WhileAllowed(open_tail(level, framed=not plain), lambda: allow(call))
-        return Reply(stream=stream, headers={"Content-Type": kind, "Cache-Control": "no-cache"})
+        return http.Reply(stream=stream, headers={"Content-Type": kind, "Cache-Control": "no-cache"})
 
-    def allow(call: Call) -> None:
-        authorize(call, endpoint, call.service.registry.state)
+    def allow(call: http.Call) -> None:
+        http.authorize(call, endpoint, call.service.registry.state)
 
-    endpoint = Streaming(
+    endpoint = http.Streaming(
         route="GET /v1/agent/monitor",
         name="monitor",
-        need=Need(area=("agent", "read")),
+        need=http.Need(area=("agent", "read")),
         summary="Follow this server's log, in frames or (plain) as text",
         parameters=(
-            Parameter("log_level", "Lines of this level and above: debug, info, warn, error."),
-            Parameter("log_json", "Lines as JSON, where the server logs so.", BOOLEAN),
-            Parameter("log_include_location", "There are none.", BOOLEAN),
-            Parameter("plain", "Lines as they are, not in frames.", BOOLEAN),
+            http.Parameter("log_level", "Lines of this level and above: debug, info, warn, error."),
+            http.Parameter("log_json", "Lines as JSON, where the server logs so.", http.BOOLEAN),
+            http.Parameter("log_include_location", "There are none.", http.BOOLEAN),
+            http.Parameter("plain", "Lines as they are, not in frames.", http.BOOLEAN),
             NODE_ID,
             SERVER_ID,
         ),
         statuses=(429,),
         open=open_,
     )
-    return route_of(endpoint)
+    return http.route_of(endpoint)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from volstore.http.toolkit import ServerView
+from volstore.http import toolkit as http
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,7 +24,7 @@ class PeerView:
     - `obstacle` says why this server can't connect to the member, or can't send it a snapshot.
     """
 
-    server: ServerView
+    server: http.ServerView
     match_index: int | None = None
     lag: int | None = None
     last_contact: float | None = None

@@ -24,34 +24,7 @@ from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds, refusal_of
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.http.toolkit import (
-    BOOLEAN,
-    REQUESTS,
-    Admin,
-    Boolean,
-    Call,
-    Integer,
-    InvalidBody,
-    Json,
-    Local,
-    MemberUnreachable,
-    Need,
-    Object,
-    Parameter,
-    Read,
-    Reply,
-    Route,
-    Schema,
-    ServerView,
-    Text,
-    Write,
-    commit,
-    management,
-    nothing,
-    read_json,
-    route_of,
-    routes_of,
-)
+from volstore.http import toolkit as http
 
 # `/v1/operator/history` reads and sets how much of the volumes' histories is kept.
 
@@ -72,14 +45,14 @@ def _bounds(state: State) -> BoundsView:
     return BoundsView(changes=kept.changes, days=kept.seconds // _DAY, total=kept.total)
 
 
-BODY: Object[dict[str, int]] = Object(
-    dict, {"Changes": ("changes", Integer()), "Days": ("days", Integer()), "Total": ("total", Integer())}
+BODY: http.Object[dict[str, int]] = http.Object(
+    dict, {"Changes": ("changes", http.Integer()), "Days": ("days", http.Integer()), "Total": ("total", http.Integer())}
 )
 
 
-async def _set(call: Call) -> Reply:
+async def _set(call: http.Call) -> http.Reply:
     """Set the bounds of the histories. A bound that isn't given keeps its value."""
-    given, kept = read_json(call.body, BODY), call.service.registry.state.recorder.table.bounds
+    given, kept = http.read_json(call.body, BODY), call.service.registry.state.recorder.table.bounds
     bounds = HistoryBounds(
         changes=given.get("changes", kept.changes),
         seconds=given.get("days", kept.seconds // _DAY) * _DAY,
@@ -87,20 +60,20 @@ async def _set(call: Call) -> Reply:
     )
     if why := refusal_of(bounds):
         raise ApiError(400, why)
-    done = await commit(call, BoundHistory(bounds))
+    done = await http.commit(call, BoundHistory(bounds))
     return done.reply(index_only=True)
 
 
-READ_BOUNDS = Read(
+READ_BOUNDS = http.Read(
     route="GET /v1/operator/history",
     name="readHistoryBounds",
-    need=Need(area=("operator", "read")),
+    need=http.Need(area=("operator", "read")),
     summary="How much of volumes' histories is kept",
     answer=BoundsView,
     ask=lambda call: immediate(_bounds),
     blocking=False,
 )
-SET_BOUNDS = Write(
+SET_BOUNDS = http.Write(
     route="PUT /v1/operator/history",
     by_post=False,
     name="setHistoryBounds",
@@ -121,15 +94,18 @@ CHANGE_DEADLINE = 30.0
 goes on catching up."""
 _ASK_SECONDS = 2.0
 _LARGEST_LAG = 250
-_A_MEMBER = (Parameter("id", "The server's ID, or its name."), Parameter("address", "The server's raft HOST:PORT."))
-_NAME = Text(longest=64, one_line=True)
-_NEW_PEER: Object[dict[str, Any]] = Object(
+_A_MEMBER = (
+    http.Parameter("id", "The server's ID, or its name."),
+    http.Parameter("address", "The server's raft HOST:PORT."),
+)
+_NAME = http.Text(longest=64, one_line=True)
+_NEW_PEER: http.Object[dict[str, Any]] = http.Object(
     dict,
     {
         "Name": ("name", _NAME),
-        "Address": ("address", Text(longest=256, one_line=True)),
-        "Incarnation": ("incarnation", Text(longest=64, one_line=True)),
-        "Level": ("level", Integer(1, 255)),
+        "Address": ("address", http.Text(longest=256, one_line=True)),
+        "Incarnation": ("incarnation", http.Text(longest=64, one_line=True)),
+        "Level": ("level", http.Integer(1, 255)),
     },
     passed=None,  # Unknown fields are ignored, because a newer member may send more.
 )
@@ -149,25 +125,31 @@ _AUTOPILOT: dict[str, Any] = {
 of volstore."""
 
 
-def _setting(value: Any) -> Schema[Any]:
-    return Boolean() if isinstance(value, bool) else Integer() if isinstance(value, int) else Text(longest=64)
+def _setting(value: Any) -> http.Schema[Any]:
+    return (
+        http.Boolean()
+        if isinstance(value, bool)
+        else http.Integer()
+        if isinstance(value, int)
+        else http.Text(longest=64)
+    )
 
 
-_AUTOPILOT_BODY: Object[dict[str, Any]] = Object(
+_AUTOPILOT_BODY: http.Object[dict[str, Any]] = http.Object(
     dict,
     {name: (name, _setting(value)) for name, value in _AUTOPILOT.items()},
-    passed=("CreateIndex", "ModifyIndex", *REQUESTS),
+    passed=("CreateIndex", "ModifyIndex", *http.REQUESTS),
 )
 
 
 def operator_routes(
     admin: ClusterAdmin, backup_keys: BackupKeys | None = None, more_problems: MoreProblems = list
-) -> tuple[Route, ...]:
+) -> tuple[http.Route, ...]:
     """Make the operators' routes of a server. `backup_keys` encrypt and decrypt its backups, and `more_problems`
     supplies the problems that don't come from the members' status."""
     on = _On(admin, more_problems)
     backups = backup_endpoints(admin, backup_keys or BackupKeys())
-    return routes_of((*vars(on).values(), *backups, restore_volume(admin)))
+    return http.routes_of((*vars(on).values(), *backups, restore_volume(admin)))
 
 
 class _On:
@@ -176,10 +158,10 @@ class _On:
     def __init__(self, admin: ClusterAdmin, more_problems: MoreProblems) -> None:
         self._admin = admin
         self._more_problems = more_problems
-        self.configuration = Local(
+        self.configuration = http.Local(
             route="GET /v1/operator/raft/configuration",
             name="raftConfiguration",
-            need=management,
+            need=http.management,
             summary="The members",
             answer=dict[str, Any],
             reply=self._configuration,
@@ -191,10 +173,10 @@ class _On:
             self._remove_peer,
             _A_MEMBER,
         )
-        self.add_peer = Admin(
+        self.add_peer = http.Admin(
             route="PUT /v1/operator/raft/peer",
             name="addRaftPeer",
-            need=management,
+            need=http.management,
             summary="Add a member that waits for it, with a vote once it caught up, or move one to another address",
             body=_NEW_PEER,
             statuses=(409, 503),
@@ -209,50 +191,50 @@ class _On:
             _A_MEMBER,
             dict[str, Any],
         )
-        self.autopilot = Local(
+        self.autopilot = http.Local(
             route="GET /v1/operator/autopilot/configuration",
             name="autopilotConfiguration",
-            need=Need(area=("operator", "read")),
+            need=http.Need(area=("operator", "read")),
             summary="The settings of Nomad's autopilot; volstore has none",
             answer=dict[str, Any],
             reply=lambda call: _json({**self._autopilot(), "CreateIndex": 1, "ModifyIndex": 1}),
         )
-        self.set_autopilot = Admin(
+        self.set_autopilot = http.Admin(
             route="PUT /v1/operator/autopilot/configuration",
             name="setAutopilotConfiguration",
-            need=management,
+            need=http.management,
             summary="Accepts the present settings, and refuses changes",
             answer=bool,
             parameters=(
-                Parameter(
+                http.Parameter(
                     "cas", "The ModifyIndex that it was read with; it never moves.", {"type": "integer", "minimum": 0}
                 ),
             ),
             body=_AUTOPILOT_BODY,
             reply=self._set_autopilot,
         )
-        self.autopilot_health = Admin(
+        self.autopilot_health = http.Admin(
             route="GET /v1/operator/autopilot/health",
             name="autopilotHealth",
-            need=Need(area=("operator", "read")),
+            need=http.Need(area=("operator", "read")),
             summary="The members' health as the leader sees it (429 when it is bad)",
             answer=dict[str, Any],
             statuses=(429, 503),
             reply=self._autopilot_health,
             on_leader=True,
         )
-        self.status = Local(
+        self.status = http.Local(
             route="GET /v1/operator/node",
             name="operatorNode",
-            need=Need(area=("operator", "read")),
+            need=http.Need(area=("operator", "read")),
             summary="This server's own figures",
             answer=dict[str, Any],
             reply=self._status,
         )
-        self.health = Admin(
+        self.health = http.Admin(
             route="GET /v1/operator/health",
             name="operatorHealth",
-            need=Need(area=("operator", "read")),
+            need=http.Need(area=("operator", "read")),
             summary="The state of every server, and the problems in words",
             answer=dict[str, Any],
             reply=self._health,
@@ -270,7 +252,7 @@ class _On:
 
     # The methods below only read.
 
-    def _configuration(self, call: Call) -> Reply:
+    def _configuration(self, call: http.Call) -> http.Reply:
         status = self._admin.status()
         servers = [
             {
@@ -289,10 +271,10 @@ class _On:
     def _autopilot(self) -> dict[str, Any]:
         return {**_AUTOPILOT, "CleanupDeadServers": self._admin.removes_the_dead}
 
-    async def _set_autopilot(self, call: Call) -> Reply:
+    async def _set_autopilot(self, call: http.Call) -> http.Reply:
         """Accept a request only if it repeats the present settings, as volstore has no autopilot. Raises ApiError
         otherwise."""
-        wanted, is_so = read_json(call.body, _AUTOPILOT_BODY), self._autopilot()
+        wanted, is_so = http.read_json(call.body, _AUTOPILOT_BODY), self._autopilot()
         for name, value in wanted.items():
             if value != is_so[name]:
                 raise ApiError(
@@ -302,7 +284,7 @@ class _On:
                 )
         return _json(True)
 
-    def _status(self, call: Call) -> Reply:
+    def _status(self, call: http.Call) -> http.Reply:
         return _json(msgspec.to_builtins(self._admin.status()))
 
     def _unready(self) -> str:
@@ -327,39 +309,39 @@ class _On:
 
     # The methods below change the cluster.
 
-    async def _remove_peer(self, call: Call) -> Reply:
+    async def _remove_peer(self, call: http.Call) -> http.Reply:
         server = self._named(call)
         if server is None:
             raise ApiError(
                 400, "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove"
             )
         await self._admin.remove_peer(server.name, _deadline())
-        return Reply()
+        return http.Reply()
 
-    async def _add_peer(self, call: Call) -> Reply:
-        given = read_json(call.body, _NEW_PEER)
+    async def _add_peer(self, call: http.Call) -> http.Reply:
+        given = http.read_json(call.body, _NEW_PEER)
         missing = [name for name, (key, _) in _NEW_PEER.members.items() if not given.get(key) and name != "Level"]
         if missing:
-            raise InvalidBody(f"{' and '.join(missing)} must be given")
+            raise http.InvalidBody(f"{' and '.join(missing)} must be given")
         try:
             incarnation = bytes.fromhex(given["incarnation"])
         except ValueError:
-            raise InvalidBody("Incarnation: expected hexadecimal digits") from None
+            raise http.InvalidBody("Incarnation: expected hexadecimal digits") from None
         try:
             host_and_port(given["address"])
         except ValueError as error:
-            raise InvalidBody(f"Address: {error}") from None
+            raise http.InvalidBody(f"Address: {error}") from None
         call.audited.concerns((given["name"],))
         peer = NewPeer(given["name"], given["address"], incarnation, given.get("level") or 1)
         await self._admin.add_peer(peer, _deadline())
-        return Reply()
+        return http.Reply()
 
-    async def _transfer(self, call: Call) -> Reply:
+    async def _transfer(self, call: http.Call) -> http.Reply:
         server = self._named(call)
         name = await self._admin.transfer_leadership(server.name if server else None, _deadline())
         return _json({"Leader": name, "Success": True})
 
-    def _named(self, call: Call) -> ServerView | None:
+    def _named(self, call: http.Call) -> http.ServerView | None:
         """Find the member that the query names by ID or address. Returns None if the query names none, and raises
         ApiError 404 if there is no such member."""
         id, address = call.query.text("id"), call.query.text("address")
@@ -374,7 +356,7 @@ class _On:
 
     # The methods below report the cluster's health.
 
-    async def _autopilot_health(self, call: Call) -> Reply:
+    async def _autopilot_health(self, call: http.Call) -> http.Reply:
         status = self._admin.status()
         servers = [_server_health(call, status, peer) for peer in status.peers]
         voters = [server for server in servers if server["Voter"]]
@@ -389,9 +371,9 @@ class _On:
         }
         # Bad health is sent as plain text that contains the JSON, as in /v1/agent/health. Go's clients can still read
         # it.
-        return _json(body) if healthy else Reply(status=429, text=encode(body).decode())
+        return _json(body) if healthy else http.Reply(status=429, text=encode(body).decode())
 
-    async def _health(self, call: Call) -> Reply:
+    async def _health(self, call: http.Call) -> http.Reply:
         asked = self._admin.status()
         reports = await asyncio.gather(*(self._ask(call, asked, peer.server) for peer in asked.peers))
         found, registry = judge(asked, reports), call.service.registry
@@ -416,7 +398,7 @@ class _On:
             )
         )
 
-    async def _ask(self, call: Call, asked: ServerStatus, server: ServerView) -> Report:
+    async def _ask(self, call: http.Call, asked: ServerStatus, server: http.ServerView) -> Report:
         if server.name == asked.name:
             return Report(server.name, asked)
         if not server.http_address:
@@ -432,7 +414,7 @@ class _On:
             if status.name != server.name:
                 return Report(server.name, None, f"{status.name} answers at its last address, {server.http_address}")
             return Report(server.name, status)
-        except (MemberUnreachable, msgspec.MsgspecError) as error:
+        except (http.MemberUnreachable, msgspec.MsgspecError) as error:
             return Report(server.name, None, f"{server.http_address}: {error}")
 
 
@@ -452,14 +434,14 @@ def _change(
     route: str,
     name: str,
     summary: str,
-    reply: Callable[[Call], Awaitable[Reply]],
-    parameters: tuple[Parameter, ...],
+    reply: Callable[[http.Call], Awaitable[http.Reply]],
+    parameters: tuple[http.Parameter, ...],
     answer: Any = None,
-) -> Admin:
-    return Admin(
+) -> http.Admin:
+    return http.Admin(
         route=route,
         name=name,
-        need=management,
+        need=http.management,
         summary=summary,
         parameters=parameters,
         answer=answer,
@@ -469,26 +451,26 @@ def _change(
     )
 
 
-def _probe(route: str, name: str, summary: str, why_not: Callable[[], str]) -> Local:
+def _probe(route: str, name: str, summary: str, why_not: Callable[[], str]) -> http.Local:
     """Make a health check. It answers 200 with an empty body, or 503 with the reason. Load balancers read the status,
     and people read the text."""
 
-    def reply(call: Call) -> Reply:
+    def reply(call: http.Call) -> http.Reply:
         reason = why_not()
-        return Reply(status=503, text=reason) if reason else Reply()
+        return http.Reply(status=503, text=reason) if reason else http.Reply()
 
-    return Local(route=route, name=name, need=nothing, summary=summary, statuses=(503,), reply=reply)
+    return http.Local(route=route, name=name, need=http.nothing, summary=summary, statuses=(503,), reply=reply)
 
 
 def _deadline() -> float:
     return asyncio.get_running_loop().time() + CHANGE_DEADLINE
 
 
-def _json(body: Any) -> Reply:
-    return Reply(json=Json(encode(body)))
+def _json(body: Any) -> http.Reply:
+    return http.Reply(json=http.Json(encode(body)))
 
 
-def _server_health(call: Call, status: ServerStatus, peer: PeerView) -> dict[str, Any]:
+def _server_health(call: http.Call, status: ServerStatus, peer: PeerView) -> dict[str, Any]:
     server = peer.server
     contact = peer.last_contact or 0.0
     return {
@@ -519,44 +501,46 @@ class Compacted(View):
     stayed: list[str]
 
 
-def compact_route(compact: Callable[[bool], Awaitable[Compacted]]) -> Route:
+def compact_route(compact: Callable[[bool], Awaitable[Compacted]]) -> http.Route:
     """Make the route that compacts the log. `compact` is told whether to remove the data of earlier moments too, and
     may raise ApiError."""
 
-    async def reply(call: Call) -> Reply:
-        return Reply(json=Json(encode(await compact(call.query.flag("forget_past")))))
+    async def reply(call: http.Call) -> http.Reply:
+        return http.Reply(json=http.Json(encode(await compact(call.query.flag("forget_past")))))
 
-    endpoint = Admin(
+    endpoint = http.Admin(
         route="PUT /v1/operator/compact",
         name="compactNode",
-        need=management,
+        need=http.management,
         summary="Write a new snapshot and log on this server, and remove older data",
-        parameters=(Parameter("forget_past", "Also remove the data for backups of earlier moments.", BOOLEAN),),
+        parameters=(
+            http.Parameter("forget_past", "Also remove the data for backups of earlier moments.", http.BOOLEAN),
+        ),
         answer=Compacted,
         statuses=(503,),
         reply=reply,
     )
-    return route_of(endpoint)
+    return http.route_of(endpoint)
 
 
 # `PUT /v1/system/gc` removes abandoned nodes and claims at once, instead of within the next minute.
 
 
-def gc_route(sweep: Callable[[], Awaitable[None]]) -> Route:
+def gc_route(sweep: Callable[[], Awaitable[None]]) -> http.Route:
     """Make the route that collects garbage. `sweep` applies the same rules as the regular sweep, so nothing expires
     earlier because of it."""
 
-    async def reply(call: Call) -> Reply:
+    async def reply(call: http.Call) -> http.Reply:
         await sweep()
-        return Reply()
+        return http.Reply()
 
-    endpoint = Admin(
+    endpoint = http.Admin(
         route="PUT /v1/system/gc",
         name="collectGarbage",
-        need=management,
+        need=http.management,
         summary="Remove abandoned claims and nodes now, as the sweep does every minute",
         statuses=(503,),
         reply=reply,
         on_leader=True,
     )
-    return route_of(endpoint)
+    return http.route_of(endpoint)

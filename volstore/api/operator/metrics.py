@@ -15,7 +15,7 @@ from prometheus_client.registry import Collector
 
 from volstore.api.operator.cluster_admin import ServerStatus
 from volstore.core.state import State
-from volstore.http.toolkit import BOUNDS, Admission, Histogram, Outgoing, RequestFigures
+from volstore.http import toolkit as http
 
 _PREFIX = "volstore_"
 
@@ -24,15 +24,15 @@ _PREFIX = "volstore_"
 class Figures:
     """The counters of a running server. `events` counts the cluster's log events by name."""
 
-    requests: RequestFigures
-    syncs: Histogram = field(default_factory=Histogram)
-    applies: Histogram = field(default_factory=Histogram)
+    requests: http.RequestFigures
+    syncs: http.Histogram = field(default_factory=http.Histogram)
+    applies: http.Histogram = field(default_factory=http.Histogram)
     events: Mapping[str, int] = field(default_factory=dict)
-    delays: Histogram = field(default_factory=Histogram)
+    delays: http.Histogram = field(default_factory=http.Histogram)
     certificate_expires: float | None = None
     """This is in seconds since 1970, and None without TLS."""
-    admission: Admission | None = None
-    outgoing: Outgoing | None = None
+    admission: http.Admission | None = None
+    outgoing: http.Outgoing | None = None
     started: float = field(default_factory=time.monotonic)
 
 
@@ -41,11 +41,11 @@ class _Durations(HistogramMetricFamily):
 
     def __init__(self, name: str, help: str, labels: Iterable[str] = ()) -> None:
         super().__init__(_PREFIX + name, help, labels=list(labels))
-        self.histograms: list[tuple[dict[str, str], Histogram]] = []
+        self.histograms: list[tuple[dict[str, str], http.Histogram]] = []
 
-    def add(self, histogram: Histogram, **labels: str) -> _Durations:
+    def add(self, histogram: http.Histogram, **labels: str) -> _Durations:
         below, buckets = 0, []
-        for bound, count in zip((*map(str, BOUNDS), "+Inf"), histogram.counts, strict=True):
+        for bound, count in zip((*map(str, http.BOUNDS), "+Inf"), histogram.counts, strict=True):
             below += count
             buckets.append((bound, below))
         self.add_metric(list(labels.values()), buckets, histogram.sum)
@@ -164,7 +164,7 @@ def _registry(state: State, waiters: int) -> Iterator[Metric]:
     yield gauge("blocking_queries", "Blocking queries that are waiting", waiters)
 
 
-def _requests(requests: RequestFigures, admission: Admission | None) -> Iterator[Metric]:
+def _requests(requests: http.RequestFigures, admission: http.Admission | None) -> Iterator[Metric]:
     answered = (
         ((route, method, str(status)), count) for (route, method, status), count in sorted(requests.counts.items())
     )
@@ -180,7 +180,7 @@ def _requests(requests: RequestFigures, admission: Admission | None) -> Iterator
     yield durations
 
 
-def _outgoing(outgoing: Outgoing) -> Iterator[Metric]:
+def _outgoing(outgoing: http.Outgoing) -> Iterator[Metric]:
     yield gauge("http_unsent_bytes", "Bytes of large answers that wait to be sent", outgoing.held)
     yield counter(
         "http_slow_readers_closed",
@@ -216,7 +216,7 @@ def as_json(found: Iterable[Metric], now: float) -> dict[str, Any]:
     return {"Counters": counters, "Gauges": gauges, "Points": [], "Samples": samples, "Timestamp": stamp}
 
 
-def _sample(histogram: Histogram) -> dict[str, Any]:
+def _sample(histogram: http.Histogram) -> dict[str, Any]:
     count = histogram.count
     return {
         "Count": count,

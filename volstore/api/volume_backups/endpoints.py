@@ -32,31 +32,7 @@ from volstore.core.volume_backups.commands import (
     RevertToBackup,
 )
 from volstore.core.volume_backups.rows import Plan, Repository, Saved
-from volstore.http.toolkit import (
-    BLOCKING,
-    BOOLEAN,
-    EVERY,
-    LISTING,
-    NAMESPACE,
-    READS,
-    REQUESTS,
-    WAIT,
-    Boolean,
-    Call,
-    Committed,
-    Integer,
-    NotFound,
-    Object,
-    Parameter,
-    Query,
-    Read,
-    Reply,
-    Text,
-    Write,
-    commit,
-    next_slice,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 # Reading.
 
@@ -70,15 +46,15 @@ _BY_VOLUME_AND_TIME = paging.Order(
 )
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     namespace, volume_id, want = call.query.namespace, call.query.text("volume_id"), paging.wanted(call.query, _BACKUP)
 
-    async def reply(state: State) -> Reply:
+    async def reply(state: State) -> http.Reply:
         acl, table = call.caller.rights(state).acl, state.volume_backups.repositories
         entries: list[_Entry] = []
-        for number, row in enumerate(list(table) if namespace == EVERY else table.in_namespace(namespace), 1):
+        for number, row in enumerate(list(table) if namespace == http.EVERY else table.in_namespace(namespace), 1):
             if number % _AT_ONCE == 0:
-                await next_slice()
+                await http.next_slice()
             if views.READS.inside(acl, row.namespace) and catalogue.is_shown(state, row):
                 now = volume.id if (volume := catalogue.volume_of(state, row)) is not None else ""
                 entries += [(row, saved, now) for saved in row.backups if volume_id in ("", now, saved.volume)]
@@ -89,36 +65,36 @@ def _list(call: Call) -> Query:
 
 def _schedule(namespace: str, id: str, state: State) -> BackupScheduleView:
     if state.volume(namespace, id) is None:
-        raise NotFound("volume not found")
+        raise http.NotFound("volume not found")
     return views.schedule_view(state, Plan(namespace=namespace, volume_id=id))
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/volumes/backups",
     name="listVolumeBackups",
     need=views.READS,
     summary="List the backups of volumes' data, by volume and oldest first",
     answer=list[VolumeBackupView],
-    parameters=(NAMESPACE, VOLUME_ID, *LISTING, *BLOCKING),
+    parameters=(http.NAMESPACE, VOLUME_ID, *http.LISTING, *http.BLOCKING),
     ask=_list,
 )
-LIST_SCHEDULES = Read(
+LIST_SCHEDULES = http.Read(
     route="GET /v1/volumes/backups/schedules",
     name="listBackupSchedules",
     need=views.READS,
     summary="List the volumes of namespaces with a backup target, with their schedules and last backups",
     answer=list[BackupScheduleView],
-    parameters=(NAMESPACE, *LISTING, *READS),
+    parameters=(http.NAMESPACE, *http.LISTING, *http.READS),
     ask=PLANS.list_where,
     blocking=False,
 )
-READ_SCHEDULE = Read(
+READ_SCHEDULE = http.Read(
     route="GET /v1/volume/csi/{id}/backup",
     name="readBackupSchedule",
     need=views.READS,
     summary="Read how a volume is backed up, and its last backup",
     answer=BackupScheduleView,
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     statuses=(404,),
     ask=lambda call: immediate(partial(_schedule, call.query.namespace, call.path_id(MISSING_ID))),
     blocking=False,
@@ -133,30 +109,32 @@ class BackupBegunView(BegunView):
     warnings: str
 
 
-async def _answer(call: Call, waiting: Waiting, done: Committed[Any]) -> Reply:
+async def _answer(call: http.Call, waiting: Waiting, done: http.Committed[Any]) -> http.Reply:
     ids = operations_in(done.outcome)
     await waiting.succeeded(ids)
     return answer(call, BackupBegunView(waiting.views(ids), ""))  # The server adds `call.remarks` to `Warnings`.
 
 
-def _key(call: Call) -> tuple[str, str]:
+def _key(call: http.Call) -> tuple[str, str]:
     return call.query.namespace, call.path_id(MISSING_ID)
 
 
-async def _back_up(call: Call) -> Reply:
-    return await _answer(call, Waiting(call), await commit(call, BackUpVolume(*_key(call))))
+async def _back_up(call: http.Call) -> http.Reply:
+    return await _answer(call, Waiting(call), await http.commit(call, BackUpVolume(*_key(call))))
 
 
-async def _check(call: Call) -> Reply:
-    return await _answer(call, Waiting(call), await commit(call, CheckBackups(*_key(call))))
+async def _check(call: http.Call) -> http.Reply:
+    return await _answer(call, Waiting(call), await http.commit(call, CheckBackups(*_key(call))))
 
 
-async def _delete(call: Call) -> Reply:
+async def _delete(call: http.Call) -> http.Reply:
     waiting, query = Waiting(call), call.query
     which, is_damaged, is_earlier = query.text("backup"), query.flag("damaged"), query.flag("earlier")
     if bool(which) + is_damaged + is_earlier + query.flag("all") != 1:
         raise ApiError(400, "validation: give one of the parameters backup, damaged, earlier and all")
-    return await _answer(call, waiting, await commit(call, DeleteBackups(*_key(call), which, is_damaged, is_earlier)))
+    return await _answer(
+        call, waiting, await http.commit(call, DeleteBackups(*_key(call), which, is_damaged, is_earlier))
+    )
 
 
 class _Restore(Struct, frozen=True):
@@ -167,21 +145,21 @@ class _Restore(Struct, frozen=True):
     node_id: str = ""
 
 
-_RESTORE: Object[_Restore] = Object(
+_RESTORE: http.Object[_Restore] = http.Object(
     _Restore,
     {
-        "Backup": ("backup", Text(longest=512, one_line=True)),
-        "Revert": ("revert", Boolean()),
+        "Backup": ("backup", http.Text(longest=512, one_line=True)),
+        "Revert": ("revert", http.Boolean()),
         "Class": ("class_name", IDENTIFIER),
-        "RequestedCapacityMin": ("size", Integer(minimum=0)),
+        "RequestedCapacityMin": ("size", http.Integer(minimum=0)),
         "NodeID": ("node_id", IDENTIFIER),
     },
-    passed=REQUESTS,
+    passed=http.REQUESTS,
 )
-_MOVE: Object[_Restore] = Object(_Restore, {"NodeID": ("node_id", IDENTIFIER)}, passed=REQUESTS)
+_MOVE: http.Object[_Restore] = http.Object(_Restore, {"NodeID": ("node_id", IDENTIFIER)}, passed=http.REQUESTS)
 
 
-def _warn(call: Call, name: str) -> None:
+def _warn(call: http.Call, name: str) -> None:
     """Say what the user should know about the backup that `name` stands for."""
     state, namespace, volume_id = call.service.registry.state, call.query.namespace, name.partition("/")[0]
     listed = catalogue.named(state, namespace, name)
@@ -200,13 +178,13 @@ def _warn(call: Call, name: str) -> None:
         call.remarks.append(f"{saved.name} is taken, but an earlier volume {volume_id} has backups too: see {see}")
 
 
-async def _before_create(call: Call, command: CreateFromBackup) -> CreateFromBackup:
+async def _before_create(call: http.Call, command: CreateFromBackup) -> CreateFromBackup:
     await call.barrier()
     _warn(call, command.backup)
     return command
 
 
-async def _for_a_new_disk(call: Call, namespace: str, id: str) -> bool:
+async def _for_a_new_disk(call: http.Call, namespace: str, id: str) -> bool:
     """Prepare to replace the volume's disk, and return whether the former disk's snapshots survive its delete."""
     await call.barrier()
     await make_way(call, namespace, id, for_good=True)
@@ -214,42 +192,42 @@ async def _for_a_new_disk(call: Call, namespace: str, id: str) -> bool:
     return (volume := state.volume(namespace, id)) is not None and snapshots_survive(state, volume)
 
 
-async def _before_revert(call: Call, command: RevertToBackup) -> RevertToBackup:
+async def _before_revert(call: http.Call, command: RevertToBackup) -> RevertToBackup:
     survive = await _for_a_new_disk(call, command.namespace, command.id)
     _warn(call, command.backup)
     return replace(command, snapshots_survive=survive)
 
 
-async def _before_move(call: Call, command: MoveByCopy) -> MoveByCopy:
+async def _before_move(call: http.Call, command: MoveByCopy) -> MoveByCopy:
     return replace(command, snapshots_survive=await _for_a_new_disk(call, command.namespace, command.id))
 
 
-async def _restore(call: Call) -> Reply:
-    waiting, asked = Waiting(call), read_json(call.body, _RESTORE)
+async def _restore(call: http.Call) -> http.Reply:
+    waiting, asked = Waiting(call), http.read_json(call.body, _RESTORE)
     if not asked.backup:
         raise ApiError(400, "validation: missing Backup: VOLUME for its newest backup, or VOLUME/TIME")
     if not asked.revert:
         create = CreateFromBackup(*_key(call), asked.backup, asked.class_name, asked.size, asked.node_id)
-        return await _answer(call, waiting, await commit(call, create, _before_create))
+        return await _answer(call, waiting, await http.commit(call, create, _before_create))
     if asked.class_name or asked.size:
         raise ApiError(400, "validation: a revert keeps the volume's class and size: leave them out")
     revert = RevertToBackup(*_key(call), asked.backup, asked.node_id)
-    return await _answer(call, waiting, await commit(call, revert, _before_revert))
+    return await _answer(call, waiting, await http.commit(call, revert, _before_revert))
 
 
-async def _move(call: Call) -> Reply:
-    waiting, node_id = Waiting(call), read_json(call.body, _MOVE).node_id
+async def _move(call: http.Call) -> http.Reply:
+    waiting, node_id = Waiting(call), http.read_json(call.body, _MOVE).node_id
     if not node_id:
         raise ApiError(400, "validation: missing NodeID: the node that shall have the volume's disk")
-    return await _answer(call, waiting, await commit(call, MoveByCopy(*_key(call), node_id), _before_move))
+    return await _answer(call, waiting, await http.commit(call, MoveByCopy(*_key(call), node_id), _before_move))
 
 
 _job = partial(
-    Write,
+    http.Write,
     before_body=may_change,
     denial=WRITES,
     answer=BackupBegunView,
-    parameters=(NAMESPACE, DETACH, WAIT),
+    parameters=(http.NAMESPACE, DETACH, http.WAIT),
     statuses=(404, 501, 502),
 )
 BACK_UP = _job(
@@ -266,13 +244,15 @@ DELETE = _job(
     name="deleteVolumeBackups",
     summary="Delete backups of a volume, which needn't exist any more",
     parameters=(
-        NAMESPACE,
-        Parameter("backup", "The backup's time as in its name, or its ID."),
-        Parameter("damaged", "All backups in damaged repositories.", BOOLEAN),
-        Parameter("earlier", "All backups of earlier volumes with this ID, and none of a registered volume.", BOOLEAN),
-        Parameter("all", "All backups, also those of earlier volumes with this ID.", BOOLEAN),
+        http.NAMESPACE,
+        http.Parameter("backup", "The backup's time as in its name, or its ID."),
+        http.Parameter("damaged", "All backups in damaged repositories.", http.BOOLEAN),
+        http.Parameter(
+            "earlier", "All backups of earlier volumes with this ID, and none of a registered volume.", http.BOOLEAN
+        ),
+        http.Parameter("all", "All backups, also those of earlier volumes with this ID.", http.BOOLEAN),
         DETACH,
-        WAIT,
+        http.WAIT,
     ),
     reply=_delete,
 )

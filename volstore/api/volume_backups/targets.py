@@ -18,26 +18,7 @@ from volstore.common.backup_jobs import PASSWORD
 from volstore.core.rules import operations_in
 from volstore.core.state import State
 from volstore.core.volume_backups.commands import RemoveBackupTarget, ScheduleBackups, SetUpBackups
-from volstore.http import toolkit
-from volstore.http.toolkit import (
-    BLOCKING,
-    NAMESPACE,
-    REQUESTS,
-    WAIT,
-    Boolean,
-    Call,
-    MapOf,
-    Object,
-    Query,
-    Read,
-    Reply,
-    SchemaError,
-    Text,
-    Write,
-    commit,
-    management,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 _TIME = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])").fullmatch
 
@@ -50,7 +31,7 @@ class _TimeOfDay:
             return None
         found = _TIME(value) if isinstance(value, str) else None
         if found is None:
-            raise SchemaError('expected a time of day in UTC, like "02:00"')
+            raise http.SchemaError('expected a time of day in UTC, like "02:00"')
         return int(found[1]) * 3600 + int(found[2]) * 60
 
     def schema(self) -> dict[str, Any]:
@@ -62,40 +43,42 @@ _TIMING: dict[str, tuple[str, Any]] = {
     "Keep": ("keep", TtlSchema()),
     "At": ("at", _TimeOfDay()),
 }
-_SETUP: Object[SetUpBackups] = Object(
+_SETUP: http.Object[SetUpBackups] = http.Object(
     lambda **members: SetUpBackups("", **members),
     {
-        "Target": ("address", Text()),
-        "Secrets": ("secrets", MapOf(Text(), most=32)),
-        "New": ("is_new", Boolean()),
+        "Target": ("address", http.Text()),
+        "Secrets": ("secrets", http.MapOf(http.Text(), most=32)),
+        "New": ("is_new", http.Boolean()),
         **_TIMING,
     },
-    passed=REQUESTS,
+    passed=http.REQUESTS,
 )
-_SCHEDULE: Object[ScheduleBackups] = Object(
-    lambda **members: ScheduleBackups("", **members), {"Off": ("off", Boolean()), **_TIMING}, passed=REQUESTS
+_SCHEDULE: http.Object[ScheduleBackups] = http.Object(
+    lambda **members: ScheduleBackups("", **members), {"Off": ("off", http.Boolean()), **_TIMING}, passed=http.REQUESTS
 )
 
 
-async def _set_up(call: Call) -> Reply:
-    waiting, asked = Waiting(call), read_json(call.body, _SETUP)
+async def _set_up(call: http.Call) -> http.Reply:
+    waiting, asked = Waiting(call), http.read_json(call.body, _SETUP)
     command = replace(
         asked, namespace=call.query.namespace, address=asked.address.rstrip("/"), new_password=secrets.token_hex(20)
     )
-    ids = operations_in((await commit(call, command)).outcome)
+    ids = operations_in((await http.commit(call, command)).outcome)
     await waiting.succeeded(ids)
     return answer(call, BegunView(waiting.views(ids)))
 
 
-async def _schedule(call: Call) -> Reply:
-    return (await commit(call, replace(read_json(call.body, _SCHEDULE), namespace=call.query.namespace))).reply()
+async def _schedule(call: http.Call) -> http.Reply:
+    return (
+        await http.commit(call, replace(http.read_json(call.body, _SCHEDULE), namespace=call.query.namespace))
+    ).reply()
 
 
-async def _remove(call: Call) -> Reply:
-    return (await commit(call, RemoveBackupTarget(call.query.namespace))).reply()
+async def _remove(call: http.Call) -> http.Reply:
+    return (await http.commit(call, RemoveBackupTarget(call.query.namespace))).reply()
 
 
-def _read(call: Call) -> Query:
+def _read(call: http.Call) -> http.Query:
     namespace = call.query.namespace
 
     def view(state: State) -> BackupTargetView:
@@ -110,53 +93,53 @@ class BackupPasswordView(View):
     password: str
 
 
-SET_UP = Write(
+SET_UP = http.Write(
     route="PUT /v1/volumes/backups/target",
     name="setUpBackups",
     summary="Test a target from a node, and back up the namespace's volumes there from now on",
     answer=BegunView,
-    parameters=(NAMESPACE, DETACH, WAIT),
+    parameters=(http.NAMESPACE, DETACH, http.WAIT),
     statuses=(502,),
     body=_SETUP,
     reply=_set_up,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/volumes/backups/target",
     name="readBackupTarget",
     need=READS,
     summary="Read the namespace's backup target, with its schedule",
     answer=BackupTargetView,
-    parameters=(NAMESPACE, *BLOCKING),
+    parameters=(http.NAMESPACE, *http.BLOCKING),
     statuses=(404,),
     ask=_read,
 )
-READ_PASSWORD = Read(
+READ_PASSWORD = http.Read(
     route="GET /v1/volumes/backups/password",
     name="readBackupPassword",
-    need=management,
+    need=http.management,
     reveals=True,
     summary="Read restic's password of the namespace's backup target",
     answer=BackupPasswordView,
-    parameters=(NAMESPACE, *toolkit.READS),
+    parameters=(http.NAMESPACE, *http.READS),
     statuses=(404,),
     ask=lambda call: immediate(
         lambda state: BackupPasswordView(TARGETS.find(state, call.query.namespace).secrets[PASSWORD])
     ),
     blocking=False,
 )
-SCHEDULE = Write(
+SCHEDULE = http.Write(
     route="PUT /v1/volumes/backups/schedule",
     name="scheduleBackups",
     summary="Change the namespace's schedule of backups; a volume's own is its fact BackupSchedule",
-    parameters=(NAMESPACE,),
+    parameters=(http.NAMESPACE,),
     body=_SCHEDULE,
     reply=_schedule,
 )
-REMOVE = Write(
+REMOVE = http.Write(
     route="DELETE /v1/volumes/backups/target",
     name="removeBackupTarget",
     summary="Forget the namespace's backup target and its password, and delete nothing there",
-    parameters=(NAMESPACE,),
+    parameters=(http.NAMESPACE,),
     statuses=(404,),
     reply=_remove,
 )

@@ -16,9 +16,9 @@ from volstore.core.store.rows import RowChanged
 from volstore.core.volume_backups import catalogue, problems, settings
 from volstore.core.volume_backups.rows import PLAN, REPOSITORY, TARGET, Plan, Repository, Saved, Target
 from volstore.core.volumes.rows import Volume
-from volstore.http.toolkit import READ_VOLUME
+from volstore.http import toolkit as http
 
-READS = Right((*READ_VOLUME, WRITE_VOLUME))
+READS = Right((*http.READ_VOLUME, WRITE_VOLUME))
 GOOD, INCONSISTENT, DAMAGED, DELETING = "good", "inconsistent", "damaged", "deleting"
 
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from volstore.core.volume_backups import saving
 from volstore.core.volume_backups.commands import YieldBackup
-from volstore.http.toolkit import Call, as_cluster, commit, further
+from volstore.http import toolkit as http
 
 
-async def make_way(call: Call, namespace: str, volume_id: str, *, for_good: bool) -> None:
+async def make_way(call: http.Call, namespace: str, volume_id: str, *, for_good: bool) -> None:
     """Stop the backups that are in the way. Call this only once the caller's rights have been checked. The node needs a
     moment to unmount the volume, so the request may still be refused, and must then be repeated."""
     state = call.service.registry.state
     volume = state.volume(namespace, volume_id) if state.volume_backups.targets.rows else None
     if volume is not None and saving.in_the_way(state, volume, for_good=for_good):
-        await commit(as_cluster(further(call)), YieldBackup(namespace, volume_id, for_good))
+        await http.commit(http.as_cluster(http.further(call)), YieldBackup(namespace, volume_id, for_good))

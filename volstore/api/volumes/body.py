@@ -13,16 +13,7 @@ from typing import Any
 
 from msgspec import field, structs
 
-from volstore.api.common.schemas import (
-    CAPABILITY,
-    IDENTIFIER,
-    LONGEST_NAME,
-    MOUNT_OPTIONS,
-    NAME,
-    TEXT_MAP,
-    TOPOLOGY,
-    TOPOLOGY_REQUEST,
-)
+from volstore.api.common import schemas
 from volstore.api.volumes.facts import MEMBERS
 from volstore.api.volumes.views import AttachedVolumeView, ClaimedVolumeView, VolumeItem
 from volstore.core.classes.rows import FAILOVERS
@@ -30,23 +21,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import reads_as_init_writes
 from volstore.core.volumes.rows import KEPT_EMPTY, READER_AS_INIT_WRITES, READER_ONLY, Volume, is_top_level
-from volstore.http.toolkit import (
-    REQUESTS,
-    Integer,
-    InvalidBody,
-    ListOf,
-    Names,
-    Nullable,
-    Object,
-    Schema,
-    SchemaError,
-    Text,
-    Typed,
-    expected,
-    in_one_turn,
-    printable,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 
 class WithMore(Volume, frozen=True):
@@ -77,15 +52,15 @@ def _empty_in(value: dict[str, Any], around: str = "") -> Iterator[str]:
             yield from _empty_in(member, f"{name.lower()}.")
 
 
-class _VolumeSchema(Object[Volume]):
+class _VolumeSchema(http.Object[Volume]):
     """Reads a volume in the list of a register, and refuses null."""
 
     __slots__ = ()
 
     def read(self, value: object) -> Volume:
         if value is None:
-            raise SchemaError("missing volume definition: expected an object, got null")
-        volume = Object.read(self, value)
+            raise http.SchemaError("missing volume definition: expected an object, got null")
+        volume = http.Object.read(self, value)
         empty = tuple(sorted(_empty_in(value))) if isinstance(value, dict) else ()
         # Only a volume with top-level modes loses a field that is given as empty, so other volumes needn't note most of
         # them.
@@ -96,11 +71,11 @@ class _VolumeSchema(Object[Volume]):
         return WithMore(*fields) if fields else volume
 
     def schema(self) -> dict[str, Any]:
-        whole = Object.schema(self)
+        whole = http.Object.schema(self)
         return {**whole, "properties": {**whole["properties"], **_FACTS.schema()["properties"]}}
 
 
-_FACTS: Object[dict[str, str]] = Object(dict, MEMBERS, passed=None)
+_FACTS: http.Object[dict[str, str]] = http.Object(dict, MEMBERS, passed=None)
 _FACT_NAMES = {name.lower(): name for name in MEMBERS}
 
 
@@ -108,35 +83,35 @@ def _facts_in(value: dict[str, Any]) -> dict[str, str]:
     """Read the facts in a volume's JSON. A fact without a value counts as not given, so an existing volume keeps it."""
     given = {_FACT_NAMES[name.lower()]: member for name, member in value.items() if name.lower() in _FACT_NAMES}
     if given.get("Failover") not in (None, "", *FAILOVERS):
-        raise SchemaError(f"expected one of: {', '.join(FAILOVERS)}").inside("Failover")
+        raise http.SchemaError(f"expected one of: {', '.join(FAILOVERS)}").inside("Failover")
     return {name: text for name, text in _FACTS.read(given).items() if text} if given else {}
 
 
-_BESIDE = ("PolicyOverride", *REQUESTS)
+_BESIDE = ("PolicyOverride", *http.REQUESTS)
 
 VOLUME = _VolumeSchema(
     partial(structs.replace, Volume(id="", namespace="")),  # A volume that names no namespace gets the request's later.
     {
         # The state machine checks the ID's length, because clients know the text of that refusal.
-        "ID": ("id", Text(longest=LONGEST_NAME)),
-        "Namespace": ("namespace", NAME),
-        "Name": ("name", NAME),
-        "ExternalID": ("external_id", NAME),
-        "PluginID": ("plugin_id", IDENTIFIER),
-        "AccessMode": ("access_mode", NAME),
-        "AttachmentMode": ("attachment_mode", NAME),
-        "Topologies": ("topologies", ListOf(TOPOLOGY)),
-        "MountOptions": ("mount_options", Nullable(MOUNT_OPTIONS)),
-        "Secrets": ("secrets", TEXT_MAP),
-        "Parameters": ("parameters", TEXT_MAP),
-        "Context": ("context", TEXT_MAP),
-        "RequestedCapabilities": ("requested_capabilities", ListOf(CAPABILITY)),
-        "RequestedCapacityMin": ("requested_capacity_min", Integer()),
-        "RequestedCapacityMax": ("requested_capacity_max", Integer()),
-        "Capacity": ("capacity", Integer()),
-        "CloneID": ("clone_id", NAME),
-        "SnapshotID": ("snapshot_id", NAME),
-        "RequestedTopologies": ("requested_topologies", Nullable(TOPOLOGY_REQUEST)),
+        "ID": ("id", http.Text(longest=schemas.LONGEST_NAME)),
+        "Namespace": ("namespace", schemas.NAME),
+        "Name": ("name", schemas.NAME),
+        "ExternalID": ("external_id", schemas.NAME),
+        "PluginID": ("plugin_id", schemas.IDENTIFIER),
+        "AccessMode": ("access_mode", schemas.NAME),
+        "AttachmentMode": ("attachment_mode", schemas.NAME),
+        "Topologies": ("topologies", http.ListOf(schemas.TOPOLOGY)),
+        "MountOptions": ("mount_options", http.Nullable(schemas.MOUNT_OPTIONS)),
+        "Secrets": ("secrets", schemas.TEXT_MAP),
+        "Parameters": ("parameters", schemas.TEXT_MAP),
+        "Context": ("context", schemas.TEXT_MAP),
+        "RequestedCapabilities": ("requested_capabilities", http.ListOf(schemas.CAPABILITY)),
+        "RequestedCapacityMin": ("requested_capacity_min", http.Integer()),
+        "RequestedCapacityMax": ("requested_capacity_max", http.Integer()),
+        "Capacity": ("capacity", http.Integer()),
+        "CloneID": ("clone_id", schemas.NAME),
+        "SnapshotID": ("snapshot_id", schemas.NAME),
+        "RequestedTopologies": ("requested_topologies", http.Nullable(schemas.TOPOLOGY_REQUEST)),
     },
     passed=(
         *(
@@ -148,7 +123,7 @@ VOLUME = _VolumeSchema(
         *MEMBERS,  # `_VolumeSchema.read` reads these facts itself.
     ),
 )
-_VOLUMES = ListOf(VOLUME)
+_VOLUMES = http.ListOf(VOLUME)
 _SENT = (
     *("ID", "Name", "ExternalID", "Namespace", "RequestedTopologies", "Topologies", "AccessMode", "AttachmentMode"),
     *("MountOptions", "Secrets", "Parameters", "Context", "Capacity", "RequestedCapacityMin", "RequestedCapacityMax"),
@@ -159,7 +134,7 @@ _SENT = (
 """Nomad's Go client sends these fields for each volume, in this order. The registry computes some of them itself."""
 _AROUND = ("PolicyOverride", "Region", "Namespace", "SecretID")
 _INTERNED = ("RequestedTopologies", "Topologies", "RequestedCapabilities")
-_typed = Typed("Volumes", VOLUME, _VOLUMES.most, _SENT, _AROUND, ("Namespace",), _INTERNED)
+_typed = http.Typed("Volumes", VOLUME, _VOLUMES.most, _SENT, _AROUND, ("Namespace",), _INTERNED)
 
 _MISSING = "missing volume definition"
 
@@ -168,25 +143,25 @@ class RegisterSchema:
     """Reads the whole body of a register, as a list of at least one volume."""
 
     list_name, most = "Volumes", _VOLUMES.most
-    member: Schema[Volume] = VOLUME
-    names = Names(("Volumes",), _BESIDE, with_namespace=True)
+    member: http.Schema[Volume] = VOLUME
+    names = http.Names(("Volumes",), _BESIDE, with_namespace=True)
 
     def read(self, value: object) -> tuple[Volume, ...]:
         if value is None:
-            raise SchemaError(f'{_MISSING}: expected {{"Volumes": [...]}}')
+            raise http.SchemaError(f'{_MISSING}: expected {{"Volumes": [...]}}')
         if not isinstance(value, dict):
-            raise expected("an object", value)
+            raise http.expected("an object", value)
         if not self.names.any_of(value):
             if VOLUME.names.any_of(value):
                 return (VOLUME.read(value),)
-            raise SchemaError(f'{_MISSING}: expected {{"Volumes": [...]}} or the fields of a volume')
+            raise http.SchemaError(f'{_MISSING}: expected {{"Volumes": [...]}} or the fields of a volume')
         value = self.names.exact(value)
         try:
             volumes = _VOLUMES.read(value["Volumes"])
-        except SchemaError as error:
+        except http.SchemaError as error:
             raise error.inside("Volumes") from None
         if not volumes:
-            raise SchemaError(f"{_MISSING}: Volumes is empty")
+            raise http.SchemaError(f"{_MISSING}: Volumes is empty")
         return volumes
 
     def stored_values(self, member: Volume, text: bytes) -> int:
@@ -196,7 +171,7 @@ class RegisterSchema:
         flat = member.context, member.parameters, member.secrets, member.requested_capabilities, flags, topologies
         return sum(map(len, flat)) + sum(len(topology.segments or ()) for topology in topologies)
 
-    def too_large(self, error: SchemaError) -> Volume:
+    def too_large(self, error: http.SchemaError) -> Volume:
         raise error
 
     def schema(self) -> dict[str, Any]:
@@ -219,12 +194,12 @@ REGISTER = RegisterSchema()
 def read_volumes(body: bytes) -> tuple[Volume, ...]:
     """Read the volumes in the body of a register, and check only their form. Raises InvalidBody. The error for a
     missing definition begins like Nomad's, because clients look for those words."""
-    typed = _typed.read(body) if in_one_turn(body) and not _HAS_EMPTY_LIST(body) else None
+    typed = _typed.read(body) if http.in_one_turn(body) and not _HAS_EMPTY_LIST(body) else None
     if typed is not None and not (any(volume.access_mode for volume in typed) and _HAS_EMPTY_FIELD(body)):
         return typed
     try:
-        return read_json(body, REGISTER)
-    except InvalidBody as error:
+        return http.read_json(body, REGISTER)
+    except http.InvalidBody as error:
         text = error.text.removeprefix("validation: ")
         if not text.startswith(_MISSING):
             raise
@@ -266,7 +241,7 @@ _STAYING = {
 
 def listed(texts: list[tuple[str, str]]) -> str:
     """Format warnings in Nomad's layout. Each element of `texts` is a volume's ID and a warning about it."""
-    points = [f'* volume "{printable(id)}": {text}' for id, text in texts[:SHOWN]]
+    points = [f'* volume "{http.printable(id)}": {text}' for id, text in texts[:SHOWN]]
     more = [f"* and {len(texts) - SHOWN} more"] if len(texts) > SHOWN else []
     return "\n".join([f"{len(texts)} warning(s):", "", *points, *more])
 
@@ -305,7 +280,7 @@ def of(state: State, given: Volume, row: Volume, visible: Visible, schedulable: 
 
 
 def other_namespace(used: str, asked: str) -> str:
-    return f'it is in namespace "{used}", which it names itself, and not in "{printable(asked)}" of the request'
+    return f'it is in namespace "{used}", which it names itself, and not in "{http.printable(asked)}" of the request'
 
 
 def _beyond_csi(given: Volume) -> Iterator[str]:
@@ -351,6 +326,6 @@ def _sharing(row: Volume, others: list[Volume], visible: Visible) -> str:
     count = f"over {SHARING - 1}" if len(others) > SHARING else str(len(others) - 1)
     more = f" and {count} more" if len(others) > 1 else ""
     return (
-        f'{which}{more} of the same plugin has the external ID "{printable(row.external_id)}" too: two writers of '
+        f'{which}{more} of the same plugin has the external ID "{http.printable(row.external_id)}" too: two writers of '
         "one disk destroy each other's data, and claims on one volume don't count for the other"
     )

@@ -21,7 +21,7 @@ from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.volumes.tables import ChangedRows
-from volstore.http.toolkit import next_slice
+from volstore.http import toolkit as http
 
 T = TypeVar("T")
 
@@ -48,7 +48,7 @@ class Turn:
     async def share(self) -> None:
         """Let other tasks run if this search has worked for TURN_SECONDS."""
         if time.perf_counter() - self._begun >= TURN_SECONDS:
-            await next_slice()
+            await http.next_slice()
             self._begun = time.perf_counter()
 
 
@@ -113,7 +113,7 @@ class VolumeCatalog:
         """
         # The first slice may have to wait for the caller's other answers, and must not hold the lock meanwhile. This
         # also ensures that only a few searches of one caller can be ahead of another caller's.
-        await next_slice()
+        await http.next_slice()
         async with self._lock:
             if self._idle is not None:
                 self._idle.cancel()

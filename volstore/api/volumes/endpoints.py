@@ -19,23 +19,11 @@ from volstore.api.host_volumes.endpoints import list_host_volumes
 from volstore.api.lifecycle import registering
 from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes import body as volume_body
+from volstore.api.volumes import views
 from volstore.api.volumes.body import REGISTER, WithMore, read_volumes
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.lists import VOLUME, ChangesView, Page, VolumeLists
 from volstore.api.volumes.other_disks import telling_of_other_disks
-from volstore.api.volumes.views import (
-    AttachedVolumeView,
-    RegisteredView,
-    Sees,
-    VolumeItem,
-    VolumeRenderer,
-    crowded_view,
-    nobody,
-    volume_view,
-    weight_of_claims,
-    with_attachments,
-    without_claims,
-)
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.common.volume_facts import FAILOVER
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights, sees_allocation
@@ -55,50 +43,7 @@ from volstore.core.volumes.commands import (
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.formats.hcl import volume_file
-from volstore.http.toolkit import (
-    BLOCKING,
-    BOOLEAN,
-    EVERY,
-    INDEX,
-    LIGHT_BODY,
-    LIST_VOLUMES,
-    LISTING,
-    NAMESPACE,
-    PREFIX,
-    READ_VOLUME,
-    REQUESTS,
-    WAIT,
-    Admin,
-    Call,
-    Contact,
-    Denied,
-    HttpCaller,
-    Json,
-    Need,
-    NotFound,
-    Object,
-    Parameter,
-    Pieces,
-    Prepare,
-    Query,
-    Read,
-    Reply,
-    Text,
-    Topic,
-    Unchanged,
-    Write,
-    allows_somewhere,
-    apart,
-    commit,
-    freshness,
-    next_slice,
-    path_disagrees,
-    printable,
-    read_json,
-    repeats,
-    unless,
-    visible_namespaces,
-)
+from volstore.http import toolkit as http
 
 _EMPTY_LIST = b"[]"
 MISSING_ID = "missing volume ID"
@@ -107,35 +52,35 @@ MISSING_ID = "missing volume ID"
 class ListVolumes(Struct, frozen=True):
     lists: VolumeLists
     page: Page
-    caller: HttpCaller
+    caller: http.HttpCaller
 
-    def topic(self, state: State) -> tuple[Topic, str]:
+    def topic(self, state: State) -> tuple[http.Topic, str]:
         return self.page.query, ""
 
     def moved_since(self, state: State, index: int) -> bool:
         return state.volumes_moved_since(self.page.query, index)
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         page = self.page
         if page.since and self.caller.rights_moved_since(state, page.since):
             raise ApiError(410, f"your rights may have changed after index {page.since}: read the whole list again")
         if page.query.namespace is None or page.filter:
             acl = self.caller.rights(state).acl
             if page.query.namespace is None:
-                page = replace(page, visible=visible_namespaces(state, acl, LIST_VOLUMES))
+                page = replace(page, visible=http.visible_namespaces(state, acl, http.LIST_VOLUMES))
             if page.filter:
-                page = replace(page, readable=visible_namespaces(state, acl, READ_VOLUME))
+                page = replace(page, readable=http.visible_namespaces(state, acl, http.READ_VOLUME))
         listed = await self.lists.page(state, page)
         headers = {NEXT: listed.next_token} if listed.next_token else {}
-        return Reply(json=listed.json, headers=headers)
+        return http.Reply(json=listed.json, headers=headers)
 
 
 class ReadVolume(Struct, frozen=True):
     namespace: str
     id: str
-    call: Call
+    call: http.Call
 
-    def topic(self, state: State) -> tuple[Topic, str]:
+    def topic(self, state: State) -> tuple[http.Topic, str]:
         volume = state.volume(self.namespace, self.id)
         return VolumeTopic(self.namespace, self.id), "" if volume is None else volume.plugin_id
 
@@ -143,31 +88,33 @@ class ReadVolume(Struct, frozen=True):
         key = self.namespace, self.id
         return state.volume_moved_since(*key, index) or state.attachments.moved_since(*key, index)
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         volume = state.volume(self.namespace, self.id)
         if volume is None:
-            raise NotFound(not_found(state, self.namespace, self.id))
+            raise http.NotFound(not_found(state, self.namespace, self.id))
         rights = self.call.caller.rights(state)
-        json = self.call.service.caches.of(VolumeRenderer).view(state, volume, rights)
+        json = self.call.service.caches.of(views.VolumeRenderer).view(state, volume, rights)
         if json is None:
-            begin = partial(crowded_view, state, volume, partial(sees_allocation, state, rights))
+            begin = partial(views.crowded_view, state, volume, partial(sees_allocation, state, rights))
             return await large_reply(self.call, state, VolumeTopic(self.namespace, self.id), begin, self.moved_since)
-        return Reply(json=Json(with_attachments(state, volume, json) if state.attachments.rows.rows else json))
+        return http.Reply(
+            json=http.Json(views.with_attachments(state, volume, json) if state.attachments.rows.rows else json)
+        )
 
 
-def _list(call: Call) -> Query | Reply:
+def _list(call: http.Call) -> http.Query | http.Reply:
     query = call.query
     namespace, kind = query.namespace, query.text("type")
     since = _since(call) if query.flag("changes") else 0
     if kind == "host":
         return list_host_volumes(call)
     if kind not in ("", "csi"):
-        call.remarks.append(f'there are no volumes of type "{printable(kind, 64)}": the types are csi and host')
+        call.remarks.append(f'there are no volumes of type "{http.printable(kind, 64)}": the types are csi and host')
     if query.given("node_pool"):
         raise ApiError(400, "validation: node_pool is of host volumes: ask with type=host")
     want = wanted(query, VOLUME)
     if kind != "csi":
-        return Reply(json=Json(_EMPTY_LIST))
+        return http.Reply(json=http.Json(_EMPTY_LIST))
     filters = VolumeQuery(
         namespace=None if namespace == "*" else namespace,
         prefix=query.text("prefix"),
@@ -178,7 +125,7 @@ def _list(call: Call) -> Query | Reply:
     return ListVolumes(call.service.caches.of(VolumeLists), page, call.caller)
 
 
-def _since(call: Call) -> int:
+def _since(call: http.Call) -> int:
     """Return the index after which the caller wants the changes. Raises ApiError for parameters that can't be combined
     with `changes`."""
     query = call.query
@@ -198,37 +145,39 @@ def _start(token: str) -> Key:
     return namespace, id
 
 
-def _read(call: Call) -> Query:
+def _read(call: http.Call) -> http.Query:
     if call.query.text("as_of"):
         return ReadPast(call.query.namespace, call.path_id(MISSING_ID), past_moment(call.query.text("as_of")))
     return ReadVolume(call.query.namespace, call.path_id(MISSING_ID), call)
 
 
-async def _register(call: Call) -> Reply:
+async def _register(call: http.Call) -> http.Reply:
     command, facts = _put_volumes(call)
     with telling_of_other_disks(call, command.volumes):
         return await _register_volumes(call, command, facts)
 
 
-async def _register_volumes(call: Call, command: RegisterVolumes, facts: FactsByVolume) -> Reply:
+async def _register_volumes(call: http.Call, command: RegisterVolumes, facts: FactsByVolume) -> http.Reply:
     asks = registering.asks_plugins(call.service.registry.state, command)
     if asks and len(command.volumes) <= MOST and not call.cuts:
         index, warnings = await registering.register(call, command, facts)
         answer = _Registered(call, warnings)
         answer.add(command)
-        return Reply(json=answer.json(index), headers=freshness(index, Contact(last_contact=0, known_leader=True)))
+        return http.Reply(
+            json=answer.json(index), headers=http.freshness(index, http.Contact(last_contact=0, known_leader=True))
+        )
     answer = _Registered(call, registering.unchecked(command) if asks else [])
     if call.cuts:
         return await _register_in_pieces(call, command, facts, answer)
-    done = await commit(call, command, with_facts(_NOT_TOO_LARGE, facts))
+    done = await http.commit(call, command, with_facts(_NOT_TOO_LARGE, facts))
     answer.add(command)
     return done.reply(answer.json(done.index))
 
 
-_NOT_TOO_LARGE: Prepare[RegisterVolumes] = unless(rewriting_refusal)
+_NOT_TOO_LARGE: http.Prepare[RegisterVolumes] = http.unless(rewriting_refusal)
 
 
-def _put_volumes(call: Call) -> tuple[RegisterVolumes, FactsByVolume]:
+def _put_volumes(call: http.Call) -> tuple[RegisterVolumes, FactsByVolume]:
     volumes = read_volumes(call.body) if call.batch is None else call.batch
     if len(volumes) == 1 and call.ids:
         volumes = (_named_by_path(volumes[0], call.ids[0]),)
@@ -257,14 +206,16 @@ def placed(
     return volumes, empty, failover, {key: values for key, values in facts.items() if values}
 
 
-async def _register_in_pieces(call: Call, command: RegisterVolumes, facts: FactsByVolume, answer: _Registered) -> Reply:
+async def _register_in_pieces(
+    call: http.Call, command: RegisterVolumes, facts: FactsByVolume, answer: _Registered
+) -> http.Reply:
     """Register a large batch in several commands. All volumes are checked before any is written, so only a failure or
     another request can stop the batch halfway."""
-    pieces = await Pieces.begin(call, command)
-    registry, seen, commands, is_repeated = call.service.registry, set[Key](), [], repeats(call)
+    pieces = await http.Pieces.begin(call, command)
+    registry, seen, commands, is_repeated = call.service.registry, set[Key](), [], http.repeats(call)
     with call.in_slices():
         for volumes in pieces.of(command.volumes):
-            await next_slice()
+            await http.next_slice()
             keys = [(volume.namespace, volume.id) for volume in volumes]
             empty = {key: command.empty[key] for key in keys if key in command.empty}
             failover = {key: command.failover[key] for key in keys if key in command.failover}
@@ -297,7 +248,7 @@ def _named_by_path(volume: Volume, path_id: str) -> Volume:
     if not path_id:
         raise ApiError(400, f"{MISSING_ID}: validation: the path must name the volume: /v1/volume/csi/ID")
     if volume.id != path_id:
-        raise path_disagrees("volume", path_id, volume.id)
+        raise http.path_disagrees("volume", path_id, volume.id)
     return volume
 
 
@@ -311,7 +262,7 @@ class _Registered:
 
     __slots__ = ("_call", "_texts", "_views", "_weight")
 
-    def __init__(self, call: Call, warnings: list[tuple[str, str]]) -> None:
+    def __init__(self, call: http.Call, warnings: list[tuple[str, str]]) -> None:
         self._call, self._weight = call, 0
         self._views: list[bytes] = []
         self._texts = warnings
@@ -319,48 +270,48 @@ class _Registered:
     def add(self, command: RegisterVolumes) -> None:
         """Add the volumes of a command that was just applied."""
         state, rights, texts = self._call.service.registry.state, caller_rights(self._call), self._texts
-        sees: Sees = nobody if rights is None else partial(sees_allocation, state, rights)
+        sees: views.Sees = views.nobody if rights is None else partial(sees_allocation, state, rights)
         asked = self._call.query.text("namespace")
 
         def visible(namespace: str) -> bool:
-            return rights is not None and rights.acl.allows_one(LIST_VOLUMES, namespace)
+            return rights is not None and rights.acl.allows_one(http.LIST_VOLUMES, namespace)
 
         for given in command.volumes:
             row = state.volume(given.namespace, given.id)
             if row is None:
                 continue
             if row.in_use and self._weight <= AT_ONCE_BYTES:
-                self._weight += weight_of_claims(state, row)
+                self._weight += views.weight_of_claims(state, row)
                 if self._weight > AT_ONCE_BYTES:
                     texts.insert(0, (row.id, "from here on this answer has no room for claims: a read shows them"))
             if self._weight > AT_ONCE_BYTES and row.in_use:
-                view = without_claims(state, row, state.plugin_row(row.plugin_id))
+                view = views.without_claims(state, row, state.plugin_row(row.plugin_id))
             else:
-                view = volume_view(state, row, state.plugin_row(row.plugin_id), sees)
+                view = views.volume_view(state, row, state.plugin_row(row.plugin_id), sees)
             self._views.append(encode(view))
-            if asked not in ("", EVERY, row.namespace):
+            if asked not in ("", http.EVERY, row.namespace):
                 texts.append((row.id, volume_body.other_namespace(row.namespace, asked)))
             for text in volume_body.of(state, given, row, visible, view.schedulable):
                 texts.append((row.id, text))
 
-    def json(self, index: int) -> Json:
-        return Json(
+    def json(self, index: int) -> http.Json:
+        return http.Json(
             b'{"Index":%d,"KnownLeader":true,"LastContact":0,"NextToken":"","Volumes":[%b],"Warnings":%b}'
             % (index, b",".join(self._views), encode(volume_body.listed(self._texts)) if self._texts else b'""')
         )
 
 
-def caller_rights(call: Call) -> Rights | None:
+def caller_rights(call: http.Call) -> Rights | None:
     """Return the caller's rights, or None if its token was removed after the volumes were registered. The request isn't
     refused in that case, because it has taken effect."""
     try:
         return call.caller.rights(call.service.registry.state)
-    except Denied:
+    except http.Denied:
         return None
 
 
-async def _deregister(call: Call) -> Reply:
-    done = await commit(
+async def _deregister(call: http.Call) -> http.Reply:
+    done = await http.commit(
         call,
         DeregisterVolume(call.query.namespace, call.path_id(MISSING_ID), call.query.flag("force")),
         _before_deregister,
@@ -368,85 +319,85 @@ async def _deregister(call: Call) -> Reply:
     return done.reply()
 
 
-async def _before_deregister(call: Call, command: DeregisterVolume) -> DeregisterVolume | Unchanged:
+async def _before_deregister(call: http.Call, command: DeregisterVolume) -> DeregisterVolume | http.Unchanged:
     await make_way(call, command.namespace, command.id, for_good=True)
-    return await unless(_still_listed)(call, command)
+    return await http.unless(_still_listed)(call, command)
 
 
 def _still_listed(state: State, command: DeregisterVolume) -> Refusal | None:
     return listed_refusal(state, state.volume(command.namespace, command.id))
 
 
-def may_register(call: Call, state: State, rights: Rights) -> bool:
+def may_register(call: http.Call, state: State, rights: Rights) -> bool:
     """Check the rights before the body is read. The volumes name their namespaces themselves, so the right in any
     namespace is enough here, and the command checks each volume."""
     acl = rights.acl
     return acl.allows_area("plugin", "read") and (
-        acl.allows(WRITE_VOLUME, call.query.namespace) or allows_somewhere(state, acl, (WRITE_VOLUME,), EVERY)
+        acl.allows(WRITE_VOLUME, call.query.namespace) or http.allows_somewhere(state, acl, (WRITE_VOLUME,), http.EVERY)
     )
 
 
-def _may_list(call: Call, state: State, rights: Rights) -> bool:
+def _may_list(call: http.Call, state: State, rights: Rights) -> bool:
     """Anybody may ask for the list of host volumes, because each of its rows is checked separately."""
     return call.query.text("type") == "host" or may_list(call, state, rights)
 
 
-def may_list(call: Call, state: State, rights: Rights) -> bool:
+def may_list(call: http.Call, state: State, rights: Rights) -> bool:
     """Tell whether the caller may list volumes. Besides tokens with that right, a node may list a single namespace in
     which it may mount."""
     if _LISTS(call, state, rights):
         return True
     node_id, namespace = state.access.node_of(rights.node_secret_hash), call.query.namespace
-    return bool(node_id) and namespace != EVERY and state.access.acl_of_node(node_id).allows(MOUNT, namespace)
+    return bool(node_id) and namespace != http.EVERY and state.access.acl_of_node(node_id).allows(MOUNT, namespace)
 
 
-_LISTS = Need(LIST_VOLUMES)
+_LISTS = http.Need(http.LIST_VOLUMES)
 LIST_DENIAL = "csi-list-volume or csi-read-volume or csi-mount-volume or list-jobs in {namespace}"
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/volumes",
     name="listVolumes",
     need=_may_list,
     denial=LIST_DENIAL,
     summary="List volumes",
-    answer=list[VolumeItem] | ChangesView,
+    answer=list[views.VolumeItem] | ChangesView,
     parameters=(
-        NAMESPACE,
+        http.NAMESPACE,
         TYPE,
-        PREFIX,
+        http.PREFIX,
         PLUGIN_ID,
         NODE_ID,
-        Parameter("node_pool", "Only host volumes of this node pool."),
-        Parameter("changes", "Only the changes and removals after `index`.", BOOLEAN),
-        *LISTING,
-        *BLOCKING,
+        http.Parameter("node_pool", "Only host volumes of this node pool."),
+        http.Parameter("changes", "Only the changes and removals after `index`.", http.BOOLEAN),
+        *http.LISTING,
+        *http.BLOCKING,
     ),
     statuses=(404, 410),
     ask=_list,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/volume/csi/{id}",
     name="readVolume",
-    need=Need(READ_VOLUME, node_secret=True),
+    need=http.Need(http.READ_VOLUME, node_secret=True),
     summary="Read one volume",
-    answer=AttachedVolumeView,
-    parameters=(NAMESPACE, AS_OF, *BLOCKING),
+    answer=views.AttachedVolumeView,
+    parameters=(http.NAMESPACE, AS_OF, *http.BLOCKING),
     statuses=(404, 410),
     ask=_read,
 )
-REGISTER_VOLUMES = Write(
+REGISTER_VOLUMES = http.Write(
     route="PUT /v1/volume/csi/{id}",
     name="registerVolumes",
     before_body=may_register,
     denial='csi-write-volume in the namespace of each volume, and plugin { policy = "read" }',
     summary="Register volumes, all or none",
-    answer=RegisteredView,
+    answer=views.RegisteredView,
     parameters=(
-        NAMESPACE,
-        Parameter("keep_secrets", "An existing volume keeps its secrets if none are given.", BOOLEAN),
+        http.NAMESPACE,
+        http.Parameter("keep_secrets", "An existing volume keeps its secrets if none are given.", http.BOOLEAN),
         registering.STRICT,
-        INDEX,
-        WAIT,
+        http.INDEX,
+        http.WAIT,
     ),
     statuses=(412,),
     body=REGISTER,
@@ -455,12 +406,12 @@ REGISTER_VOLUMES = Write(
 )
 REGISTER_ANY = replaced(REGISTER_VOLUMES, route="PUT /v1/volumes", name="putVolumes")
 """A register may also use the path of the list, which names no volume."""
-DEREGISTER = Write(
+DEREGISTER = http.Write(
     route="DELETE /v1/volume/csi/{id}",
     name="deregisterVolume",
     denial="csi-write-volume in {namespace}",
     summary="Deregister a volume",
-    parameters=(NAMESPACE, FORCE, INDEX, WAIT),
+    parameters=(http.NAMESPACE, FORCE, http.INDEX, http.WAIT),
     statuses=(404,),
     reply=_deregister,
 )
@@ -490,23 +441,25 @@ class ParseRequest(Struct, frozen=True):
         return "ParseRequest(…)"
 
 
-_BODY: Object[ParseRequest] = Object(ParseRequest, {"Source": ("source", Text(longest=LONGEST))}, passed=REQUESTS)
+_BODY: http.Object[ParseRequest] = http.Object(
+    ParseRequest, {"Source": ("source", http.Text(longest=LONGEST))}, passed=http.REQUESTS
+)
 
 
-async def _parse(call: Call) -> Reply:
-    return await apart(lambda: _parsed(call)) if len(call.body) > LIGHT_BODY else _parsed(call)
+async def _parse(call: http.Call) -> http.Reply:
+    return await http.apart(lambda: _parsed(call)) if len(call.body) > http.LIGHT_BODY else _parsed(call)
 
 
-def _parsed(call: Call) -> Reply:
-    body = read_json(call.body, _BODY)
+def _parsed(call: http.Call) -> http.Reply:
+    body = http.read_json(call.body, _BODY)
     try:
         parsed = volume_file.parse(body.source, "file")
     except volume_file.VolumeFileError as error:
         raise ApiError(400, f"validation: {error}") from None
-    return Reply(json=Json(encode(ParsedView(parsed.keeps_secrets, parsed.volumes, parsed.warnings))))
+    return http.Reply(json=http.Json(encode(ParsedView(parsed.keeps_secrets, parsed.volumes, parsed.warnings))))
 
 
-PARSE = Admin(
+PARSE = http.Admin(
     route="PUT /v1/volumes/parse",
     name="parseVolumeFile",
     need=may_register,

@@ -23,24 +23,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
-from volstore.http.toolkit import (
-    LIST_VOLUMES,
-    NAMESPACE,
-    NEXT_TOKEN,
-    PER_PAGE,
-    READ_VOLUME,
-    READS,
-    AtOnce,
-    Call,
-    Contact,
-    Json,
-    Need,
-    NotFound,
-    Query,
-    Read,
-    Reply,
-    visible_namespaces,
-)
+from volstore.http import toolkit as http
 
 
 class ExternalVolumeView(View):
@@ -70,7 +53,7 @@ LOOKED_AT = 5000
 
 
 @dataclass(frozen=True, slots=True)
-class ExternalVolumes(AtOnce):
+class ExternalVolumes(http.AtOnce):
     """The query for a plugin's disks as the registry knows them. If `namespace` is None, it covers all namespaces that
     the caller may list."""
 
@@ -78,19 +61,19 @@ class ExternalVolumes(AtOnce):
     namespace: str | None
     start: Key | None
     size: int
-    call: Call
+    call: http.Call
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         plugin = state.plugin_row(self.plugin_id)
         if plugin is None:
-            raise NotFound("no such plugin")
+            raise http.NotFound("no such plugin")
         refusal = placement.plugin_refusal(state, plugin.id, (able.LIST_VOLUMES,), "unimplemented for this plugin")
         if refusal is None:
             return await _of_driver(self.call, plugin.id)
         if not plugin.present or (refusal.status != 501 and placement.is_served(state, plugin.id)):
             raise ApiError(*refusal)
         acl = self.call.caller.rights(state).acl
-        visible = visible_namespaces(state, acl, LIST_VOLUMES)
+        visible = http.visible_namespaces(state, acl, http.LIST_VOLUMES)
         found = _rows(state, VolumeQuery(namespace=self.namespace, plugin_id=self.plugin_id), self.start, visible)
         shown: list[Volume] = []
         next_token, stored = "", 0
@@ -103,8 +86,8 @@ class ExternalVolumes(AtOnce):
                     break
         if next(found, None) is None:
             next_token = ""
-        return Reply(
-            json=Json(
+        return http.Reply(
+            json=http.Json(
                 encode(
                     ExternalVolumesView(
                         next_token=next_token,
@@ -135,7 +118,7 @@ class _Page(Struct):
     next_token: str = ""
 
 
-async def _of_driver(call: Call, plugin_id: str) -> Reply:
+async def _of_driver(call: http.Call, plugin_id: str) -> http.Reply:
     """Ask the plugin for a page of its disks. Disks of namespaces that the caller may not list are left out, so the
     page may be short."""
     listed = await page(call, rows.LIST_VOLUMES, plugin_id, able.LIST_VOLUMES, _Page, {})
@@ -144,9 +127,9 @@ async def _of_driver(call: Call, plugin_id: str) -> Reply:
     for entry in listed.entries:
         volume, condition, disk = entry.volume, entry.status.volume_condition, (plugin_id, entry.volume.volume_id)
         owner = state.first_on_disk(*disk) or state.lifecycle.disks.get(disk)
-        if owner is not None and not acl.allows_one(LIST_VOLUMES, owner.namespace):
+        if owner is not None and not acl.allows_one(http.LIST_VOLUMES, owner.namespace):
             continue
-        reads = acl.management or acl.allows_one(READ_VOLUME, (owner or call.query).namespace)
+        reads = acl.management or acl.allows_one(http.READ_VOLUME, (owner or call.query).namespace)
         registered = state.first_on_disk(*disk)
         known_as = "" if registered is None else f"registered as {registered.namespace}/{registered.id}"
         context = {**(registered.context if registered is not None else {}), **volume.volume_context}
@@ -162,7 +145,7 @@ async def _of_driver(call: Call, plugin_id: str) -> Reply:
                 volume_context=context if reads else {},
             )
         )
-    return Reply(json=Json(encode(ExternalVolumesView(listed.next_token, views))))
+    return http.Reply(json=http.Json(encode(ExternalVolumesView(listed.next_token, views))))
 
 
 def _rows(state: State, query: VolumeQuery, after: Key | None, visible: tuple[str, ...] | None) -> Iterator[Volume]:
@@ -188,11 +171,11 @@ def _view(state: State, acl: Acl, volume: Volume) -> ExternalVolumeView:
         published_external_node_ids=sorted(published),
         snapshot_id=volume.snapshot_id,
         status=f"registered as {volume.namespace}/{volume.id}",
-        volume_context=volume.context if acl.allows_one(READ_VOLUME, volume.namespace) else {},
+        volume_context=volume.context if acl.allows_one(http.READ_VOLUME, volume.namespace) else {},
     )
 
 
-def _ask(call: Call) -> Query:
+def _ask(call: http.Call) -> http.Query:
     query = call.query
     plugin_id = query.text("plugin_id")
     if not plugin_id:
@@ -207,13 +190,13 @@ def _ask(call: Call) -> Query:
     )
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/volumes/external",
     name="listExternalVolumes",
-    need=Need(LIST_VOLUMES),
+    need=http.Need(http.LIST_VOLUMES),
     summary="The storage of one plugin: as it lists it, or else as far as it is registered",
     answer=ExternalVolumesView,
-    parameters=(NAMESPACE, PLUGIN_ID, PER_PAGE, NEXT_TOKEN, *READS),
+    parameters=(http.NAMESPACE, PLUGIN_ID, http.PER_PAGE, http.NEXT_TOKEN, *http.READS),
     statuses=(404, 409, 501, 502),
     ask=_ask,
     blocking=False,

@@ -28,36 +28,13 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
-from volstore.http.toolkit import (
-    EVERY,
-    NAMESPACE,
-    NEXT_TOKEN,
-    NOTHING,
-    PER_PAGE,
-    READ_VOLUME,
-    READS,
-    REQUESTS,
-    Boolean,
-    Call,
-    Json,
-    NotFound,
-    Object,
-    Prepare,
-    Query,
-    Read,
-    Reply,
-    Text,
-    Unchanged,
-    Write,
-    commit,
-    read_json,
-)
+from volstore.http import toolkit as http
 
 FactsByVolume = dict[Key, dict[str, str]]
 
 _MISSING = "missing volume ID"
 _PAGE = 1000
-_READS = Right(READ_VOLUME)
+_READS = Right(http.READ_VOLUME)
 
 
 class _Value:
@@ -66,7 +43,7 @@ class _Value:
 
     def __init__(self, fact: Fact) -> None:
         self._normalized = fact.normalized
-        self._given = Boolean() if fact.is_switch else Text(longest=fact.longest)
+        self._given = http.Boolean() if fact.is_switch else http.Text(longest=fact.longest)
 
     def read(self, value: object) -> str:
         read = "" if value is None else self._given.read(value)
@@ -77,18 +54,18 @@ class _Value:
 
 
 MEMBERS = {fact.api_name: (fact.name, _Value(fact)) for fact in FACTS}
-_BODY: Object[dict[str, str]] = Object(dict, MEMBERS, passed=REQUESTS)
+_BODY: http.Object[dict[str, str]] = http.Object(dict, MEMBERS, passed=http.REQUESTS)
 
 
-def with_facts(prepare: Prepare[Any], facts: FactsByVolume) -> Prepare[Any]:
+def with_facts(prepare: http.Prepare[Any], facts: FactsByVolume) -> http.Prepare[Any]:
     """Extend the `prepare` of a register or a create, so that the same command also sets the volumes' `facts`. If the
     facts change nothing, the plain command is used."""
     if not facts:
         return prepare
 
-    async def prepare_both(call: Call, command: Any) -> Any:
+    async def prepare_both(call: http.Call, command: Any) -> Any:
         prepared = await prepare(call, command)
-        if isinstance(prepared, Unchanged):
+        if isinstance(prepared, http.Unchanged):
             return prepared
         await call.barrier()
         both = RegisterWithFacts(prepared, facts)
@@ -148,61 +125,63 @@ def _view(state: State, volume: Volume) -> FactsView:
 def _view_by_id(namespace: str, id: str, state: State) -> FactsView:
     volume = state.volume(namespace, id)
     if volume is None:
-        raise NotFound("volume not found")
+        raise http.NotFound("volume not found")
     return _view(state, volume)
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     namespace, after, most = (
         call.query.namespace,
         call.query.text("next_token"),
         min(call.query.per_page or _PAGE, _PAGE),
     )
-    if namespace == EVERY:
+    if namespace == http.EVERY:
         raise ApiError(400, "validation: facts are listed for one namespace: ask for each")
 
-    async def reply(state: State) -> Reply:
+    async def reply(state: State) -> http.Reply:
         volumes = list(islice(state.volumes(VolumeQuery(namespace), (namespace, after) if after else None), most))
         views = [[_view(state, volume)] for volume in volumes]
-        return Reply(json=Json(await rendered(views)), headers={NEXT: volumes[-1].id} if len(volumes) == most else {})
+        return http.Reply(
+            json=http.Json(await rendered(views)), headers={NEXT: volumes[-1].id} if len(volumes) == most else {}
+        )
 
-    return Watched(NOTHING, lambda state, index: True, reply)
-
-
-async def _set(call: Call) -> Reply:
-    command = SetFacts(call.query.namespace, call.path_id(_MISSING), read_json(call.body, _BODY))
-    return (await commit(call, command)).reply()
+    return Watched(http.NOTHING, lambda state, index: True, reply)
 
 
-LIST = Read(
+async def _set(call: http.Call) -> http.Reply:
+    command = SetFacts(call.query.namespace, call.path_id(_MISSING), http.read_json(call.body, _BODY))
+    return (await http.commit(call, command)).reply()
+
+
+LIST = http.Read(
     route="GET /v1/volumes/facts",
     name="listVolumeFacts",
     need=_READS,
     summary="The facts of a namespace's volumes, in pages of at most 1,000",
     answer=list[FactsView],
-    parameters=(NAMESPACE, PER_PAGE, NEXT_TOKEN, *READS),
+    parameters=(http.NAMESPACE, http.PER_PAGE, http.NEXT_TOKEN, *http.READS),
     statuses=(400,),
     ask=_list,
     blocking=False,
 )
-READ = Read(
+READ = http.Read(
     route="GET /v1/volume/csi/{id}/facts",
     name="readVolumeFacts",
     need=_READS,
     summary="What is said about a volume besides Nomad's fields, such as its class and its protection",
     answer=FactsView,
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     statuses=(404,),
     ask=lambda call: immediate(partial(_view_by_id, call.query.namespace, call.path_id(_MISSING))),
     blocking=False,
 )
-SET = Write(
+SET = http.Write(
     route="PUT /v1/volume/csi/{id}/facts",
     name="setVolumeFacts",
     before_body=lambda call, state, rights: rights.acl.allows(WRITE_VOLUME, call.query.namespace),
     denial='csi-write-volume in {namespace}; for a schedule or a fact of the disk also plugin { policy = "read" }',
     summary="Set facts of a volume; null removes one, and those that aren't named stay",
-    parameters=(NAMESPACE,),
+    parameters=(http.NAMESPACE,),
     statuses=(404,),
     body=_BODY,
     reply=_set,

@@ -18,17 +18,9 @@ from volstore.api.common.resource import Events, Resource, Right
 from volstore.api.common.schemas import NAME
 from volstore.api.common.views import View
 from volstore.api.lifecycle import learning
+from volstore.api.lifecycle import volumes as lifecycle_volumes
 from volstore.api.lifecycle.asking import header_secrets
 from volstore.api.lifecycle.operations import DETACH, Waiting
-from volstore.api.lifecycle.volumes import (
-    DESPITE_SNAPSHOTS,
-    WRITES,
-    BegunView,
-    CreatedView,
-    answer,
-    finished,
-    may_change,
-)
 from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import used_bytes
@@ -37,15 +29,7 @@ from volstore.api.volumes.snapshot_survival import independent_copy_parameters, 
 from volstore.core.acl.callers import WRITE_VOLUME
 from volstore.core.facts.values import protects
 from volstore.core.kept import bin, snapshot_sources
-from volstore.core.kept.commands import (
-    DeleteKept,
-    DeletingKept,
-    EmptyBin,
-    ForgetKept,
-    RevertVolume,
-    meant_by,
-    named_snapshot,
-)
+from volstore.core.kept import commands as kept_commands
 from volstore.core.kept.keeping import in_remade_namespace
 from volstore.core.kept.rows import KEPT_VOLUME, DamagedVolume, KeptVolume
 from volstore.core.lifecycle import deleting, lives
@@ -54,26 +38,9 @@ from volstore.core.rules import operations_in, quoted
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume
-from volstore.http.toolkit import (
-    BLOCKING,
-    LISTING,
-    NAMESPACE,
-    READ_VOLUME,
-    READS,
-    REQUESTS,
-    WAIT,
-    Call,
-    Object,
-    Parameter,
-    Query,
-    Read,
-    Reply,
-    Write,
-    commit,
-    read_json,
-)
+from volstore.http import toolkit as http
 
-_READS = Right((*READ_VOLUME, WRITE_VOLUME))
+_READS = Right((*http.READ_VOLUME, WRITE_VOLUME))
 
 
 class KeptVolumeView(View):
@@ -143,7 +110,7 @@ KEPT = Resource[KeptVolume](
 )
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     volume_id = call.query.text("volume_id")
 
     def visible(state: State) -> Iterator[KeptVolume]:
@@ -156,12 +123,12 @@ def _list(call: Call) -> Query:
     return measured.list_where(call, (lambda row: row.volume.id == volume_id) if volume_id else None, visible)
 
 
-async def _completed(call: Call, command: DeletingKept) -> DeletingKept:
+async def _completed(call: http.Call, command: kept_commands.DeletingKept) -> kept_commands.DeletingKept:
     """Add to the command what the state machine can't find out by itself: on which host the disk lies, and whether the
     plugin keeps the disk's snapshots."""
     await call.barrier()
     state = call.service.registry.state
-    row = meant_by(state, command)
+    row = kept_commands.meant_by(state, command)
     if not isinstance(row, KeptVolume) or deleting.in_use(state, row.volume) or bin.destruction_of(state, *row.disk):
         return command
     volume = replace(row.volume, secrets=row.volume.secrets | row.secrets | command.secrets)
@@ -173,7 +140,7 @@ async def _completed(call: Call, command: DeletingKept) -> DeletingKept:
     )
 
 
-async def _destroy(call: Call, kind: type[DeletingKept]) -> Reply:
+async def _destroy(call: http.Call, kind: type[kept_commands.DeletingKept]) -> http.Reply:
     waiting, query = Waiting(call), call.query
     command = kind(
         query.namespace,
@@ -182,24 +149,24 @@ async def _destroy(call: Call, kind: type[DeletingKept]) -> Reply:
         header_secrets(call),
         despite_snapshots=query.flag("despite_snapshots"),
     )
-    ids = operations_in((await commit(call, command, _completed)).outcome)
+    ids = operations_in((await http.commit(call, command, _completed)).outcome)
     await waiting.succeeded(ids)
-    return answer(call, BegunView(waiting.views(ids)))
+    return lifecycle_volumes.answer(call, lifecycle_volumes.BegunView(waiting.views(ids)))
 
 
-async def _forget(call: Call) -> Reply:
-    command = ForgetKept(call.query.namespace, call.path_id(MISSING_ID), call.query.text("external_id"))
-    return (await commit(call, command)).reply()
+async def _forget(call: http.Call) -> http.Reply:
+    command = kept_commands.ForgetKept(call.query.namespace, call.path_id(MISSING_ID), call.query.text("external_id"))
+    return (await http.commit(call, command)).reply()
 
 
 class _Revert(Struct, frozen=True):
     snapshot: str = ""
 
 
-_REVERT: Object[_Revert] = Object(_Revert, {"Snapshot": ("snapshot", NAME)}, passed=REQUESTS)
+_REVERT: http.Object[_Revert] = http.Object(_Revert, {"Snapshot": ("snapshot", NAME)}, passed=http.REQUESTS)
 
 
-def _check_source(call: Call, volume: Volume, snapshot: VolumeSnapshot, *, by_id: bool) -> None:
+def _check_source(call: http.Call, volume: Volume, snapshot: VolumeSnapshot, *, by_id: bool) -> None:
     """Warn if the snapshot is of another disk than the volume has now. If the snapshot is of an earlier volume of this
     ID, whose disk has become another volume, the snapshot's name isn't enough, and ApiError is raised."""
     state = call.service.registry.state
@@ -216,80 +183,85 @@ def _check_source(call: Call, volume: Volume, snapshot: VolumeSnapshot, *, by_id
         call.remarks.append(f"snapshot {quoted(snapshot.name)} is of an earlier disk of volume {volume.id}, {disk}")
 
 
-async def _knowing_the_plugin(call: Call, command: RevertVolume) -> RevertVolume:
+async def _knowing_the_plugin(call: http.Call, command: kept_commands.RevertVolume) -> kept_commands.RevertVolume:
     await call.barrier()
     await make_way(call, command.namespace, command.id, for_good=True)
     state = call.service.registry.state
     volume = state.volume(command.namespace, command.id)
     if volume is None:
         return command
-    if snapshot := named_snapshot(state, volume, command.snapshot):
+    if snapshot := kept_commands.named_snapshot(state, volume, command.snapshot):
         _check_source(call, volume, snapshot, by_id=snapshot.id == command.snapshot)
     return replace(
         command, snapshots_survive=snapshots_survive(state, volume), copy_parameters=independent_copy_parameters(volume)
     )
 
 
-async def _revert(call: Call) -> Reply:
-    waiting, snapshot = Waiting(call), read_json(call.body, _REVERT).snapshot
+async def _revert(call: http.Call) -> http.Reply:
+    waiting, snapshot = Waiting(call), http.read_json(call.body, _REVERT).snapshot
     if not snapshot:
         raise ApiError(400, "validation: missing Snapshot: the name or ID of the snapshot to go back to")
     key = call.query.namespace, call.path_id(MISSING_ID)
-    done = await commit(call, RevertVolume(*key, snapshot), _knowing_the_plugin)
-    return await finished(call, waiting, operations_in(done.outcome), [key])
+    done = await http.commit(call, kept_commands.RevertVolume(*key, snapshot), _knowing_the_plugin)
+    return await lifecycle_volumes.finished(call, waiting, operations_in(done.outcome), [key])
 
 
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/volumes/kept",
     name="listKeptVolumes",
     need=_READS,
     summary="List the volumes that aren't registered and whose disks still exist, those in the bin too",
     answer=list[KeptVolumeView],
-    parameters=(NAMESPACE, Parameter("volume_id", "Only those that had this ID."), *LISTING, *BLOCKING),
+    parameters=(
+        http.NAMESPACE,
+        http.Parameter("volume_id", "Only those that had this ID."),
+        *http.LISTING,
+        *http.BLOCKING,
+    ),
     ask=_list,
 )
-DELETE = Write(
+DELETE = http.Write(
     route="DELETE /v1/volume/csi/{id}/kept",
     name="deleteKeptVolume",
-    before_body=may_change,
-    denial=WRITES,
+    before_body=lifecycle_volumes.may_change,
+    denial=lifecycle_volumes.WRITES,
     summary="Delete the disk of a kept volume, by way of the bin if its class has one",
-    answer=BegunView,
-    parameters=(NAMESPACE, EXTERNAL_ID, DESPITE_SNAPSHOTS, DETACH, WAIT, *READS),
+    answer=lifecycle_volumes.BegunView,
+    parameters=(http.NAMESPACE, EXTERNAL_ID, lifecycle_volumes.DESPITE_SNAPSHOTS, DETACH, http.WAIT, *http.READS),
     statuses=(404, 501, 502),
     takes_secrets=True,
-    reply=lambda call: _destroy(call, DeleteKept),
+    reply=lambda call: _destroy(call, kept_commands.DeleteKept),
 )
-EMPTY_BIN = Write(
+EMPTY_BIN = http.Write(
     route="DELETE /v1/volume/csi/{id}/bin",
     name="emptyBin",
-    before_body=may_change,
-    denial=WRITES,
+    before_body=lifecycle_volumes.may_change,
+    denial=lifecycle_volumes.WRITES,
     summary="Destroy the disk of a volume in the bin now",
-    answer=BegunView,
-    parameters=(NAMESPACE, EXTERNAL_ID, DESPITE_SNAPSHOTS, DETACH, WAIT, *READS),
+    answer=lifecycle_volumes.BegunView,
+    parameters=(http.NAMESPACE, EXTERNAL_ID, lifecycle_volumes.DESPITE_SNAPSHOTS, DETACH, http.WAIT, *http.READS),
     statuses=(404, 501, 502),
     takes_secrets=True,
-    reply=lambda call: _destroy(call, EmptyBin),
+    reply=lambda call: _destroy(call, kept_commands.EmptyBin),
 )
-FORGET = Write(
+FORGET = http.Write(
     route="PUT /v1/volume/csi/{id}/forget",
     name="forgetKeptVolume",
-    before_body=may_change,
-    denial=WRITES,
+    before_body=lifecycle_volumes.may_change,
+    denial=lifecycle_volumes.WRITES,
     summary="Drop a kept volume, or one in the bin, and leave its disk at the plugin",
-    parameters=(NAMESPACE, EXTERNAL_ID),
+    parameters=(http.NAMESPACE, EXTERNAL_ID),
     statuses=(404,),
     reply=_forget,
 )
-REVERT = Write(
+REVERT = http.Write(
     route="PUT /v1/volume/csi/{id}/revert",
     name="revertVolume",
-    before_body=may_change,
-    denial=WRITES,
+    before_body=lifecycle_volumes.may_change,
+    denial=lifecycle_volumes.WRITES,
     summary="Give a volume a copy of one of its snapshots as its disk; the former disk goes to the bin",
-    answer=CreatedView,
-    parameters=(NAMESPACE, DETACH, WAIT),
+    answer=lifecycle_volumes.CreatedView,
+    parameters=(http.NAMESPACE, DETACH, http.WAIT),
     statuses=(404, 501, 502),
     body=_REVERT,
     reply=_revert,

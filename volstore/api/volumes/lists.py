@@ -26,14 +26,7 @@ from volstore.api.common.filters import chosen, compiled, schema_of
 from volstore.api.common.paging import RENDERED, SORTED, in_order, itself, rendered
 from volstore.api.common.views import ZERO_TIME, View
 from volstore.api.nodes.views import TopologyView, topology_view
-from volstore.api.volumes.views import (
-    TopologyRequestView,
-    VolumeItem,
-    VolumeView,
-    plugin_of,
-    topology_request_view,
-    volume_item,
-)
+from volstore.api.volumes import views
 from volstore.core.claims.counts import size
 from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
@@ -42,7 +35,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume, dates, shown_modes
 from volstore.formats.filter.schema import STRING, Getter, Nullable, Record, Schema
-from volstore.http.toolkit import Json, next_slice
+from volstore.http import toolkit as http
 
 TAKEN = 2000
 """After reading so many volumes from the tables, a request lets other tasks run. That is 1 to 3 ms of work."""
@@ -74,7 +67,7 @@ def _of_volume(name: str) -> Getter:
 
 def _of_plugin(name: str) -> Getter:
     get = attrgetter(name)
-    return lambda row: get(row[1] or plugin_of(row[0]))
+    return lambda row: get(row[1] or views.plugin_of(row[0]))
 
 
 def _controller_required(row: VolumeRow) -> bool:
@@ -85,9 +78,9 @@ def _topologies(row: VolumeRow) -> list[TopologyView]:
     return [topology_view(topology) for topology in row[0].topologies]
 
 
-def _requested_topologies(row: VolumeRow) -> TopologyRequestView | None:
+def _requested_topologies(row: VolumeRow) -> views.TopologyRequestView | None:
     request = row[0].requested_topologies
-    return None if request is None else topology_request_view(row[0], request)
+    return None if request is None else views.topology_request_view(row[0], request)
 
 
 _COMPUTED: dict[str, Getter] = {
@@ -114,7 +107,7 @@ _PLUGINS = frozenset(
 
 def _volume_schema() -> Record:
     fields: dict[str, tuple[Schema, Getter]] = {}
-    for view in (VolumeItem, VolumeView):
+    for view in (views.VolumeItem, views.VolumeView):
         schemas = schema_of(view).fields
         for field in msgspec.structs.fields(view):
             if field.encode_name in schemas:
@@ -128,7 +121,7 @@ VOLUME = _volume_schema()
 LISTED_VOLUME = Record(
     {
         field.encode_name: VOLUME.fields[field.encode_name]
-        for field in msgspec.structs.fields(VolumeItem)
+        for field in msgspec.structs.fields(views.VolumeItem)
         if field.encode_name in VOLUME.fields
     },
     "structs.CSIVolume",
@@ -158,7 +151,7 @@ class Page(Struct, frozen=True):
 class Listed(Struct, frozen=True):
     """A rendered page, and the token of the next page, which is "" if this is the last."""
 
-    json: Json
+    json: http.Json
     next_token: str
 
 
@@ -240,7 +233,7 @@ class VolumeLists:
         if page.size and len(volumes) > page.size:
             first_of_next = volumes.pop()
             next_token = f"{first_of_next.namespace}.{first_of_next.id}"
-        kept = _Kept(weakref.ref(state), index, Listed(Json(await self._items(volumes, plugins)), next_token))
+        kept = _Kept(weakref.ref(state), index, Listed(http.Json(await self._items(volumes, plugins)), next_token))
         self._keep(page, kept)
         return kept
 
@@ -256,10 +249,10 @@ class VolumeLists:
         gone = await rendered(removed_items(removed[at : at + RENDERED]) for at in range(0, len(removed), RENDERED))
         # The keys are freed in slices, because freeing all at once would hold up the event loop.
         while len(removed) > LONG:
-            await next_slice()
+            await http.next_slice()
             del removed[-LONG:]
         text = await self._items(volumes, plugins, (b'{"Changed":', b',"Removed":%b}' % gone))
-        kept = _Kept(weakref.ref(state), index, Listed(Json(text), ""))
+        kept = _Kept(weakref.ref(state), index, Listed(http.Json(text), ""))
         self._keep(page, kept)
         return kept
 
@@ -267,7 +260,7 @@ class VolumeLists:
         if len(volumes) > LONG:
             # Wait for the scheduler before taking the lock. The caller's other lists may need the lock, so waiting for
             # them with the lock held would never end.
-            await next_slice()
+            await http.next_slice()
         async with self._long if len(volumes) > LONG else contextlib.nullcontext():
             return await rendered(_portions(plugins, volumes), around)
 
@@ -310,14 +303,16 @@ async def rows_of_one_moment(state: State, page: Page) -> tuple[list[Volume], Pl
     if len(volumes) < TAKEN or len(volumes) == wanted:
         return volumes, {id: state.plugin_row(id) for id in {volume.plugin_id for volume in volumes}}, state.index
     index = state.index
-    await next_slice()  # This may wait long for the caller's other lists, so collecting changes begins only afterwards.
+    await (
+        http.next_slice()
+    )  # This may wait long for the caller's other lists, so collecting changes begins only afterwards.
     if _moved(state, page.query, index):
         index, volumes = state.index, _taken(state, page, None, TAKEN)
     plugins, named = state.plugin_rows(), {volume.plugin_id for volume in volumes}
     after = _key(volumes[-1]) if len(volumes) == TAKEN else None
     with state.earlier_volumes() as earlier:
         while after is not None and len(volumes) < wanted:
-            await next_slice()
+            await http.next_slice()
             more = _taken(state, page, after, TAKEN)
             last = _key(more[-1]) if len(more) == TAKEN else None
             if earlier:
@@ -379,14 +374,14 @@ async def _filtered(page: Page, volumes: list[Volume], plugins: Plugins) -> list
     return await chosen(volumes, passes, predicate, page.size + 1 if page.size else sys.maxsize)
 
 
-def _portions(plugins: Plugins, volumes: list[Volume]) -> Iterator[list[VolumeItem]]:
-    items: list[VolumeItem] = []
+def _portions(plugins: Plugins, volumes: list[Volume]) -> Iterator[list[views.VolumeItem]]:
+    items: list[views.VolumeItem] = []
     weighed, each, total = None, 0, 0
     for volume in volumes:
         # Most volumes share the same object with their neighbour, so its size is rarely computed.
         if volume.topologies is not weighed:
             weighed, each = volume.topologies, ITEM_BYTES + len(msgpack.encode(volume.topologies))
-        items.append(volume_item(volume, plugins[volume.plugin_id]))
+        items.append(views.volume_item(volume, plugins[volume.plugin_id]))
         total += each
         if total >= PORTION_BYTES:
             yield items
@@ -421,7 +416,7 @@ class RemovedView(View):
 class ChangesView(View):
     """The answer to a request for changes only."""
 
-    changed: list[VolumeItem]
+    changed: list[views.VolumeItem]
     removed: list[RemovedView]
 
 
@@ -462,7 +457,7 @@ async def moved(state: State, query: VolumeQuery, visible: tuple[str, ...] | Non
     found: list[Volume] = []
     for start in range(0, len(volumes), COMPARED):
         if start:
-            await next_slice()
+            await http.next_slice()
         found += [
             volume
             for volume in volumes[start : start + COMPARED]
@@ -480,7 +475,7 @@ async def picked_volumes(
     found, work = [], 0
     for volume in volumes:
         if work >= SORTED:
-            await next_slice()
+            await http.next_slice()
             work = 0
         work += 1 + size(volume)
         if test(volume):
@@ -499,7 +494,7 @@ async def left_out(volumes: list[Volume], passed: list[Volume]) -> list[Key]:
         else:
             keys.append((volume.namespace, volume.id))
         if not number % SORTED:
-            await next_slice()
+            await http.next_slice()
     return keys
 
 

@@ -20,7 +20,7 @@ from volstore.core.state import State
 from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
-from volstore.http.toolkit import BLOCKING, EVERY, NAMESPACE, Call, Json, Query, Read, Reply
+from volstore.http import toolkit as http
 
 MOST_NEW = 4096
 """At most so many new volumes, counted over all namespaces, are looked at. If there are more, the answer is the whole
@@ -57,32 +57,34 @@ def _moved(namespace: str, state: State, since: int) -> bool:
     return _changes(state, namespace, since) != ([], [])
 
 
-async def _answer(namespace: str, since: int, state: State) -> Reply:
+async def _answer(namespace: str, since: int, state: State) -> http.Reply:
     unfinished = state.lifecycle.all_unfinished_in(namespace)
     creating = {operation.volume_id: operation.class_name for operation in unfinished if operation.kind == CREATE}
     if (changes := _changes(state, namespace, since)) is not None:
         added, removed = changes
-        return Reply(json=Json(encode(NamesView(added=added, creating=creating, removed=removed, whole=False))))
+        return http.Reply(
+            json=http.Json(encode(NamesView(added=added, creating=creating, removed=removed, whole=False)))
+        )
     volumes, _, _ = await rows_of_one_moment(state, Page(VolumeQuery(namespace=namespace)))
     portions = ([volume.id for volume in volumes[at : at + RENDERED]] for at in range(0, len(volumes), RENDERED))
     around = b'{"Added":', b',"Creating":%b,"Removed":[],"Whole":true}' % encode(creating)
-    return Reply(json=Json(await rendered(portions, around)))
+    return http.Reply(json=http.Json(await rendered(portions, around)))
 
 
-def _ask(call: Call) -> Query:
+def _ask(call: http.Call) -> http.Query:
     namespace = call.query.namespace
-    if namespace == EVERY:
+    if namespace == http.EVERY:
         raise ApiError(400, "validation: names are of one namespace")
     return Watched(names_in(namespace), partial(_moved, namespace), partial(_answer, namespace, call.query.index))
 
 
-NAMES = Read(
+NAMES = http.Read(
     route="GET /v1/volumes/names",
     name="listVolumeNames",
     need=may_list,
     denial=LIST_DENIAL,
     summary="List the IDs of a namespace's CSI volumes, or those that came and went after `index`",
     answer=NamesView,
-    parameters=(NAMESPACE, *BLOCKING),
+    parameters=(http.NAMESPACE, *http.BLOCKING),
     ask=_ask,
 )

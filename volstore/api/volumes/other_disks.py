@@ -23,7 +23,7 @@ from volstore.core.lifecycle import disk_rights, lives
 from volstore.core.rules import quoted
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume
-from volstore.http.toolkit import Call, Refused
+from volstore.http import toolkit as http
 
 _NAMED = 5
 """A text names at most this many disks, and an answer warns of at most this many volumes."""
@@ -31,12 +31,12 @@ _LOOKED_AT = 1000
 """Only so many volumes of a batch are looked at, so that a large batch doesn't hold the server up."""
 
 
-def used_bytes(call: Call, volume: Volume) -> int | None:
+def used_bytes(call: http.Call, volume: Volume) -> int | None:
     """Return the bytes that the volume's disk takes, or None if its plugin hasn't reported that."""
     return call.service.registry.storage.disk_bytes(volume.plugin_id, volume.external_id, time.monotonic())
 
 
-def described(call: Call, rows: Sequence[KeptVolume]) -> str:
+def described(call: http.Call, rows: Sequence[KeptVolume]) -> str:
     """Name the disks of the latest of these kept volumes, each with the time at which it left and its space."""
 
     def words(row: KeptVolume) -> str:
@@ -56,14 +56,14 @@ def how_to_change_disks(volume: Volume) -> str:
 
 
 @contextmanager
-def telling_of_other_disks(call: Call, volumes: Sequence[Volume]) -> Iterator[None]:
+def telling_of_other_disks(call: http.Call, volumes: Sequence[Volume]) -> Iterator[None]:
     """Wrap a register or a create of these volumes. If it names or copies an outdated disk, its refusal or a warning
     says which disk has the present data."""
     before = call.service.registry.state.index
     try:
         yield
     except ApiError as error:
-        if isinstance(error, Refused) and "external ID cannot be updated" in error.text:
+        if isinstance(error, http.Refused) and "external ID cannot be updated" in error.text:
             error.text += next(filter(None, (_former_disk(call, given) for given in volumes[:_LOOKED_AT])), "")
         raise
     state = call.service.registry.state
@@ -73,7 +73,7 @@ def telling_of_other_disks(call: Call, volumes: Sequence[Volume]) -> Iterator[No
 
 
 @contextmanager
-def telling_of_binned_volumes(call: Call, namespace: str, ids: Sequence[str]) -> Iterator[None]:
+def telling_of_binned_volumes(call: http.Call, namespace: str, ids: Sequence[str]) -> Iterator[None]:
     """Wrap the request by which a service with these volumes joins its queue.
 
     A node agent answers "volume not found" by creating the missing volumes. If one of them is in the bin while another
@@ -81,13 +81,13 @@ def telling_of_binned_volumes(call: Call, namespace: str, ids: Sequence[str]) ->
     """
     try:
         yield
-    except Refused as refused:
+    except http.Refused as refused:
         if refused.reason == NO_VOLUME and (text := _half_deleted(call, namespace, ids)):
             raise ApiError(409, text, DISK_KEPT) from None
         raise
 
 
-def _half_deleted(call: Call, namespace: str, ids: Sequence[str]) -> str:
+def _half_deleted(call: http.Call, namespace: str, ids: Sequence[str]) -> str:
     state = call.service.registry.state
 
     def since(volume: Volume) -> int:
@@ -110,12 +110,12 @@ def _half_deleted(call: Call, namespace: str, ids: Sequence[str]) -> str:
     return ""
 
 
-def _visible(call: Call, given: Volume) -> list[KeptVolume]:
+def _visible(call: http.Call, given: Volume) -> list[KeptVolume]:
     state = call.service.registry.state
     return [row for row in state.kept.named(given.namespace, given.id) if not in_remade_namespace(state, row)]
 
 
-def _former_disk(call: Call, given: Volume) -> str:
+def _former_disk(call: http.Call, given: Volume) -> str:
     state = call.service.registry.state
     volume = state.volume(given.namespace, given.id)
     if volume is None or given.external_id in ("", volume.external_id):
@@ -132,7 +132,7 @@ def _former_disk(call: Call, given: Volume) -> str:
     )
 
 
-def _warnings(call: Call, given: Volume, before: int) -> Iterator[str]:
+def _warnings(call: http.Call, given: Volume, before: int) -> Iterator[str]:
     """Yield the warnings for a volume that the request has registered, or has begun to create."""
     state = call.service.registry.state
     volume = state.volume(given.namespace, given.id)
@@ -154,7 +154,7 @@ def _warnings(call: Call, given: Volume, before: int) -> Iterator[str]:
         yield f"volume {volume.id} doesn't follow its class's schedule, as its disk belongs to another namespace"
 
 
-def _later_disks(call: Call, volume: Volume) -> list[KeptVolume]:
+def _later_disks(call: http.Call, volume: Volume) -> list[KeptVolume]:
     """The kept volumes of this ID whose disks are younger than the volume's disk. A disk that this cluster has
     destroyed counts as older than all of them."""
     state, disk = call.service.registry.state, (volume.plugin_id, volume.external_id)

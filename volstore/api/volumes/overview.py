@@ -33,25 +33,7 @@ from volstore.core.usage.storage_board import StorageBoard
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import holder_words, host_name, users_behind
-from volstore.http.toolkit import (
-    BLOCKING,
-    EVERY,
-    NAMESPACE,
-    NEXT_TOKEN,
-    PER_PAGE,
-    READ_VOLUME,
-    READS,
-    AtOnce,
-    Call,
-    Contact,
-    Json,
-    Need,
-    NotFound,
-    Query,
-    Read,
-    Reply,
-    Topic,
-)
+from volstore.http import toolkit as http
 
 PAGE = 500
 MOST_HOLDERS = 200
@@ -239,10 +221,10 @@ def overview_of(state: State, board: Board, stored: StorageBoard, volume: Volume
     )
 
 
-def _of_volume(call: Call, key: Key, state: State) -> VolumeOverviewView:
+def _of_volume(call: http.Call, key: Key, state: State) -> VolumeOverviewView:
     volume, registry = state.volume(*key), call.service.registry
     if volume is None:
-        raise NotFound("volume not found")
+        raise http.NotFound("volume not found")
     holders = [
         ClaimHolderView(
             allocation_id=holder.claim.allocation_id,
@@ -258,48 +240,50 @@ def _of_volume(call: Call, key: Key, state: State) -> VolumeOverviewView:
     return VolumeOverviewView(holders=holders, overview=overview_of(state, registry.usage, registry.storage, volume))
 
 
-class ListOverviews(AtOnce):
+class ListOverviews(http.AtOnce):
     """A page of overviews. `first` is the ID of the volume with which the page begins."""
 
     def __init__(self, board: Board, stored: StorageBoard, namespace: str, first: str, most: int) -> None:
         self._board, self._stored = board, stored
         self._namespace, self._first, self._most = namespace, first, most
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         key = self._namespace, self._first
         volumes = chain(filter(None, [state.volume(*key)]), state.volumes(VolumeQuery(self._namespace), key))
         rows = list(islice(volumes, self._most + 1))
         views = ([overview_of(state, self._board, self._stored, row)] for row in rows[: self._most])
-        return Reply(json=Json(await rendered(views)), headers={NEXT: rows[-1].id} if rows[self._most :] else {})
+        return http.Reply(
+            json=http.Json(await rendered(views)), headers={NEXT: rows[-1].id} if rows[self._most :] else {}
+        )
 
 
-def _list(call: Call) -> Query:
+def _list(call: http.Call) -> http.Query:
     query = call.query
-    if query.namespace == EVERY:
+    if query.namespace == http.EVERY:
         raise ApiError(400, "validation: overviews are of one namespace: ask for each")
     most = min(query.per_page or PAGE, PAGE)
     registry = call.service.registry
     return ListOverviews(registry.usage, registry.storage, query.namespace, query.text("next_token"), most)
 
 
-READ = Read(
+READ = http.Read(
     route="GET /v1/volume/csi/{id}/overview",
     name="readVolumeOverview",
-    need=Need(READ_VOLUME),
+    need=http.Need(http.READ_VOLUME),
     summary="A volume's size, use, class and last snapshot, and the containers, services and mounts that hold it",
     answer=VolumeOverviewView,
-    parameters=(NAMESPACE, *READS),
+    parameters=(http.NAMESPACE, *http.READS),
     statuses=(404,),
     ask=lambda call: immediate(partial(_of_volume, call, (call.query.namespace, call.path_id("missing volume ID")))),
     blocking=False,
 )
-LIST = Read(
+LIST = http.Read(
     route="GET /v1/volumes/overview",
     name="listVolumeOverviews",
-    need=Need(READ_VOLUME),
+    need=http.Need(http.READ_VOLUME),
     summary="Size, use, class, holder and last snapshot of a namespace's volumes; next_token is the first ID",
     answer=list[OverviewView],
-    parameters=(NAMESPACE, PER_PAGE, NEXT_TOKEN, *READS),
+    parameters=(http.NAMESPACE, http.PER_PAGE, http.NEXT_TOKEN, *http.READS),
     statuses=(400,),
     ask=_list,
     blocking=False,
@@ -320,21 +304,23 @@ class ListDetails(Struct, frozen=True):
     after: str
     most: int
 
-    def topic(self, state: State) -> tuple[Topic, str]:
+    def topic(self, state: State) -> tuple[http.Topic, str]:
         return VolumeQuery(self.namespace), ""
 
     def moved_since(self, state: State, index: int) -> bool:
         return state.volumes_moved_since(VolumeQuery(self.namespace), index)
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         after = (self.namespace, self.after) if self.after else None
         rows = list(islice(state.volumes(VolumeQuery(self.namespace), after), self.most))
         views = ([volume_view(state, row, state.plugin_row(row.plugin_id), nobody)] for row in rows)
-        return Reply(json=Json(await rendered(views)), headers={NEXT: rows[-1].id} if len(rows) == self.most else {})
+        return http.Reply(
+            json=http.Json(await rendered(views)), headers={NEXT: rows[-1].id} if len(rows) == self.most else {}
+        )
 
 
-def _list_details(call: Call) -> Query:
-    if call.query.namespace == EVERY:
+def _list_details(call: http.Call) -> http.Query:
+    if call.query.namespace == http.EVERY:
         raise ApiError(400, "validation: details are of one namespace: ask for each")
     return ListDetails(
         call.query.namespace,
@@ -343,13 +329,13 @@ def _list_details(call: Call) -> Query:
     )
 
 
-LIST_DETAILS = Read(
+LIST_DETAILS = http.Read(
     route="GET /v1/volumes/details",
     name="listVolumeDetails",
-    need=Need(READ_VOLUME),
+    need=http.Need(http.READ_VOLUME),
     summary="A namespace's volumes as their reads show them, without allocations, in pages of at most 1,000",
     answer=list[VolumeView],
-    parameters=(NAMESPACE, PER_PAGE, NEXT_TOKEN, *BLOCKING),
+    parameters=(http.NAMESPACE, http.PER_PAGE, http.NEXT_TOKEN, *http.BLOCKING),
     statuses=(400,),
     ask=_list_details,
 )

@@ -36,20 +36,9 @@ from volstore.core.volumes.commands import (
     RegisterVolumes,
 )
 from volstore.core.volumes.rows import Volume, dates, given_empty, is_top_level, registered_modes
-from volstore.http.toolkit import (
-    NAMESPACE,
-    Admin,
-    Call,
-    Json,
-    Parameter,
-    Refused,
-    Reply,
-    commit,
-    further,
-    permission_denied,
-)
+from volstore.http import toolkit as http
 
-EXTERNAL_ID = Parameter("external_id", "Which disk is meant, if several have had the volume's ID.")
+EXTERNAL_ID = http.Parameter("external_id", "Which disk is meant, if several have had the volume's ID.")
 _EXISTS = 412
 
 
@@ -62,12 +51,12 @@ class RestoredVolumeView(View):
     namespace: str
 
 
-def _may_register(call: Call, state: State, rights: Rights) -> bool:
+def _may_register(call: http.Call, state: State, rights: Rights) -> bool:
     return rights.acl.allows(WRITE_VOLUME, call.query.namespace) and rights.acl.allows_area("plugin", "read")
 
 
-def restore_volume(admin: ClusterAdmin) -> Admin:
-    async def reply(call: Call) -> Reply:
+def restore_volume(admin: ClusterAdmin) -> http.Admin:
+    async def reply(call: http.Call) -> http.Reply:
         query = call.query
         command = RestoreVolume(
             query.namespace, call.path_id(MISSING_ID), query.text("external_id"), query.text("new_id")
@@ -89,9 +78,9 @@ def restore_volume(admin: ClusterAdmin) -> Admin:
                 if error.status not in (404, 410):
                     raise
                 view = await _from_the_state(call, command, kept)
-        return Reply(json=Json(encode(view)), headers={"X-Nomad-Index": str(view.index)})
+        return http.Reply(json=http.Json(encode(view)), headers={"X-Nomad-Index": str(view.index)})
 
-    return Admin(
+    return http.Admin(
         route="PUT /v1/volume/csi/{id}/restore",
         name="restoreVolume",
         need=_may_register,
@@ -101,13 +90,13 @@ def restore_volume(admin: ClusterAdmin) -> Admin:
         ),
         summary="Register a removed volume again, also from the bin, with its secrets and its facts",
         answer=RestoredVolumeView,
-        parameters=(NAMESPACE, EXTERNAL_ID, Parameter("new_id", "Register a kept volume under this ID.")),
+        parameters=(http.NAMESPACE, EXTERNAL_ID, http.Parameter("new_id", "Register a kept volume under this ID.")),
         statuses=(404, 409, 410, 413, 503),
         reply=reply,
     )
 
 
-async def _from_the_state(call: Call, command: RestoreVolume, kept: KeptVolume) -> RestoredVolumeView:
+async def _from_the_state(call: http.Call, command: RestoreVolume, kept: KeptVolume) -> RestoredVolumeView:
     if call.caller.restricted:
         _check_caller(call, kept.volume)
     id = command.new_id or command.id
@@ -115,8 +104,8 @@ async def _from_the_state(call: Call, command: RestoreVolume, kept: KeptVolume) 
         await _ask_for_the_disk(call, _registering(replace(kept.volume, id=id)))
     others = [row for row in fitting(call.service.registry.state, command) if row.id != kept.id]
     try:
-        done = await commit(further(call), replace(command, external_id=kept.volume.external_id))
-    except Refused as refused:
+        done = await http.commit(http.further(call), replace(command, external_id=kept.volume.external_id))
+    except http.Refused as refused:
         if refused.text.startswith("volume exists") and not command.new_id:
             refused.text += (
                 f". To get it in place of the registered one, first run {advice('volume deregister', kept.volume)}"
@@ -140,7 +129,7 @@ async def _from_the_state(call: Call, command: RestoreVolume, kept: KeptVolume) 
     return RestoredVolumeView(kept.create_index - 1, id, done.index, command.namespace)
 
 
-async def _ask_for_the_disk(call: Call, register: RegisterVolumes) -> None:
+async def _ask_for_the_disk(call: http.Call, register: RegisterVolumes) -> None:
     """Ask the driver whether the disk still exists, because somebody may have deleted it at the storage. Raises
     ApiError if the driver says that it is gone."""
     if registering.asks_plugins(call.service.registry.state, register):
@@ -148,7 +137,7 @@ async def _ask_for_the_disk(call: Call, register: RegisterVolumes) -> None:
 
 
 async def _from_the_log(
-    call: Call, admin: ClusterAdmin, asked: RestoreVolume, external_id: str = ""
+    call: http.Call, admin: ClusterAdmin, asked: RestoreVolume, external_id: str = ""
 ) -> RestoredVolumeView:
     """Restore the volume from an earlier state. If `external_id` is given, the volume must have had that disk."""
     key, state = (asked.namespace, asked.id), call.service.registry.state
@@ -162,15 +151,17 @@ async def _from_the_log(
     await _ask_for_the_disk(call, register)
     is_one_step = bool(facts) and state.has(levels.FACTS)
     try:
-        done = await commit(further(call), RegisterWithFacts(register, {key: facts}) if is_one_step else register)
-    except Refused as refused:
+        done = await http.commit(
+            http.further(call), RegisterWithFacts(register, {key: facts}) if is_one_step else register
+        )
+    except http.Refused as refused:
         if refused.status == _EXISTS:
             raise _exists(asked.id) from None
         raise
     # A cluster of level 9 can't set facts in a register. Besides failover it has only schedules, which take a command
     # of their own.
     if not is_one_step and SCHEDULE.name in facts:
-        await commit(further(call), SetSchedule(*key, schedule_of_words(facts[SCHEDULE.name])))
+        await http.commit(http.further(call), SetSchedule(*key, schedule_of_words(facts[SCHEDULE.name])))
     return RestoredVolumeView(index, asked.id, done.index, asked.namespace)
 
 
@@ -240,7 +231,7 @@ def _registering(row: Volume) -> RegisterVolumes:
     return RegisterVolumes((given,), if_exists=_EXISTS, empty={(row.namespace, row.id): given_empty(row)})
 
 
-def _check_caller(call: Call, row: Volume) -> None:
+def _check_caller(call: http.Call, row: Volume) -> None:
     """Refuse a restore that would give the caller more than it had. Raises ApiError.
 
     The caller may never have known the volume's secrets and mount flags, so it needs the right to mount. And a
@@ -249,6 +240,6 @@ def _check_caller(call: Call, row: Volume) -> None:
     state = call.service.registry.state
     acl, namespace = call.caller.rights(state).acl, state.namespace(row.namespace)
     if has_secrets(state, row) and not acl.allows(MOUNT, row.namespace):
-        raise permission_denied()
+        raise http.permission_denied()
     if namespace is not None and namespace.create_index > row.create_index and not acl.management:
         raise ApiError(403, "Permission denied: the namespace was made again since, so this needs a management token")

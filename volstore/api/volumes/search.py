@@ -28,27 +28,7 @@ from volstore.core.usage.board import Board
 from volstore.core.usage.storage_board import StorageBoard
 from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
 from volstore.core.volumes.rows import Capability, Volume, dates, shown_modes
-from volstore.http.toolkit import (
-    BLOCKING,
-    LIST_VOLUMES,
-    NAMESPACE,
-    NUMBER,
-    PER_PAGE,
-    READ_VOLUME,
-    REVERSE,
-    Call,
-    Contact,
-    HttpCaller,
-    Json,
-    Need,
-    Parameter,
-    Parameters,
-    Read,
-    Reply,
-    Topic,
-    printable,
-    visible_namespaces,
-)
+from volstore.http import toolkit as http
 
 # The part below picks a search's page out of blocks of volumes, and counts the matches by state. A user waits for this
 # after each letter that they type, so no Python function is called for each volume. Instead, a search reads whole
@@ -274,24 +254,24 @@ class FindVolumes:
     """The query of a search. It implements `Query`."""
 
     def __init__(
-        self, wanted: Wanted, caller: HttpCaller, catalog: VolumeCatalog, board: Board, stored: StorageBoard
+        self, wanted: Wanted, caller: http.HttpCaller, catalog: VolumeCatalog, board: Board, stored: StorageBoard
     ) -> None:
         self._board, self._stored = board, stored
         self._catalog = catalog
         self._wanted = wanted
         self._caller = caller
 
-    def topic(self, state: State) -> tuple[Topic, str]:
+    def topic(self, state: State) -> tuple[http.Topic, str]:
         return self._wanted.query, ""
 
     def moved_since(self, state: State, index: int) -> bool:
         return state.volumes_moved_since(self._wanted.query, index)
 
-    async def answer(self, state: State, contact: Contact) -> Reply:
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         wanted, acl = self._wanted, self._caller.rights(state).acl
         namespace = wanted.query.namespace
-        visible = visible_namespaces(state, acl, LIST_VOLUMES) if namespace is None else (namespace,)
-        readable = visible_namespaces(state, acl, READ_VOLUME)
+        visible = http.visible_namespaces(state, acl, http.LIST_VOLUMES) if namespace is None else (namespace,)
+        readable = http.visible_namespaces(state, acl, http.READ_VOLUME)
         passes = None
         if wanted.class_name or wanted.trouble:
             passes = partial(self._passes, state)
@@ -327,7 +307,7 @@ class FindVolumes:
             total=_having(counts, wanted.states),
             volumes=volumes,
         )
-        return Reply(json=Json(encode(found)))
+        return http.Reply(json=http.Json(encode(found)))
 
     def _passes(self, state: State, volume: Volume) -> bool:
         wanted = self._wanted
@@ -386,7 +366,7 @@ def _found(
     )
 
 
-def _find(call: Call) -> FindVolumes:
+def _find(call: http.Call) -> FindVolumes:
     query = call.query
     search, size, offset = query.text("search"), query.per_page or 50, query.offset
     if len(search) > LONGEST_SEARCH:
@@ -404,9 +384,9 @@ def _find(call: Call) -> FindVolumes:
         )
     namespace, sort = query.namespace, query.text("sort") or "id"
     if sort not in SORTS:
-        raise ApiError(400, f'validation: sort is "{printable(sort, 64)}"; expected one of {", ".join(SORTS)}')
+        raise ApiError(400, f'validation: sort is "{http.printable(sort, 64)}"; expected one of {", ".join(SORTS)}')
     if (trouble := query.text("trouble")) not in ("", STUCK, FULL):
-        raise ApiError(400, f'validation: trouble is "{printable(trouble, 64)}"; expected {STUCK} or {FULL}')
+        raise ApiError(400, f'validation: trouble is "{http.printable(trouble, 64)}"; expected {STUCK} or {FULL}')
     return FindVolumes(
         Wanted(
             query=VolumeQuery(
@@ -432,36 +412,38 @@ def _find(call: Call) -> FindVolumes:
     )
 
 
-def _states(query: Parameters) -> int:
+def _states(query: http.Parameters) -> int:
     wanted = 0
     for state in filter(None, query.text("state").split(",")):
         if state not in STATES:
-            raise ApiError(400, f'validation: state is "{printable(state, 64)}"; expected {", ".join(STATES)}')
+            raise ApiError(400, f'validation: state is "{http.printable(state, 64)}"; expected {", ".join(STATES)}')
         wanted |= STATES[state]
     return wanted
 
 
-FIND = Read(
+FIND = http.Read(
     route="GET /v1/volumes/find",
     name="findVolumes",
-    need=Need(LIST_VOLUMES),
+    need=http.Need(http.LIST_VOLUMES),
     summary="Find volumes by text and state, in any order, with counts",
     answer=FoundVolumesView,
     parameters=(
-        NAMESPACE,
-        Parameter("search", "Only volumes with all these words in ID, name or external ID, in any case."),
-        Parameter("state", "Only volumes in all of these states: in-use, free, releasing, unschedulable; with commas."),
-        Parameter("access_mode", "Only volumes that may be used in this mode."),
-        Parameter("class", "Only volumes of this class."),
-        Parameter("trouble", "Only volumes that are stuck on a node (stuck), or at least 90% full (full)."),
+        http.NAMESPACE,
+        http.Parameter("search", "Only volumes with all these words in ID, name or external ID, in any case."),
+        http.Parameter(
+            "state", "Only volumes in all of these states: in-use, free, releasing, unschedulable; with commas."
+        ),
+        http.Parameter("access_mode", "Only volumes that may be used in this mode."),
+        http.Parameter("class", "Only volumes of this class."),
+        http.Parameter("trouble", "Only volumes that are stuck on a node (stuck), or at least 90% full (full)."),
         PLUGIN_ID,
         NODE_ID,
-        Parameter("allocation_id", "Only volumes that this allocation claims."),
-        Parameter("sort", "id, name, plugin, claims, capacity, changed or created."),
-        REVERSE,
-        PER_PAGE,
-        Parameter("offset", "How many rows to leave out before the first.", NUMBER),
-        *BLOCKING,
+        http.Parameter("allocation_id", "Only volumes that this allocation claims."),
+        http.Parameter("sort", "id, name, plugin, claims, capacity, changed or created."),
+        http.REVERSE,
+        http.PER_PAGE,
+        http.Parameter("offset", "How many rows to leave out before the first.", http.NUMBER),
+        *http.BLOCKING,
     ),
     ask=_find,
 )

@@ -11,16 +11,7 @@ import msgspec
 from msgspec.structs import asdict, astuple, replace
 
 from volstore.api.claims.allocation_views import stub_of
-from volstore.api.common.large_views import (
-    AT_ONCE_BYTES,
-    ROW_BYTES,
-    Pieces,
-    Render,
-    encode_in_slices,
-    encoded,
-    stubs,
-    weight,
-)
+from volstore.api.common import large_views
 from volstore.api.common.paging import in_order, itself, picked
 from volstore.api.common.views import ZERO_TIME, View, encode
 from volstore.api.nodes.views import TopologyView, topology_view
@@ -29,20 +20,7 @@ from volstore.core.claims.rows import Allocation, Claim
 from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
 from volstore.core.store.interning import remembering
-from volstore.core.volumes.rows import (
-    KEPT_EMPTY,
-    REDACTED,
-    Capability,
-    Key,
-    MountOptions,
-    Topology,
-    TopologyRequest,
-    Volume,
-    dates,
-    given_empty,
-    is_top_level,
-    shown_modes,
-)
+from volstore.core.volumes import rows as volume_rows
 
 
 class CapabilityView(View):
@@ -174,15 +152,15 @@ class RegisteredView(View):
     warnings: str
 
 
-def plugin_of(volume: Volume) -> Plugin:
+def plugin_of(volume: volume_rows.Volume) -> Plugin:
     """Make a stand-in for a plugin that is gone, from what the volume remembers of it."""
     return Plugin(id=volume.plugin_id, provider=volume.provider, version=volume.provider_version)
 
 
-def volume_item(volume: Volume, plugin: Plugin | None) -> VolumeItem:
+def volume_item(volume: volume_rows.Volume, plugin: Plugin | None) -> VolumeItem:
     shown = plugin or plugin_of(volume)
-    readers, writers, (created, modified) = volume.read_claims, volume.write_claims, dates(volume)
-    access, attachment = shown_modes(volume)
+    readers, writers, (created, modified) = volume.read_claims, volume.write_claims, volume_rows.dates(volume)
+    access, attachment = volume_rows.shown_modes(volume)
     # The arguments are passed by position, in the alphabetical order of the fields, because that is faster and a list
     # may have 100,000 items.
     return VolumeItem(
@@ -220,12 +198,16 @@ def nobody(allocation: Allocation) -> bool:
     return False
 
 
-def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees) -> VolumeView:
+def volume_view(state: State, volume: volume_rows.Volume, plugin: Plugin | None, sees: Sees) -> VolumeView:
     shown = plugin or plugin_of(volume)
     request = volume.requested_topologies
     # Volumes without claims take a fast path. Most volumes have none, above all in the answer to a register.
     readers, writers, past = volume.read_claims, volume.write_claims, volume.past_claims
-    (access, attachment), (created, modified), empty = shown_modes(volume), dates(volume), given_empty(volume)
+    (access, attachment), (created, modified), empty = (
+        volume_rows.shown_modes(volume),
+        volume_rows.dates(volume),
+        volume_rows.given_empty(volume),
+    )
     options = volume.mount_options
     # The arguments are passed by position, in the alphabetical order of the fields. Passing 37 of them by name would
     # double the time for a view.
@@ -245,7 +227,7 @@ def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees)
         volume.id,
         volume.modify_index,
         modified,
-        _NO_OPTIONS if options is None and not empty else _hidden_options(options or MountOptions(), empty),
+        _NO_OPTIONS if options is None and not empty else _hidden_options(options or volume_rows.MountOptions(), empty),
         volume.name,
         volume.namespace,
         shown.nodes_expected,
@@ -272,14 +254,14 @@ def volume_view(state: State, volume: Volume, plugin: Plugin | None, sees: Sees)
     )
 
 
-def with_attachments(state: State, volume: Volume, json: bytes) -> bytes:
+def with_attachments(state: State, volume: volume_rows.Volume, json: bytes) -> bytes:
     """Turn the JSON of a VolumeView into that of an AttachedVolumeView. Attachments can change while the volume's row
     stays the same, so they aren't cached with the row's JSON."""
     views = attachment_views(state, volume)
     return b'%b,"Attachments":%b}' % (json[:-1], encode(views)) if views else json
 
 
-def attachment_views(state: State, volume: Volume) -> list[VolumeAttachmentView]:
+def attachment_views(state: State, volume: volume_rows.Volume) -> list[VolumeAttachmentView]:
     """Show the volume's attachments. Attachments that serve only other volumes of the same disk are left out."""
     rows, key = state.attachments.of_volume(volume.plugin_id, volume.external_id), (volume.namespace, volume.id)
     if not rows:
@@ -287,14 +269,14 @@ def attachment_views(state: State, volume: Volume) -> list[VolumeAttachmentView]
     return [VolumeAttachmentView(*row.shown) for row in sorted(rows, key=lambda row: row.node_id) if key in row.volumes]
 
 
-def _claimants(state: State, volume: Volume, sees: Sees) -> list[dict[str, Any]]:
+def _claimants(state: State, volume: volume_rows.Volume, sees: Sees) -> list[dict[str, Any]]:
     """List the allocations that have claims on the volume, beginning with the readers."""
     ids = [*sorted(volume.read_claims), *sorted(volume.write_claims.keys() - volume.read_claims.keys())]
     return [stub_of(found) for id in ids if (found := state.allocation(id)) is not None and sees(found)]
 
 
 @lru_cache(maxsize=64)
-def _capabilities(capabilities: tuple[Capability, ...]) -> list[CapabilityView]:
+def _capabilities(capabilities: tuple[volume_rows.Capability, ...]) -> list[CapabilityView]:
     """Show the capabilities. All volumes with the same capabilities share the returned list."""
     return [
         CapabilityView(access_mode=wanted.access_mode, attachment_mode=wanted.attachment_mode)
@@ -303,7 +285,7 @@ def _capabilities(capabilities: tuple[Capability, ...]) -> list[CapabilityView]:
 
 
 def claimed_volume_view(
-    state: State, volume: Volume, plugin: Plugin | None, allocation_id: str, sees: Sees, *, held: bool
+    state: State, volume: volume_rows.Volume, plugin: Plugin | None, allocation_id: str, sees: Sees, *, held: bool
 ) -> ClaimedVolumeView:
     """Make the view for the answer to an allocation's claim or release.
 
@@ -332,20 +314,22 @@ def claimed_volume_view(
     return shown
 
 
-def _hidden_options(options: MountOptions, empty: tuple[str, ...]) -> MountOptionsView:
+def _hidden_options(options: volume_rows.MountOptions, empty: tuple[str, ...]) -> MountOptionsView:
     if options.mount_flags:
-        return MountOptionsView(options.fs_type, [REDACTED])
+        return MountOptionsView(options.fs_type, [volume_rows.REDACTED])
     return MountOptionsView(options.fs_type, [] if "mount_flags" in empty else None)
 
 
-def topology_request_view(volume: Volume, request: TopologyRequest) -> TopologyRequestView:
+def topology_request_view(volume: volume_rows.Volume, request: volume_rows.TopologyRequest) -> TopologyRequestView:
     """Show the requested topologies. A list that wasn't given is null, as in today's Nomad. A volume with top-level
     modes always has both lists."""
-    return _request_view((request, KEPT_EMPTY if is_top_level(volume) else given_empty(volume)))
+    return _request_view(
+        (request, volume_rows.KEPT_EMPTY if volume_rows.is_top_level(volume) else volume_rows.given_empty(volume))
+    )
 
 
 @remembering
-def _request_view(given: tuple[TopologyRequest, tuple[str, ...]]) -> TopologyRequestView:
+def _request_view(given: tuple[volume_rows.TopologyRequest, tuple[str, ...]]) -> TopologyRequestView:
     request, empty = given
     return TopologyRequestView(
         _topologies(request.preferred) if request.preferred or "preferred" in empty else None,
@@ -354,7 +338,7 @@ def _request_view(given: tuple[TopologyRequest, tuple[str, ...]]) -> TopologyReq
 
 
 @remembering
-def _topologies(topologies: tuple[Topology, ...]) -> list[TopologyView]:
+def _topologies(topologies: tuple[volume_rows.Topology, ...]) -> list[TopologyView]:
     return [topology_view(topology) for topology in topologies]
 
 
@@ -373,17 +357,19 @@ def claim_views(claims: dict[str, Claim]) -> dict[str, ClaimView]:
 _CLAIMS_AT_ONCE = 100
 
 
-def weight_of_claims(state: State, volume: Volume) -> int:
-    return weight(state, chain(volume.read_claims, volume.write_claims)) + ROW_BYTES * len(volume.past_claims)
+def weight_of_claims(state: State, volume: volume_rows.Volume) -> int:
+    return large_views.weight(state, chain(volume.read_claims, volume.write_claims)) + large_views.ROW_BYTES * len(
+        volume.past_claims
+    )
 
 
-def without_claims(state: State, volume: Volume, plugin: Plugin | None) -> VolumeView:
+def without_claims(state: State, volume: volume_rows.Volume, plugin: Plugin | None) -> VolumeView:
     """Make the view of a volume in use, with the modes of that use but without its claims."""
     view = volume_view(state, replace(volume, read_claims={}, write_claims={}, past_claims={}), plugin, nobody)
     return replace(view, access_mode=volume.access_mode, attachment_mode=volume.attachment_mode)
 
 
-def crowded_view(state: State, volume: Volume, sees: Sees) -> Render:
+def crowded_view(state: State, volume: volume_rows.Volume, sees: Sees) -> large_views.Render:
     """Prepare the answer to the read of such a volume. This only takes a reference to each allocation, and returns a
     function that does the rest in slices."""
     view = AttachedVolumeView(**asdict(without_claims(state, volume, state.plugin_row(volume.plugin_id))))
@@ -396,23 +382,29 @@ def crowded_view(state: State, volume: Volume, sees: Sees) -> Render:
             await picked(found, sees), lambda allocation: (allocation.id not in volume.read_claims, allocation.id)
         )
         parts = _claim_parts(volume, *[await in_order(list(claims), itself) for claims in _kinds(volume)])
-        return await encoded(view, allocations=stubs(allocations), attachments=_portions(attachments), **parts)
+        return await large_views.encoded(
+            view, allocations=large_views.stubs(allocations), attachments=_portions(attachments), **parts
+        )
 
     return render
 
 
-def crowded_payload(state: State, volume: Volume, plugin: Plugin | None, buffer: bytearray) -> Iterator[None]:
+def crowded_payload(
+    state: State, volume: volume_rows.Volume, plugin: Plugin | None, buffer: bytearray
+) -> Iterator[None]:
     """Write the volume, as events show it, into an empty buffer. This yields after each slice."""
     parts = _claim_parts(volume, *(sorted(claims) for claims in _kinds(volume)))
     yield
-    yield from encode_in_slices(without_claims(state, volume, plugin), parts, buffer)
+    yield from large_views.encode_in_slices(without_claims(state, volume, plugin), parts, buffer)
 
 
-def _kinds(volume: Volume) -> tuple[dict[str, Claim], ...]:
+def _kinds(volume: volume_rows.Volume) -> tuple[dict[str, Claim], ...]:
     return volume.read_claims, volume.write_claims, volume.past_claims
 
 
-def _claim_parts(volume: Volume, readers: list[str], writers: list[str], past: list[str]) -> dict[str, Pieces]:
+def _claim_parts(
+    volume: volume_rows.Volume, readers: list[str], writers: list[str], past: list[str]
+) -> dict[str, large_views.Pieces]:
     return {
         "past_claims": _claims(volume.past_claims, past),
         "read_allocs": map(dict.fromkeys, _portions(readers)),
@@ -440,7 +432,7 @@ class _Kept(NamedTuple):
     """A cached answer. `json` shows allocations of the `namespaces`, so it is only for callers that may read all of
     those."""
 
-    volume: Volume
+    volume: volume_rows.Volume
     plugin: Plugin | None
     json: bytes
     namespaces: tuple[str, ...]
@@ -457,9 +449,9 @@ class VolumeRenderer:
     def __init__(self) -> None:
         self._bytes = 0
         self._missed = 0
-        self._kept: dict[Key, _Kept] = {}
+        self._kept: dict[volume_rows.Key, _Kept] = {}
 
-    def view(self, state: State, volume: Volume, rights: Rights) -> bytes | None:
+    def view(self, state: State, volume: volume_rows.Volume, rights: Rights) -> bytes | None:
         """Return the volume's JSON for a caller with these rights, and cache it if the caller sees everything.
 
         Returns None if the volume is too large for one pass of the event loop; see `common/large_views.py`.
@@ -468,7 +460,7 @@ class VolumeRenderer:
         key = volume.namespace, volume.id
         kept = self._kept.get(key)
         if kept is None or kept.volume is not volume or kept.plugin is not plugin:
-            if volume.in_use and weight_of_claims(state, volume) > AT_ONCE_BYTES:
+            if volume.in_use and weight_of_claims(state, volume) > large_views.AT_ONCE_BYTES:
                 return None
             namespaces: set[str] = set()
 
@@ -484,7 +476,7 @@ class VolumeRenderer:
             return kept.json
         return encode(volume_view(state, volume, plugin, partial(sees_allocation, state, rights)))
 
-    def _keep(self, key: Key, kept: _Kept) -> None:
+    def _keep(self, key: volume_rows.Key, kept: _Kept) -> None:
         self._drop(key)
         if self._bytes + len(kept.json) > VIEW_BYTES:
             self._missed += 1
@@ -501,7 +493,7 @@ class VolumeRenderer:
             for key in [key for key, kept in self._kept.items() if state.volume(*key) is not kept.volume]:
                 self._drop(key)
 
-    def _drop(self, key: Key) -> None:
+    def _drop(self, key: volume_rows.Key) -> None:
         kept = self._kept.pop(key, None)
         if kept is not None:
             self._bytes -= len(kept.json)

@@ -20,17 +20,7 @@ from volstore.core.state import State
 from volstore.core.store.tombstones import PLUGIN
 from volstore.core.volumes.queries import VolumeQuery, claimed_nodes
 from volstore.core.volumes.rows import Volume
-from volstore.http.toolkit import (
-    MAX_WAITERS,
-    ByPrefixes,
-    InNamespaces,
-    ListTopic,
-    RowTopic,
-    Topic,
-    WakeUps,
-    Watch,
-    discard_from,
-)
+from volstore.http import toolkit as http
 
 
 class VolumeTopic(Struct, frozen=True):
@@ -41,24 +31,24 @@ class VolumeTopic(Struct, frozen=True):
     id: str
 
 
-def work_of(node_id: str) -> RowTopic:
+def work_of(node_id: str) -> http.RowTopic:
     """Return the topic of a node agent's work."""
-    return RowTopic("work", node_id)
+    return http.RowTopic("work", node_id)
 
 
-def names_in(namespace: str) -> RowTopic:
+def names_in(namespace: str) -> http.RowTopic:
     """Return the topic of the list of a namespace's volume IDs."""
-    return RowTopic("names", namespace)
+    return http.RowTopic("names", namespace)
 
 
 class _VolumeLists:
     """An index of the lists of volumes that somebody waits for. It finds the lists that show a given volume."""
 
     def __init__(self) -> None:
-        self._plain: InNamespaces[VolumeQuery] = InNamespaces()
-        self._of_nodes: InNamespaces[VolumeQuery] = InNamespaces()
+        self._plain: http.InNamespaces[VolumeQuery] = http.InNamespaces()
+        self._of_nodes: http.InNamespaces[VolumeQuery] = http.InNamespaces()
         """These are the lists that filter by node."""
-        self._by_plugin: ByPrefixes[VolumeQuery] = ByPrefixes()
+        self._by_plugin: http.ByPrefixes[VolumeQuery] = http.ByPrefixes()
 
     def __len__(self) -> int:
         return len(self._by_plugin)
@@ -87,18 +77,18 @@ class _VolumeLists:
         return self._by_plugin.matching(plugin_id)
 
 
-class VolumeWatch(Watch):
+class VolumeWatch(http.Watch):
     """The blocking queries of a server, with the rules for volumes added."""
 
-    def __init__(self, limit: int = MAX_WAITERS) -> None:
+    def __init__(self, limit: int = http.MAX_WAITERS) -> None:
         super().__init__(limit)
         self._volumes_of_plugin: dict[str, dict[VolumeTopic, None]] = {}
         self._volume_lists = _VolumeLists()
-        self._recounts: WakeUps[Topic, Topic] = WakeUps(self._showing, self._wake)
+        self._recounts: http.WakeUps[http.Topic, http.Topic] = http.WakeUps(self._showing, self._wake)
         self._only_recounts_after = math.inf
         """Since this index, recounts were the only changes of plugins that show in volumes."""
 
-    def defers(self, state: State, topic: Topic, parent: str, index: int) -> bool:
+    def defers(self, state: State, topic: http.Topic, parent: str, index: int) -> bool:
         """Tell whether a query must wait although its answer has changed since `index`. That is so if only recounts
         changed it, and their rate is used up. Otherwise a client that is slower than the recounts would never get to
         wait."""
@@ -139,13 +129,13 @@ class VolumeWatch(Watch):
             for topic in self._showing(plugin.id):
                 self._wake(topic)
 
-    def _showing(self, cause: Topic) -> list[Topic]:
+    def _showing(self, cause: http.Topic) -> list[http.Topic]:
         """Expand a plugin's ID to the topics that show its volumes. Any other topic stands for itself."""
         if isinstance(cause, str):
             return [*self._volumes_of_plugin.get(cause, ()), *self._volume_lists.over(cause)]
         return [cause]
 
-    def _concerned(self, event: Event) -> Iterator[Topic]:
+    def _concerned(self, event: Event) -> Iterator[http.Topic]:
         match event:
             case VolumeChanged() if volume := event.new or event.old:
                 yield VolumeTopic(volume.namespace, volume.id)
@@ -155,15 +145,15 @@ class VolumeWatch(Watch):
                     if row is not None:
                         yield from self._volume_lists.showing(row)
             case PluginChanged() if plugin := event.new or event.old:
-                yield RowTopic(PLUGIN, plugin.id)
-                yield ListTopic(PLUGIN)
+                yield http.RowTopic(PLUGIN, plugin.id)
+                yield http.ListTopic(PLUGIN)
             case HostChanged():
                 yield work_of(event.id)
                 yield from (VolumeTopic(*key) for key in event.volumes)
             case _:
                 yield from super()._concerned(event)
 
-    def _index(self, topic: Topic, parent: str) -> None:
+    def _index(self, topic: http.Topic, parent: str) -> None:
         match topic:
             case VolumeTopic() if parent:
                 self._volumes_of_plugin.setdefault(parent, {})[topic] = None
@@ -172,10 +162,10 @@ class VolumeWatch(Watch):
             case _:
                 super()._index(topic, parent)
 
-    def _unindex(self, topic: Topic, parent: str) -> None:
+    def _unindex(self, topic: http.Topic, parent: str) -> None:
         match topic:
             case VolumeTopic() if parent:
-                discard_from(self._volumes_of_plugin, parent, topic)
+                http.discard_from(self._volumes_of_plugin, parent, topic)
             case VolumeQuery():
                 self._volume_lists.discard(topic)
             case _:

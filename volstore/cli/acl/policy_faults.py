@@ -9,20 +9,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from volstore.common.text import did_you_mean
-from volstore.core.acl.rights import (
-    AREAS,
-    CAPABILITIES,
-    HOST_VOLUME_CAPABILITIES,
-    HOST_VOLUME_POLICIES,
-    NAMESPACE_POLICIES,
-)
+from volstore.core.acl import rights
 from volstore.formats.hcl import json_form, parser
 from volstore.formats.hcl.fields import show
 from volstore.formats.hcl.parser import HclError, Item, Value
 
 _NAMED: dict[str, tuple[Collection[str], Collection[str]]] = {
-    "namespace": (NAMESPACE_POLICIES, CAPABILITIES),
-    "host_volume": (HOST_VOLUME_POLICIES, HOST_VOLUME_CAPABILITIES),
+    "namespace": (rights.NAMESPACE_POLICIES, rights.CAPABILITIES),
+    "host_volume": (rights.HOST_VOLUME_POLICIES, rights.HOST_VOLUME_CAPABILITIES),
 }
 """These blocks of a policy need a name. Each is listed with its valid policies and capabilities."""
 
@@ -40,10 +34,10 @@ def explanation(text: str, file_name: str) -> str:
 
 def _faults(block: Item) -> Iterator[tuple[Item, str]]:
     kind = block.name.lower()
-    if kind in AREAS:
+    if kind in rights.AREAS:
         for item in _inside(block.value):
             if item.name.lower() == "policy":
-                yield from _unknown(item, [item.value], f"policy of {kind}", AREAS[kind])
+                yield from _unknown(item, [item.value], f"policy of {kind}", rights.AREAS[kind])
     elif kind in _NAMED:
         policies, capabilities = _NAMED[kind]
         rules = list(_inside(block.value))

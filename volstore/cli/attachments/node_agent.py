@@ -13,16 +13,7 @@ from typing import Any
 import click
 
 from volstore.cli.attachments.mount import socket_option
-from volstore.cli.common.arguments import (
-    LARGEST_FILE_BYTES,
-    Duration,
-    SingleDash,
-    connected,
-    output_options,
-    read_parsed,
-    reading,
-    sections_of,
-)
+from volstore.cli.common import arguments
 from volstore.cli.common.node_socket import answer, ask
 from volstore.cli.common.output import Failed, Form, complain, echo, table
 from volstore.cli.common.paging import Paging, choice_options
@@ -56,8 +47,8 @@ def _settings(function: Callable[..., Any]) -> Callable[..., Any]:
 
 @click.command(
     "run",
-    cls=SingleDash,
-    sections=sections_of([setting.name for setting in SETTINGS], _SECTIONS),
+    cls=arguments.SingleDash,
+    sections=arguments.sections_of([setting.name for setting in SETTINGS], _SECTIONS),
     examples=[
         "volstore node run --address https://s1:4646 --plugin nfs=/run/nfs/csi.sock --token-file /etc/volstore/token"
     ],
@@ -87,11 +78,11 @@ def handed_over(config_file: str | None, log_format: str, **flags: Any) -> str:
     return json.dumps([{name: value for name, value in flags.items() if value}, config_file, log_format])
 
 
-@click.command("volumes", cls=SingleDash, examples=["volstore node volumes d5000001"])
+@click.command("volumes", cls=arguments.SingleDash, examples=["volstore node volumes d5000001"])
 @click.argument("node_id", metavar="NODE")
 @choice_options
-@output_options
-@reading
+@arguments.output_options
+@arguments.reading
 def volumes(client: SyncClient, paging: Paging, node_id: str, form: Form) -> None:
     """Show the volumes of a node with an agent, and the reasons why some aren't ready."""
     try:
@@ -156,10 +147,10 @@ def _scripts_table(mounts: _Mounts) -> None:
     )
 
 
-@click.command("report", cls=SingleDash, examples=["volstore node report --heartbeat nodes.json"])
+@click.command("report", cls=arguments.SingleDash, examples=["volstore node report --heartbeat nodes.json"])
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--heartbeat", is_flag=True, help="Stay, and say again and again that the nodes are alive.")
-@connected
+@arguments.connected
 def report(client: SyncClient, file: str, heartbeat: bool) -> None:
     """Report nodes and allocations from a FILE, for use with your own scheduler.
 
@@ -174,7 +165,7 @@ def report(client: SyncClient, file: str, heartbeat: bool) -> None:
     # The import is here because the node agent is started through this module, which must stay small.
     from volstore.cli.volumes.bulk import batches
 
-    given = read_parsed(file, parse_json, LARGEST_FILE_BYTES)
+    given = arguments.read_parsed(file, parse_json, arguments.LARGEST_FILE_BYTES)
     if (
         not isinstance(given, dict)
         or given.keys() - {"Nodes", "Allocations"}
@@ -226,11 +217,11 @@ _ASK_SECONDS = 0.25
 
 @click.command(
     "wait",
-    cls=SingleDash,
+    cls=arguments.SingleDash,
     short_help="Wait until this host's volumes are mounted.",
     examples=["volstore node wait", "volstore node wait --wait=2m"],
 )
-@click.option("--wait", type=Duration(), metavar="DURATION", help="Give up after so long.  [default: never]")
+@click.option("--wait", type=arguments.Duration(), metavar="DURATION", help="Give up after so long.  [default: never]")
 @socket_option
 def node_wait(wait: float | None, socket_path: Path) -> None:
     """Wait until each volume that is claimed on this host is mounted, and its host volumes are back, as after a
@@ -259,7 +250,7 @@ def _missing(socket_path: Path) -> list[str]:
 # `volstore node adopt`, `cancel` and `hosts-checked` repair differences between the nodes and the registry.
 
 
-@click.command("adopt", cls=SingleDash, examples=["volstore node adopt"])
+@click.command("adopt", cls=arguments.SingleDash, examples=["volstore node adopt"])
 @socket_option
 def adopt(socket_path: Path) -> None:
     """Register all mounts on this host in the registry, which lacks some after an old backup was restored. Each such
@@ -281,9 +272,9 @@ def adopt(socket_path: Path) -> None:
         echo("The registry lists all that is here")
 
 
-@click.command("cancel", cls=SingleDash, examples=["volstore node cancel op-1234-0"])
+@click.command("cancel", cls=arguments.SingleDash, examples=["volstore node cancel op-1234-0"])
 @click.argument("operation_id", metavar="OPERATION")
-@connected
+@arguments.connected
 def cancel(client: SyncClient, operation_id: str) -> None:
     """Treat a detach that doesn't succeed as done.
 
@@ -301,8 +292,8 @@ def cancel(client: SyncClient, operation_id: str) -> None:
     echo(f"Operation {operation_id} counts as done")
 
 
-@click.command("hosts-checked", cls=SingleDash, examples=["volstore node hosts-checked"])
-@connected
+@click.command("hosts-checked", cls=arguments.SingleDash, examples=["volstore node hosts-checked"])
+@arguments.connected
 def hosts_checked(client: SyncClient) -> None:
     """Let nodes get volumes again after a recovery.
 

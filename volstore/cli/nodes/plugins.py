@@ -9,19 +9,8 @@ from typing import Any
 
 import click
 
+from volstore.cli.common import output
 from volstore.cli.common.arguments import Group, SingleDash, complete_ids, output_options, reading
-from volstore.cli.common.output import (
-    NONE,
-    Failed,
-    Form,
-    complain,
-    echo,
-    failing,
-    fields,
-    only_match,
-    print_json,
-    table,
-)
 from volstore.cli.common.paging import NOT_PAGED, Paging, list_options
 from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import show_allocations
@@ -76,7 +65,7 @@ for _module in modules("verb").values():
 @output_options
 @reading
 def status(
-    client: SyncClient, paging: Paging, plugin_id: str | None, kind: str, short: bool, verbose: bool, form: Form
+    client: SyncClient, paging: Paging, plugin_id: str | None, kind: str, short: bool, verbose: bool, form: output.Form
 ) -> None:
     """Show a plugin, or list all plugins.
 
@@ -92,20 +81,20 @@ def status(
     plugins = _list(client, paging)
     if form.prints(plugins):
         return
-    echo("Container Storage Interface")
+    output.echo("Container Storage Interface")
     if plugins:
         _plugin_table(plugins)
     else:
-        complain("No CSI plugins")
+        output.complain("No CSI plugins")
 
 
 def _list(client: SyncClient, paging: Paging = NOT_PAGED, prefix: str = "") -> Any:
-    with failing("querying plugins"):
+    with output.failing("querying plugins"):
         return paging.fetch(client, "/v1/plugins", type="csi", prefix=prefix)
 
 
 def _plugin_table(plugins: Sequence[dict[str, Any]]) -> None:
-    table(
+    output.table(
         ["ID", "Provider", "Controllers Healthy/Expected", "Nodes Healthy/Expected"],
         [
             [
@@ -124,15 +113,15 @@ def find_plugin(client: SyncClient, plugin_id: str, *, list_matches: bool) -> An
 
     Raises Failed. If several plugins match and `list_matches` is set, they are printed first.
     """
-    with failing("querying plugin"):
+    with output.failing("querying plugin"):
         try:
             return client.get(f"/v1/plugin/csi/{segment(plugin_id)}")
         except HttpError as error:
             if error.status != 404:
                 raise
     matches = [item for item in _list(client, prefix=plugin_id) if item["ID"].startswith(plugin_id)]
-    found = only_match(matches, plugin_id, "plugin", _plugin_table if list_matches else None)
-    with failing("querying plugin"):
+    found = output.only_match(matches, plugin_id, "plugin", _plugin_table if list_matches else None)
+    with output.failing("querying plugin"):
         return client.get(f"/v1/plugin/csi/{segment(found['ID'])}")
 
 
@@ -141,7 +130,7 @@ def _nodes_for_terminal(client: SyncClient) -> _Nodes:
     list nodes."""
     if not overview.on_terminal():
         return {}
-    with failing("querying nodes"):
+    with output.failing("querying nodes"):
         try:
             return {node["ID"]: node for node in client.get("/v1/nodes")}
         except HttpError as error:
@@ -156,7 +145,7 @@ def show_plugin(
     """Print a plugin's fields in Nomad's order. If a server doesn't say how many instances are expected, all instances
     that it lists count as expected."""
     controllers, nodes = item.get("Controllers") or {}, item.get("Nodes") or {}
-    fields(
+    output.fields(
         [
             ("ID", item["ID"]),
             ("Provider", item.get("Provider")),
@@ -186,9 +175,9 @@ def _show_capabilities(title: str, instances: dict[str, dict[str, Any]], key: st
     said = [seen.get(key) or {} for seen in instances.values()]
     found = [word for name, word in words.items() if any(report.get(name) for report in said)]
     if said:
-        echo()
-        echo(title)
-        echo("\n".join(f"  {word}" for word in found) or NONE)
+        output.echo()
+        output.echo(title)
+        output.echo("\n".join(f"  {word}" for word in found) or output.NONE)
 
 
 def _show_topologies(nodes: dict[str, dict[str, Any]]) -> None:
@@ -199,9 +188,9 @@ def _show_topologies(nodes: dict[str, dict[str, Any]]) -> None:
         if segments:
             rows.append([node_id[:8], ",".join(f"{name}={value}" for name, value in sorted(segments.items()))])
     if rows:
-        echo()
-        echo("Accessible Topologies")
-        table(["Node ID", "Accessible Topology"], rows)
+        output.echo()
+        output.echo("Accessible Topologies")
+        output.table(["Node ID", "Accessible Topology"], rows)
 
 
 def _show_by_host(title: str, instances: dict[str, dict[str, Any]], nodes_by_id: _Nodes) -> None:
@@ -211,18 +200,18 @@ def _show_by_host(title: str, instances: dict[str, dict[str, Any]], nodes_by_id:
         why = "its node is down" if node.get("Status") == "down" else seen.get("HealthDescription")
         rows.append([node.get("Name") or node_id, seen.get("Healthy", False), seen.get("ProviderVersion"), why])
     if rows:
-        echo()
-        echo(title)
-        table(["Node", "Healthy", "Version", "Description"], sorted(rows, key=lambda row: str(row[0])))
+        output.echo()
+        output.echo(title)
+        output.table(["Node", "Healthy", "Version", "Description"], sorted(rows, key=lambda row: str(row[0])))
 
 
 def _show_instances(title: str, instances: dict[str, dict[str, Any]], *, verbose: bool) -> None:
     if not instances:
         return
     width = None if verbose else 8
-    echo()
-    echo(title)
-    table(
+    output.echo()
+    output.echo(title)
+    output.table(
         ["Node ID", "Healthy", "Version", "Alloc ID", "Description"],
         [
             [
@@ -270,11 +259,11 @@ def node_plugins(plugins: dict[str, str], as_json: bool) -> None:
     """
     found = asyncio.run(_ask_all(plugins))
     if as_json:
-        print_json(found)
+        output.print_json(found)
     else:
         _show(found)
     if failed := [plugin["ID"] for plugin in found if not plugin["Healthy"]]:
-        raise Failed(f"Error: {', '.join(failed)} can't be used")
+        raise output.Failed(f"Error: {', '.join(failed)} can't be used")
 
 
 async def _ask_all(sockets: dict[str, str]) -> list[dict[str, Any]]:
@@ -313,7 +302,7 @@ async def _ask(plugin_id: str, socket: str) -> dict[str, Any]:
 
 
 def _show(found: list[dict[str, Any]]) -> None:
-    table(
+    output.table(
         ["ID", "Provider", "Version", "Healthy", "Controller", "Node", "Node ID", "Max Volumes"],
         [
             [
@@ -330,14 +319,14 @@ def _show(found: list[dict[str, Any]]) -> None:
         ],
     )
     for plugin in found:
-        echo()
+        output.echo()
         if plugin["Description"]:
-            echo(f"{plugin['ID']}: {plugin['Description']}")
+            output.echo(f"{plugin['ID']}: {plugin['Description']}")
             continue
-        echo(f"{plugin['ID']} can: {_words([*plugin['ControllerCapabilities'], *plugin['NodeCapabilities']])}")
+        output.echo(f"{plugin['ID']} can: {_words([*plugin['ControllerCapabilities'], *plugin['NodeCapabilities']])}")
         if plugin["Topology"]:
             segments = (f"{key}={value}" for key, value in sorted(plugin["Topology"].items()))
-            echo(f"{plugin['ID']} is at: {', '.join(segments)}")
+            output.echo(f"{plugin['ID']} is at: {', '.join(segments)}")
 
 
 def _words(capabilities: list[str]) -> str:

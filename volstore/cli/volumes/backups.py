@@ -10,15 +10,7 @@ from typing import Any, TypeVar
 
 import click
 
-from volstore.cli.common.arguments import (
-    Duration,
-    Group,
-    complete_volume,
-    connected,
-    output_options,
-    read_file,
-    reading,
-)
+from volstore.cli.common import arguments
 from volstore.cli.common.output import Failed, Form, ago, complain, echo, failing, fields, table
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.volumes.kept import asks, confirm, yes_option
@@ -36,8 +28,8 @@ _MEANINGS = {
     "inconsistent": "inconsistent: files changed while they were read, so a database in them may be damaged",
     "damaged": "damaged: a restore may fail; see volstore operator health",
 }
-_VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=complete_volume)
-_SOME_VOLUME = click.argument("volume_id", metavar="[VOLUME]", required=False, shell_complete=complete_volume)
+_VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=arguments.complete_volume)
+_SOME_VOLUME = click.argument("volume_id", metavar="[VOLUME]", required=False, shell_complete=arguments.complete_volume)
 Row = dict[str, Any]
 Verb = TypeVar("Verb", bound=Callable[..., Any])
 
@@ -48,7 +40,7 @@ def _path(volume_id: str, rest: str = "backup") -> str:
     return f"/v1/volume/csi/{segment(volume_id)}/{rest}"
 
 
-@click.group(cls=Group)
+@click.group(cls=arguments.Group)
 def backup() -> None:
     """Back up the data on volumes, with restic.
 
@@ -74,8 +66,10 @@ def _in_utc(given: str | None) -> str:
 def _timing_options(verb: Verb) -> Verb:
     for option in (
         click.option("--at", metavar="HH:MM", help="When one of them begins, in this machine's time."),
-        click.option("--keep", type=Duration(), help="Delete backups that are so much older than the newest."),
-        click.option("--every", type=Duration(), help="The time between two backups."),
+        click.option(
+            "--keep", type=arguments.Duration(), help="Delete backups that are so much older than the newest."
+        ),
+        click.option("--every", type=arguments.Duration(), help="The time between two backups."),
     ):
         verb = option(verb)
     return verb
@@ -132,8 +126,8 @@ def schedule_fields(row: Row) -> list[tuple[str, object]]:
     help="Allow to freeze the volume's users for at most so long, or accept inconsistent backups.",
 )
 @click.option("--reset", is_flag=True, help="Follow the namespace's schedule and the class's pause again.")
-@output_options
-@connected
+@arguments.output_options
+@arguments.connected
 def schedule(
     client: SyncClient,
     volume_id: str | None,
@@ -188,7 +182,7 @@ def _own_schedule(present: Row, every: float | None, keep: float | None) -> str:
 def _read_secrets(file: str) -> dict[str, str]:
     """Read lines of the form NAME=VALUE, with quotes and comments as in a shell. An error doesn't quote its line,
     which may be a secret."""
-    text, name = read_file(file)
+    text, name = arguments.read_file(file)
     found = {}
     for number, line in enumerate(map(str.strip, re.split(r"\r\n?|\n", text)), 1):
         if line and not line.startswith("#"):
@@ -216,7 +210,7 @@ def _read_secrets(file: str) -> dict[str, str]:
 @click.option("--new", "is_new", is_flag=True, help="Begin an empty target, although a password is given or known.")
 @_timing_options
 @click.option("--remove", is_flag=True, help="Forget the target and its password. Its backups stay there.")
-@connected
+@arguments.connected
 def setup(
     client: SyncClient,
     target: str | None,
@@ -245,7 +239,7 @@ def setup(
         raise click.UsageError(f"only one file can be stdin: put {_PASSWORD}=… into the secrets instead")
     secrets = _read_secrets(secrets_file) if secrets_file is not None else {}
     if password_file is not None:
-        secrets[_PASSWORD] = read_file(password_file)[0].strip()
+        secrets[_PASSWORD] = arguments.read_file(password_file)[0].strip()
     with failing("setting up backups"):
         if not at and _target_if_any(client) is None:
             at = "02:00"
@@ -302,7 +296,7 @@ def _remove(client: SyncClient) -> None:
 @backup.command(examples=["volstore volume backup create db1"])
 @_VOLUME
 @detach_option
-@connected
+@arguments.connected
 def create(client: SyncClient, volume_id: str, detach: bool) -> None:
     """Back a volume up now. It may be in use, and needn't be mounted."""
     with failing("backing up"):
@@ -351,8 +345,8 @@ def _table(rows: Sequence[Row], registered: set[str], *, with_namespace: bool) -
 @backup.command("list", examples=["volstore volume backup list", "volstore volume backup list db1"])
 @_SOME_VOLUME
 @list_options
-@output_options
-@reading
+@arguments.output_options
+@arguments.reading
 def list_backups(client: SyncClient, paging: Paging, volume_id: str | None, form: Form) -> None:
     """List the backups of a volume, or of all volumes. The time in a backup's name is in UTC."""
     with failing("querying backups"):
@@ -382,7 +376,7 @@ def list_backups(client: SyncClient, paging: Paging, volume_id: str | None, form
 @backup.command(examples=["volstore volume backup check db1"])
 @_VOLUME
 @detach_option
-@connected
+@arguments.connected
 def check(client: SyncClient, volume_id: str, detach: bool) -> None:
     """Read all data of a volume's backups, to find damage, or to confirm a repair. Each week, an eighth of the data is
     read unasked."""
@@ -400,7 +394,7 @@ def check(client: SyncClient, volume_id: str, detach: bool) -> None:
 @click.option("--damaged", is_flag=True, help="All damaged backups of VOLUME.")
 @yes_option
 @detach_option
-@connected
+@arguments.connected
 def delete(client: SyncClient, name: str, is_all: bool, earlier: bool, damaged: bool, yes: bool, detach: bool) -> None:
     """Delete a backup for good. The beginning of its time or of its ID is enough. Typed by hand, this asks first."""
     volume_id, _, which = name.partition("/")

@@ -12,24 +12,14 @@ import click
 
 from volstore.cli.attachments.standbys import move, show_standbys
 from volstore.cli.claims import claim, detach, release
+from volstore.cli.common import output
 from volstore.cli.common.arguments import complete_volume, connected, output_options, read_file, reading
-from volstore.cli.common.output import (
-    Failed,
-    Form,
-    NotFound,
-    complain,
-    echo,
-    failing,
-    only_match,
-    show_warnings,
-    write_example,
-)
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.history import history, show_latest
 from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
-from volstore.cli.volumes import overview
+from volstore.cli.volumes import overview, views
 from volstore.cli.volumes.apply import apply, export
 from volstore.cli.volumes.backups import backup
 from volstore.cli.volumes.facts import VERBS as FACT_VERBS
@@ -39,17 +29,6 @@ from volstore.cli.volumes.lifecycle import create, delete, expand, show_lifecycl
 from volstore.cli.volumes.operations import operation
 from volstore.cli.volumes.samples import HOST_HCL, HOST_JSON, SAMPLE_HCL, SAMPLE_JSON
 from volstore.cli.volumes.snapshots import snapshot
-from volstore.cli.volumes.views import (
-    find_volume,
-    host_volume_table,
-    list_volumes,
-    show_external,
-    show_host_volume,
-    show_problems,
-    show_usage,
-    show_volume,
-    volume_table,
-)
 from volstore.cli.volumes.waits import once_unmounted
 from volstore.client import ClientError, SyncClient, segment
 from volstore.client.exchange import CREATE_ONLY
@@ -112,7 +91,7 @@ def status(
     node_pool: str | None,
     short: bool,
     verbose: bool,
-    form: Form,
+    form: output.Form,
 ) -> None:
     """Show a volume, or list all volumes.
 
@@ -137,50 +116,52 @@ def status(
         # single kind of volumes.
         kinds = ["csi"] if kind == "csi" or plugin_id or paging.given or not form.for_people else ["host", "csi"]
     if node_id:
-        with failing("querying node"):
+        with output.failing("querying node"):
             node_id = id_if_named(client, node_id)
     for volume_type in kinds:
         options = {"node_id": node_id or "", "node_pool": node_pool or "", "plugin_id": plugin_id or ""}
-        volumes = list_volumes(client, paging, type=volume_type, **options)
+        volumes = views.list_volumes(client, paging, type=volume_type, **options)
         if not form.prints(volumes) and (volumes or volume_type == kinds[-1]):
             _print_list(client, volume_type, volumes, verbose=verbose or form.wide, wide=form.wide)
             if verbose and volume_type == "csi" and client.of_volstore:
-                show_external(client, volumes, every=not (node_id or paging.given))
+                views.show_external(client, volumes, every=not (node_id or paging.given))
 
 
-def _show_one(client: SyncClient, volume_id: str, kind: str | None, *, short: bool, verbose: bool, form: Form) -> None:
-    missing: NotFound | None = None
+def _show_one(
+    client: SyncClient, volume_id: str, kind: str | None, *, short: bool, verbose: bool, form: output.Form
+) -> None:
+    missing: output.NotFound | None = None
     if kind != "host":
         try:
-            shown = find_volume(client, volume_id, list_matches=form.for_people)
+            shown = views.find_volume(client, volume_id, list_matches=form.for_people)
             if not form.prints(shown):
                 held = None if short else overview.read_overview(client, shown["ID"], shown.get("Namespace", ""))
                 is_plain = overview.on_terminal() and not verbose and overview.is_without_scheduler(held)
-                show_volume(shown, short=short, verbose=verbose, claims=not is_plain)
+                views.show_volume(shown, short=short, verbose=verbose, claims=not is_plain)
                 if not short:
                     overview.show_holders(held)
-                    show_usage(client, shown)
+                    views.show_usage(client, shown)
                     show_failover(client, shown)
                     show_facts(client, shown)
                     show_standbys(client, shown)
                     show_lifecycle(client, shown)
-                show_problems(client, shown)
+                views.show_problems(client, shown)
                 if not short:
                     show_latest(client, shown)
             return
-        except NotFound as error:
+        except output.NotFound as error:
             if kind == "csi":
                 raise
             missing = error
-    matches = list_volumes(client, type="host", prefix=volume_id)
+    matches = views.list_volumes(client, type="host", prefix=volume_id)
     if missing is not None and not matches:
         raise missing
     exact = [item for item in matches if volume_id in (item["ID"], item["Name"])]
-    found = only_match(exact or matches, volume_id, "volume", partial(host_volume_table, verbose=True))
-    with failing("querying volume"):
+    found = output.only_match(exact or matches, volume_id, "volume", partial(views.host_volume_table, verbose=True))
+    with output.failing("querying volume"):
         shown = client.get(f"/v1/volume/host/{segment(found['ID'])}", namespace=found.get("Namespace", ""))
     if not form.prints(shown):
-        show_host_volume(shown, short=short, verbose=verbose)
+        views.show_host_volume(shown, short=short, verbose=verbose)
 
 
 def _print_list(client: SyncClient, kind: str, volumes: Sequence[dict[str, Any]], *, verbose: bool, wide: bool) -> None:
@@ -189,18 +170,18 @@ def _print_list(client: SyncClient, kind: str, volumes: Sequence[dict[str, Any]]
         if overviews and not wide:
             overview.owners_table(volumes, overviews)
             return
-        echo("Container Storage Interface")
+        output.echo("Container Storage Interface")
         if volumes:
-            volume_table(volumes, wide=wide, overviews=overviews)
+            views.volume_table(volumes, wide=wide, overviews=overviews)
         else:
-            complain("No CSI volumes")
+            output.complain("No CSI volumes")
         return
-    echo("Dynamic Host Volumes")
+    output.echo("Dynamic Host Volumes")
     if volumes:
-        host_volume_table(volumes, verbose=verbose)
-        echo()
+        views.host_volume_table(volumes, verbose=verbose)
+        output.echo()
     else:
-        complain("No dynamic host volumes")
+        output.complain("No dynamic host volumes")
 
 
 @volume.command(
@@ -234,9 +215,9 @@ def register(client: SyncClient, file: str, volume_id: str, create_only: bool, s
     try:
         parsed = volume_file.parse(text, name)
     except volume_file.VolumeFileError as error:
-        raise Failed(f"Error decoding the volume definition: {error}") from None
+        raise output.Failed(f"Error decoding the volume definition: {error}") from None
     for warning in parsed.warnings:
-        complain(f"Warning: {warning}")
+        output.complain(f"Warning: {warning}")
     by_namespace: dict[str, list[dict[str, Any]]] = {}
     for definition in parsed.volumes:
         by_namespace.setdefault(definition.get("Namespace", ""), []).append(definition)
@@ -248,10 +229,10 @@ def register(client: SyncClient, file: str, volume_id: str, create_only: bool, s
             )
         except ClientError as error:
             before = f"; registered before it: {', '.join(registered)}" if registered else ""
-            raise Failed(f"Error registering volume: {error}{before}") from None
+            raise output.Failed(f"Error registering volume: {error}{before}") from None
         registered += [definition["ID"] for definition in volumes]
         for definition in volumes:
-            echo(f'Volume "{definition["ID"]}" registered')
+            output.echo(f'Volume "{definition["ID"]}" registered')
 
 
 def _register(
@@ -277,7 +258,7 @@ def _register(
         "PUT", path, parameters, volume_file.register_body(volumes), headers=CREATE_ONLY if create_only else None
     )
     if isinstance(answer, dict):
-        show_warnings(answer.get("Warnings") or "")
+        output.show_warnings(answer.get("Warnings") or "")
 
 
 @volume.command(short_help="Deregister a volume.", examples=["volstore volume deregister db1"])
@@ -293,9 +274,9 @@ def deregister(client: SyncClient, volume_id: str, force: bool, yes: bool) -> No
     """
     if not volume_id:
         raise click.UsageError("ID is empty")
-    with failing("deregistering volume"):
+    with output.failing("deregistering volume"):
         once_unmounted(lambda: client.delete(f"/v1/volume/csi/{segment(volume_id)}", force="true" if force else ""))
-    echo(f'Successfully deregistered volume "{volume_id}"!')
+    output.echo(f'Successfully deregistered volume "{volume_id}"!')
 
 
 @volume.command(
@@ -313,4 +294,4 @@ def init(file: str | None, as_json: bool, kind: str) -> None:
     samples = (HOST_HCL, HOST_JSON) if kind == "host" else (SAMPLE_HCL, SAMPLE_JSON)
     sample = samples[as_json]
     path = Path(file or f"volume{'.host' if kind == 'host' else ''}.{'json' if as_json else 'hcl'}")
-    write_example(path, sample, "volume specification")
+    output.write_example(path, sample, "volume specification")

@@ -17,17 +17,7 @@ from volstore.cli.common.arguments import Group, SingleDash, complete_volume, co
 from volstore.cli.common.output import Failed, Form, complain, echo, failing
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.common.questions import is_typed_by_hand
-from volstore.cli.volumes import from_backup
-from volstore.cli.volumes.bin_table import (
-    Row,
-    advice,
-    all_kept,
-    date,
-    kept_volumes,
-    short_table,
-    show_choice,
-    wide_table,
-)
+from volstore.cli.volumes import bin_table, from_backup
 from volstore.cli.volumes.inconsistent import warn_of_snapshots
 from volstore.cli.volumes.operations import begin, detach_option, follow, secret_option
 from volstore.cli.volumes.overview import on_terminal
@@ -70,15 +60,15 @@ def confirm(question: str) -> None:
 
 def tell_of_bin(client: SyncClient, volume_id: str) -> None:
     """If a delete has put the volume into the bin, say until when it stays there and how to get it back."""
-    rows = kept_volumes(client, volume_id)
+    rows = bin_table.kept_volumes(client, volume_id)
     for row in [row for row in rows if row["InBin"] and row["DestroyTime"]][-1:]:
-        way_back = advice("volume restore", row, **({"disk": row["ExternalID"]} if len(rows) > 1 else {}))
-        complain(f"It stays in the bin until {date(row['DestroyTime'])}. To get it back: {way_back}")
+        way_back = bin_table.advice("volume restore", row, **({"disk": row["ExternalID"]} if len(rows) > 1 else {}))
+        complain(f"It stays in the bin until {bin_table.date(row['DestroyTime'])}. To get it back: {way_back}")
         if len(rows) > 1:
-            complain(f"Earlier disks of this ID can come back too: {advice('volume bin list', row)}")
+            complain(f"Earlier disks of this ID can come back too: {bin_table.advice('volume bin list', row)}")
 
 
-def _several(rows: Sequence[Row]) -> str:
+def _several(rows: Sequence[bin_table.Row]) -> str:
     return f'{len(rows)} disks have had the ID "{rows[0]["ID"]}":'
 
 
@@ -106,10 +96,10 @@ def restore(client: SyncClient, volume_id: str, new_id: str, disk: str) -> None:
 
     path = _path(volume_id, "restore")
     with failing("restoring volume"):
-        if not disk and len(rows := kept_volumes(client, volume_id)) > 1:
-            show_choice(_several(rows), rows)
+        if not disk and len(rows := bin_table.kept_volumes(client, volume_id)) > 1:
+            bin_table.show_choice(_several(rows), rows)
             if is_typed_by_hand():
-                choose = advice("volume restore --disk=DISK", rows[0], **({"as": new_id} if new_id else {}))
+                choose = bin_table.advice("volume restore --disk=DISK", rows[0], **({"as": new_id} if new_id else {}))
                 raise Failed(f"Nothing was changed. Choose a disk: {choose}")
         answer, headers = ask_far_back(
             client, lambda patient: patient.ask("PUT", path, {"new_id": new_id, "external_id": disk})
@@ -165,15 +155,15 @@ def _snapshots_called(client: SyncClient, volume_id: str, name_or_id: str) -> li
     return [row for row in listed if name_or_id in (row["ID"], row["Name"])]
 
 
-def _show(rows: Sequence[Row], form: Form, if_none: str) -> None:
+def _show(rows: Sequence[bin_table.Row], form: Form, if_none: str) -> None:
     if form.prints(rows):
         return
     if not rows:
         complain(if_none)
     elif on_terminal():
-        short_table(rows)
+        bin_table.short_table(rows)
     else:
-        wide_table(rows)
+        bin_table.wide_table(rows)
 
 
 @click.group("bin", cls=Group)
@@ -203,7 +193,7 @@ def list_bin(client: SyncClient, paging: Paging, volume_id: str, kept: bool, for
     here for deleted.
     """
     with failing("querying kept volumes"):
-        rows = all_kept(client, volume_id)
+        rows = bin_table.all_kept(client, volume_id)
         shown = [row for row in rows if row["InBin"] or kept or volume_id or form.for_people]
         _show(paging.choose(shown), form, f"The bin has no volume {volume_id}" if volume_id else _EMPTY)
     if left_out := len(rows) - len(shown):
@@ -233,7 +223,7 @@ def empty(
     A disk that can't be destroyed stops no other; the exit code is 1 then.
     """
     with failing("querying the bin"):
-        rows = [row for row in all_kept(client) if disk in ("", row["ExternalID"])]
+        rows = [row for row in bin_table.all_kept(client) if disk in ("", row["ExternalID"])]
     if missing := sorted(set(volume_ids) - {row["ID"] for row in rows}):
         raise Failed(f"Error emptying the bin: it has no volume {', '.join(missing)}")
     rows = [row for row in rows if not volume_ids or row["ID"] in volume_ids]
@@ -248,18 +238,22 @@ def empty(
     rows = [row for row in rows if kept or row["InBin"]]
     counts = Counter((row["Namespace"], row["ID"]) for row in rows)
     if shared := [row for row in rows if volume_ids and counts[row["Namespace"], row["ID"]] > 1]:
-        show_choice("Several disks have had the same ID, and all are meant unless --disk chooses one:", shared)
+        bin_table.show_choice(
+            "Several disks have had the same ID, and all are meant unless --disk chooses one:", shared
+        )
     if rows and asks(yes):
         confirm(f"Destroy {len(rows)} disk(s) for good, those of {_names(rows)}?")
     if failures := _destroy_all(client, rows, secrets, despite_snapshots=despite_snapshots):
         raise Failed(f"{failures} disk(s) are still in the bin")
 
 
-def _names(rows: Sequence[Row]) -> str:
+def _names(rows: Sequence[bin_table.Row]) -> str:
     return ", ".join(row["ID"] for row in rows[:10]) + (" and more" if len(rows) > 10 else "")
 
 
-def _destroy_all(client: SyncClient, rows: Sequence[Row], secrets: dict[str, str], *, despite_snapshots: bool) -> int:
+def _destroy_all(
+    client: SyncClient, rows: Sequence[bin_table.Row], secrets: dict[str, str], *, despite_snapshots: bool
+) -> int:
     """Destroy the disks of these volumes, and return the number of failures. All operations are begun before the first
     is waited for, so that they run in parallel."""
     begun, destroyed = [], 0
@@ -300,17 +294,17 @@ def for_each(names: Sequence[str], act: Callable[[str], None]) -> None:
         raise failures[-1]
 
 
-def _refuse_if_several(rows: Sequence[Row], verb: str) -> None:
+def _refuse_if_several(rows: Sequence[bin_table.Row], verb: str) -> None:
     if len(rows) > 1:
-        show_choice(_several(rows), rows)
-        raise Failed(f"Error: several disks fit. Choose one: {advice(f'{verb} --disk=DISK', rows[0])}")
+        bin_table.show_choice(_several(rows), rows)
+        raise Failed(f"Error: several disks fit. Choose one: {bin_table.advice(f'{verb} --disk=DISK', rows[0])}")
 
 
 def _forget_all(client: SyncClient, volume_ids: Sequence[str], disk: str) -> None:
     def forget_one(volume_id: str) -> None:
         path = _path(volume_id, "forget")
         with failing("forgetting the kept volume"):
-            _refuse_if_several([] if disk else kept_volumes(client, volume_id), "volume bin forget")
+            _refuse_if_several([] if disk else bin_table.kept_volumes(client, volume_id), "volume bin forget")
             client.put(path, None, external_id=disk)
         echo(f'Forgot volume "{volume_id}". Its disk stays at its plugin.')
 
@@ -341,7 +335,7 @@ def kept_group() -> None:
 def list_kept(client: SyncClient, paging: Paging, form: Form) -> None:
     """List the kept volumes."""
     with failing("querying kept volumes"):
-        _show(paging.choose([row for row in all_kept(client) if not row["InBin"]]), form, "No kept volumes")
+        _show(paging.choose([row for row in bin_table.all_kept(client) if not row["InBin"]]), form, "No kept volumes")
 
 
 @kept_group.command("delete", examples=["volstore volume kept delete db1"])
@@ -364,7 +358,7 @@ def delete_kept(
     def delete_one(volume_id: str) -> None:
         path = _path(volume_id, "kept")
         with failing("deleting the kept volume"):
-            rows = [] if disk else kept_volumes(client, volume_id)
+            rows = [] if disk else bin_table.kept_volumes(client, volume_id)
             _refuse_if_several([row for row in rows if not row["InBin"]], "volume kept delete")
             parameters = {"external_id": disk, "despite_snapshots": "true" * despite_snapshots}
             answer = begin(client, "DELETE", path, parameters, secrets=secrets)

@@ -7,19 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from volstore.cli.claims import show_claims
-from volstore.cli.common.output import (
-    NONE,
-    NotFound,
-    ago,
-    bytes_text,
-    echo,
-    failing,
-    fields,
-    inodes_text,
-    only_match,
-    space_text,
-    table,
-)
+from volstore.cli.common import output
 from volstore.cli.common.paging import NOT_PAGED, Paging
 from volstore.cli.volumes.overview import COLUMNS, Overview, cells
 from volstore.client import HttpError, SyncClient, segment
@@ -27,7 +15,7 @@ from volstore.common.text import printable
 
 
 def list_volumes(client: SyncClient, paging: Paging = NOT_PAGED, **parameters: str) -> Any:
-    with failing("querying volumes"):
+    with output.failing("querying volumes"):
         return paging.fetch(client, "/v1/volumes", **parameters)
 
 
@@ -50,7 +38,7 @@ def volume_table(
     if overviews:
         for row, item in zip(rows, volumes, strict=True):
             row += cells(overviews.get((item["Namespace"], item["ID"])))
-    table([*columns, *(COLUMNS if overviews else ())], rows)
+    output.table([*columns, *(COLUMNS if overviews else ())], rows)
 
 
 def find_volume(client: SyncClient, volume_id: str, *, list_matches: bool) -> Any:
@@ -61,7 +49,7 @@ def find_volume(client: SyncClient, volume_id: str, *, list_matches: bool) -> An
     """
     everywhere, gone = client.connection.namespace == "*", ""
     if not everywhere:
-        with failing("querying volume"):
+        with output.failing("querying volume"):
             try:
                 return _read(client, volume_id)
             except HttpError as error:
@@ -70,10 +58,10 @@ def find_volume(client: SyncClient, volume_id: str, *, list_matches: bool) -> An
                 gone = error.text
     matches = list_volumes(client, type="csi", prefix=volume_id)
     if not matches and ("deregistered" in gone or "deleted" in gone):
-        raise NotFound(f'"{volume_id}": {gone}')
+        raise output.NotFound(f'"{volume_id}": {gone}')
     exact = [item for item in matches if item["ID"] == volume_id]
-    found = only_match(exact or matches, volume_id, "volume", volume_table if list_matches else None)
-    with failing("querying volume"):
+    found = output.only_match(exact or matches, volume_id, "volume", volume_table if list_matches else None)
+    with output.failing("querying volume"):
         return _read(client, found["ID"], found.get("Namespace", "") if everywhere else None)
 
 
@@ -86,7 +74,7 @@ def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = Fa
     """Print a volume's fields in Nomad's order. With `claims`, the tables of its allocations and claims follow."""
     # A capacity of 0 means that the driver hasn't reported any.
     is_unknown = not item.get("Capacity") and _requested_size(item)
-    fields(
+    output.fields(
         [
             ("ID", item["ID"]),
             ("Name", item.get("Name")),
@@ -95,7 +83,7 @@ def show_volume(item: dict[str, Any], *, short: bool = False, verbose: bool = Fa
             ("Plugin ID", item.get("PluginID")),
             ("Provider", item.get("Provider")),
             ("Version", item.get("ProviderVersion")),
-            ("Capacity", "unknown" if is_unknown else bytes_text(item.get("Capacity", 0))),
+            ("Capacity", "unknown" if is_unknown else output.bytes_text(item.get("Capacity", 0))),
             *_requested_size(item),
             ("Schedulable", item.get("Schedulable")),
             ("Controllers Healthy", item.get("ControllersHealthy", 0)),
@@ -121,9 +109,14 @@ def _requested_size(item: dict[str, Any]) -> list[tuple[str, str]]:
     contrast, is what the plugin has reported."""
     least, most = item.get("RequestedCapacityMin"), item.get("RequestedCapacityMax")
     if least and most:
-        return [("Requested Size", f"{bytes_text(least)} to {bytes_text(most)}")]
+        return [("Requested Size", f"{output.bytes_text(least)} to {output.bytes_text(most)}")]
     if least or most:
-        return [("Requested Size", f"at least {bytes_text(least)}" if least else f"at most {bytes_text(most or 0)}")]
+        return [
+            (
+                "Requested Size",
+                f"at least {output.bytes_text(least)}" if least else f"at most {output.bytes_text(most or 0)}",
+            )
+        ]
     return []
 
 
@@ -131,23 +124,27 @@ def show_usage(client: SyncClient, item: dict[str, Any]) -> None:
     """Print how full a mounted volume is, if its node has measured that."""
     if not client.of_volstore or not item.get("Attachments"):
         return
-    with failing("querying usage"):
+    with output.failing("querying usage"):
         try:
             usage = client.get(f"/v1/volume/csi/{segment(item['ID'])}/usage", namespace=item["Namespace"])["Usage"]
         except HttpError as error:
             if error.status in (404, 405):
                 return  # An older server, during a rolling upgrade, lacks this route.
             raise
-    if used := [(name, text) for name, text in (("Space", space_text(usage)), ("Inodes", inodes_text(usage))) if text]:
-        echo("\nUsage" + (" (nearly full)" if usage["NearlyFull"] else ""))
-        fields([*used, ("Measured", ago(usage["MeasureTime"], time.time()))])
+    if used := [
+        (name, text)
+        for name, text in (("Space", output.space_text(usage)), ("Inodes", output.inodes_text(usage)))
+        if text
+    ]:
+        output.echo("\nUsage" + (" (nearly full)" if usage["NearlyFull"] else ""))
+        output.fields([*used, ("Measured", output.ago(usage["MeasureTime"], time.time()))])
 
 
 def show_problems(client: SyncClient, item: dict[str, Any]) -> None:
     """Print what is wrong with a volume, if anything is. Nomad has no such route, so it isn't asked."""
     if not client.of_volstore:
         return
-    with failing("querying problems"):
+    with output.failing("querying problems"):
         try:
             problems = client.get(f"/v1/volume/csi/{segment(item['ID'])}/problems", namespace=item["Namespace"])
         except HttpError as error:
@@ -155,9 +152,9 @@ def show_problems(client: SyncClient, item: dict[str, Any]) -> None:
                 return  # An older server, during a rolling upgrade, lacks this route.
             raise
     if problems:
-        echo("\nProblems")
+        output.echo("\nProblems")
         for problem in problems:
-            echo(f"* {printable(problem['Text'])}")
+            output.echo(f"* {printable(problem['Text'])}")
 
 
 def schedule_text(schedule: dict[str, Any] | None) -> str:
@@ -179,31 +176,31 @@ def _period(duration: str) -> str:
 def _mount_options(options: dict[str, Any] | None) -> str:
     """Describe the mount options. The server sends `[REDACTED]` in place of the flags, as they may be secrets."""
     if not options:
-        return NONE
+        return output.NONE
     words = [f"fs_type: {options['FSType']}"] if options.get("FSType") else []
     flags = options.get("MountFlags")
-    return " ".join(words + ([f"flags: {', '.join(flags)}"] if flags else [])) or NONE
+    return " ".join(words + ([f"flags: {', '.join(flags)}"] if flags else [])) or output.NONE
 
 
 def _show_topologies(topologies: list[dict[str, Any]] | None) -> None:
     if topologies:
-        echo()
-        echo("Topologies")
+        output.echo()
+        output.echo("Topologies")
         rows = []
         for number, topology in enumerate(topologies):
             segments = (
                 topology["Segments"] if isinstance(topology.get("Segments"), dict) else topology
             )  # A topology may also be a flat map, if it was registered so.
             rows.append([f"{number:02}", ", ".join(f"{name}={value}" for name, value in segments.items())])
-        table(["Topology", "Segments"], rows)
+        output.table(["Topology", "Segments"], rows)
 
 
 def show_capabilities(capabilities: list[dict[str, Any]] | None) -> None:
     """Print the modes in which a volume may be used."""
     if capabilities:
-        echo()
-        echo("Capabilities")
-        table(
+        output.echo()
+        output.echo("Capabilities")
+        output.table(
             ["Access Mode", "Attachment Mode"],
             [[capability["AccessMode"], capability["AttachmentMode"]] for capability in capabilities],
         )
@@ -211,10 +208,10 @@ def show_capabilities(capabilities: list[dict[str, Any]] | None) -> None:
 
 def show_allocations(allocations: list[dict[str, Any]] | None, *, verbose: bool) -> None:
     """Print a table of allocations under a title, as Nomad does for volumes and plugins."""
-    echo()
-    echo("Allocations")
+    output.echo()
+    output.echo("Allocations")
     if not allocations:
-        echo("No allocations placed")
+        output.echo("No allocations placed")
         return
     width, now = (None if verbose else 8), time.time()
     rows = [
@@ -225,12 +222,12 @@ def show_allocations(allocations: list[dict[str, Any]] | None, *, verbose: bool)
             stub.get("JobVersion", 0),
             stub.get("DesiredStatus"),
             stub.get("ClientStatus"),
-            ago(stub.get("CreateTime"), now),
-            ago(stub.get("ModifyTime"), now),
+            output.ago(stub.get("CreateTime"), now),
+            output.ago(stub.get("ModifyTime"), now),
         ]
         for stub in allocations
     ]
-    table(["ID", "Node ID", "Task Group", "Version", "Desired", "Status", "Created", "Modified"], rows)
+    output.table(["ID", "Node ID", "Task Group", "Version", "Desired", "Status", "Created", "Modified"], rows)
 
 
 def host_volume_table(volumes: Sequence[dict[str, Any]], *, verbose: bool) -> None:
@@ -247,12 +244,12 @@ def host_volume_table(volumes: Sequence[dict[str, Any]], *, verbose: bool) -> No
         ]
         for item in volumes
     ]
-    table(["ID", "Name", "Namespace", "Plugin ID", "Node ID", "Node Pool", "State"], rows)
+    output.table(["ID", "Name", "Namespace", "Plugin ID", "Node ID", "Node Pool", "State"], rows)
 
 
 def show_host_volume(item: dict[str, Any], *, short: bool, verbose: bool) -> None:
     """Print a host volume's fields in Nomad's order."""
-    fields(
+    output.fields(
         [
             ("ID", item["ID"]),
             ("Name", item.get("Name")),
@@ -260,7 +257,7 @@ def show_host_volume(item: dict[str, Any], *, short: bool, verbose: bool) -> Non
             ("Plugin ID", item.get("PluginID")),
             ("Node ID", item.get("NodeID")),
             ("Node Pool", item.get("NodePool")),
-            ("Capacity", bytes_text(item.get("CapacityBytes", 0))),
+            ("Capacity", output.bytes_text(item.get("CapacityBytes", 0))),
             ("State", item.get("State")),
             ("Host Path", item.get("HostPath")),
         ]
@@ -274,12 +271,12 @@ def show_external(client: SyncClient, volumes: Sequence[dict[str, Any]], *, ever
     """Print a table for each plugin with a healthy controller, which lists the disks of these volumes. With `every`,
     the plugin's other disks are listed too."""
     for plugin in sorted({volume["PluginID"] for volume in volumes if volume.get("ControllersHealthy")}):
-        with failing(f'querying the disks of plugin "{plugin}"'):
+        with output.failing(f'querying the disks of plugin "{plugin}"'):
             disks = list(_external(client, plugin))
         shown = {volume["ExternalID"] for volume in volumes if volume["PluginID"] == plugin}
         if rows := [_external_row(disk) for disk in disks if every or disk["ExternalID"] in shown]:
-            echo()
-            table(["External ID", "Condition", "Nodes"], rows)
+            output.echo()
+            output.table(["External ID", "Condition", "Nodes"], rows)
 
 
 def _external(client: SyncClient, plugin: str) -> Iterator[dict[str, Any]]:

@@ -10,23 +10,9 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
+from volstore.core.acl import rows
 from volstore.core.acl.callers import Rights
 from volstore.core.acl.rights import Rules, level_of_rules
-from volstore.core.acl.rows import (
-    CLIENT_TYPE,
-    MANAGEMENT_TYPE,
-    TOKEN_TYPES,
-    AclPolicy,
-    AclRole,
-    AclToken,
-    Bootstrapped,
-    ClusterKeys,
-    GrantedToken,
-    JobAcl,
-    JobPolicy,
-    KeyHolder,
-    OneTimeToken,
-)
 from volstore.core.acl.tables import Access
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
@@ -97,7 +83,7 @@ def _put_policy(state: State, command: PutAclPolicy) -> Refusal | None:
         return refusal
     old = state.access.policies.get(command.name)
     state.access.put_policy(
-        AclPolicy(
+        rows.AclPolicy(
             name=command.name,
             description=command.description,
             text=command.text,
@@ -126,10 +112,10 @@ class PutJobPolicy(Command, frozen=True, tag="put-job-policy"):
     description: str
     text: str
     rules: Rules
-    job_acl: JobAcl
+    job_acl: rows.JobAcl
 
 
-def job_refusal(job: JobAcl) -> Refusal | None:
+def job_refusal(job: rows.JobAcl) -> Refusal | None:
     """Refuse a job ACL with a gap: a task needs its group, a group its job, and a job its namespace."""
     named = (("Task", job.task, "Group", job.group), ("Group", job.group, "JobID", job.job_id))
     errors = [
@@ -145,7 +131,7 @@ def _put_job_policy(state: State, command: PutJobPolicy) -> Refusal | None:
     refusal = job_refusal(command.job_acl) or _put_policy(state, put)
     if refusal is None:
         row = state.access.policies.rows[command.name]
-        state.access.put_policy(JobPolicy(**asdict(row), job_acl=command.job_acl))
+        state.access.put_policy(rows.JobPolicy(**asdict(row), job_acl=command.job_acl))
     return refusal
 
 
@@ -214,7 +200,7 @@ def _put_role(state: State, command: PutAclRole) -> Refusal | None:
     if missing is not None:
         return Refusal(400, f"cannot find policy {short(missing)}")
     access.put_role(
-        AclRole(
+        rows.AclRole(
             id=command.id,
             name=command.name,
             description=command.description,
@@ -284,11 +270,11 @@ def _bootstrap(state: State, command: BootstrapAcl) -> Refusal | None:
     if refusal is not None:
         return refusal
     state.access.put_token(
-        AclToken(
+        rows.AclToken(
             accessor_id=command.accessor_id,
             secret_hash=command.secret_hash,
             name="Bootstrap Token",
-            type=MANAGEMENT_TYPE,
+            type=rows.MANAGEMENT_TYPE,
             global_=True,
             create_time=state.stamp,
             create_index=state.index,
@@ -296,7 +282,7 @@ def _bootstrap(state: State, command: BootstrapAcl) -> Refusal | None:
         ),
         expires=0,
     )
-    state.access.bootstrap(Bootstrapped(index=state.index, accessor_id=command.accessor_id))
+    state.access.bootstrap(rows.Bootstrapped(index=state.index, accessor_id=command.accessor_id))
     return None
 
 
@@ -352,13 +338,13 @@ def grant_refusal(command: PutAclToken) -> Refusal | None:
     """Refuse a token that is invalid whatever the state is."""
     errors = ["token name too long"] if len(command.name.encode()) > LONGEST_TOKEN_NAME else []
     granted = command.policies or command.roles
-    if command.kind not in TOKEN_TYPES:
+    if command.kind not in rows.TOKEN_TYPES:
         errors.append("token type must be client or management")
-    elif command.kind == CLIENT_TYPE and not (granted or command.node_id):
+    elif command.kind == rows.CLIENT_TYPE and not (granted or command.node_id):
         errors.append("client token missing policies or roles")
-    elif command.kind == MANAGEMENT_TYPE and granted:
+    elif command.kind == rows.MANAGEMENT_TYPE and granted:
         errors.append("management token cannot be associated with policies or roles")
-    elif command.kind == MANAGEMENT_TYPE and command.node_id:
+    elif command.kind == rows.MANAGEMENT_TYPE and command.node_id:
         errors.append("a management token may register any node: NodeID is for client tokens")
     return errors_refusal("token 0 invalid", errors)
 
@@ -389,9 +375,9 @@ def _grant_token(state: State, command: PutAclToken) -> Refusal | None:
         "modify_index": state.index,
     }
     if old is not None:
-        access.put_token(GrantedToken(**{**asdict(old), "ttl": ttl_of(old), **granted}))
+        access.put_token(rows.GrantedToken(**{**asdict(old), "ttl": ttl_of(old), **granted}))
         return None
-    token = GrantedToken(
+    token = rows.GrantedToken(
         accessor_id=command.accessor_id,
         secret_hash=command.secret_hash,
         create_time=state.stamp,
@@ -410,14 +396,14 @@ def expiration_date(state: State, ttl: int) -> int:
     return min(max(state.stamp + ttl, 1), LATEST_DATE) if ttl else 0
 
 
-def ttl_of(token: AclToken) -> int:
+def ttl_of(token: rows.AclToken) -> int:
     """The requested TTL in nanoseconds; 0 for none."""
-    if isinstance(token, GrantedToken):
+    if isinstance(token, rows.GrantedToken):
         return token.ttl
     return token.expiration_time - token.create_time if token.expiration_time else 0
 
 
-def _change_refusal(access: Access, old: AclToken | None, command: PutAclToken) -> Refusal | None:
+def _change_refusal(access: Access, old: rows.AclToken | None, command: PutAclToken) -> Refusal | None:
     accessor_id = short(command.accessor_id)
     if old is None:
         if not command.secret_hash:
@@ -425,7 +411,7 @@ def _change_refusal(access: Access, old: AclToken | None, command: PutAclToken) 
         return SECRET_IN_USE if access.knows_secret(command.secret_hash) else None
     if command.secret_hash not in (b"", old.secret_hash):
         return Refusal(409, f"token {accessor_id} already exists, and its secret cannot be changed: make a new one")
-    if isinstance(old, GrantedToken) and old.parent:
+    if isinstance(old, rows.GrantedToken) and old.parent:
         return Refusal(400, f"{accessor_id} is a session: it has the rights of token {old.parent}, change that one")
     if old.global_ != command.global_:
         return Refusal(400, f"cannot toggle global mode of {accessor_id}")
@@ -489,7 +475,7 @@ def _offer_session(state: State, command: OfferSession) -> Refusal | None:
         return SECRET_IN_USE
     access.remove_expired(state.log_time, state.index, EXPIRED_REMOVED_AT_ONCE)
     access.put_one_time(
-        OneTimeToken(
+        rows.OneTimeToken(
             accessor_id=token.accessor_id,
             secret_hash=command.secret_hash,
             expires=state.log_time + ONE_TIME_LIFE,
@@ -503,7 +489,7 @@ def _offer_session(state: State, command: OfferSession) -> Refusal | None:
 def _is_own_token(state: State, rights: Rights, command: OfferSession) -> bool:
     """Whether the caller asks for a session of its own token. A join token has another type, and gets no session."""
     token = rights.token
-    return token is not None and token.accessor_id == command.accessor_id and token.type in TOKEN_TYPES
+    return token is not None and token.accessor_id == command.accessor_id and token.type in rows.TOKEN_TYPES
 
 
 Declaration(
@@ -546,7 +532,7 @@ def _open_session(state: State, command: OpenSession) -> Refusal | None:
         return SECRET_IN_USE
     access.remove_one_time(row.accessor_id)
     parent = access.tokens.rows[row.accessor_id]
-    session = GrantedToken(
+    session = rows.GrantedToken(
         accessor_id=command.accessor_id,
         secret_hash=command.secret_hash,
         name=parent.name,
@@ -584,7 +570,7 @@ class PutClusterKeys(Command, frozen=True, tag="put-cluster-keys"):
     Only the servers send this.
     """
 
-    holders: tuple[KeyHolder, ...]
+    holders: tuple[rows.KeyHolder, ...]
     current: int
     if_modify_index: int
 
@@ -592,7 +578,7 @@ class PutClusterKeys(Command, frozen=True, tag="put-cluster-keys"):
 def _put_keys(state: State, command: PutClusterKeys) -> Refusal | None:
     if state.access.cluster_keys.modify_index != command.if_modify_index:
         return Refusal(409, "the cluster's keys have changed meanwhile")
-    state.access.keys.put(ClusterKeys(holders=command.holders, current=command.current, modify_index=state.index))
+    state.access.keys.put(rows.ClusterKeys(holders=command.holders, current=command.current, modify_index=state.index))
     return None
 
 

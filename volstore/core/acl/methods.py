@@ -8,14 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.acl.commands import (
-    EXPIRED_REMOVED_AT_ONCE,
-    SECRET_IN_USE,
-    description_errors,
-    errors_refusal,
-    expiration_date,
-    name_errors,
-)
+from volstore.core.acl import commands
 from volstore.core.acl.rows import CLIENT_TYPE, MANAGEMENT_TYPE, AuthMethod, BindingRule, GrantedToken, MethodConfig
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import REQUEST
@@ -65,14 +58,14 @@ class PutAuthMethod(Command, frozen=True, tag="put-auth-method"):
 
 def method_refusal(command: PutAuthMethod) -> Refusal | None:
     """Refuse an auth method that is invalid whatever the state is. The proposing server has checked its keys."""
-    errors = name_errors(command.name)
+    errors = commands.name_errors(command.name)
     if command.kind not in (JWT, OIDC):
         errors.append(f"invalid token type '{short(command.kind)}': JWT or OIDC")
     if command.locality not in LOCALITIES:
         errors.append(f"invalid token locality '{short(command.locality)}': local or global")
     if not SHORTEST_TTL <= command.max_ttl <= LONGEST_TTL:
         errors.append("invalid MaxTokenTTL: from 1m to 24h")
-    return errors_refusal("auth method 0 invalid", errors)
+    return commands.errors_refusal("auth method 0 invalid", errors)
 
 
 def with_kept_secret(state: State, command: PutAuthMethod) -> PutAuthMethod | Refusal:
@@ -178,13 +171,13 @@ class PutBindingRule(Command, frozen=True, tag="put-binding-rule"):
 
 def rule_refusal(command: PutBindingRule) -> Refusal | None:
     """Refuse a binding rule that is invalid whatever the state is. The proposing server has checked its selector."""
-    errors = description_errors(command.description)
+    errors = commands.description_errors(command.description)
     if command.bind_type not in (BIND_ROLE, BIND_POLICY, BIND_MANAGEMENT):
         errors.append(f"invalid bind type '{short(command.bind_type)}': role, policy or management")
     elif (command.bind_type == BIND_MANAGEMENT) != (not command.bind_name):
         wrong = "must be empty for" if command.bind_name else "is missing for"
         errors.append(f"bind name {wrong} bind type {command.bind_type}")
-    return errors_refusal("binding rule 0 invalid", errors)
+    return commands.errors_refusal("binding rule 0 invalid", errors)
 
 
 def _put_rule(state: State, command: PutBindingRule) -> Refusal | None:
@@ -278,8 +271,8 @@ def _log_in(state: State, command: LogIn) -> Refusal | None:
         if rule is None or rule.modify_index != index:
             return CHANGED
     if access.knows_secret(command.secret_hash) or command.accessor_id in access.tokens.rows:
-        return SECRET_IN_USE
-    access.remove_expired(state.log_time, state.index, EXPIRED_REMOVED_AT_ONCE)
+        return commands.SECRET_IN_USE
+    access.remove_expired(state.log_time, state.index, commands.EXPIRED_REMOVED_AT_ONCE)
     token = GrantedToken(
         accessor_id=command.accessor_id,
         secret_hash=command.secret_hash,
@@ -291,7 +284,7 @@ def _log_in(state: State, command: LogIn) -> Refusal | None:
         ttl=method.max_ttl,
         subject=f"{method.name} {command.subject}",
         create_time=state.stamp,
-        expiration_time=expiration_date(state, method.max_ttl),
+        expiration_time=commands.expiration_date(state, method.max_ttl),
         create_index=state.index,
         modify_index=state.index,
     )

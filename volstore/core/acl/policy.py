@@ -12,22 +12,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from volstore.common.text import shortened
-from volstore.core.acl.rights import (
-    AREAS,
-    CAPABILITIES,
-    DENY,
-    HOST_VOLUME_CAPABILITIES,
-    HOST_VOLUME_POLICIES,
-    IMPLIED,
-    NAMESPACE_POLICIES,
-    NODE_POOL_CAPABILITIES,
-    NODE_POOL_POLICIES,
-    OPERATOR_CAPABILITIES,
-    VARIABLE_CAPABILITIES,
-    WRITE,
-    NamedRule,
-    Rules,
-)
+from volstore.core.acl import rights
 from volstore.formats.hcl import json_form, parser
 from volstore.formats.hcl.parser import HclError, Item, Items, Value
 
@@ -50,31 +35,31 @@ class _Misstated(ValueError):
 class Beside:
     """Rules for things that volstore doesn't have. They are checked and shown, but grant nothing here."""
 
-    variables: tuple[tuple[str, tuple[NamedRule, ...]], ...] = ()
+    variables: tuple[tuple[str, tuple[rights.NamedRule, ...]], ...] = ()
     """For each namespace with variables, in order: its name and the paths."""
-    node_pools: tuple[NamedRule, ...] = ()
-    sentinel: NamedRule | None = None
+    node_pools: tuple[rights.NamedRule, ...] = ()
+    sentinel: rights.NamedRule | None = None
 
 
-def parse_policy(text: str) -> Rules:
+def parse_policy(text: str) -> rights.Rules:
     """Parse a policy. Empty text has no rules. Raises PolicyError."""
     return read_policy(text)[0]
 
 
-def read_policy(text: str, *, strict: bool = True) -> tuple[Rules, Beside]:
+def read_policy(text: str, *, strict: bool = True) -> tuple[rights.Rules, Beside]:
     """Parse a policy, including the rules that grant nothing here.
 
     Raises PolicyError. Unknown keys are errors if `strict` is set, and are ignored otherwise.
     """
     if not text:
-        return Rules(), Beside()
+        return rights.Rules(), Beside()
     size = len(text.encode(errors="surrogatepass"))
     if size > LONGEST_RULES:
         raise PolicyError(f"Failed to parse ACL Policy: {size} bytes are too long, at most {LONGEST_RULES} are taken")
     try:
         unknown: list[str] = []
         fields = tuple(_known(_parse(text), "", unknown))
-        areas = {area: _area(area, fields) for area in AREAS}
+        areas = {area: _area(area, fields) for area in rights.AREAS}
         granted = _capabilities("operator", fields)
         namespaces = tuple(_named(fields, "namespace"))
         host_volumes = tuple(_named(fields, "host_volume"))
@@ -91,17 +76,17 @@ def read_policy(text: str, *, strict: bool = True) -> tuple[Rules, Beside]:
         raise PolicyError(f"Invalid or duplicate policy keys: {_cut(', '.join(dict.fromkeys(unknown)))}")
     for area, level in areas.items():
         alone = area == "operator" and level == "" and granted
-        if level is not None and level not in AREAS[area] and not alone:
+        if level is not None and level not in rights.AREAS[area] and not alone:
             raise PolicyError(f"Invalid {area} policy: &acl.{area.capitalize()}Policy{{Policy:{_quoted(level)}}}")
     for capability in granted:
-        if capability not in OPERATOR_CAPABILITIES:
-            known = ", ".join(sorted(OPERATOR_CAPABILITIES))
+        if capability not in rights.OPERATOR_CAPABILITIES:
+            known = ", ".join(sorted(rights.OPERATOR_CAPABILITIES))
             raise PolicyError(f"Invalid operator capability '{_cut(capability)}', one of: {known}")
-    if DENY in granted:
-        areas["operator"] = DENY
-    if areas["operator"] not in (DENY, WRITE):  # With deny or write, further capabilities change nothing.
+    if rights.DENY in granted:
+        areas["operator"] = rights.DENY
+    if areas["operator"] not in (rights.DENY, rights.WRITE):  # With deny or write, further capabilities change nothing.
         areas["operator"] = " ".join(word for word in (areas["operator"], *sorted(set(granted))) if word)
-    return Rules(namespaces, host_volumes, *(areas[area] or "" for area in AREAS)), beside
+    return rights.Rules(namespaces, host_volumes, *(areas[area] or "" for area in rights.AREAS)), beside
 
 
 def _parse(text: str) -> Items:
@@ -117,11 +102,16 @@ def _parse(text: str) -> Items:
 # Describes a kind of rule: the name of its Go struct in Nomad's errors, its name in words, its valid policies, and its
 # valid capabilities.
 _Named = tuple[str, str, dict[str, tuple[str, ...]], frozenset[str]]
-_NAMESPACES: _Named = ("NamespacePolicy", "namespace", NAMESPACE_POLICIES, CAPABILITIES)
-_HOST_VOLUMES: _Named = ("HostVolumePolicy", "host volume", HOST_VOLUME_POLICIES, HOST_VOLUME_CAPABILITIES)
+_NAMESPACES: _Named = ("NamespacePolicy", "namespace", rights.NAMESPACE_POLICIES, rights.CAPABILITIES)
+_HOST_VOLUMES: _Named = (
+    "HostVolumePolicy",
+    "host volume",
+    rights.HOST_VOLUME_POLICIES,
+    rights.HOST_VOLUME_CAPABILITIES,
+)
 
 
-def _checked(rule: NamedRule, kind: _Named) -> NamedRule:
+def _checked(rule: rights.NamedRule, kind: _Named) -> rights.NamedRule:
     """Check a rule, and return it with all capabilities that its `policy` stands for. Raises PolicyError."""
     struct, words, policies, capabilities = kind
     if not _NAME.fullmatch(rule.name):
@@ -132,8 +122,8 @@ def _checked(rule: NamedRule, kind: _Named) -> NamedRule:
         if capability not in capabilities:
             raise PolicyError(f"Invalid {words} capability '{_cut(capability)}': {_as_go(struct, rule)}")
     stated = (*rule.capabilities, *policies.get(rule.policy, ()))
-    implied = (also for capability in stated for also in IMPLIED.get(capability, ()))
-    return NamedRule(rule.name, rule.policy, tuple(dict.fromkeys((*stated, *implied))))
+    implied = (also for capability in stated for also in rights.IMPLIED.get(capability, ()))
+    return rights.NamedRule(rule.name, rule.policy, tuple(dict.fromkeys((*stated, *implied))))
 
 
 def _checked_beside(beside: Beside) -> Beside:
@@ -150,7 +140,7 @@ def _checked_beside(beside: Beside) -> Beside:
                     "leading '/'"
                 )
             for capability in path.capabilities:
-                if capability not in VARIABLE_CAPABILITIES:
+                if capability not in rights.VARIABLE_CAPABILITIES:
                     raise PolicyError(
                         f"Invalid variable capability '{_cut(capability)}' in namespace {_cut(namespace)}"
                     )
@@ -159,34 +149,34 @@ def _checked_beside(beside: Beside) -> Beside:
         name = _cut(pool.name)
         if not _POOL_NAME.fullmatch(pool.name):
             raise PolicyError(f"Invalid node pool name '{name}'")
-        if pool.policy and pool.policy not in NODE_POOL_POLICIES:
+        if pool.policy and pool.policy not in rights.NODE_POOL_POLICIES:
             raise PolicyError(f"Invalid node pool policy '{_cut(pool.policy)}' for '{name}'")
         for capability in pool.capabilities:
-            if capability not in NODE_POOL_CAPABILITIES:
+            if capability not in rights.NODE_POOL_CAPABILITIES:
                 raise PolicyError(f"Invalid node pool capability '{_cut(capability)}' for '{name}'")
-    if beside.sentinel is not None and beside.sentinel.policy not in ("", *NODE_POOL_POLICIES):
+    if beside.sentinel is not None and beside.sentinel.policy not in ("", *rights.NODE_POOL_POLICIES):
         raise PolicyError(f"Invalid sentinel policy: {_quoted(beside.sentinel.policy)}")
     pools = tuple(
-        NamedRule(pool.name, pool.policy, (*pool.capabilities, *NODE_POOL_POLICIES.get(pool.policy, ())))
+        rights.NamedRule(pool.name, pool.policy, (*pool.capabilities, *rights.NODE_POOL_POLICIES.get(pool.policy, ())))
         for pool in beside.node_pools
     )
     return Beside(tuple(variables), pools, beside.sentinel)
 
 
-def _with_list(path: NamedRule) -> NamedRule:
+def _with_list(path: rights.NamedRule) -> rights.NamedRule:
     """Return a rule for variables with "list" added if it has "read". A rule with "deny" loses all other
     capabilities.
     """
     stated = path.capabilities
-    if DENY in stated:
-        return NamedRule(path.name, "", (DENY,))
-    return NamedRule(path.name, "", (*stated, "list") if "read" in stated and "list" not in stated else stated)
+    if rights.DENY in stated:
+        return rights.NamedRule(path.name, "", (rights.DENY,))
+    return rights.NamedRule(path.name, "", (*stated, "list") if "read" in stated and "list" not in stated else stated)
 
 
 _LEVEL, _RULE = ("policy",), ("policy", "capabilities")
 _KEYS: dict[str, tuple[str, ...]] = {
-    "": (*AREAS, "namespace", "host_volume", "node_pool", "sentinel"),
-    **dict.fromkeys(AREAS, _LEVEL),
+    "": (*rights.AREAS, "namespace", "host_volume", "node_pool", "sentinel"),
+    **dict.fromkeys(rights.AREAS, _LEVEL),
     **dict.fromkeys(("host_volume", "node_pool", "operator", "sentinel"), _RULE),
     "namespace": (*_RULE, "variables"),
     "variables": ("path",),
@@ -249,20 +239,20 @@ def _only(fields: Items, kind: str) -> Items | None:
     return found[0][1] if found else None
 
 
-def _variables(fields: Items) -> Iterable[tuple[str, tuple[NamedRule, ...]]]:
+def _variables(fields: Items) -> Iterable[tuple[str, tuple[rights.NamedRule, ...]]]:
     for name, body in _blocks(fields, "namespace"):
         if (variables := _only(body, "variables")) is not None:
             yield name, tuple(_named(variables, "path"))
 
 
-def _sentinel(fields: Items) -> NamedRule | None:
+def _sentinel(fields: Items) -> rights.NamedRule | None:
     stated = _area("sentinel", fields)
-    return None if stated is None else NamedRule("", stated, _capabilities("sentinel", fields))
+    return None if stated is None else rights.NamedRule("", stated, _capabilities("sentinel", fields))
 
 
-def _named(fields: Items, kind: str) -> Iterable[NamedRule]:
+def _named(fields: Items, kind: str) -> Iterable[rights.NamedRule]:
     for name, body in _blocks(fields, kind):
-        yield NamedRule(name, _text(body, "policy") or "", _texts(body, "capabilities"))
+        yield rights.NamedRule(name, _text(body, "policy") or "", _texts(body, "capabilities"))
 
 
 def _area(area: str, fields: Items) -> str | None:
@@ -296,7 +286,7 @@ def _texts(body: Items, key: str) -> tuple[str, ...]:
     return tuple(texts)
 
 
-def _as_go(struct: str, rule: NamedRule) -> str:
+def _as_go(struct: str, rule: rights.NamedRule) -> str:
     """The rule as Go's %#v prints it, for Nomad's texts."""
     listed = ", ".join(_quoted(capability) for capability in rule.capabilities)
     shown = f"[]string{{{_cut(listed)}}}" if rule.capabilities else "[]string(nil)"

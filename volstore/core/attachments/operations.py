@@ -10,22 +10,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.core.attachments import unanswered_attach
-from volstore.core.attachments.rows import (
-    ASSIGNED,
-    ATTACH,
-    ATTACHED,
-    ATTACHING,
-    DETACH,
-    DETACHING,
-    LEAVING,
-    NEVER,
-    QUEUED,
-    Attachment,
-    AttemptResult,
-    Operation,
-    WatchedAttachment,
-)
+from volstore.core.attachments import rows, unanswered_attach
 from volstore.core.nodes import executors
 from volstore.core.nodes.rows import controller_calls
 from volstore.core.rules import Refusal
@@ -71,34 +56,34 @@ _CERTAIN = frozenset(_BACKOFFS)
 """The codes which prove that the driver isn't executing the call any more. After any other failure it still may be."""
 
 
-def settle(state: State, row: Attachment) -> None:
+def settle(state: State, row: rows.Attachment) -> None:
     """Derive the attachment's state from its claims and flags, and store the row. Queue or drop the attach or detach
     that the new state calls for."""
     attachments = state.attachments
     call = attachments.call(row.operation_id)
-    if row.state == DETACHING and row.live and call is not None:
+    if row.state == rows.DETACHING and row.live and call is not None:
         # A claim has come while the detach awaited its confirmation (`unanswered_attach.comes_back`).
         attachments.remove_call(call.id, state.index)
-        row, call = replace(row, state=ATTACHING, operation_id="", error="", since=state.index), None
-    if row.state in (ATTACHING, ATTACHED) and not row.live:
-        row = replace(row, state=LEAVING, since=state.index)
-    elif row.state == LEAVING and row.live:
-        row = replace(row, state=ATTACHING if call is not None else ATTACHED, since=state.index)
-    if row.state == LEAVING and not row.claims and not row.staged:
-        row = replace(row, state=DETACHING, since=state.index)
-    if row.state == DETACHING:
+        row, call = replace(row, state=rows.ATTACHING, operation_id="", error="", since=state.index), None
+    if row.state in (rows.ATTACHING, rows.ATTACHED) and not row.live:
+        row = replace(row, state=rows.LEAVING, since=state.index)
+    elif row.state == rows.LEAVING and row.live:
+        row = replace(row, state=rows.ATTACHING if call is not None else rows.ATTACHED, since=state.index)
+    if row.state == rows.LEAVING and not row.claims and not row.staged:
+        row = replace(row, state=rows.DETACHING, since=state.index)
+    if row.state == rows.DETACHING:
         _lose(state, row, call)
-    elif row.state == ATTACHING and call is None:
-        _queue(state, row, ATTACH)
+    elif row.state == rows.ATTACHING and call is None:
+        _queue(state, row, rows.ATTACH)
     else:
         attachments.put(row, state.index)
 
 
-def _lose(state: State, row: Attachment, call: Operation | None) -> None:
+def _lose(state: State, row: rows.Attachment, call: rows.Operation | None) -> None:
     """Detach a disk that its node has unmounted, or that a fence has taken. If no detach is needed, remove the
     attachment at once."""
     attachments = state.attachments
-    if call is not None and call.kind == ATTACH and call.state == QUEUED:
+    if call is not None and call.kind == rows.ATTACH and call.state == rows.QUEUED:
         attachments.remove_call(call.id, state.index)
         row, call = replace(row, operation_id=""), None
         if not row.was_attached and not row.doubt:
@@ -106,18 +91,18 @@ def _lose(state: State, row: Attachment, call: Operation | None) -> None:
     if call is not None:  # Either an attach is running, and must end first, or the detach exists already.
         attachments.put(row, state.index)
     elif row.needs_attach:
-        _queue(state, row, DETACH)
+        _queue(state, row, rows.DETACH)
     elif attachments.get(row.key) is not None:
         attachments.remove(row.key, state.index)
 
 
-def _queue(state: State, row: Attachment, kind: str) -> None:
+def _queue(state: State, row: rows.Attachment, kind: str) -> None:
     attachments, number = state.attachments, 0
     while attachments.call(id := f"op-{state.index}-{number}") is not None:
         number += 1
     attachments.put(replace(row, operation_id=id), state.index)
     attachments.put_call(
-        Operation(id=id, kind=kind, plugin_id=row.plugin_id, external_id=row.external_id, node_id=row.node_id),
+        rows.Operation(id=id, kind=kind, plugin_id=row.plugin_id, external_id=row.external_id, node_id=row.node_id),
         state.index,
     )
     assign(state, row.plugin_id)
@@ -136,11 +121,11 @@ def assign(state: State, plugin_id: str) -> None:
         _begin_attempt(state, due, node.id)
 
 
-def _begin_attempt(state: State, due: Operation, executor: str) -> None:
+def _begin_attempt(state: State, due: rows.Operation, executor: str) -> None:
     state.attachments.put_call(
         replace(
             due,
-            state=ASSIGNED,
+            state=rows.ASSIGNED,
             attempt=due.attempt + 1,
             executors=(*due.executors[-7:], executor),
             lease_until=state.counted_from + LEASE,
@@ -150,7 +135,7 @@ def _begin_attempt(state: State, due: Operation, executor: str) -> None:
     )
 
 
-def _executor_for(state: State, call: Operation) -> str | None:
+def _executor_for(state: State, call: rows.Operation) -> str | None:
     """Choose the node that makes the call.
 
     If possible, the disk of a service with standbys is attached by its new host, and detached by any host but its old
@@ -158,9 +143,9 @@ def _executor_for(state: State, call: Operation) -> str | None:
     """
     row = state.attachments.get(call.attachment_key)
     if row is not None and any(map(state.standbys.has_queue, row.volumes)):
-        if call.kind == ATTACH and _can_call(state, call.node_id, call.plugin_id):
+        if call.kind == rows.ATTACH and _can_call(state, call.node_id, call.plugin_id):
             return call.node_id
-        if call.kind == DETACH and (other := executor_of(state, call.plugin_id, but=call.node_id)):
+        if call.kind == rows.DETACH and (other := executor_of(state, call.plugin_id, but=call.node_id)):
             return other
     return executor_of(state, call.plugin_id)
 
@@ -191,7 +176,7 @@ def attaches(state: State, plugin_id: str) -> bool:
     )
 
 
-def check_outcome(state: State, command: AttemptResult, *, strict: bool, counts_once: bool) -> Refusal | None:
+def check_outcome(state: State, command: rows.AttemptResult, *, strict: bool, counts_once: bool) -> Refusal | None:
     """Refuse a result that is unknown, outdated or repeated. `take_outcome` explains the flags."""
     call = state.attachments.call(command.id)
     if call is None:
@@ -200,24 +185,24 @@ def check_outcome(state: State, command: AttemptResult, *, strict: bool, counts_
         return Refusal(409, f"operation {call.id} has had no attempt {command.attempt}: it is at {call.attempt}")
     # While an attempt runs, only its own result counts. Between two attempts, the late success of any earlier attempt
     # counts.
-    counts = command.attempt == call.attempt if call.state == ASSIGNED else _succeeded(call, command, strict)
-    if counts_once and call.state == QUEUED and call.confirmed:
+    counts = command.attempt == call.attempt if call.state == rows.ASSIGNED else _succeeded(call, command, strict)
+    if counts_once and call.state == rows.QUEUED and call.confirmed:
         counts = False  # A second detach must confirm the first. A repeated report of the first is no confirmation.
     if not counts:
         return Refusal(409, f"attempt {command.attempt} of operation {call.id} was superseded: drop its outcome")
     return None
 
 
-def _succeeded(call: Operation, command: AttemptResult, strict: bool) -> bool:
+def _succeeded(call: rows.Operation, command: rows.AttemptResult, strict: bool) -> bool:
     """Whether the attempt has succeeded. In CSI, NOT_FOUND from a detach means that the volume may still be attached.
     Only commands before level 9, which aren't `strict`, take it for a success."""
-    lenient = call.kind == DETACH and not strict
+    lenient = call.kind == rows.DETACH and not strict
     return command.code == "OK" or (lenient and command.code == "NOT_FOUND")
 
 
 def take_outcome(
     state: State,
-    command: AttemptResult,
+    command: rows.AttemptResult,
     *,
     unanswered: bool,
     strict: bool,
@@ -250,46 +235,52 @@ def take_outcome(
         _fail(state, call, row, command.code, command.message, unanswered=unanswered)
         failed = state.attachments.call(call.id)
         if strict and command.code == "UNIMPLEMENTED" and failed is not None:
-            state.attachments.put_call(replace(failed, not_before=NEVER), state.index)
+            state.attachments.put_call(replace(failed, not_before=rows.NEVER), state.index)
     assign(state, call.plugin_id)
     return None
 
 
-def _own_node_may_know(state: State, call: Operation) -> bool:
+def _own_node_may_know(state: State, call: rows.Operation) -> bool:
     """Whether the controller on the disk's own node is worth a try. Some drivers, such as hostpath and mock, run a
     controller on each host that knows only that host."""
-    return call.state == ASSIGNED and call.executor != call.node_id and _can_call(state, call.node_id, call.plugin_id)
+    return (
+        call.state == rows.ASSIGNED and call.executor != call.node_id and _can_call(state, call.node_id, call.plugin_id)
+    )
 
 
-def _succeed(state: State, call: Operation, row: Attachment, command: AttemptResult) -> None:
+def _succeed(state: State, call: rows.Operation, row: rows.Attachment, command: rows.AttemptResult) -> None:
     """End a successful operation. A detach of a disk in doubt is queued once more instead, to be confirmed."""
     attachments = state.attachments
-    if call.kind == ATTACH:
+    if call.kind == rows.ATTACH:
         attachments.remove_call(call.id, state.index)
         row = replace(row, operation_id="", publish_context=command.publish_context, was_attached=True, error="")
-        if isinstance(row, WatchedAttachment):
+        if isinstance(row, rows.WatchedAttachment):
             row = unanswered_attach.answered(call, row, command.attempt)
-        if row.state == ATTACHING:
-            row = replace(row, state=ATTACHED, since=state.index)
+        if row.state == rows.ATTACHING:
+            row = replace(row, state=rows.ATTACHED, since=state.index)
         settle(state, row)
         return
     if row.doubt and not call.confirmed:
         again = state.log_time + CONFIRM_AFTER
-        if isinstance(row, WatchedAttachment):
+        if isinstance(row, rows.WatchedAttachment):
             error = unanswered_attach.COMING.format(call.id) if row.attach_until > again else ""
             attachments.put(replace(row, error=error), state.index)
             again = max(again, row.attach_until)
-        attachments.put_call(replace(call, state=QUEUED, confirmed=True, failures=0, not_before=again), state.index)
+        attachments.put_call(
+            replace(call, state=rows.QUEUED, confirmed=True, failures=0, not_before=again), state.index
+        )
         return
     attachments.remove_call(call.id, state.index)
     attachments.remove(row.key, state.index)
 
 
-def _fail(state: State, call: Operation, row: Attachment, code: str, message: str, *, unanswered: bool = True) -> None:
+def _fail(
+    state: State, call: rows.Operation, row: rows.Attachment, code: str, message: str, *, unanswered: bool = True
+) -> None:
     """Queue a failed operation again, after a backoff. If it is an attach that no claim needs any more, `settle` drops
     it, and detaches the disk if the attach may have worked."""
     attachments = state.attachments
-    if unanswered and call.kind == ATTACH and code not in _CERTAIN and isinstance(row, WatchedAttachment):
+    if unanswered and call.kind == rows.ATTACH and code not in _CERTAIN and isinstance(row, rows.WatchedAttachment):
         row = unanswered_attach.unanswered(state, call, row)
     doubt = row.doubt or code not in _CERTAIN
     row = replace(row, doubt=doubt, error=_words(call, code, message))
@@ -299,7 +290,7 @@ def _fail(state: State, call: Operation, row: Attachment, code: str, message: st
     attachments.put_call(
         replace(
             call,
-            state=QUEUED,
+            state=rows.QUEUED,
             failures=failures,
             not_before=max(1, state.log_time + pause),
             confirmed=call.confirmed and code in _CERTAIN,
@@ -311,8 +302,8 @@ def _fail(state: State, call: Operation, row: Attachment, code: str, message: st
     settle(state, row)
 
 
-def _words(call: Operation, code: str, message: str) -> str:
-    verb = "attached to" if call.kind == ATTACH else "detached from"
+def _words(call: rows.Operation, code: str, message: str) -> str:
+    verb = "attached to" if call.kind == rows.ATTACH else "detached from"
     return f"can't be {verb} node {call.node_id} (try {call.attempt}, by node {call.executor}): {code}: {message}"[
         :_SHOWN
     ]
@@ -323,7 +314,7 @@ def follow_time(state: State) -> None:
     over."""
     plugins: dict[str, None] = {}
     for call in state.attachments.queue.passed(state.log_time)[:DUE_AT_ONCE]:
-        if call.state == ASSIGNED:
+        if call.state == rows.ASSIGNED:
             row = state.attachments.get(call.attachment_key)
             if row is None:
                 raise ValueError("an operation's attachment is there as long as the operation is")
@@ -370,7 +361,7 @@ def end_attempts(state: State, node_id: str, *, powered_off: bool = False) -> No
         unanswered_attach.driver_ended(state, node_id, state.log_time + CONFIRM_AFTER)
 
 
-def cancel(state: State, call: Operation) -> None:
+def cancel(state: State, call: rows.Operation) -> None:
     """Treat a detach as done, because an operator vouches for it."""
     state.attachments.remove_call(call.id, state.index)
     state.attachments.remove(call.attachment_key, state.index)

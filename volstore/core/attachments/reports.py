@@ -9,17 +9,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from volstore.core.attachments import rows as attachment_rows
 from volstore.core.attachments.operations import settle
-from volstore.core.attachments.rows import (
-    ATTACHED,
-    ATTACHING,
-    Attachment,
-    AttachmentsReport,
-    Host,
-    HostClaim,
-    UnexpectedMount,
-    VolumeState,
-)
 from volstore.core.attachments.tables import LONGEST_UNEXPECTED
 from volstore.core.claims.changes import ClaimChanges
 from volstore.core.rules import Refusal, short
@@ -30,7 +21,7 @@ TARGET_STATES = (WAITING, "publishing", "published", "unpublishing")
 LONGEST_ERROR = 4096
 
 
-def check_report(state: State, command: AttachmentsReport) -> Refusal | None:
+def check_report(state: State, command: attachment_rows.AttachmentsReport) -> Refusal | None:
     """Refuse a report from an unknown node, and one that a later report has overtaken."""
     host = state.attachments.host(command.node_id)
     if host is None:
@@ -41,7 +32,7 @@ def check_report(state: State, command: AttachmentsReport) -> Refusal | None:
     return None
 
 
-def says_nothing_new(state: State, command: AttachmentsReport) -> bool:
+def says_nothing_new(state: State, command: attachment_rows.AttachmentsReport) -> bool:
     """Whether the report would change nothing, so that it needs no entry in the log."""
     host = state.attachments.host(command.node_id)
     if host is None or check_report(state, command) is not None or host.reported_index < state.attachments.restored_at:
@@ -53,7 +44,7 @@ def says_nothing_new(state: State, command: AttachmentsReport) -> bool:
     )
 
 
-def take_report(state: State, command: AttachmentsReport) -> Refusal | None:
+def take_report(state: State, command: attachment_rows.AttachmentsReport) -> Refusal | None:
     refusal, host = check_report(state, command), state.attachments.host(command.node_id)
     if refusal is not None or host is None:
         return refusal
@@ -79,15 +70,19 @@ def take_report(state: State, command: AttachmentsReport) -> Refusal | None:
 
 
 def _reported(
-    row: Attachment, volumes: dict[tuple[str, str], VolumeState], command: AttachmentsReport, host: Host, index: int
-) -> Attachment:
+    row: attachment_rows.Attachment,
+    volumes: dict[tuple[str, str], attachment_rows.VolumeState],
+    command: attachment_rows.AttachmentsReport,
+    host: attachment_rows.Host,
+    index: int,
+) -> attachment_rows.Attachment:
     """Return the attachment as the report describes it, without the claims that have ended."""
     # An index beyond the present one comes from another cluster, or from a lost part of the log. A mount that is
     # missing from such a report proves nothing.
     knows = command.work_index if command.work_index <= index else 0
     volume = volumes.get((row.plugin_id, row.external_id))
     targets = {target.allocation_id: target for target in volume.targets} if volume is not None else {}
-    claims: list[HostClaim] = []
+    claims: list[attachment_rows.HostClaim] = []
     for claim in row.claims:
         target = targets.get(claim.allocation_id)
         there = target is not None and target.state != WAITING
@@ -105,17 +100,17 @@ def _reported(
     if not row.operation_id:
         moved = replace(moved, error=volume.error[:LONGEST_ERROR] if volume is not None else "")
     rebooted = host.boot_id and host.boot_id != command.boot_id
-    if rebooted and row.state == ATTACHED and row.needs_attach and row.live:
-        moved = replace(moved, state=ATTACHING, since=index)
+    if rebooted and row.state == attachment_rows.ATTACHED and row.needs_attach and row.live:
+        moved = replace(moved, state=attachment_rows.ATTACHING, since=index)
     return moved
 
 
-def _by_disk(command: AttachmentsReport) -> dict[tuple[str, str], VolumeState]:
+def _by_disk(command: attachment_rows.AttachmentsReport) -> dict[tuple[str, str], attachment_rows.VolumeState]:
     """Return the reported disks by plugin ID and external ID. If a disk is listed twice, its first entry counts."""
     return {(volume.plugin_id, volume.external_id): volume for volume in reversed(command.volumes)}
 
 
-def _host(state: State, host: Host, command: AttachmentsReport) -> Host:
+def _host(state: State, host: attachment_rows.Host, command: attachment_rows.AttachmentsReport) -> attachment_rows.Host:
     """Return the host's row with the reported boot and unexpected mounts, and without the revoked disks that it has
     given up."""
     knows = command.work_index if command.work_index <= state.index else 0
@@ -126,12 +121,14 @@ def _host(state: State, host: Host, command: AttachmentsReport) -> Host:
     return replace(host, boot_id=command.boot_id, revoked=revoked, unexpected=unexpected)
 
 
-def _targets(volume: VolumeState) -> list[str]:
+def _targets(volume: attachment_rows.VolumeState) -> list[str]:
     """Return the allocations for which the node has mounted this disk, or has begun to."""
     return [target.allocation_id for target in volume.targets if target.state != WAITING]
 
 
-def _unlisted(state: State, host: Host, command: AttachmentsReport) -> list[UnexpectedMount]:
+def _unlisted(
+    state: State, host: attachment_rows.Host, command: attachment_rows.AttachmentsReport
+) -> list[attachment_rows.UnexpectedMount]:
     """Return the disks that the node has although the registry doesn't list them there, as after a restore."""
     found = []
     revoked = {(note.plugin_id, note.external_id) for note in host.revoked}
@@ -147,5 +144,5 @@ def _unlisted(state: State, host: Host, command: AttachmentsReport) -> list[Unex
             # A disk counts as unlisted only if it has no attachment on this node, and the node hasn't listed the mount
             # as unexpected itself.
             if (volume.plugin_id, volume.external_id, item) not in known and row is None:
-                found.append(UnexpectedMount("", volume.plugin_id, volume.external_id, item))
+                found.append(attachment_rows.UnexpectedMount("", volume.plugin_id, volume.external_id, item))
     return found

@@ -10,17 +10,8 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
+from volstore.core.attachments import rows
 from volstore.core.attachments.queue import CallQueue
-from volstore.core.attachments.rows import (
-    ASSIGNED,
-    Attachment,
-    AttachmentKey,
-    Condition,
-    Host,
-    Loss,
-    Operation,
-    WatchedAttachment,
-)
 from volstore.core.events import Event, HostChanged
 from volstore.core.store.tables import Stored, Table, grown
 
@@ -61,16 +52,18 @@ class Attachments:
     )
 
     def __init__(self, note: Callable[[Event], None]) -> None:
-        self.hosts: Table[str, Host] = Table("hosts", Host, lambda row: row.id)
-        self.rows: Table[AttachmentKey, Attachment] = Table(
-            "attachments", Attachment, lambda row: row.key, grown(Attachment, WatchedAttachment)
+        self.hosts: Table[str, rows.Host] = Table("hosts", rows.Host, lambda row: row.id)
+        self.rows: Table[rows.AttachmentKey, rows.Attachment] = Table(
+            "attachments", rows.Attachment, lambda row: row.key, grown(rows.Attachment, rows.WatchedAttachment)
         )
-        self.calls: Table[str, Operation] = Table("operations", Operation, lambda row: row.id)
-        self.losses: Table[str, Loss] = Table("losses", Loss, lambda row: "")
-        self.conditions: Table[AttachmentKey, Condition] = Table("conditions", Condition, lambda row: row.key)
+        self.calls: Table[str, rows.Operation] = Table("operations", rows.Operation, lambda row: row.id)
+        self.losses: Table[str, rows.Loss] = Table("losses", rows.Loss, lambda row: "")
+        self.conditions: Table[rows.AttachmentKey, rows.Condition] = Table(
+            "conditions", rows.Condition, lambda row: row.key
+        )
         self._note = note
-        self._by_node: dict[str, dict[AttachmentKey, None]] = {}
-        self._by_volume: dict[tuple[str, str], dict[AttachmentKey, None]] = {}
+        self._by_node: dict[str, dict[rows.AttachmentKey, None]] = {}
+        self._by_volume: dict[tuple[str, str], dict[rows.AttachmentKey, None]] = {}
         self._in_modes: dict[tuple[str, str, str, str], int] = {}
         """How many attachments there are for each combination of disk, access mode and attachment mode."""
         self.queue = CallQueue(self.calls.rows)
@@ -96,18 +89,18 @@ class Attachments:
         return bool(self.hosts.rows)
 
     @property
-    def loss(self) -> Loss | None:
+    def loss(self) -> rows.Loss | None:
         return self.losses.get("")
 
     # Reads.
 
-    def host(self, node_id: str) -> Host | None:
+    def host(self, node_id: str) -> rows.Host | None:
         return self.hosts.get(node_id)
 
-    def on_node(self, node_id: str) -> list[Attachment]:
+    def on_node(self, node_id: str) -> list[rows.Attachment]:
         return [self.rows.rows[key] for key in self._by_node.get(node_id, ())]
 
-    def of_volume(self, plugin_id: str, external_id: str) -> list[Attachment]:
+    def of_volume(self, plugin_id: str, external_id: str) -> list[rows.Attachment]:
         """Return the disk's attachments on all nodes."""
         keys = self._by_volume.get((plugin_id, external_id))
         return [self.rows.rows[key] for key in keys] if keys else []
@@ -140,18 +133,18 @@ class Attachments:
     def count_on(self, node_id: str, plugin_id: str) -> int:
         return sum(key[0] == plugin_id for key in self._by_node.get(node_id, ()))
 
-    def get(self, key: AttachmentKey) -> Attachment | None:
+    def get(self, key: rows.AttachmentKey) -> rows.Attachment | None:
         return self.rows.get(key)
 
-    def condition(self, key: AttachmentKey) -> str:
+    def condition(self, key: rows.AttachmentKey) -> str:
         """Return the plugin's message if the volume is abnormal on its node, and otherwise ""."""
         found = self.conditions.get(key)
         return found.message if found is not None else ""
 
-    def call(self, id: str) -> Operation | None:
+    def call(self, id: str) -> rows.Operation | None:
         return self.calls.get(id)
 
-    def assigned_to(self, node_id: str) -> list[Operation]:
+    def assigned_to(self, node_id: str) -> list[rows.Operation]:
         return [self.calls.rows[id] for id in self._assigned.get(node_id, ())]
 
     def next_due(self) -> int | None:
@@ -160,7 +153,7 @@ class Attachments:
 
     # Changes.
 
-    def put_host(self, host: Host) -> None:
+    def put_host(self, host: rows.Host) -> None:
         old = self.hosts.put(host)
         self._follow_host(old, host)
         if old is not None and old.standing != host.standing:
@@ -179,7 +172,7 @@ class Attachments:
         self.restored_at = index
         self._unheard = dict.fromkeys(self.hosts.rows)
 
-    def _follow_host(self, old: Host | None, new: Host | None) -> None:
+    def _follow_host(self, old: rows.Host | None, new: rows.Host | None) -> None:
         for mount in old.unexpected if old is not None else ():
             _discard(self._unlisted, (mount.plugin_id, mount.external_id), old.id if old is not None else "")
         for mount in new.unexpected if new is not None else ():
@@ -200,7 +193,7 @@ class Attachments:
         if host is not None and host.work_index != index:
             self.put_host(replace(host, work_index=index))
 
-    def put(self, row: Attachment, index: int) -> None:
+    def put(self, row: rows.Attachment, index: int) -> None:
         old = self.rows.put(row)
         if old is None or old.shown != row.shown:
             self._show(row.node_id, row.volumes | (old or row).volumes, index)
@@ -211,7 +204,7 @@ class Attachments:
         self._index(row)
         self.touch(row.node_id, index)
 
-    def remove(self, key: AttachmentKey, index: int) -> None:
+    def remove(self, key: rows.AttachmentKey, index: int) -> None:
         row = self.rows.remove(key)
         if self.condition(key):
             self.conditions.remove(key)
@@ -221,7 +214,7 @@ class Attachments:
         _discard(self._by_volume, (row.plugin_id, row.external_id), key)
         self.touch(row.node_id, index)
 
-    def put_condition(self, condition: Condition, index: int) -> None:
+    def put_condition(self, condition: rows.Condition, index: int) -> None:
         """Store the condition of an existing attachment. A condition without a message removes the one that the
         attachment has."""
         if condition.message:
@@ -230,18 +223,18 @@ class Attachments:
             self.conditions.remove(condition.key)
         self._show(condition.node_id, self.rows.rows[condition.key].volumes, index)
 
-    def put_call(self, call: Operation, index: int) -> None:
+    def put_call(self, call: rows.Operation, index: int) -> None:
         old = self.calls.put(call)
         for node_id in {old.executor if old else "", call.executor} - {""}:
             self.touch(node_id, index)
-        if old is not None and old.state == ASSIGNED:
+        if old is not None and old.state == rows.ASSIGNED:
             _discard(self._assigned, old.executor, old.id)
         self._index_call(old, call)
 
     def remove_call(self, id: str, index: int) -> None:
         old = self.calls.remove(id)
         self.queue.follow(old, None)
-        if old.state == ASSIGNED:
+        if old.state == rows.ASSIGNED:
             _discard(self._assigned, old.executor, id)
             self.touch(old.executor, index)
 
@@ -255,19 +248,19 @@ class Attachments:
             if len(self._moved) > MOST_MOVED:
                 _, self.moved_floor = self._moved.popitem(last=False)
 
-    def _index(self, row: Attachment) -> None:
+    def _index(self, row: rows.Attachment) -> None:
         self._by_node.setdefault(row.node_id, {})[row.key] = None
         self._by_volume.setdefault((row.plugin_id, row.external_id), {})[row.key] = None
         self._count(row, 1)
 
-    def _count(self, row: Attachment, step: int) -> None:
+    def _count(self, row: rows.Attachment, step: int) -> None:
         key = row.plugin_id, row.external_id, row.access_mode, row.attachment_mode
         if count := self._in_modes.pop(key, 0) + step:
             self._in_modes[key] = count
 
-    def _index_call(self, old: Operation | None, call: Operation) -> None:
+    def _index_call(self, old: rows.Operation | None, call: rows.Operation) -> None:
         self.queue.follow(old, call)
-        if call.state == ASSIGNED:
+        if call.state == rows.ASSIGNED:
             self._assigned.setdefault(call.executor, {})[call.id] = None
 
     # Snapshots.
@@ -282,7 +275,7 @@ class Attachments:
         self.restored(max(self.restored_at, self.losses.load(encoded).index))
 
 
-def _nameless_disks(host: Host | None) -> list[tuple[str, str]]:
+def _nameless_disks(host: rows.Host | None) -> list[tuple[str, str]]:
     """Return the disk's hash and the node's ID for each mount that the node agent has no record of. A fenced host
     counts as off, and so has none."""
     if host is None or host.fenced:

@@ -16,21 +16,10 @@ from msgspec.structs import replace
 
 from volstore.common import refusals
 from volstore.core.attachments import claiming, sharing
+from volstore.core.claims import rules
 from volstore.core.claims.counts import size
 from volstore.core.claims.holders import claims_of, holders
 from volstore.core.claims.rows import READ, RELEASE, WRITE
-from volstore.core.claims.rules import (
-    READER_ONLY_MODES,
-    ClaimRequest,
-    already_claimed,
-    claim_form_refusal,
-    health_refusal,
-    node_refusal,
-    other_node_refusal,
-    terminal_refusal,
-    unknown_allocation,
-    writers_refusal,
-)
 from volstore.core.history.reading import modes_before_use
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.standbys.queue import jump_refusal
@@ -39,7 +28,7 @@ from volstore.core.volumes.rows import ACCESS_MODES_TODAY, ATTACHMENT_MODES, Cap
 
 _MANY_READERS = "multi-node-reader-only"
 _BY_WRITERS = (
-    *READER_ONLY_MODES,
+    *rules.READER_ONLY_MODES,
     "single-node-single-writer",
     "single-node-writer",
     "single-node-multi-writer",
@@ -50,7 +39,14 @@ _BY_WRITERS = (
 
 
 def check_modes(
-    state: State, command: ClaimRequest, wanted: Capability, path: str, *, keeps_modes: bool, share: bool, resume: bool
+    state: State,
+    command: rules.ClaimRequest,
+    wanted: Capability,
+    path: str,
+    *,
+    keeps_modes: bool,
+    share: bool,
+    resume: bool,
 ) -> Capability | Refusal:
     """Check a claim against all rules, and return the modes in which the volume is used with it.
 
@@ -60,7 +56,7 @@ def check_modes(
     """
     if command.mode == RELEASE:
         return Refusal(400, "validation: a claim is taken to read (0) or to write (1)")
-    refusal = claim_form_refusal(command) or _modes_refusal(wanted) or _path_refusal(path)
+    refusal = rules.claim_form_refusal(command) or _modes_refusal(wanted) or _path_refusal(path)
     if refusal is not None:
         return refusal
     volume = state.volume(command.namespace, command.id)
@@ -68,8 +64,8 @@ def check_modes(
         return Refusal(404, f"volume not found: {short(command.id)}", refusals.NO_VOLUME)
     allocation = state.allocation(command.allocation_id)
     if allocation is None or allocation.namespace != command.namespace:
-        return unknown_allocation(command)
-    refusal = node_refusal(command, allocation.node_id) or terminal_refusal(allocation)
+        return rules.unknown_allocation(command)
+    refusal = rules.node_refusal(command, allocation.node_id) or rules.terminal_refusal(allocation)
     if refusal is not None:
         return refusal
     used = _mode_of_use(state, volume, command, wanted, keeps_modes=keeps_modes, share=share)
@@ -79,12 +75,12 @@ def check_modes(
     refusal = (
         claiming.check_take(state, volume, allocation, command.mode, resume=resume)
         or sharing.check_disk(state, volume, allocation, command.mode)
-        or other_node_refusal(state, volume, allocation)
+        or rules.other_node_refusal(state, volume, allocation)
     )
-    if refusal is None and not already_claimed(volume, command):
+    if refusal is None and not rules.already_claimed(volume, command):
         is_mounted = claiming.needs_no_plugin(state, volume, allocation.node_id, allocation.id)
-        refusal = (None if is_mounted else health_refusal(state, volume)) or (
-            writers_refusal(state, volume, allocation) if command.mode == WRITE else None
+        refusal = (None if is_mounted else rules.health_refusal(state, volume)) or (
+            rules.writers_refusal(state, volume, allocation) if command.mode == WRITE else None
         )
     return refusal or jump_refusal(state, volume, allocation.node_id, command.mode) or used
 
@@ -122,23 +118,24 @@ def with_own_modes(state: State, volume: Volume) -> Volume:
 
 
 def _mode_of_use(
-    state: State, volume: Volume, command: ClaimRequest, wanted: Capability, *, keeps_modes: bool, share: bool
+    state: State, volume: Volume, command: rules.ClaimRequest, wanted: Capability, *, keeps_modes: bool, share: bool
 ) -> Capability | Refusal:
     """Return the modes in which the volume is used with this claim, or the refusal. The claim must be well-formed."""
     if keeps_modes and (only := own_modes(state, volume)) is not None:
         volume = replace(volume, requested_capabilities=(only,))
     own = len(claims_of(volume, command.allocation_id))
     used = Capability(volume.access_mode, volume.attachment_mode)
-    if own and _fits(used, wanted) and (command.mode == READ or used.access_mode not in READER_ONLY_MODES):
+    if own and _fits(used, wanted) and (command.mode == READ or used.access_mode not in rules.READER_ONLY_MODES):
         # This also holds for a writer that becomes a reader, because it may still have the disk mounted in the old
         # mode.
         return used
-    if size(volume) > own or already_claimed(volume, command):
-        if share and command.mode == WRITE and used.access_mode in READER_ONLY_MODES:
+    if size(volume) > own or rules.already_claimed(volume, command):
+        if share and command.mode == WRITE and used.access_mode in rules.READER_ONLY_MODES:
             # Ask for a mode for writers, if the volume has one. The refusal then says that the present readers are in
             # the way, and not that the volume takes no writers.
             wanted = next(
-                (offer for offer in _offered(volume, wanted) if offer.access_mode not in READER_ONLY_MODES), wanted
+                (offer for offer in _offered(volume, wanted) if offer.access_mode not in rules.READER_ONLY_MODES),
+                wanted,
             )
         return used if _fits(used, wanted) else _used_otherwise(state, volume, used, wanted)
     possible = _offered(volume, wanted)
@@ -150,7 +147,7 @@ def _mode_of_use(
     if share and command.mode == READ and (many := Capability(_MANY_READERS, possible[0].attachment_mode)) in possible:
         return many
     for capability in possible:
-        if command.mode == READ or capability.access_mode not in READER_ONLY_MODES:
+        if command.mode == READ or capability.access_mode not in rules.READER_ONLY_MODES:
             return capability
     modes = list(dict.fromkeys(capability.access_mode for capability in possible))
     if len(modes) == 1:

@@ -12,22 +12,9 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import astuple, replace
 
+from volstore.common import volume_facts
 from volstore.common.refusals import PROTECTED as IS_PROTECTED
 from volstore.common.text import command_line
-from volstore.common.volume_facts import (
-    BACKUP_PAUSE,
-    BACKUP_SCHEDULE,
-    BY_NAME,
-    CLASS,
-    FACTS,
-    FAILOVER,
-    FALSE,
-    PROTECTED,
-    SCHEDULE,
-    SNAPSHOT_PARAMETERS,
-    TRUE,
-    pause_fault,
-)
 from volstore.core.classes.rows import FAILOVERS, GuardedClass, VolumeClass
 from volstore.core.classes.rules import is_class_name, root_errors
 from volstore.core.classes.use import class_of, parameters_of_words
@@ -43,8 +30,8 @@ from volstore.core.state import State
 from volstore.core.volume_backups import settings as backup_settings
 from volstore.core.volumes.rows import Volume
 
-_OF_DISKS = frozenset(fact.name for fact in FACTS if fact.of_disk)
-_STORED_ELSEWHERE = _OF_DISKS | {FAILOVER.name, SCHEDULE.name}
+_OF_DISKS = frozenset(fact.name for fact in volume_facts.FACTS if fact.of_disk)
+_STORED_ELSEWHERE = _OF_DISKS | {volume_facts.FAILOVER.name, volume_facts.SCHEDULE.name}
 _OF_ROOT = ("subdirectory", "directory_owner", "directory_group", "directory_mode")
 """These facts are stored as the fields of a disk's `Root`, and are listed in the order of those fields."""
 _DIRECTORY_NAME = re.compile(r"[0-9A-Za-z][-_.0-9A-Za-z]{0,127}").fullmatch
@@ -60,8 +47,8 @@ def own_facts(state: State, volume: Volume) -> dict[str, str]:
     """The facts that belong to the volume and not to its disk, and so are removed with the volume."""
     row = state.facts.get(facts_id(volume.namespace, volume.id))
     elsewhere = {
-        FAILOVER.name: own_failover(state, volume),
-        SCHEDULE.name: schedule_words(own_schedule(state, volume.namespace, volume.id)),
+        volume_facts.FAILOVER.name: own_failover(state, volume),
+        volume_facts.SCHEDULE.name: schedule_words(own_schedule(state, volume.namespace, volume.id)),
     }
     return _given(elsewhere) | (row.values if row is not None else {})
 
@@ -69,7 +56,9 @@ def own_facts(state: State, volume: Volume) -> dict[str, str]:
 def disk_facts(disk: Disk | None) -> dict[str, str]:
     if disk is None:
         return {}
-    return _given({CLASS.name: disk.class_name, **dict(zip(_OF_ROOT, astuple(disk.root or Root()), strict=True))})
+    return _given(
+        {volume_facts.CLASS.name: disk.class_name, **dict(zip(_OF_ROOT, astuple(disk.root or Root()), strict=True))}
+    )
 
 
 def _given(values: Mapping[str, str]) -> dict[str, str]:
@@ -91,30 +80,30 @@ def form_refusal(values: Mapping[str, str]) -> Refusal | None:
 
 def _faults(values: Mapping[str, str]) -> Iterator[str]:
     for name, value in values.items():
-        fact = BY_NAME.get(name)
+        fact = volume_facts.BY_NAME.get(name)
         if fact is None:
-            yield f"unknown fact {quoted(name)}, one of: {', '.join(BY_NAME)}"
+            yield f"unknown fact {quoted(name)}, one of: {', '.join(volume_facts.BY_NAME)}"
         elif len(value) > fact.longest:
             yield f"{name} is longer than {fact.longest} characters"
-        elif fact.is_switch and value not in ("", TRUE, FALSE):
+        elif fact.is_switch and value not in ("", volume_facts.TRUE, volume_facts.FALSE):
             yield f"{name} is true or false, not {quoted(value)}"
-    if (failover := values.get(FAILOVER.name, "")) not in ("", *FAILOVERS):
+    if (failover := values.get(volume_facts.FAILOVER.name, "")) not in ("", *FAILOVERS):
         yield f"unknown failover {quoted(failover)}, one of: {', '.join(FAILOVERS)}"
     try:
-        schedule_of_words(values.get(SCHEDULE.name, ""))
+        schedule_of_words(values.get(volume_facts.SCHEDULE.name, ""))
     except ValueError as error:
-        yield f"{SCHEDULE.name}: {error}"
+        yield f"{volume_facts.SCHEDULE.name}: {error}"
     try:
-        parameters_of_words(values.get(SNAPSHOT_PARAMETERS.name, ""))
+        parameters_of_words(values.get(volume_facts.SNAPSHOT_PARAMETERS.name, ""))
     except ValueError as error:
-        yield f"{SNAPSHOT_PARAMETERS.name}: {error}"
+        yield f"{volume_facts.SNAPSHOT_PARAMETERS.name}: {error}"
     try:
-        backup_settings.schedule_of_words(values.get(BACKUP_SCHEDULE.name, ""))
+        backup_settings.schedule_of_words(values.get(volume_facts.BACKUP_SCHEDULE.name, ""))
     except ValueError as error:
-        yield f"{BACKUP_SCHEDULE.name}: {error}"
-    if fault := pause_fault(values.get(BACKUP_PAUSE.name, "")):
+        yield f"{volume_facts.BACKUP_SCHEDULE.name}: {error}"
+    if fault := volume_facts.pause_fault(values.get(volume_facts.BACKUP_PAUSE.name, "")):
         yield fault
-    if (class_name := values.get(CLASS.name)) and not is_class_name(class_name):
+    if (class_name := values.get(volume_facts.CLASS.name)) and not is_class_name(class_name):
         yield f"{quoted(class_name)} can't be the name of a class"
     root = _root(values)
     if root.subdirectory and not _DIRECTORY_NAME(root.subdirectory):
@@ -144,7 +133,7 @@ def disk_refusal(state: State, volume: Volume, values: Mapping[str, str]) -> Ref
         return Refusal(409, f"{start}, as its disk was made here")
     if volume.in_use or state.attachments.of_volume(volume.plugin_id, volume.external_id):
         return Refusal(409, f"{start}, and its disk is in use")
-    return _class_refusal(state.classes.get(values.get(CLASS.name, "")), volume)
+    return _class_refusal(state.classes.get(values.get(volume_facts.CLASS.name, "")), volume)
 
 
 def _class_refusal(volume_class: VolumeClass | None, volume: Volume) -> Refusal | None:
@@ -177,12 +166,12 @@ def set_facts(state: State, volume: Volume, values: Mapping[str, str]) -> None:
         root = _root(after)
         disk = lives.pin(state, volume)
         state.lifecycle.put_disk(
-            replace(disk, class_name=after.get(CLASS.name, ""), root=root if root != Root() else None)
+            replace(disk, class_name=after.get(volume_facts.CLASS.name, ""), root=root if root != Root() else None)
         )
-    if FAILOVER.name in changed:
-        set_failover(state, volume, changed[FAILOVER.name])
-    if SCHEDULE.name in changed or CLASS.name in changed:
-        if (schedule := schedule_of_words(after.get(SCHEDULE.name, ""))) is None:
+    if volume_facts.FAILOVER.name in changed:
+        set_failover(state, volume, changed[volume_facts.FAILOVER.name])
+    if volume_facts.SCHEDULE.name in changed or volume_facts.CLASS.name in changed:
+        if (schedule := schedule_of_words(after.get(volume_facts.SCHEDULE.name, ""))) is None:
             giving.as_class(state, volume, at_once=volume.create_index != state.index)
         else:
             giving.give(state, volume, schedule)
@@ -204,8 +193,8 @@ def _store(state: State, volume: Volume, values: dict[str, str]) -> None:
 def protects(state: State, volume: Volume, facts: Mapping[str, str]) -> bool:
     """Whether a volume with these facts is protected. The volume's own setting takes precedence over that of its
     class."""
-    if own := facts.get(PROTECTED.name):
-        return own == TRUE
+    if own := facts.get(volume_facts.PROTECTED.name):
+        return own == volume_facts.TRUE
     volume_class = class_of(state, volume) if state.classes.rows else None
     return isinstance(volume_class, GuardedClass) and volume_class.protected
 

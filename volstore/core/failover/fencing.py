@@ -16,26 +16,8 @@ from volstore.core.attachments import fences, operations
 from volstore.core.attachments.rows import Host
 from volstore.core.backups import unlisted
 from volstore.core.events import HostChanged
-from volstore.core.failover import demand, devices
+from volstore.core.failover import demand, devices, rows
 from volstore.core.failover.brakes import paused
-from volstore.core.failover.rows import (
-    BROKEN,
-    CANCELLED,
-    DUE,
-    LIFTED,
-    OFF,
-    ON,
-    RUNNING,
-    STOPPED,
-    WAITING,
-    CausedFence,
-    Fence,
-    FenceDevice,
-    caused,
-    grouped,
-    is_ours,
-    reason_of,
-)
 from volstore.core.failover.rules import can_execute
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
@@ -60,7 +42,7 @@ has given up."""
 SILENT = "it was silent, and something waited for its automatic volume"
 
 
-def lease_of(device: FenceDevice) -> int:
+def lease_of(device: rows.FenceDevice) -> int:
     """Return how many nanoseconds an attempt needs if each of the device's programs uses its whole time limit."""
     seconds = 10
     for switch in device.switches:
@@ -73,7 +55,7 @@ def has_cut(state: State, node_id: str) -> bool:
     """Whether the node's present device has answered "off" during a fence that has no proof yet. The host has then
     probably lost its power."""
     fence, device = state.failover.fence_of(node_id), state.failover.devices.get(node_id)
-    if not isinstance(fence, CausedFence) or device is None:
+    if not isinstance(fence, rows.CausedFence) or device is None:
         return False
     return fence.under_way and fence.cut_revision == device.revision
 
@@ -137,9 +119,9 @@ def own_obstacle(state: State, node_id: str) -> str:
     if why := paused(state):
         return f"failover is paused ({why})"
     fence = state.failover.fence_of(node_id)
-    if fence is not None and fence.state == OFF:
+    if fence is not None and fence.state == rows.OFF:
         return "its last fence hasn't ended"
-    if fence is not None and fence.state == RUNNING and can_execute(state, fence.executor):
+    if fence is not None and fence.state == rows.RUNNING and can_execute(state, fence.executor):
         return f"node {fence.executor} runs its fence program"
     return ""
 
@@ -147,7 +129,7 @@ def own_obstacle(state: State, node_id: str) -> str:
 def is_spared(state: State, node_id: str) -> bool:
     """Whether the host's node agent has said that it stops or can't start. The host's silence then says nothing about
     its services, and only its fence device can tell that it has died."""
-    return state.failover.notes_of(node_id).agent in (STOPPED, BROKEN)
+    return state.failover.notes_of(node_id).agent in (rows.STOPPED, rows.BROKEN)
 
 
 def others_turn(state: State, node_id: str) -> str:
@@ -171,22 +153,22 @@ def begin(state: State, node_id: str, node_index: int, executor: str) -> Refusal
         state.has(levels.FENCES_IN_GROUPS) and not devices.can_run(state, executor, device)
     ):
         return Refusal(409, f"node {short(executor)} can't run a fence program")
-    fence = state.failover.fence_of(node_id) or Fence(
+    fence = state.failover.fence_of(node_id) or rows.Fence(
         id=f"fence-{state.index}",
         node_id=node_id,
         node_name=node.name,
-        state=RUNNING,
+        state=rows.RUNNING,
         begun_at=state.stamp,
         create_index=state.index,
     )
     lease = LEASE
     if state.has(levels.FENCES_IN_GROUPS):
-        fence, lease = _with_cause(state, caused(fence), heard=node.status != "down"), lease_of(device)
+        fence, lease = _with_cause(state, rows.caused(fence), heard=node.status != "down"), lease_of(device)
     _put(
         state,
         replace(
             fence,
-            state=RUNNING,
+            state=rows.RUNNING,
             attempt=fence.attempt + 1,
             executor=executor,
             program=device.program,
@@ -201,7 +183,7 @@ def begin(state: State, node_id: str, node_index: int, executor: str) -> Refusal
     return None
 
 
-def _with_cause(state: State, fence: CausedFence, *, heard: bool) -> CausedFence:
+def _with_cause(state: State, fence: rows.CausedFence, *, heard: bool) -> rows.CausedFence:
     """Return the fence with the cause and the boot for which its next attempt is made."""
     boot_id = state.attachments.hosts.rows[fence.node_id].boot_id
     # An earlier "off" says nothing about a later boot, which may be suspended instead of off.
@@ -216,7 +198,7 @@ def _with_cause(state: State, fence: CausedFence, *, heard: bool) -> CausedFence
     )
 
 
-def outdated(state: State, fence: Fence) -> str:
+def outdated(state: State, fence: rows.Fence) -> str:
     """Return why an "off" from the running attempt would prove nothing, or "" if it would count.
 
     If the node was heard at any time since the attempt began, that may have been after the program looked at the power.
@@ -228,7 +210,7 @@ def outdated(state: State, fence: Fence) -> str:
         return "the state was restored or recovered meanwhile"
     if node is None or host is None or host.fenced:
         return "an operator has fenced or removed the node meanwhile"
-    if caused(fence).heard:
+    if rows.caused(fence).heard:
         if host.boot_id != fence.boot_id or not cause_while_heard(state, node.id):
             return "the host has restarted or recovered meanwhile"
     elif node.modify_index != fence.node_index or host.reported_index >= fence.attempt_index:
@@ -246,33 +228,37 @@ def take_result(state: State, id: str, attempt: int, result: str, message: str, 
     `unanswered` is true if a program was stopped at its time limit, so that its device may still cut the power later.
     """
     fence = state.failover.fences.get(id)
-    if isinstance(fence, CausedFence) and (fence.attempt, fence.power_on) == (attempt, DUE) and result != OFF:
-        words = "it was switched on again" if result == ON else f"it couldn't be switched on again: {message}"
+    if (
+        isinstance(fence, rows.CausedFence)
+        and (fence.attempt, fence.power_on) == (attempt, rows.DUE)
+        and result != rows.OFF
+    ):
+        words = "it was switched on again" if result == rows.ON else f"it couldn't be switched on again: {message}"
         _put(state, replace(fence, power_on=words[:LONGEST_ERROR]))
         return None
-    if fence is None or fence.state != RUNNING or fence.attempt != attempt:
+    if fence is None or fence.state != rows.RUNNING or fence.attempt != attempt:
         return Refusal(409, f"attempt {attempt} of {short(id)} is over, or never was: drop its outcome")
-    if isinstance(fence, CausedFence) and result == OFF:
+    if isinstance(fence, rows.CausedFence) and result == rows.OFF:
         fence = replace(fence, cut_revision=fence.revision)
         if unanswered:  # The device of an earlier group didn't answer, and may still switch the host off.
             fence = replace(fence, doubt_until=fence.open_until)
         if fence.heard:  # Only the host's silence will show that the device has switched off this host and no other.
-            _put(state, replace(fence, state=WAITING, lease_until=0, error=""))
+            _put(state, replace(fence, state=rows.WAITING, lease_until=0, error=""))
             return None
-    if result == OFF and not (why := outdated(state, fence)):
+    if result == rows.OFF and not (why := outdated(state, fence)):
         _confirm(state, fence, message)
         return None
-    if result == OFF:
+    if result == rows.OFF:
         message = f'its "off" doesn\'t count, as {why}'
-    elif result == ON:
+    elif result == rows.ON:
         message = 'it says "on" after it has switched the host off'
-        if isinstance(fence, CausedFence):
+        if isinstance(fence, rows.CausedFence):
             fence = replace(fence, restarts=fence.restarts + 1)
     _fail(state, fence, message, unanswered=unanswered)
     return None
 
 
-def _confirm(state: State, fence: Fence, how: str = "") -> None:
+def _confirm(state: State, fence: rows.Fence, how: str = "") -> None:
     """Record the proof that the host is off, and free its volumes.
 
     `how` is the executor's account of what the programs did. It is empty if a single program simply switched the host
@@ -281,31 +267,31 @@ def _confirm(state: State, fence: Fence, how: str = "") -> None:
     host = state.attachments.hosts.rows[fence.node_id]
     by = node_name(state, fence.executor)
     proof = f"{fence.program} on node {by} switched it off, and its status was off (attempt {fence.attempt})"
-    if isinstance(fence, CausedFence):
-        power_on = DUE if grouped(state.failover.devices.rows[host.id]).power_on else ""
+    if isinstance(fence, rows.CausedFence):
+        power_on = rows.DUE if rows.grouped(state.failover.devices.rows[host.id]).power_on else ""
         fence = replace(fence, off_time=max(1, state.log_time), power_on=power_on)
         proof = f"on node {by}, {how}, and its status was off (attempt {fence.attempt})" if how else proof
         end_request(state, host.id, "")
     state.recorder.prove(state, f"node {node_name(state, host.id)} was fenced by {fence.id}: {proof}")
-    fences.fence(state, host.id, on=True, reason=reason_of(fence), force=False)
+    fences.fence(state, host.id, on=True, reason=rows.reason_of(fence), force=False)
     unlisted.revoke(state, host.id)
     operations.end_attempts(state, host.id, powered_off=True)
-    _put(state, replace(fence, state=OFF, lease_until=0, boot_id=host.boot_id, proof=proof, off_at=state.stamp))
+    _put(state, replace(fence, state=rows.OFF, lease_until=0, boot_id=host.boot_id, proof=proof, off_at=state.stamp))
 
 
-def _fail(state: State, fence: Fence, message: str, *, unanswered: bool) -> None:
+def _fail(state: State, fence: rows.Fence, message: str, *, unanswered: bool) -> None:
     """End an attempt that brought no proof, and set the backoff before the next one."""
     error = f"{fence.program} on node {node_name(state, fence.executor)}: {message}"[:LONGEST_ERROR]
     pause = min(LONGEST_PAUSE, 2 ** min(fence.attempt - 1, 10))
-    if caused(fence).restarts >= MOST_RESTARTS:
+    if rows.caused(fence).restarts >= MOST_RESTARTS:
         pause = AFTER_RESTARTS
-    if fence.attempt >= REQUEST_ATTEMPTS and caused(fence).requested:
+    if fence.attempt >= REQUEST_ATTEMPTS and rows.caused(fence).requested:
         end_request(state, fence.node_id, error)
     _put(
         state,
         replace(
             fence,
-            state=WAITING,
+            state=rows.WAITING,
             lease_until=0,
             doubt_until=fence.open_until if unanswered else fence.doubt_until,
             not_before=state.log_time + pause * SECOND,
@@ -314,7 +300,7 @@ def _fail(state: State, fence: Fence, message: str, *, unanswered: bool) -> None
     )
 
 
-def needs_review(state: State, fence: Fence) -> bool:
+def needs_review(state: State, fence: rows.Fence) -> bool:
     """Whether `review` has something to do: a lease or a doubt has run out, or the fence can end."""
     return 0 < (fence.lease_until or fence.doubt_until) <= state.log_time or bool(_ending(state, fence))
 
@@ -326,32 +312,32 @@ def review(state: State, id: str) -> Refusal | None:
         return Refusal(409, f"nothing of {short(id)} is due")
     if ending := _ending(state, fence):
         host = state.attachments.host(fence.node_id)
-        if fence.state == OFF and host is not None and host.fenced:
+        if fence.state == rows.OFF and host is not None and host.fenced:
             fences.fence(state, host.id, on=False, reason="", force=False)
-        now = LIFTED if fence.state == OFF else CANCELLED
+        now = rows.LIFTED if fence.state == rows.OFF else rows.CANCELLED
         _put(state, replace(fence, state=now, doubt_until=0, ending=ending, ended_at=state.stamp))
         operations.follow_node(state, fence.node_id)
-    elif fence.state == RUNNING:
+    elif fence.state == rows.RUNNING:
         _fail(state, fence, "its agent didn't say how it ended", unanswered=False)
     else:
         _put(state, replace(fence, doubt_until=0))
     return None
 
 
-def _ending(state: State, fence: Fence) -> str:
+def _ending(state: State, fence: rows.Fence) -> str:
     """Return why the fence ends now, or "" if it goes on.
 
     A fence doesn't end by itself while a program may still switch the host off, because the host would get volumes and
     then lose its power.
     """
     node, host = state.node(fence.node_id), state.attachments.host(fence.node_id)
-    if fence.state == OFF and (host is None or not host.fenced):
+    if fence.state == rows.OFF and (host is None or not host.fenced):
         return "an operator or a recovery ended it"
     if fence.open_until:
         return ""
     if node is None or host is None:
         return "the node was removed"
-    if fence.state == OFF:
+    if fence.state == rows.OFF:
         return "the host reported a new boot with nothing mounted" if _is_clean(state, fence, host) else ""
     if host.fenced:
         return "an operator fenced the node"
@@ -363,21 +349,23 @@ def _ending(state: State, fence: Fence) -> str:
         return devices.unusable(state, state.failover.devices.rows[node.id])
     if cause_while_heard(state, node.id) and not own_obstacle(state, node.id):
         return ""
-    return "it wasn't switched off" if caused(fence).heard and host.boot_id == fence.boot_id else "the host is back"
+    return (
+        "it wasn't switched off" if rows.caused(fence).heard and host.boot_id == fence.boot_id else "the host is back"
+    )
 
 
-def _is_clean(state: State, fence: Fence, host: Host) -> bool:
+def _is_clean(state: State, fence: rows.Fence, host: Host) -> bool:
     """Whether the fenced host has reported a new boot with nothing mounted.
 
     The host must have reported after it learned of the fence. An earlier report says nothing about the volumes that it
     lost.
     """
-    if not is_ours(fence, host) or host.boot_id == fence.boot_id or host.revoked or host.unexpected:
+    if not rows.is_ours(fence, host) or host.boot_id == fence.boot_id or host.revoked or host.unexpected:
         return False
     return host.reported_index > max(fence.attempt_index, state.attachments.restored_at - 1)
 
 
-def _put(state: State, fence: Fence) -> None:
+def _put(state: State, fence: rows.Fence) -> None:
     """Store the fence, and wake the node agents that it concerns: the fenced node's, and the old and new executor's."""
     old = state.failover.fences.get(fence.id)
     state.failover.put_fence(replace(fence, modify_index=state.index))

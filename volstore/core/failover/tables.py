@@ -7,23 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from volstore.common.fence_agents import Target, targets
-from volstore.core.failover.rows import (
-    BROKEN,
-    FENCE,
-    FENCE_DEVICE,
-    STALLED,
-    VOLUME_FAILOVER,
-    CausedFence,
-    FailoverPause,
-    Fence,
-    FenceDevice,
-    GroupedDevice,
-    HostNotes,
-    NotesWithDrain,
-    Switch,
-    VolumeFailover,
-    setting_id,
-)
+from volstore.core.failover import rows
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
@@ -40,23 +24,27 @@ class Failover:
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
         self.devices = Rows(
-            FENCE_DEVICE,
+            rows.FENCE_DEVICE,
             "fence_devices",
-            FenceDevice,
+            rows.FenceDevice,
             lambda row: row.node_id,
             tombstones,
             note,
-            grown(FenceDevice, GroupedDevice),
+            grown(rows.FenceDevice, rows.GroupedDevice),
         )
-        self.fences = Rows(FENCE, "fences", Fence, lambda row: row.id, tombstones, note, grown(Fence, CausedFence))
-        self.volumes = Rows(VOLUME_FAILOVER, "volume_failover", VolumeFailover, lambda row: row.id, tombstones, note)
-        self.pauses: Table[str, FailoverPause] = Table("failover_pause", FailoverPause, lambda row: "")
-        self.notes: Table[str, HostNotes] = Table(
-            "host_notes", HostNotes, lambda row: row.node_id, grown(HostNotes, NotesWithDrain)
+        self.fences = Rows(
+            rows.FENCE, "fences", rows.Fence, lambda row: row.id, tombstones, note, grown(rows.Fence, rows.CausedFence)
+        )
+        self.volumes = Rows(
+            rows.VOLUME_FAILOVER, "volume_failover", rows.VolumeFailover, lambda row: row.id, tombstones, note
+        )
+        self.pauses: Table[str, rows.FailoverPause] = Table("failover_pause", rows.FailoverPause, lambda row: "")
+        self.notes: Table[str, rows.HostNotes] = Table(
+            "host_notes", rows.HostNotes, lambda row: row.node_id, grown(rows.HostNotes, rows.NotesWithDrain)
         )
         self._switched_by: dict[Target, set[str]] = {}
         """For each machine or outlet, the nodes whose devices switch it. More than one node is a mistake."""
-        self._present: dict[str, Fence] = {}
+        self._present: dict[str, rows.Fence] = {}
         """For each node, its fence that hasn't ended."""
         self._checked_by: dict[str, set[str]] = {}
         """For each node, the nodes whose devices it checks."""
@@ -64,14 +52,14 @@ class Failover:
     # Reads.
 
     @property
-    def pause(self) -> FailoverPause:
-        return self.pauses.get("") or FailoverPause()
+    def pause(self) -> rows.FailoverPause:
+        return self.pauses.get("") or rows.FailoverPause()
 
-    def fence_of(self, node_id: str) -> Fence | None:
+    def fence_of(self, node_id: str) -> rows.Fence | None:
         """Return the node's fence that hasn't ended, if it has one."""
         return self._present.get(node_id)
 
-    def present(self) -> list[Fence]:
+    def present(self) -> list[rows.Fence]:
         """Return the fences that haven't ended, oldest first."""
         return sorted(self._present.values(), key=lambda fence: fence.create_index)
 
@@ -80,20 +68,20 @@ class Failover:
         fence = self._present.get(node_id)
         return fence is not None and fence.under_way
 
-    def notes_of(self, node_id: str) -> HostNotes:
-        return self.notes.get(node_id) or HostNotes(node_id=node_id)
+    def notes_of(self, node_id: str) -> rows.HostNotes:
+        return self.notes.get(node_id) or rows.HostNotes(node_id=node_id)
 
     def agent_fails(self, node_id: str) -> bool:
         """Whether the node's agent has said that it can't start or that it hangs. Its heartbeats may still arrive."""
         notes = self.notes.get(node_id)
-        return notes is not None and notes.agent in (BROKEN, STALLED)
+        return notes is not None and notes.agent in (rows.BROKEN, rows.STALLED)
 
-    def twin_of(self, node_id: str, switch: Switch) -> str:
+    def twin_of(self, node_id: str, switch: rows.Switch) -> str:
         """Return another node whose device switches the same machine or outlet as `switch`, or "" if there is none."""
         sharing = (self._switched_by.get(target, ()) for target in targets(switch.program, switch.options))
         return min((id for ids in sharing for id in ids if id != node_id), default="")
 
-    def checked_by(self, node_id: str) -> list[FenceDevice]:
+    def checked_by(self, node_id: str) -> list[rows.FenceDevice]:
         """Return the devices that this node checks, sorted by the IDs of their nodes."""
         return [self.devices.rows[id] for id in sorted(self._checked_by.get(node_id, ()))]
 
@@ -104,16 +92,16 @@ class Failover:
 
     # Changes.
 
-    def put_device(self, device: FenceDevice) -> None:
+    def put_device(self, device: rows.FenceDevice) -> None:
         self._index_device(self.devices.store(device), device)
 
     def remove_device(self, node_id: str, index: int) -> None:
         if node_id in self.devices.rows:
             self._index_device(self.devices.delete(node_id, index), None)
 
-    def put_notes(self, notes: HostNotes) -> None:
+    def put_notes(self, notes: rows.HostNotes) -> None:
         """Store a host's notes, or remove their row if they say nothing."""
-        if notes != HostNotes(node_id=notes.node_id):
+        if notes != rows.HostNotes(node_id=notes.node_id):
             self.notes.put(notes)
         elif notes.node_id in self.notes.rows:
             self.notes.remove(notes.node_id)
@@ -121,16 +109,16 @@ class Failover:
     def forget_node(self, node_id: str, index: int) -> None:
         """Drop the device and the notes of a node that can never register again."""
         self.remove_device(node_id, index)
-        self.put_notes(HostNotes(node_id=node_id))
+        self.put_notes(rows.HostNotes(node_id=node_id))
 
-    def put_fence(self, fence: Fence) -> None:
+    def put_fence(self, fence: rows.Fence) -> None:
         self.fences.store(fence)
         self._index_fence(fence)
         if len(self.fences) - len(self._present) > KEPT:
             self.fences.delete(next(row.id for row in self.fences if row.ended), fence.modify_index)
 
     def remove_setting(self, namespace: str, volume_id: str, index: int) -> None:
-        if self.volumes and (id := setting_id(namespace, volume_id)) in self.volumes.rows:
+        if self.volumes and (id := rows.setting_id(namespace, volume_id)) in self.volumes.rows:
             self.volumes.delete(id, index)
 
     def keep_fences(self, before: Failover, leap: int) -> None:
@@ -153,13 +141,13 @@ class Failover:
         for notes in before.notes:
             self.notes.put(replace(notes, boot_until=notes.boot_until and max(1, notes.boot_until + leap)))
 
-    def _index_fence(self, fence: Fence) -> None:
+    def _index_fence(self, fence: rows.Fence) -> None:
         if not fence.ended:
             self._present[fence.node_id] = fence
         elif (present := self._present.get(fence.node_id)) is not None and present.id == fence.id:
             del self._present[fence.node_id]
 
-    def _index_device(self, old: FenceDevice | None, new: FenceDevice | None) -> None:
+    def _index_device(self, old: rows.FenceDevice | None, new: rows.FenceDevice | None) -> None:
         self._index_checks(old, new)
         if old is not None:
             for target in _targets(old):
@@ -170,7 +158,7 @@ class Failover:
             for target in _targets(new):
                 self._switched_by.setdefault(target, set()).add(new.node_id)
 
-    def _index_checks(self, old: FenceDevice | None, new: FenceDevice | None) -> None:
+    def _index_checks(self, old: rows.FenceDevice | None, new: rows.FenceDevice | None) -> None:
         if old is not None:
             for check in old.checks:
                 self._checked_by[check.node_id].remove(old.node_id)
@@ -190,5 +178,5 @@ class Failover:
         yield Stored(self.notes, self.notes.load, bool(self.notes))
 
 
-def _targets(device: FenceDevice) -> set[Target]:
+def _targets(device: rows.FenceDevice) -> set[Target]:
     return {target for switch in device.switches for target in targets(switch.program, switch.options)}

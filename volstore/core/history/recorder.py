@@ -16,28 +16,8 @@ from volstore.common.volume_users import reported_users
 from volstore.core.acl.rows import Caller
 from volstore.core.acl.tables import Access
 from volstore.core.claims.rows import Allocation
+from volstore.core.history import changes as history_changes
 from volstore.core.history import table as bounds
-from volstore.core.history.changes import (
-    ANYBODY,
-    BROUGHT_BACK,
-    CLUSTER,
-    FROM_BACKUP,
-    NODE,
-    PLUGIN_BACK,
-    PLUGIN_LOST,
-    REQUEST,
-    RESTORED,
-    SWEPT,
-    TOKEN,
-    ChangeContext,
-    Users,
-    Who,
-    addition,
-    beside,
-    difference,
-    noted,
-    users_changed,
-)
 from volstore.core.history.table import PLUGINS, RESTORES, Histories, HistoryBounds
 from volstore.core.nodes.rows import Plugin
 from volstore.core.store import levels
@@ -59,7 +39,7 @@ class Present(Protocol):
     def allocation(self, id: str) -> Allocation | None: ...
 
 
-def _users_of(state: Present, allocation_ids: list[str]) -> Users:
+def _users_of(state: Present, allocation_ids: list[str]) -> history_changes.Users:
     allocations = filter(None, map(state.allocation, allocation_ids))
     return {row.id: (row.node_id, users) for row in allocations if (users := reported_users(row.stub))}
 
@@ -73,8 +53,8 @@ class Recorder:
         self.table = Histories()
         self.bounds = bounds.table()
         self._caller: Caller | None = None
-        self._cause = REQUEST
-        self._context: ChangeContext | None = None
+        self._cause = history_changes.REQUEST
+        self._context: history_changes.ChangeContext | None = None
 
     def bound(self, row: HistoryBounds) -> None:
         """Set the bounds of the histories. What exceeds them is removed as further changes are recorded."""
@@ -113,7 +93,7 @@ class Recorder:
             return
         context = self._context_of(state)
         users_of = partial(_users_of, state) if state.has(levels.USERS_IN_HISTORY) else None
-        change = difference(context, old, new, claimants, users_of)
+        change = history_changes.difference(context, old, new, claimants, users_of)
         if change is not None:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at, gone=new is None)
 
@@ -121,31 +101,35 @@ class Recorder:
         """Record that these volumes were added."""
         if not state.has(levels.HISTORY):
             return
-        if self._caller is None and self._cause not in (SWEPT, BROUGHT_BACK, FROM_BACKUP):
+        if self._caller is None and self._cause not in (
+            history_changes.SWEPT,
+            history_changes.BROUGHT_BACK,
+            history_changes.FROM_BACKUP,
+        ):
             self.table.begin(state.index)
             return  # No change is stored, because reading.py can rebuild it from the volume's row.
         context = self._context_of(state)
-        change = addition(context)
+        change = history_changes.addition(context)
         for volume in volumes:
             self.table.add((volume.namespace, volume.id), change, context.index, context.at)
 
     def note(self, state: Present, key: tuple[str, str], name: str, old: str, new: str) -> None:
         """Record a change of a volume's CONDITION, SNAPSHOT_SCHEDULE or SNAPSHOT_NAME."""
         context = self._context_of(state)
-        self.table.add(key, noted(context, {name: (old, new)}), context.index, context.at)
+        self.table.add(key, history_changes.noted(context, {name: (old, new)}), context.index, context.at)
 
     def facts(self, state: Present, key: tuple[str, str], moves: Mapping[str, tuple[str, str]]) -> None:
         """Record a change of a volume's facts. Nothing is recorded if the command has changed the volume already,
         because a history can hold only one change for each index."""
         changes, context = self.table.changes(key), self._context_of(state)
         if not changes or changes[-1].index != state.index:
-            self.table.add(key, noted(context, moves), context.index, context.at)
+            self.table.add(key, history_changes.noted(context, moves), context.index, context.at)
 
     def users(self, state: Present, key: tuple[str, str], allocation_id: str) -> None:
         """Record that an allocation which claims the volume has new users, unless the command has changed the volume
         already. The caller checks `levels.USERS_IN_HISTORY`."""
         changes, context = self.table.changes(key), self._context_of(state)
-        change = users_changed(context, _users_of(state, [allocation_id]))
+        change = history_changes.users_changed(context, _users_of(state, [allocation_id]))
         if change is not None and (not changes or changes[-1].index != state.index):
             self.table.add(key, change, context.index, context.at)
 
@@ -155,7 +139,7 @@ class Recorder:
         plugin = new or old
         if not state.has(levels.HISTORY) or plugin is None or before == after:
             return
-        self._beside(state, (PLUGINS, plugin.id), PLUGIN_BACK if after else PLUGIN_LOST)
+        self._beside(state, (PLUGINS, plugin.id), history_changes.PLUGIN_BACK if after else history_changes.PLUGIN_LOST)
 
     def setting(self, state: Present, volume: Volume, cause: int) -> None:
         """Record a change of something that the volume's row doesn't hold."""
@@ -164,27 +148,29 @@ class Recorder:
     def restored(self, state: Present) -> None:
         """Record that a backup replaced `state`."""
         if state.has(levels.HISTORY):
-            self._beside(state, RESTORES, RESTORED)
+            self._beside(state, RESTORES, history_changes.RESTORED)
 
     def _beside(self, state: Present, key: tuple[str, str], cause: int) -> None:
         context = replace(self._context_of(state), cause=cause, index=state.index)
-        self.table.add(key, beside(context), context.index, context.at)
+        self.table.add(key, history_changes.beside(context), context.index, context.at)
 
-    def _context_of(self, state: Present) -> ChangeContext:
+    def _context_of(self, state: Present) -> history_changes.ChangeContext:
         context = self._context
         if context is None or context.index != state.index:
             at = state.log_time // _SECOND
-            context = self._context = ChangeContext(state.index, state.stamp, at, self._cause, self._who(state))
+            context = self._context = history_changes.ChangeContext(
+                state.index, state.stamp, at, self._cause, self._who(state)
+            )
         return context
 
-    def _who(self, state: Present) -> Who | None:
+    def _who(self, state: Present) -> history_changes.Who | None:
         """The caller; None if access control is off."""
         caller = self._caller
         if caller is None:
-            return Who(CLUSTER) if self._cause == SWEPT else None
+            return history_changes.Who(history_changes.CLUSTER) if self._cause == history_changes.SWEPT else None
         if caller.accessor_id:
             token = state.access.tokens.get(caller.accessor_id)
-            return Who(TOKEN, caller.accessor_id, "" if token is None else token.name)
+            return history_changes.Who(history_changes.TOKEN, caller.accessor_id, "" if token is None else token.name)
         if caller.node_secret_hash:
-            return Who(NODE, state.access.node_of(caller.node_secret_hash))
-        return Who(ANYBODY)
+            return history_changes.Who(history_changes.NODE, state.access.node_of(caller.node_secret_hash))
+        return history_changes.Who(history_changes.ANYBODY)

@@ -8,26 +8,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from volstore.core.acl.callers import (
-    HOST_VOLUME_CREATE,
-    HOST_VOLUME_DELETE,
-    HOST_VOLUME_REGISTER,
-    Rights,
-    is_node_of_all,
-)
+from volstore.core.acl import callers
 from volstore.core.attachments.claiming import path_error
 from volstore.core.claims.rows import Allocation
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
-from volstore.core.host_volumes.rows import (
-    ACCESS_MODES,
-    DEFAULT_CAPABILITY,
-    PENDING,
-    READY,
-    UNAVAILABLE,
-    GroupClaim,
-    HostVolume,
-)
+from volstore.core.host_volumes import rows
 from volstore.core.host_volumes.tables import volume_ids
 from volstore.core.nodes.rows import Node, ReportedNode, reported
 from volstore.core.quota import any_grows, namespace_full
@@ -49,11 +35,11 @@ class PutHostVolume(Command, frozen=True, tag="put-host-volume"):
     `volume.registered` means that the directory exists already, at `volume.path`.
     """
 
-    volume: HostVolume
+    volume: rows.HostVolume
     update: bool = False
 
 
-def form_refusal(volume: HostVolume) -> Refusal | None:
+def form_refusal(volume: rows.HostVolume) -> Refusal | None:
     """Refuse a host volume that is malformed whatever the state is. The text lists all errors in Nomad's words."""
     flaws = []
     if not _UUID.fullmatch(volume.id):
@@ -69,14 +55,14 @@ def form_refusal(volume: HostVolume) -> Refusal | None:
     for capability in volume.capabilities:
         if capability.attachment_mode not in ATTACHMENT_MODES:
             flaws.append(f"invalid attachment mode: {quoted(capability.attachment_mode)}")
-        if capability.access_mode not in ACCESS_MODES:
+        if capability.access_mode not in rows.ACCESS_MODES:
             flaws.append(f"invalid access mode: {quoted(capability.access_mode)}")
     if volume.registered and (flaw := path_error(volume.path)):
         flaws.append(flaw)
     return Refusal(400, f"validation: volume validation failed: {'; '.join(flaws)}") if flaws else None
 
 
-def refusal_anywhere(state: State, volume: HostVolume) -> Refusal | None:
+def refusal_anywhere(state: State, volume: rows.HostVolume) -> Refusal | None:
     """Refuse a host volume for reasons that don't depend on its node."""
     if (refusal := form_refusal(volume)) is not None:
         return refusal
@@ -92,7 +78,7 @@ def _put(state: State, command: PutHostVolume) -> Refusal | None:
     return _update(state, volume) if command.update else _create(state, volume)
 
 
-def _create(state: State, volume: HostVolume) -> Refusal | None:
+def _create(state: State, volume: rows.HostVolume) -> Refusal | None:
     node = state.node(volume.node_id)
     if node is None:
         return Refusal(404, f"no such node {short(volume.node_id)}")
@@ -111,9 +97,9 @@ def _create(state: State, volume: HostVolume) -> Refusal | None:
     row = replace(
         volume,
         node_pool=pool,
-        capabilities=volume.capabilities or (DEFAULT_CAPABILITY,),
+        capabilities=volume.capabilities or (rows.DEFAULT_CAPABILITY,),
         capacity=volume.capacity if volume.registered else 0,
-        state=PENDING,
+        state=rows.PENDING,
         todo=not volume.registered and state.attachments.host(node.id) is not None,
         leaving=False,
         error="",
@@ -127,7 +113,7 @@ def _create(state: State, volume: HostVolume) -> Refusal | None:
     return None
 
 
-def _update(state: State, volume: HostVolume) -> Refusal | None:
+def _update(state: State, volume: rows.HostVolume) -> Refusal | None:
     """Change the given fields. The volume stays on its node."""
     old = state.host_volumes.get(volume.id)
     if old is None or old.namespace != volume.namespace:
@@ -159,7 +145,7 @@ def _update(state: State, volume: HostVolume) -> Refusal | None:
             capacity_max=volume.capacity_max,
             capabilities=volume.capabilities or old.capabilities,
             parameters=volume.parameters,
-            state=old.state if old.registered else PENDING,
+            state=old.state if old.registered else rows.PENDING,
             todo=not old.registered and state.attachments.host(old.node_id) is not None,
             error="",
             modify_index=state.index,
@@ -170,9 +156,9 @@ def _update(state: State, volume: HostVolume) -> Refusal | None:
     return None
 
 
-def _may_put_host_volume(state: State, rights: Rights, command: PutHostVolume) -> bool:
+def _may_put_host_volume(state: State, rights: callers.Rights, command: PutHostVolume) -> bool:
     """Registering can give access to any directory of the node, so it needs a right of its own."""
-    right = HOST_VOLUME_REGISTER if command.volume.registered else HOST_VOLUME_CREATE
+    right = callers.HOST_VOLUME_REGISTER if command.volume.registered else callers.HOST_VOLUME_CREATE
     return rights.acl.allows(right, command.volume.namespace)
 
 
@@ -236,7 +222,7 @@ def _delete(state: State, command: DeleteHostVolume) -> Refusal | None:
     return None
 
 
-def users(state: State, volume: HostVolume) -> list[str]:
+def users(state: State, volume: rows.HostVolume) -> list[str]:
     """The IDs of the allocations that use a volume, in order. Claims from other namespaces don't count."""
     found = (state.allocation(id) for id in state.host_volumes.used_by(volume.id))
     return [
@@ -244,15 +230,15 @@ def users(state: State, volume: HostVolume) -> list[str]:
     ]
 
 
-def _may_delete_host_volume(state: State, rights: Rights, command: DeleteHostVolume) -> bool:
+def _may_delete_host_volume(state: State, rights: callers.Rights, command: DeleteHostVolume) -> bool:
     """The caller needs the right to delete in the volume's namespace.
 
     If the volume doesn't exist, that right in any namespace is enough to be told so.
     """
     volume = state.host_volumes.get(command.id)
     if volume is not None:
-        return rights.acl.allows(HOST_VOLUME_DELETE, volume.namespace)
-    return any(rights.acl.allows(HOST_VOLUME_DELETE, namespace.name) for namespace in state.namespaces())
+        return rights.acl.allows(callers.HOST_VOLUME_DELETE, volume.namespace)
+    return any(rights.acl.allows(callers.HOST_VOLUME_DELETE, namespace.name) for namespace in state.namespaces())
 
 
 Declaration(
@@ -305,8 +291,8 @@ def _report(state: State, command: ReportHostVolume) -> Refusal | None:
     return None
 
 
-def _may_report_host_volume(state: State, rights: Rights, command: ReportHostVolume) -> bool:
-    return is_node_of_all(state, rights, {command.node_id})
+def _may_report_host_volume(state: State, rights: callers.Rights, command: ReportHostVolume) -> bool:
+    return callers.is_node_of_all(state, rights, {command.node_id})
 
 
 Declaration(
@@ -329,13 +315,13 @@ def follow_node(state: State, node: Node) -> None:
             state.host_volumes.put(replace(row, modify_index=state.index))
 
 
-def _as_seen(volume: HostVolume, node: Node) -> HostVolume:
+def _as_seen(volume: rows.HostVolume, node: Node) -> rows.HostVolume:
     known = reported(node)
     seen = known.host_volumes.get(volume.name)
     volume = replace(volume, node_pool=known.node_pool)
     if seen is not None and seen.id == volume.id and not volume.todo:
-        return replace(volume, state=READY, path=volume.path or seen.path)
-    return replace(volume, state=UNAVAILABLE) if volume.state == READY else volume
+        return replace(volume, state=rows.READY, path=volume.path or seen.path)
+    return replace(volume, state=rows.UNAVAILABLE) if volume.state == rows.READY else volume
 
 
 def release_node(state: State, node: Node) -> None:
@@ -346,8 +332,8 @@ def release_node(state: State, node: Node) -> None:
     for volume in state.host_volumes.on_node(node.id):
         if reported(node).gc_volumes:
             state.host_volumes.remove(volume.id, state.index)
-        elif volume.state == READY:
-            state.host_volumes.put(replace(volume, state=UNAVAILABLE, modify_index=state.index))
+        elif volume.state == rows.READY:
+            state.host_volumes.put(replace(volume, state=rows.UNAVAILABLE, modify_index=state.index))
 
 
 # Claims of task groups.
@@ -369,7 +355,7 @@ def follow_allocation(state: State, allocation: Allocation) -> None:
         claim_id = _claim_id(allocation.namespace, allocation.job_id, group, volume.id)
         if state.host_volumes.claims.get(claim_id) is None:
             state.host_volumes.put_claim(
-                GroupClaim(
+                rows.GroupClaim(
                     id=claim_id,
                     namespace=allocation.namespace,
                     job_id=allocation.job_id,
@@ -414,11 +400,11 @@ def _delete_claim(state: State, command: DeleteGroupClaim) -> Refusal | None:
     return None
 
 
-def _may_delete_group_claim(state: State, rights: Rights, command: DeleteGroupClaim) -> bool:
+def _may_delete_group_claim(state: State, rights: callers.Rights, command: DeleteGroupClaim) -> bool:
     claim = state.host_volumes.claims.get(command.id)
     if claim is not None:
-        return rights.acl.allows(HOST_VOLUME_DELETE, claim.namespace)
-    return any(rights.acl.allows(HOST_VOLUME_DELETE, namespace.name) for namespace in state.namespaces())
+        return rights.acl.allows(callers.HOST_VOLUME_DELETE, claim.namespace)
+    return any(rights.acl.allows(callers.HOST_VOLUME_DELETE, namespace.name) for namespace in state.namespaces())
 
 
 Declaration(

@@ -17,12 +17,7 @@ from volstore.core.attachments.commands import lags_a_second, may_report_attachm
 from volstore.core.attachments.rows import AttachmentsReport, AttemptResult
 from volstore.core.backups import recovery
 from volstore.core.backups.commands import Recovering, Restoring, may_upload
-from volstore.core.claims.allocation_commands import (
-    allocation_refusal,
-    contradiction_refusal,
-    may_report_allocations,
-    put_allocations,
-)
+from volstore.core.claims import allocation_commands
 from volstore.core.claims.changes import carry_out
 from volstore.core.claims.commands import may_claim
 from volstore.core.claims.holders import holders
@@ -246,10 +241,12 @@ class PutAllocationsV2(Command, frozen=True, tag="report-allocations"):
 
 
 def _put_allocations(state: State, command: PutAllocationsV1 | PutAllocationsV2) -> Refusal | None:
-    contradictions = (contradiction_refusal(state, allocation) for allocation in command.allocations)
+    contradictions = (
+        allocation_commands.contradiction_refusal(state, allocation) for allocation in command.allocations
+    )
     refusal = _forms_refusal(command) or next(filter(None, contradictions), None)
     if refusal is None:
-        put_allocations(state, command.allocations)
+        allocation_commands.put_allocations(state, command.allocations)
     return refusal
 
 
@@ -258,7 +255,7 @@ def _forms_refusal(command: PutAllocationsV1 | PutAllocationsV2) -> Refusal | No
         return Refusal(400, "validation: missing allocation definition")
     seen: set[str] = set()
     for allocation in command.allocations:
-        form = allocation_refusal(allocation)
+        form = allocation_commands.allocation_refusal(allocation)
         if form is not None:
             return Refusal(400, form)
         if allocation.id in seen:
@@ -281,7 +278,7 @@ _retire(
     PutAllocationsV2,
     _put_allocations,
     level=2,
-    may=lambda state, rights, command: may_report_allocations(state, rights, command.allocations),
+    may=lambda state, rights, command: allocation_commands.may_report_allocations(state, rights, command.allocations),
     cause=ALLOCATION_ENDED,
 )
 

@@ -33,23 +33,10 @@ from volstore.core.lifecycle import (
     outcomes,
     questions,
     registering,
+    rows,
     snapshots,
 )
 from volstore.core.lifecycle.lives import may_change_disk, may_write, owner_allows
-from volstore.core.lifecycle.rows import (
-    CANCELLED,
-    CLEAN_UP,
-    CREATE,
-    DELETE,
-    DONE,
-    LEAKED,
-    QUEUED,
-    SECOND,
-    CallResult,
-    Question,
-    VolumeOperation,
-    full_operation,
-)
 from volstore.core.nodes.executors import CREATE_DELETE
 from volstore.core.quota import namespace_full
 from volstore.core.rules import Refusal, Result, operations_begun, quoted, short
@@ -99,7 +86,7 @@ def _create(state: State, command: CreateVolumes) -> Refusal | Result | None:
     for (_, id), count in Counter((given.namespace, given.id) for given in command.volumes).items():
         if count > 1:
             return Refusal(400, f"validation: volume id {quoted(id)} is given twice")
-    new: list[VolumeOperation] = []
+    new: list[rows.VolumeOperation] = []
     known: list[Volume] = []
     for given in command.volumes:
         existing = state.volume(given.namespace, given.id)
@@ -121,7 +108,7 @@ def _create(state: State, command: CreateVolumes) -> Refusal | Result | None:
     return operations_begun(ids)
 
 
-def _plan_new(state: State, command: CreateVolumes, given: Volume) -> VolumeOperation | Refusal:
+def _plan_new(state: State, command: CreateVolumes, given: Volume) -> rows.VolumeOperation | Refusal:
     """Plan the create of a volume that isn't registered. If the result already has an ID, it is a running operation
     that the request joins."""
     key = given.namespace, given.id
@@ -138,7 +125,7 @@ def _plan_new(state: State, command: CreateVolumes, given: Volume) -> VolumeOper
         return replace(running, secrets=plan.secrets or running.secrets, failover=plan.failover or running.failover)
     # A running create that only gets errors is replaced, because the user is probably correcting its definition.
     # The restore of a backup is a job, and an empty disk must never take its place.
-    if running is not None and (running.is_job or not (running.state == QUEUED and running.refusals)):
+    if running is not None and (running.is_job or not (running.state == rows.QUEUED and running.refusals)):
         text = f"operation {running.id} creates it in another way: wait for it, or cancel it"
         return Refusal(409, f"volume {given.id} already exists: {text}")
     keeps_name = creating.name_place(state, plan) is not None
@@ -167,7 +154,7 @@ def _plan_known(state: State, command: CreateVolumes, existing: Volume, given: V
     return Refusal(409, f"volume {given.id} already exists, and is smaller: expand it")
 
 
-def _together_refusal(state: State, plans: Sequence[VolumeOperation]) -> Refusal | None:
+def _together_refusal(state: State, plans: Sequence[rows.VolumeOperation]) -> Refusal | None:
     """Refuse new volumes that are each valid, but collide with each other in their name or directory, or are too
     many."""
     new = [plan for plan in plans if not plan.id]
@@ -176,7 +163,9 @@ def _together_refusal(state: State, plans: Sequence[VolumeOperation]) -> Refusal
         other = named.setdefault((plan.plugin_id, plan.namespace, plan.name), plan.volume_id)
         if other != plan.volume_id and not plan.class_name:
             return creating.name_refusal(plan, other)
-    directories = sorted((plan.plugin_id, f"{plan.directory}/") for plan in map(full_operation, new) if plan.directory)
+    directories = sorted(
+        (plan.plugin_id, f"{plan.directory}/") for plan in map(rows.full_operation, new) if plan.directory
+    )
     for (plugin_id, above), (other_plugin_id, below) in pairwise(directories):
         if plugin_id == other_plugin_id and below.startswith(above):
             return Refusal(409, f"validation: parameters would put two volumes into the directory {quoted(above)}")
@@ -184,7 +173,7 @@ def _together_refusal(state: State, plans: Sequence[VolumeOperation]) -> Refusal
     return next(filter(None, (operations.crowd_refusal(state, *each) for each in counts.items())), None)
 
 
-def _begin(state: State, plan: VolumeOperation) -> str:
+def _begin(state: State, plan: rows.VolumeOperation) -> str:
     if plan.id:
         state.lifecycle.store_quietly(plan)
         return plan.id
@@ -345,7 +334,7 @@ def delete_volume(state: State, command: DeleteVolume) -> Refusal | Result | Non
 def begins_time_in_bin(command: Command, lag: int) -> bool:
     """Whether log time must be brought up to date before the command is applied. The time in the bin would end too
     early if it were counted from an old log time."""
-    return lag > SECOND
+    return lag > rows.SECOND
 
 
 def _may_delete(state: State, rights: Rights, command: DeleteVolume) -> bool:
@@ -358,9 +347,9 @@ def _deleted_already(state: State, command: DeleteVolume) -> Refusal | Result | 
     ended = [
         operation
         for operation in state.lifecycle.about(command.namespace, command.id)
-        if operation.kind in (CREATE, DELETE)
+        if operation.kind in (rows.CREATE, rows.DELETE)
     ]
-    is_done = ended and (ended[-1].kind, ended[-1].state) in ((DELETE, DONE), (CREATE, CANCELLED))
+    is_done = ended and (ended[-1].kind, ended[-1].state) in ((rows.DELETE, rows.DONE), (rows.CREATE, rows.CANCELLED))
     return operations_begun([ended[-1].id]) if is_done else None
 
 
@@ -528,8 +517,8 @@ def _may_cancel(state: State, rights: Rights, command: CancelVolumeOperation) ->
     operation = state.lifecycle.operations.get(command.id)
     return (
         operation is not None
-        and operation.kind != CLEAN_UP
-        and operation.state != LEAKED
+        and operation.kind != rows.CLEAN_UP
+        and operation.state != rows.LEAKED
         and may_write(rights, operation.namespace)
     )
 
@@ -555,7 +544,7 @@ class ReportCall(Command, frozen=True, tag="report-call"):
     attempt: int
     code: str
     message: str = ""
-    result: CallResult = field(default_factory=CallResult)
+    result: rows.CallResult = field(default_factory=rows.CallResult)
     unanswered: bool = False
 
 
@@ -578,7 +567,7 @@ def _is_executor(state: State, rights: Rights, command: ReportCall | RenewLease)
     """Only the node that has the attempt may report on it. If the attempt is over, any node is let through, so that it
     is told so instead of being denied."""
     operation = operations.attempt_of(state, command.id, command.attempt)
-    if isinstance(operation, VolumeOperation):
+    if isinstance(operation, rows.VolumeOperation):
         return is_node_of_all(state, rights, {operation.executor})
     return bool(rights.node_secret_hash)
 
@@ -586,7 +575,7 @@ def _is_executor(state: State, rights: Rights, command: ReportCall | RenewLease)
 def _may_pause(command: ReportCall, lag: int) -> bool:
     """Whether log time must be brought up to date before the report is applied. A failure starts a pause, which would
     end too early if it were counted from an old log time."""
-    return command.code != "OK" and lag > SECOND
+    return command.code != "OK" and lag > rows.SECOND
 
 
 Declaration(
@@ -639,7 +628,7 @@ class AskPlugins(Command, frozen=True, tag="ask-plugins"):
     """Hand questions to the nodes that shall ask their plugins. A server proposes this after it has checked the
     caller's rights. The outcome's text lists the questions' IDs."""
 
-    questions: tuple[Question, ...]
+    questions: tuple[rows.Question, ...]
 
 
 def _ask(state: State, command: AskPlugins) -> Refusal | Result | None:

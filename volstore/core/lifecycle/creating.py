@@ -24,27 +24,11 @@ from volstore.core.lifecycle import (
     operations,
     parameters,
     placement,
+    rows,
     sizes,
     texts,
 )
 from volstore.core.lifecycle.kinds import Kind
-from volstore.core.lifecycle.rows import (
-    CANCELLED,
-    CREATE,
-    CREATE_VOLUME,
-    DONE,
-    FAILED,
-    LEAKED,
-    NEVER,
-    QUEUED,
-    CallResult,
-    Disk,
-    FullOperation,
-    Root,
-    VolumeOperation,
-    full_operation,
-    full_snapshot,
-)
 from volstore.core.nodes.executors import executors
 from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin
@@ -91,7 +75,7 @@ def _form_refusal(given: Volume) -> Refusal | None:
 
 def planned(
     state: State, given: Volume, class_name: str, empty: tuple[str, ...], node_id: str
-) -> VolumeOperation | Refusal:
+) -> rows.VolumeOperation | Refusal:
     """Build the operation that would create a volume whose ID is new. This changes nothing in the state, and the
     operation has no name for the driver yet. If `node_id` is given, that node must be able to reach the disk."""
     root = None
@@ -111,9 +95,9 @@ def planned(
         if request is not None and request.required and not reaches(near, request.required):
             return Refusal(409, f"validation: node {node_id} is outside the required topology of volume {given.id}")
         request = TopologyRequest((near,), (near,))
-    create = VolumeOperation(
-        kind=CREATE,
-        call=CREATE_VOLUME,
+    create = rows.VolumeOperation(
+        kind=rows.CREATE,
+        call=rows.CREATE_VOLUME,
         plugin_id=given.plugin_id,
         namespace=given.namespace,
         volume_id=given.id,
@@ -132,13 +116,13 @@ def planned(
     )
 
 
-def _completed(state: State, plan: VolumeOperation, given: Volume) -> FullOperation | Refusal:
+def _completed(state: State, plan: rows.VolumeOperation, given: Volume) -> rows.FullOperation | Refusal:
     """Add what a create records from level 10 on: the size of its source, its directory, and the topologies that it
     offers the driver."""
-    create, lifecycle = full_operation(plan), state.lifecycle
+    create, lifecycle = rows.full_operation(plan), state.lifecycle
     if (snapshot := lifecycle.snapshot(create.plugin_id, given.snapshot_id)) is not None:
         source_size = max(snapshot.size, sizes.of_source(state, snapshot))
-        create = replace(create, source_size=source_size, must_grow=full_snapshot(snapshot).must_grow)
+        create = replace(create, source_size=source_size, must_grow=rows.full_snapshot(snapshot).must_grow)
     elif given.clone_id and (source := state.first_on_disk(create.plugin_id, given.clone_id)) is not None:
         disk = lifecycle.disk_of(source)
         create = replace(
@@ -153,7 +137,7 @@ def _completed(state: State, plan: VolumeOperation, given: Volume) -> FullOperat
     return parameters.refusal(state, create) or create
 
 
-def _with_source(state: State, create: VolumeOperation, given: Volume) -> VolumeOperation | Refusal:
+def _with_source(state: State, create: rows.VolumeOperation, given: Volume) -> rows.VolumeOperation | Refusal:
     """Make a copy follow its source: the copy is made in the same place, and has its files in the same subdirectory."""
     place: tuple[Topology, ...] = ()
     home = subdirectory = ""
@@ -163,7 +147,7 @@ def _with_source(state: State, create: VolumeOperation, given: Volume) -> Volume
         if source := state.first_on_disk(given.plugin_id, given.clone_id):
             place = source.topologies
         if disk := state.lifecycle.disks.get((given.plugin_id, given.clone_id)):
-            home, subdirectory = disk.home, (disk.root or Root()).subdirectory
+            home, subdirectory = disk.home, (disk.root or rows.Root()).subdirectory
     else:
         name = quoted(given.snapshot_id)
         if drop := state.lifecycle.dropping(given.plugin_id, given.snapshot_id, state.log_time):
@@ -172,8 +156,8 @@ def _with_source(state: State, create: VolumeOperation, given: Volume) -> Volume
             if not snapshot.ready:
                 return Refusal(409, f"snapshot {name} isn't ready yet: repeat this when it is")
             place, home, subdirectory = snapshot.place, snapshot.home, snapshot.subdirectory
-    root = replace(create.root or Root(), subdirectory=subdirectory)
-    return replace(create, place=place or create.place, home=home, root=root if root != Root() else None)
+    root = replace(create.root or rows.Root(), subdirectory=subdirectory)
+    return replace(create, place=place or create.place, home=home, root=root if root != rows.Root() else None)
 
 
 def plugin_refusal(state: State, plugin_id: str, needs: tuple[str, ...], how: str = "") -> Refusal | None:
@@ -181,7 +165,7 @@ def plugin_refusal(state: State, plugin_id: str, needs: tuple[str, ...], how: st
     return placement.plugin_refusal(state, plugin_id, needs, unsupported, no_controller="plugin has no controller")
 
 
-def start_refusal(state: State, create: VolumeOperation) -> Refusal | None:
+def start_refusal(state: State, create: rows.VolumeOperation) -> Refusal | None:
     """Refuse a planned create if its plugin can't do it, or if another volume of the namespace has its name. A request
     that joins a running create isn't checked here."""
     how = "" if not create.copies else " as clones" if create.volume and create.volume.clone_id else " from a snapshot"
@@ -193,23 +177,23 @@ def start_refusal(state: State, create: VolumeOperation) -> Refusal | None:
     if other is not None and other.namespace == create.namespace:
         return name_refusal(create, other.id)
     making = state.lifecycle.naming(create.plugin_id, create.name, state.log_time, snapshot=False)
-    if making is not None and making.kind == CREATE and not making.ended and making.namespace == create.namespace:
+    if making is not None and making.kind == rows.CREATE and not making.ended and making.namespace == create.namespace:
         return name_refusal(create, making.volume_id) if making.volume_id != create.volume_id else None
     return None
 
 
-def name_refusal(create: VolumeOperation, other_id: str) -> Refusal:
+def name_refusal(create: rows.VolumeOperation, other_id: str) -> Refusal:
     text = texts.INCOMPATIBLE.format(name=quoted(create.name))
     return Refusal(409, f"{text}: volume {other_id} has this name, and the plugin would give both the same disk")
 
 
-def begin(state: State, create: VolumeOperation) -> str:
+def begin(state: State, create: rows.VolumeOperation) -> str:
     return operations.begin(
         state, name_place(state, create) or replace(create, csi_name=names.generated(state, create))
     )
 
 
-def name_place(state: State, create: VolumeOperation) -> VolumeOperation | None:
+def name_place(state: State, create: rows.VolumeOperation) -> rows.VolumeOperation | None:
     """If the driver may be given the user's own name, return the create with that name. It is directed to the place
     where an existing disk of that name would lie. None means that the create needs a generated name."""
     if not _keeps_name(state, create):
@@ -224,7 +208,7 @@ def name_place(state: State, create: VolumeOperation) -> VolumeOperation | None:
     return replace(create, csi_name=create.name, home=earlier.home, place=(there,))
 
 
-def _at_its_namesake(state: State, create: VolumeOperation) -> VolumeOperation | None:
+def _at_its_namesake(state: State, create: rows.VolumeOperation) -> rows.VolumeOperation | None:
     """Direct the create to the place of a known disk whose ID equals the create's name.
 
     Many drivers use the name as the ID. Another host would make a second disk with the same ID, and the registry
@@ -240,15 +224,15 @@ def _at_its_namesake(state: State, create: VolumeOperation) -> VolumeOperation |
     return replace(create, place=place, home=disk.home if disk is not None else "")
 
 
-def _given_up(state: State, create: VolumeOperation) -> list[VolumeOperation]:
+def _given_up(state: State, create: rows.VolumeOperation) -> list[rows.VolumeOperation]:
     """The namespace's earlier creates under the same plain name that ended without a clean-up. Their disk may hold
     older data, so a new create must reach that disk instead of making an empty disk under another name."""
     held = state.lifecycle.unsettled_with_disk_name(create.plugin_id, create.name, state.log_time)
-    ended = [other for other in held if other.kind == CREATE and other.ended and not other.partner]
+    ended = [other for other in held if other.kind == rows.CREATE and other.ended and not other.partner]
     return [other for other in ended if other.namespace == create.namespace] if state.has(levels.DISK_LIVES) else []
 
 
-def _keeps_name(state: State, create: VolumeOperation) -> bool:
+def _keeps_name(state: State, create: rows.VolumeOperation) -> bool:
     """Whether the driver is given the user's own name, as Nomad does it. If the driver already has a disk of that name,
     that disk becomes the volume.
 
@@ -280,7 +264,7 @@ def _keeps_name(state: State, create: VolumeOperation) -> bool:
     return not is_held and lifecycle.barring(create.plugin_id, create.name, now) is None
 
 
-def succeeded(state: State, create: VolumeOperation, result: CallResult) -> None:
+def succeeded(state: State, create: rows.VolumeOperation, result: rows.CallResult) -> None:
     """Handle a successful CreateVolume. The disk becomes the volume, unless the create was cancelled, the disk belongs
     to somebody else, or it lies in the wrong place."""
     given = create.volume
@@ -300,43 +284,47 @@ def succeeded(state: State, create: VolumeOperation, result: CallResult) -> None
         found = "" if owner else result.id
         if disk is not None and state.has(levels.DISK_LIVES):
             state.lifecycle.put_disk(replace(disk, late_until=max(disk.late_until, create.late_until)))
-        clean_ups.abandon(state, replace(create, doubt=False), CANCELLED, cancellation(create), found)
+        clean_ups.abandon(state, replace(create, doubt=False), rows.CANCELLED, cancellation(create), found)
     elif owner is not None and (owner.namespace != create.namespace or is_in_bin) and create.csi_name == create.name:
         operations.requeue(state, replace(create, csi_name=names.generated(state, create), doubt=False, late_until=0))
     elif other is not None or (owner is not None and create.csi_name != create.name):
         text = texts.INCOMPATIBLE.format(name=quoted(create.name))
-        operations.end(state, create, FAILED, Refusal(409, f"{text}: the plugin answered with another volume's disk"))
+        operations.end(
+            state, create, rows.FAILED, Refusal(409, f"{text}: the plugin answered with another volume's disk")
+        )
     elif _is_outside(create, result):
         text = f"validation: plugin {create.plugin_id} made volume {create.volume_id} outside its required topology"
         if create.csi_name != create.name:
-            clean_ups.abandon(state, create, FAILED, Refusal(400, text), result.id)
+            clean_ups.abandon(state, create, rows.FAILED, Refusal(400, text), result.id)
         elif disk is not None:
-            operations.end(state, create, FAILED, Refusal(400, text))
+            operations.end(state, create, rows.FAILED, Refusal(400, text))
         else:
             clean_ups.leak(
                 state, replace(create, external_id=result.id), f"{text}; it may be older, so it isn't deleted"
             )
     elif refusal := reverting.late_refusal(state, create) or taken_names.answer_refusal(state, create, result.id):
-        clean_ups.abandon(state, create, FAILED, refusal, result.id)
+        clean_ups.abandon(state, create, rows.FAILED, refusal, result.id)
     else:
         _register(state, create, given, result, disk)
 
 
-def cancellation(operation: VolumeOperation) -> Refusal:
+def cancellation(operation: rows.VolumeOperation) -> Refusal:
     return Refusal(409, f"validation: operation {operation.id} was cancelled")
 
 
-def _is_local(create: VolumeOperation, result: CallResult) -> bool:
+def _is_local(create: rows.VolumeOperation, result: rows.CallResult) -> bool:
     """Whether the new disk may lie on the very host whose controller made it."""
     return bool(result.topologies) and reaches(create.executor_at, result.topologies)
 
 
-def _is_outside(create: VolumeOperation, result: CallResult) -> bool:
+def _is_outside(create: rows.VolumeOperation, result: rows.CallResult) -> bool:
     required = create.topologies.required if create.topologies is not None else ()
     return bool(required and result.topologies) and not placement.overlap(required, result.topologies)
 
 
-def _register(state: State, create: VolumeOperation, given: Volume, result: CallResult, known: Disk | None) -> None:
+def _register(
+    state: State, create: rows.VolumeOperation, given: Volume, result: rows.CallResult, known: rows.Disk | None
+) -> None:
     """Store the volume and its disk, and end the create. `known` is the disk's existing row if the driver answered with
     a disk whose volume had been deregistered."""
     # The plugin's row is gone if its last instance has left since the call.
@@ -356,7 +344,7 @@ def _register(state: State, create: VolumeOperation, given: Volume, result: Call
     else:
         volume = put_volume(state, given, RegisterVolumes((), empty={(given.namespace, given.id): create.empty}))
         set_failover(state, volume, create.failover)
-    made = Disk(
+    made = rows.Disk(
         plugin_id=create.plugin_id,
         external_id=result.id,
         namespace=create.namespace,
@@ -369,16 +357,18 @@ def _register(state: State, create: VolumeOperation, given: Volume, result: Call
     disk = _with_life(state, create, made, known, result) if state.has(levels.DISK_LIVES) else known or made
     late_until = max(disk.late_until, create.late_until)
     state.lifecycle.put_disk(replace(disk, volume_id=create.volume_id, csi_name=create.csi_name, late_until=late_until))
-    set_facts(state, volume, full_operation(create).facts)
+    set_facts(state, volume, rows.full_operation(create).facts)
     if state.has(levels.KNOWN_SIZES):
         create = replace(create, partner=_grow_if_too_small(state, create, volume))
-    operations.end(state, replace(create, external_id=result.id, late_until=0), DONE)
+    operations.end(state, replace(create, external_id=result.id, late_until=0), rows.DONE)
 
 
-def _with_life(state: State, plan: VolumeOperation, made: Disk, known: Disk | None, result: CallResult) -> Disk:
+def _with_life(
+    state: State, plan: rows.VolumeOperation, made: rows.Disk, known: rows.Disk | None, result: rows.CallResult
+) -> rows.Disk:
     """Build the disk's row with the fields of level 10. If an earlier create of the same name was reported as leaked,
     this disk is what it left behind, so that report ends here."""
-    create = full_operation(plan)
+    create = rows.full_operation(plan)
     size = result.size or made.asked[0]
     is_known = result.size or not (create.copies or names.why_maybe_older(create))
     disk = lives.begun(state, made, known, size if is_known else 0)
@@ -391,14 +381,14 @@ def _with_life(state: State, plan: VolumeOperation, made: Disk, known: Disk | No
     for earlier in _given_up(state, create) if create.csi_name == create.name else ():
         if earlier.home in ("", disk.home):
             disk = replace(disk, late_until=max(disk.late_until, earlier.late_until))
-            if earlier.state == LEAKED:
+            if earlier.state == rows.LEAKED:
                 operations.end(
-                    state, earlier, CANCELLED, Refusal(409, f"its disk has become volume {create.volume_id}")
+                    state, earlier, rows.CANCELLED, Refusal(409, f"its disk has become volume {create.volume_id}")
                 )
     return disk
 
 
-def _grow_if_too_small(state: State, create: VolumeOperation, volume: Volume) -> str:
+def _grow_if_too_small(state: State, create: rows.VolumeOperation, volume: Volume) -> str:
     """Begin an expansion if the driver gave a copy less than was asked for, as drivers do that always use the size of
     the source. Returns the ID of the expansion, or an empty text if none was begun."""
     low, high = sizes.asked_of_driver(create)
@@ -409,7 +399,7 @@ def _grow_if_too_small(state: State, create: VolumeOperation, volume: Volume) ->
     return expanding.begin(state, volume, low, high)
 
 
-def begin_again(state: State, operation: VolumeOperation) -> None:
+def begin_again(state: State, operation: rows.VolumeOperation) -> None:
     """Start a copy or a snapshot afresh after an attempt that may have stopped halfway.
 
     If the call were simply repeated, the driver could answer with the half that it has written. So a clean-up removes
@@ -417,11 +407,11 @@ def begin_again(state: State, operation: VolumeOperation) -> None:
     """
     # The half can't be removed if it may hold older data, and a new name might lead to the same place. So give up.
     if state.has(levels.CLEAN_UPS_OF_COPIES) and names.why_maybe_older(operation):
-        clean_ups.abandon(state, operation, FAILED, Refusal(502, operation.error))
+        clean_ups.abandon(state, operation, rows.FAILED, Refusal(502, operation.error))
         return
     if operation.restarts + 1 >= MOST_COPIES:
         text = f"the {'snapshot' if operation.of_snapshot else 'copy'} was begun {MOST_COPIES} times: {operation.error}"
-        clean_ups.abandon(state, operation, FAILED, Refusal(502, text))
+        clean_ups.abandon(state, operation, rows.FAILED, Refusal(502, text))
         return
     partner = clean_ups.begin(state, operation, resumes=True)
     again = replace(
@@ -432,26 +422,26 @@ def begin_again(state: State, operation: VolumeOperation) -> None:
         late_until=0,
     )
     # After a restore the clean-up waits for a person, and snapshots must still be taken meanwhile.
-    not_before = 0 if pause.reason(state) else NEVER
-    operations.store(state, replace(again, state=QUEUED, not_before=not_before, partner=partner))
+    not_before = 0 if pause.reason(state) else rows.NEVER
+    operations.store(state, replace(again, state=rows.QUEUED, not_before=not_before, partner=partner))
 
 
-def _with_room_elsewhere(state: State, create: VolumeOperation) -> VolumeOperation | None:
+def _with_room_elsewhere(state: State, create: rows.VolumeOperation) -> rows.VolumeOperation | None:
     """If the controller had no room and another topology may have some, return the create prepared for an attempt
     there. Otherwise return None."""
     if not state.has(levels.DISK_PLACES) or create.code != "RESOURCE_EXHAUSTED":
         return None
     if create.copies or create.doubt or create.home or create.executor_at is None:
         return None
-    exhausted = (*full_operation(create).exhausted, create.executor_at)
+    exhausted = (*rows.full_operation(create).exhausted, create.executor_at)
     fitting = placement.fitting(executors(state, create.plugin_id, *placement.abilities(create)), create.place)
     if len(exhausted) >= _MOST_PLACES or not placement.untried(fitting, exhausted):
         return None
-    return replace(full_operation(create), exhausted=exhausted, failures=0, refusals=0)
+    return replace(rows.full_operation(create), exhausted=exhausted, failures=0, refusals=0)
 
 
 Kind(
-    CREATE,
+    rows.CREATE,
     succeeded=succeeded,
     give_up=clean_ups.abandon,
     doing=lambda create: "copying to the new disk" if create.copies else "creating the disk",

@@ -16,19 +16,8 @@ from volstore.core.claims.holders import holders
 from volstore.core.history.changes import DELETED
 from volstore.core.kept import keeping
 from volstore.core.kept.rows import Deletion, remember
-from volstore.core.lifecycle import clean_ups, names, operations, parameters, placement, snapshots
+from volstore.core.lifecycle import clean_ups, names, operations, parameters, placement, rows, snapshots
 from volstore.core.lifecycle.kinds import Kind
-from volstore.core.lifecycle.rows import (
-    CLEAN_UP,
-    CREATE,
-    CREATE_VOLUME,
-    DELETE,
-    DELETE_VOLUME,
-    DONE,
-    CallResult,
-    Disk,
-    VolumeOperation,
-)
 from volstore.core.nodes.executors import CREATE_DELETE
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
@@ -58,14 +47,14 @@ def in_use(state: State, volume: Volume) -> str:
     return ""
 
 
-def _taking_back(state: State, volume: Volume) -> VolumeOperation | None:
+def _taking_back(state: State, volume: Volume) -> rows.VolumeOperation | None:
     """The running create that has the name of this kept disk. The driver will answer that create with this disk, so the
     disk must not be deleted meanwhile."""
     disk = state.lifecycle.disk_of(volume)
     if disk is None or not state.has(levels.DISK_LIVES) or state.first_on_disk(disk.plugin_id, disk.external_id):
         return None
     named = state.lifecycle.unsettled_with_disk_name(disk.plugin_id, disk.csi_name or disk.external_id, state.log_time)
-    return next((operation for operation in named if operation.kind == CREATE and not operation.ended), None)
+    return next((operation for operation in named if operation.kind == rows.CREATE and not operation.ended), None)
 
 
 def use_refusal(state: State, volume: Volume) -> Refusal | None:
@@ -74,7 +63,9 @@ def use_refusal(state: State, volume: Volume) -> Refusal | None:
     if why := in_use(state, volume):
         return Refusal(409, f"volume in use: {volume.id}: {why}")
     for operation in state.lifecycle.on_disk(volume.plugin_id, volume.external_id):
-        if not (operation.kind == CLEAN_UP and operation.of_snapshot) and not snapshots.gives_way(state, operation):
+        if not (operation.kind == rows.CLEAN_UP and operation.of_snapshot) and not snapshots.gives_way(
+            state, operation
+        ):
             return Refusal(
                 409, f"volume in use: {volume.id}: operation {operation.id} ({operation.kind}) isn't finished"
             )
@@ -111,9 +102,9 @@ def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> s
         return Refusal(409, f"volume in use: {volume.id}: {why}")
     for operation in lifecycle.on_disk(volume.plugin_id, volume.external_id):
         # These operations don't refuse the delete, because `operations.assign` holds the delete back until they end.
-        if (operation.kind == CLEAN_UP and operation.of_snapshot) or snapshots.gives_way(state, operation):
+        if (operation.kind == rows.CLEAN_UP and operation.of_snapshot) or snapshots.gives_way(state, operation):
             continue
-        if operation.kind != DELETE or operation.cancelled:
+        if operation.kind != rows.DELETE or operation.cancelled:
             return Refusal(
                 409, f"volume in use: {volume.id}: operation {operation.id} ({operation.kind}) isn't finished"
             )
@@ -137,9 +128,9 @@ def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> s
         lifecycle.put_disk(replace(disk, may_return=True))
     earlier = lifecycle.barring(volume.plugin_id, volume.external_id, state.log_time)
     there = placement.topology_of(state, home, volume.plugin_id)
-    operation = VolumeOperation(
-        kind=DELETE,
-        call=DELETE_VOLUME,
+    operation = rows.VolumeOperation(
+        kind=rows.DELETE,
+        call=rows.DELETE_VOLUME,
         plugin_id=volume.plugin_id,
         namespace=volume.namespace,
         volume_id=volume.id,
@@ -154,7 +145,7 @@ def begin(state: State, volume: Volume, secrets: dict[str, str], home: str) -> s
     return operations.begin(state, operation)
 
 
-def victim(state: State, delete: VolumeOperation) -> Volume | None:
+def victim(state: State, delete: rows.VolumeOperation) -> Volume | None:
     """The registered or kept volume whose disk the operation deletes. The disk is compared too, because a volume in the
     bin has given up its name, and a new volume may have that name by now."""
     kept = (row.volume for row in state.kept.named(delete.namespace, delete.volume_id))
@@ -165,7 +156,7 @@ def victim(state: State, delete: VolumeOperation) -> Volume | None:
     )
 
 
-def succeeded(state: State, delete: VolumeOperation, result: CallResult) -> None:
+def succeeded(state: State, delete: rows.VolumeOperation, result: rows.CallResult) -> None:
     volume = victim(state, delete)
     assert volume is not None, "a volume can't be deregistered, restored or forgotten while its disk is being deleted"
     if (disk := state.lifecycle.disk_of(volume)) is not None:
@@ -178,10 +169,10 @@ def succeeded(state: State, delete: VolumeOperation, result: CallResult) -> None
     if state.has(levels.KEPT_VOLUMES):
         keeping.drop_all_on(state, volume.plugin_id, volume.external_id)
         remember(state.deletions.disks, Deletion(volume.plugin_id, volume.external_id, state.index, state.stamp))
-    operations.end(state, delete, DONE)
+    operations.end(state, delete, rows.DONE)
 
 
-def _watch(state: State, delete: VolumeOperation, volume: Volume, disk: Disk) -> None:
+def _watch(state: State, delete: rows.VolumeOperation, volume: Volume, disk: rows.Disk) -> None:
     """Begin a clean-up after the delete, because an unanswered call of the disk's create may still make the disk
     again."""
     asked = Volume(
@@ -194,7 +185,7 @@ def _watch(state: State, delete: VolumeOperation, volume: Volume, disk: Disk) ->
         requested_capacity_max=disk.asked[1],
     )
     topologies = volume.requested_topologies or TopologyRequest(volume.topologies)
-    create = replace(delete, call=CREATE_VOLUME, external_id="", volume=asked, topologies=topologies)
+    create = replace(delete, call=rows.CREATE_VOLUME, external_id="", volume=asked, topologies=topologies)
     id = clean_ups.begin(state, replace(create, late_until=disk.late_until))
     # A new volume may get the same directory before the clean-up has run, above all while a restore holds it up.
     if state.has(levels.CLEAN_UPS_SPARE_PLACES) and (key := parameters.choosing_the_place(volume.parameters)):
@@ -203,4 +194,4 @@ def _watch(state: State, delete: VolumeOperation, volume: Volume, disk: Disk) ->
 
 
 # A delete goes last, because a snapshot's clean-up can find its snapshot only while the source disk exists.
-Kind(DELETE, succeeded=succeeded, doing=lambda delete: "deleting the disk", goes_last=True)
+Kind(rows.DELETE, succeeded=succeeded, doing=lambda delete: "deleting the disk", goes_last=True)

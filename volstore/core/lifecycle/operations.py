@@ -13,21 +13,8 @@ from itertools import islice
 from msgspec.structs import replace
 
 from volstore.core.backups import pause
-from volstore.core.lifecycle import placement
+from volstore.core.lifecycle import placement, rows
 from volstore.core.lifecycle.kinds import job_kind, kind_of, node_choice
-from volstore.core.lifecycle.rows import (
-    ASSIGNED,
-    CLEAN_UP,
-    CREATE_VOLUME,
-    CUT_SNAPSHOT,
-    LEAKED,
-    OPERATION_PREFIX,
-    QUEUED,
-    SECOND,
-    JobOperation,
-    VolumeOperation,
-    full_operation,
-)
 from volstore.core.lifecycle.tables import has_low_priority
 from volstore.core.nodes.executors import Executor, at_once, executors
 from volstore.core.rules import Refusal, short
@@ -36,10 +23,10 @@ from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.rows import Topology
 
-LEASE = 90 * SECOND
+LEASE = 90 * rows.SECOND
 """An attempt stays with its node for this long after each renewal. The lease must be longer than the largest single
 step of log time, or it could expire before the node had a chance to renew it."""
-FORGOTTEN_AFTER = 3600 * SECOND
+FORGOTTEN_AFTER = 3600 * rows.SECOND
 """An ended operation can still be read for this long."""
 MOST_ENDED = 2000
 """If more operations than this have ended, the oldest are forgotten early."""
@@ -55,14 +42,14 @@ def crowd_refusal(state: State, namespace: str, more: int = 1) -> Refusal | None
     return Refusal(429, f"namespace {short(namespace)} may have {MOST_UNFINISHED} unfinished operations: repeat later")
 
 
-def begin(state: State, operation: VolumeOperation) -> str:
+def begin(state: State, operation: rows.VolumeOperation) -> str:
     """Queue a new operation, and return its ID. The caller must call `assign` before its command ends, or no node will
     get the operation."""
     number = 0
-    while state.lifecycle.operations.get(id := f"{OPERATION_PREFIX}{state.index}-{number}") is not None:
+    while state.lifecycle.operations.get(id := f"{rows.OPERATION_PREFIX}{state.index}-{number}") is not None:
         number += 1
     if state.has(levels.OPERATION_PROGRESS):
-        operation = replace(full_operation(operation), progress_at=state.log_time)
+        operation = replace(rows.full_operation(operation), progress_at=state.log_time)
     caller = operation.caller or state.recorder.caller
     # The command that moves log time carries no date, so the operation then keeps the date that it was given.
     date = state.stamp or operation.modify_time
@@ -70,27 +57,30 @@ def begin(state: State, operation: VolumeOperation) -> str:
     return id
 
 
-def store(state: State, operation: VolumeOperation) -> None:
+def store(state: State, operation: rows.VolumeOperation) -> None:
     """Store the operation, and wake the node that gets or loses its attempt."""
     old = state.lifecycle.operations.get(operation.id)
     state.lifecycle.store(
         replace(operation, modify_index=state.index, modify_time=state.stamp or operation.modify_time)
     )
     for row in (old, operation):
-        if row is not None and row.state == ASSIGNED:
+        if row is not None and row.state == rows.ASSIGNED:
             state.attachments.touch(row.executor, state.index)
 
 
-def requeue(state: State, operation: VolumeOperation, seconds: int = 0) -> None:
+def requeue(state: State, operation: rows.VolumeOperation, seconds: int = 0) -> None:
     """Put the operation back into the queue. Its next attempt may begin after a pause of this many seconds."""
-    store(state, replace(operation, state=QUEUED, not_before=state.log_time + seconds * SECOND if seconds else 0))
+    store(
+        state,
+        replace(operation, state=rows.QUEUED, not_before=state.log_time + seconds * rows.SECOND if seconds else 0),
+    )
 
 
-def end(state: State, operation: VolumeOperation, how: str, refusal: Refusal | None = None) -> None:
+def end(state: State, operation: rows.VolumeOperation, how: str, refusal: Refusal | None = None) -> None:
     """End the operation in the state `how`, and drop its secrets. A leaked operation stays until somebody dismisses it,
     and any other is forgotten after a while."""
     kind_of(operation).ending(state, operation, how)
-    forget_at = 0 if how == LEAKED else max(state.log_time + FORGOTTEN_AFTER, operation.late_until)
+    forget_at = 0 if how == rows.LEAKED else max(state.log_time + FORGOTTEN_AFTER, operation.late_until)
     status, error = (refusal.status, refusal.text) if refusal else (0, "")
     operation = replace(
         operation, state=how, status=status, error=error, code=operation.code if error else "", forget_at=forget_at
@@ -109,7 +99,7 @@ def assign(state: State, plugin_id: str) -> None:
     free = at_once(state, plugin_id) - lifecycle.running(plugin_id)
     free_for_schedules = max(1, at_once(state, plugin_id) // 2) - lifecycle.running_for_schedules(plugin_id)
     able: dict[tuple[str, ...], list[Executor]] = {}
-    chosen: list[tuple[VolumeOperation, Executor]] = []
+    chosen: list[tuple[rows.VolumeOperation, Executor]] = []
     disks: set[str] = set()
     for number, operation in enumerate(lifecycle.ready(plugin_id)):
         if len(chosen) >= free or number == _LOOKED_AT or (has_low_priority(operation) and free_for_schedules <= 0):
@@ -129,7 +119,7 @@ def assign(state: State, plugin_id: str) -> None:
             disks.add(operation.external_id)
             free_for_schedules -= has_low_priority(operation)
     for operation, executor in chosen:
-        looks = operation.kind == CLEAN_UP and operation.call in (CREATE_VOLUME, CUT_SNAPSHOT)
+        looks = operation.kind == rows.CLEAN_UP and operation.call in (rows.CREATE_VOLUME, rows.CUT_SNAPSHOT)
         where = Topology(executor.topology) if executor.topology else None
         looked_at = state.log_time if looks else operation.looked_at
         _begin_attempt(state, replace(operation, executor_at=where, looked_at=looked_at), executor.node_id)
@@ -142,21 +132,21 @@ def assign_jobs(state: State) -> None:
         is_free = not (state.lifecycle.runs_job(job.plugin_id, job.external_id) or pause.holds(state, job))
         if is_free and not job_kind(job).waits_for(state, job) and (node_id := node_choice(job).choose(state, job)):
             _begin_attempt(
-                state, replace(job, done_bytes=0, total_bytes=0) if isinstance(job, JobOperation) else job, node_id
+                state, replace(job, done_bytes=0, total_bytes=0) if isinstance(job, rows.JobOperation) else job, node_id
             )
 
 
-def _begin_attempt(state: State, operation: VolumeOperation, node_id: str) -> None:
+def _begin_attempt(state: State, operation: rows.VolumeOperation, node_id: str) -> None:
     attempt, lease_until = operation.attempt + 1, state.counted_from + LEASE
-    store(state, replace(operation, state=ASSIGNED, attempt=attempt, executor=node_id, lease_until=lease_until))
+    store(state, replace(operation, state=rows.ASSIGNED, attempt=attempt, executor=node_id, lease_until=lease_until))
 
 
-def attempt_of(state: State, id: str, attempt: int) -> VolumeOperation | Refusal:
+def attempt_of(state: State, id: str, attempt: int) -> rows.VolumeOperation | Refusal:
     """Return the operation if `attempt` is its running attempt. A report about any other attempt is refused."""
     operation = state.lifecycle.operations.get(id)
     if operation is None or operation.ended:
         return Refusal(409, f"operation {short(id)} is over, or never was")
-    if operation.state != ASSIGNED or operation.attempt != attempt:
+    if operation.state != rows.ASSIGNED or operation.attempt != attempt:
         return Refusal(409, f"attempt {attempt} of operation {operation.id} was superseded")
     return operation
 

@@ -11,23 +11,8 @@ from msgspec.structs import replace
 
 from volstore.core.attachments.unanswered_attach import LATE
 from volstore.core.history.changes import REQUEST
-from volstore.core.lifecycle import clean_ups, creating, deleting, names, operations, questions, texts
+from volstore.core.lifecycle import clean_ups, creating, deleting, names, operations, questions, rows, texts
 from volstore.core.lifecycle.kinds import kind_of
-from volstore.core.lifecycle.rows import (
-    ASSIGNED,
-    CANCELLED,
-    CREATE_VOLUME,
-    CUT_SNAPSHOT,
-    DELETE,
-    DELETE_VOLUME,
-    DONE,
-    FAILED,
-    LEAKED,
-    QUEUED,
-    REMOVE_SNAPSHOT,
-    CallResult,
-    VolumeOperation,
-)
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -48,32 +33,32 @@ has gone or the storage is full."""
 
 
 def take(
-    state: State, operation: VolumeOperation, code: str, message: str, result: CallResult, *, unanswered: bool
+    state: State, operation: rows.VolumeOperation, code: str, message: str, result: rows.CallResult, *, unanswered: bool
 ) -> None:
     """End the operation's running attempt with the result that its node has reported."""
     state.recorder.begin(operation.caller, REQUEST)
-    if code == "OK" and operation.call in (CREATE_VOLUME, CUT_SNAPSHOT) and not result.id:
+    if code == "OK" and operation.call in (rows.CREATE_VOLUME, rows.CUT_SNAPSHOT) and not result.id:
         code, message = "INTERNAL", "the plugin's answer has no ID"
-    if code == "OK" or (code == "NOT_FOUND" and operation.call in (DELETE_VOLUME, REMOVE_SNAPSHOT)):
+    if code == "OK" or (code == "NOT_FOUND" and operation.call in (rows.DELETE_VOLUME, rows.REMOVE_SNAPSHOT)):
         _succeed(state, replace(operation, failures=0, refusals=0, code="", error=""), result)
     else:
         _fail(state, operation, code, message, state.counted_from if unanswered else 0)
     operations.assign(state, operation.plugin_id)
 
 
-def _succeed(state: State, operation: VolumeOperation, result: CallResult) -> None:
+def _succeed(state: State, operation: rows.VolumeOperation, result: rows.CallResult) -> None:
     if (succeeded := kind_of(operation).succeeded) is None:
-        operations.end(state, operation, DONE)
+        operations.end(state, operation, rows.DONE)
     else:
         succeeded(state, operation, result)
 
 
-def _fail(state: State, operation: VolumeOperation, code: str, message: str, open_at: int) -> None:
+def _fail(state: State, operation: rows.VolumeOperation, code: str, message: str, open_at: int) -> None:
     """Handle a failed attempt: retry it, try another place, start a copy afresh, or give up.
 
     If the call got no answer, `open_at` is the latest log time at which it may have been sent. Otherwise it is 0.
     """
-    if not open_at and (code in _GOES_ON or (code == _PENDING and operation.call == DELETE_VOLUME)):
+    if not open_at and (code in _GOES_ON or (code == _PENDING and operation.call == rows.DELETE_VOLUME)):
         open_at = state.counted_from
     is_certain = not open_at and (code in texts.FINAL or code == "NOT_SENT")
     is_refusal = not open_at and code not in (_PENDING, "NOT_SENT")
@@ -92,7 +77,7 @@ def _fail(state: State, operation: VolumeOperation, code: str, message: str, ope
     kind = kind_of(operation)
     is_final = is_certain and code in texts.FINAL and code not in kind.passing_codes
     if operation.cancelled:
-        _give_up(state, _with_part_removed(state, operation), CANCELLED, creating.cancellation(operation))
+        _give_up(state, _with_part_removed(state, operation), rows.CANCELLED, creating.cancellation(operation))
     elif operation.refusals >= MOST_REFUSALS and _may_be_older(state, operation):
         clean_ups.leak(state, operation, f"it may be older than this request, so it isn't deleted: {refusal.text}")
     elif is_refusal and clean_ups.tries_source_first(operation):
@@ -100,7 +85,7 @@ def _fail(state: State, operation: VolumeOperation, code: str, message: str, ope
     elif is_certain and (elsewhere := kind.elsewhere(state, operation)) is not None:
         operations.requeue(state, elsewhere)
     elif is_final or operation.refusals >= MOST_REFUSALS:
-        _give_up(state, _with_part_removed(state, operation), FAILED, refusal)
+        _give_up(state, _with_part_removed(state, operation), rows.FAILED, refusal)
     elif kind.copies(state, operation) and not is_certain and (open_at or code != _PENDING):
         creating.begin_again(state, operation)
     else:
@@ -108,7 +93,7 @@ def _fail(state: State, operation: VolumeOperation, code: str, message: str, ope
         kind.retrying(state, operation)
 
 
-def _with_part_removed(state: State, operation: VolumeOperation) -> VolumeOperation:
+def _with_part_removed(state: State, operation: rows.VolumeOperation) -> rows.VolumeOperation:
     """Prepare a refused copy for its end, so that any part which the driver has already written is cleaned up. Other
     operations are returned unchanged."""
     if not (
@@ -123,7 +108,7 @@ def _with_part_removed(state: State, operation: VolumeOperation) -> VolumeOperat
     return replace(operation, partner=clean_ups.begin(state, replace(_in_doubt(operation), doubt=False)))
 
 
-def _may_be_older(state: State, operation: VolumeOperation) -> bool:
+def _may_be_older(state: State, operation: rows.VolumeOperation) -> bool:
     """Whether the operation used the user's own name, under which a clean-up might find data that this cluster never
     made."""
     return (
@@ -131,7 +116,7 @@ def _may_be_older(state: State, operation: VolumeOperation) -> bool:
     )
 
 
-def _in_doubt(operation: VolumeOperation) -> VolumeOperation:
+def _in_doubt(operation: rows.VolumeOperation) -> rows.VolumeOperation:
     """Mark the operation as one whose attempt may have had its effect. If its kind asks for that, tie it to
     the node that made the attempt."""
     if kind_of(operation).stays_after_doubt and operation.executor_at is not None:
@@ -139,7 +124,7 @@ def _in_doubt(operation: VolumeOperation) -> VolumeOperation:
     return replace(operation, doubt=True)
 
 
-def _give_up(state: State, operation: VolumeOperation, how: str, refusal: Refusal) -> None:
+def _give_up(state: State, operation: rows.VolumeOperation, how: str, refusal: Refusal) -> None:
     (kind_of(operation).give_up or operations.end)(state, operation, how, refusal)
 
 
@@ -149,14 +134,14 @@ def cancel(state: State, id: str) -> Refusal | None:
     operation = state.lifecycle.operations.get(id)
     if operation is None:
         return Refusal(404, f"no operation {short(id)}: it is over, or never was")
-    if operation.state == LEAKED:
-        operations.end(state, operation, CANCELLED, Refusal(operation.status, operation.error))
-    elif operation.state == ASSIGNED:
+    if operation.state == rows.LEAKED:
+        operations.end(state, operation, rows.CANCELLED, Refusal(operation.status, operation.error))
+    elif operation.state == rows.ASSIGNED:
         operations.store(state, replace(operation, cancelled=True))
-    elif operation.state == QUEUED:
-        _give_up(state, operation, CANCELLED, creating.cancellation(operation))
+    elif operation.state == rows.QUEUED:
+        _give_up(state, operation, rows.CANCELLED, creating.cancellation(operation))
         operations.assign(state, operation.plugin_id)
-    elif operation.state != CANCELLED:
+    elif operation.state != rows.CANCELLED:
         return Refusal(409, f"operation {operation.id} is over: it is {operation.state}")
     return None
 
@@ -172,7 +157,7 @@ def follow_time(state: State) -> None:
         plugins.add(operation.plugin_id)
         if operation.ended:
             state.lifecycle.forget(operation.id, state.index)
-        elif operation.state == ASSIGNED:
+        elif operation.state == rows.ASSIGNED:
             _fail(
                 state, operation, "UNKNOWN", f"node {operation.executor} didn't say how the call ended", state.log_time
             )
@@ -182,7 +167,7 @@ def follow_time(state: State) -> None:
         operations.assign(state, plugin_id)
 
 
-def _wake(state: State, operation: VolumeOperation) -> None:
+def _wake(state: State, operation: rows.VolumeOperation) -> None:
     state.lifecycle.store_quietly(replace(operation, not_before=0))
 
 
@@ -208,6 +193,6 @@ def follow_mounts(state: State, node_id: str) -> None:
     operations.assign_jobs(state)
     host = state.attachments.host(node_id)
     for operation in state.lifecycle.unfinished() if host is not None and host.unexpected else ():
-        volume = deleting.victim(state, operation) if operation.kind == DELETE else None
+        volume = deleting.victim(state, operation) if operation.kind == rows.DELETE else None
         if volume is not None and deleting.in_use(state, volume):
             cancel(state, operation.id)

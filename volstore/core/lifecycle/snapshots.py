@@ -13,27 +13,9 @@ from volstore.common.text import command_line
 from volstore.core.classes.use import snapshot_parameters
 from volstore.core.history.changes import SNAPSHOT_NAME
 from volstore.core.kept.rows import Deletion, remember
-from volstore.core.lifecycle import clean_ups, guards, lives, names, operations, placement, sizes, texts
+from volstore.core.lifecycle import clean_ups, guards, lives, names, operations, placement, rows, sizes, texts
 from volstore.core.lifecycle.creating import cancellation
 from volstore.core.lifecycle.kinds import Kind
-from volstore.core.lifecycle.rows import (
-    ASSIGNED,
-    CANCELLED,
-    CUT_SNAPSHOT,
-    DELETE_SNAPSHOT,
-    DONE,
-    FAILED,
-    REMOVE_SNAPSHOT,
-    SNAPSHOT,
-    CallResult,
-    FullOperation,
-    MarkedSnapshot,
-    Root,
-    VolumeOperation,
-    VolumeSnapshot,
-    full_operation,
-    full_snapshot,
-)
 from volstore.core.nodes import executors as able
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
@@ -100,9 +82,9 @@ def take(
     row, disk = lifecycle.snapshot_named(plugin_id, volume.namespace, name), lifecycle.disk_of(volume)
     if row is not None and row.ready:
         return ""
-    operation = VolumeOperation(
-        kind=SNAPSHOT,
-        call=CUT_SNAPSHOT,
+    operation = rows.VolumeOperation(
+        kind=rows.SNAPSHOT,
+        call=rows.CUT_SNAPSHOT,
         plugin_id=plugin_id,
         namespace=volume.namespace,
         volume_id=volume.id,
@@ -123,7 +105,7 @@ def take(
     if state.has(levels.DISK_LIVES):
         source = lives.pin(state, volume)
         operation = replace(
-            full_operation(operation),
+            rows.full_operation(operation),
             class_name=source.class_name,
             source_born=source.born,
             source_size=sizes.for_a_copy_of(state, volume),
@@ -134,24 +116,26 @@ def take(
     return id
 
 
-def succeeded(state: State, operation: VolumeOperation, result: CallResult) -> None:
+def succeeded(state: State, operation: rows.VolumeOperation, result: rows.CallResult) -> None:
     """Handle a successful CreateSnapshot. If the snapshot isn't ready yet, the call is repeated later, because that is
     how CSI asks for a snapshot's progress."""
     old = state.lifecycle.snapshot(operation.plugin_id, result.id)
     if old is None and operation.cancelled and not operation.snapshot_id:
-        clean_ups.abandon(state, operation, CANCELLED, cancellation(operation), result.id)
+        clean_ups.abandon(state, operation, rows.CANCELLED, cancellation(operation), result.id)
         return
     if operation.snapshot_id not in ("", result.id):
         text = f"snapshot {quoted(operation.snapshot_id)} has vanished before it was ready: delete it, and take another"
-        clean_ups.abandon(state, operation, FAILED, Refusal(409, text), "" if old else result.id)
+        clean_ups.abandon(state, operation, rows.FAILED, Refusal(409, text), "" if old else result.id)
         return
     if old is not None and old.csi_name != operation.csi_name:
         text = texts.OTHER_SOURCE.format(name=quoted(operation.name), disk=quoted(operation.external_id))
-        operations.end(state, operation, FAILED, Refusal(409, f"{text}: the plugin answered with another snapshot"))
+        operations.end(
+            state, operation, rows.FAILED, Refusal(409, f"{text}: the plugin answered with another snapshot")
+        )
         return
     row = old or _new(state, operation, result)
     if INCONSISTENT in result.context and state.has(levels.INCONSISTENT_SNAPSHOTS):
-        row = MarkedSnapshot(**asdict(full_snapshot(row)) | {"inconsistent": True})
+        row = rows.MarkedSnapshot(**asdict(rows.full_snapshot(row)) | {"inconsistent": True})
     if old is None:
         _record(state, row, "", row.name)
     row = replace(row, size=result.size, ready=result.ready, late_until=max(row.late_until, operation.late_until))
@@ -159,9 +143,9 @@ def succeeded(state: State, operation: VolumeOperation, result: CallResult) -> N
         state.lifecycle.put_snapshot(replace(row, modify_index=state.index))
     operation = replace(operation, snapshot_id=result.id, doubt=False, late_until=0)
     if result.ready:
-        operations.end(state, operation, DONE)
+        operations.end(state, operation, rows.DONE)
     elif operation.cancelled:
-        operations.end(state, operation, CANCELLED, cancellation(operation))
+        operations.end(state, operation, rows.CANCELLED, cancellation(operation))
     else:
         operations.requeue(
             state,
@@ -170,9 +154,9 @@ def succeeded(state: State, operation: VolumeOperation, result: CallResult) -> N
         )
 
 
-def _new(state: State, operation: VolumeOperation, result: CallResult) -> VolumeSnapshot:
+def _new(state: State, operation: rows.VolumeOperation, result: rows.CallResult) -> rows.VolumeSnapshot:
     source = _source(state, operation)
-    row = VolumeSnapshot(
+    row = rows.VolumeSnapshot(
         plugin_id=operation.plugin_id,
         id=result.id,
         namespace=operation.namespace,
@@ -187,13 +171,13 @@ def _new(state: State, operation: VolumeOperation, result: CallResult) -> Volume
         secrets=source.secrets if source else NOTHING,
         place=operation.place,
         home=operation.home,
-        subdirectory=(operation.root or Root()).subdirectory,
+        subdirectory=(operation.root or rows.Root()).subdirectory,
         create_index=state.index,
     )
-    if not isinstance(operation, FullOperation):
+    if not isinstance(operation, rows.FullOperation):
         return row
     return replace(
-        full_snapshot(row),
+        rows.full_snapshot(row),
         source_born=operation.source_born,
         class_name=operation.class_name,
         capacity=operation.source_size,
@@ -201,16 +185,20 @@ def _new(state: State, operation: VolumeOperation, result: CallResult) -> Volume
     )
 
 
-def _record(state: State, row: VolumeSnapshot, old: str, new: str) -> None:
+def _record(state: State, row: rows.VolumeSnapshot, old: str, new: str) -> None:
     """Note in the volume's history that a snapshot was taken or deleted. Scheduled snapshots are left out, because they
     would soon push everything else out of the history."""
     if not row.scheduled and _source(state, row):
         state.recorder.note(state, (row.namespace, row.volume_id), SNAPSHOT_NAME, old, new)
 
 
-def _source(state: State, snapshot: VolumeSnapshot | VolumeOperation) -> Volume | None:
+def _source(state: State, snapshot: rows.VolumeSnapshot | rows.VolumeOperation) -> Volume | None:
     """The volume of which the snapshot is or was taken, if that volume is still registered with the same disk."""
-    if isinstance(snapshot, VolumeSnapshot) and state.has(levels.DISK_LIVES) and not lives.has_source(state, snapshot):
+    if (
+        isinstance(snapshot, rows.VolumeSnapshot)
+        and state.has(levels.DISK_LIVES)
+        and not lives.has_source(state, snapshot)
+    ):
         return None
     volume = state.volume(snapshot.namespace, snapshot.volume_id)
     return (
@@ -220,12 +208,12 @@ def _source(state: State, snapshot: VolumeSnapshot | VolumeOperation) -> Volume 
     )
 
 
-def gives_way(state: State, operation: VolumeOperation) -> bool:
+def gives_way(state: State, operation: rows.VolumeOperation) -> bool:
     """Whether the operation is a scheduled snapshot that has no ID yet, and may be cancelled for a delete or a revert.
     Otherwise a schedule that keeps failing would block its volume's delete for ever."""
     return (
         state.has(levels.GUARDED_DELETES)
-        and operation.kind == SNAPSHOT
+        and operation.kind == rows.SNAPSHOT
         and operation.scheduled
         and not operation.snapshot_id
     )
@@ -238,16 +226,16 @@ def make_way(state: State, volume: Volume) -> None:
             _stop(state, operation)
 
 
-def _stop(state: State, taking: VolumeOperation) -> None:
+def _stop(state: State, taking: rows.VolumeOperation) -> None:
     """Cancel a snapshot's operation. A running call can't be stopped, so the operation is then only marked, and the
     next operation on the disk waits for that call."""
-    if taking.state == ASSIGNED:
+    if taking.state == rows.ASSIGNED:
         operations.store(state, replace(taking, cancelled=True))
     else:
-        abandon(state, taking, CANCELLED, cancellation(taking))
+        abandon(state, taking, rows.CANCELLED, cancellation(taking))
 
 
-def abandon(state: State, operation: VolumeOperation, how: str, refusal: Refusal) -> None:
+def abandon(state: State, operation: rows.VolumeOperation, how: str, refusal: Refusal) -> None:
     """End a snapshot's operation before the snapshot is ready. A snapshot that already has a row stays listed as not
     ready, and any other is cleaned up."""
     row = state.lifecycle.snapshot(operation.plugin_id, operation.snapshot_id)
@@ -259,14 +247,14 @@ def abandon(state: State, operation: VolumeOperation, how: str, refusal: Refusal
     operations.end(state, operation, how, refusal)
 
 
-def unlisted(plugin_id: str, id: str, namespace: str) -> VolumeSnapshot:
+def unlisted(plugin_id: str, id: str, namespace: str) -> rows.VolumeSnapshot:
     """A stand-in row for a snapshot that wasn't taken here, so that it can be deleted like any other."""
-    return VolumeSnapshot(
+    return rows.VolumeSnapshot(
         plugin_id=plugin_id, id=id, namespace=namespace, name="", csi_name="", volume_id="", external_id=""
     )
 
 
-def begin_delete(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NOTHING) -> str | Refusal:
+def begin_delete(state: State, row: rows.VolumeSnapshot, secrets: dict[str, str] = NOTHING) -> str | Refusal:
     """Begin to delete a snapshot, or join the running delete, and return the operation's ID. `secrets` override the
     secrets of the snapshot's source."""
     lifecycle, plugin_id = state.lifecycle, row.plugin_id
@@ -277,7 +265,7 @@ def begin_delete(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NO
         return refusal
     earlier = lifecycle.dropping(plugin_id, row.id, state.log_time)
     if earlier is not None and not earlier.ended:
-        if earlier.kind != DELETE_SNAPSHOT or earlier.cancelled or earlier.namespace != row.namespace:
+        if earlier.kind != rows.DELETE_SNAPSHOT or earlier.cancelled or earlier.namespace != row.namespace:
             return Refusal(409, f"snapshot {quoted(row.id)} has a pending operation: {earlier.id}")
         lifecycle.store_quietly(replace(earlier, secrets=earlier.secrets | secrets))
         return earlier.id
@@ -288,16 +276,16 @@ def begin_delete(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NO
     if refusal := refusal or operations.crowd_refusal(state, row.namespace):
         return refusal
     taking = lifecycle.taking(plugin_id, row.namespace, row.name)
-    is_asked = taking is not None and taking.state == ASSIGNED
+    is_asked = taking is not None and taking.state == rows.ASSIGNED
     if taking is not None:
         _stop(state, taking)
     stored = lifecycle.snapshot(plugin_id, row.id)
     if stored is not None and (stored.late_until > state.log_time or is_asked):
         lifecycle.put_snapshot(replace(stored, may_return=True, modify_index=state.index))
     source = _source(state, row)
-    operation = VolumeOperation(
-        kind=DELETE_SNAPSHOT,
-        call=REMOVE_SNAPSHOT,
+    operation = rows.VolumeOperation(
+        kind=rows.DELETE_SNAPSHOT,
+        call=rows.REMOVE_SNAPSHOT,
         plugin_id=plugin_id,
         namespace=row.namespace,
         volume_id=row.volume_id,
@@ -315,7 +303,7 @@ def begin_delete(state: State, row: VolumeSnapshot, secrets: dict[str, str] = NO
     return id
 
 
-def _disk_refusal(state: State, row: VolumeSnapshot) -> Refusal | None:
+def _disk_refusal(state: State, row: rows.VolumeSnapshot) -> Refusal | None:
     """Refuse to delete a snapshot if the driver might delete a disk with it.
 
     Some drivers keep disks and snapshots in one directory, and delete whatever has the name. A generated name can't
@@ -335,7 +323,7 @@ def _disk_refusal(state: State, row: VolumeSnapshot) -> Refusal | None:
     return Refusal(409, f"validation: {text}: {remedy}")
 
 
-def forget(state: State, row: VolumeSnapshot) -> Refusal | None:
+def forget(state: State, row: rows.VolumeSnapshot) -> Refusal | None:
     """Remove the snapshot's row without calling the driver."""
     lifecycle = state.lifecycle
     dropping = lifecycle.dropping(row.plugin_id, row.id, state.log_time)
@@ -349,7 +337,7 @@ def forget(state: State, row: VolumeSnapshot) -> Refusal | None:
     return None
 
 
-def delete_succeeded(state: State, operation: VolumeOperation, result: CallResult) -> None:
+def delete_succeeded(state: State, operation: rows.VolumeOperation, result: rows.CallResult) -> None:
     """Handle a successful DeleteSnapshot. If a late call could still take the snapshot again, a clean-up follows."""
     if (row := state.lifecycle.snapshot(operation.plugin_id, operation.snapshot_id)) is not None:
         state.lifecycle.remove_snapshot(row, state.index)
@@ -357,14 +345,14 @@ def delete_succeeded(state: State, operation: VolumeOperation, result: CallResul
             remember(state.deletions.snapshots, Deletion(row.plugin_id, row.id, state.index, state.stamp))
         _record(state, row, row.name, "")
         if row.may_return:
-            again = replace(operation, call=CUT_SNAPSHOT, parameters=row.parameters, late_until=row.late_until)
+            again = replace(operation, call=rows.CUT_SNAPSHOT, parameters=row.parameters, late_until=row.late_until)
             clean_ups.begin(state, again)
-    operations.end(state, operation, DONE)
+    operations.end(state, operation, rows.DONE)
 
 
 # Once a snapshot has its ID, it has a row, and further calls only ask whether it is ready.
 Kind(
-    SNAPSHOT,
+    rows.SNAPSHOT,
     succeeded=succeeded,
     give_up=abandon,
     doing=lambda operation: "taking the snapshot",
@@ -372,4 +360,4 @@ Kind(
     may_be_older=lambda state, operation: not (operation.scheduled or operation.snapshot_id),
     leaks_if_stopped=lambda operation: operation.doubt and not operation.snapshot_id,
 )
-Kind(DELETE_SNAPSHOT, succeeded=delete_succeeded, doing=lambda operation: "deleting the snapshot")
+Kind(rows.DELETE_SNAPSHOT, succeeded=delete_succeeded, doing=lambda operation: "deleting the snapshot")

@@ -6,58 +6,48 @@ begins with "validation", since Terraform's provider retries all other errors fo
 
 from __future__ import annotations
 
-from volstore.core.lifecycle.rows import (
-    CREATE_VOLUME,
-    CUT_SNAPSHOT,
-    DELETE_VOLUME,
-    EXPAND_VOLUME,
-    LIST_SNAPSHOTS,
-    LIST_VOLUMES,
-    REMOVE_SNAPSHOT,
-    VALIDATE,
-    VolumeOperation,
-)
+from volstore.core.lifecycle import rows
 from volstore.core.rules import Refusal, quoted
 
 _SHOWN = 1024
 """A driver's message is cut off after this many characters."""
 
 _DOING = {
-    CREATE_VOLUME: "controller create volume",
-    DELETE_VOLUME: "controller delete volume",
-    EXPAND_VOLUME: "unable to expand volume: controller expand volume",
-    CUT_SNAPSHOT: "could not create snapshot: controller create snapshot",
-    REMOVE_SNAPSHOT: "could not delete {snapshot}: controller delete snapshot",
-    VALIDATE: "controller validate volume",
-    LIST_VOLUMES: "controller list volumes",
-    LIST_SNAPSHOTS: "controller list snapshots",
+    rows.CREATE_VOLUME: "controller create volume",
+    rows.DELETE_VOLUME: "controller delete volume",
+    rows.EXPAND_VOLUME: "unable to expand volume: controller expand volume",
+    rows.CUT_SNAPSHOT: "could not create snapshot: controller create snapshot",
+    rows.REMOVE_SNAPSHOT: "could not delete {snapshot}: controller delete snapshot",
+    rows.VALIDATE: "controller validate volume",
+    rows.LIST_VOLUMES: "controller list volumes",
+    rows.LIST_SNAPSHOTS: "controller list snapshots",
 }
 INCOMPATIBLE = "volume {name} already exists but is incompatible with these parameters"
 OTHER_SOURCE = "snapshot {name} already exists but is incompatible with volume ID {disk}"
 SNAPSHOT_IN_USE = "snapshot {snapshot} could not be deleted because it is in use"
 ONLINE = "volume {disk} cannot be expanded online"
 _MEANINGS = {
-    (CREATE_VOLUME, "ALREADY_EXISTS"): INCOMPATIBLE,
-    (CREATE_VOLUME, "OUT_OF_RANGE"): "unsupported capacity_range for volume {name}",
-    (CREATE_VOLUME, "NOT_FOUND"): "volume {name} content source {source} does not exist",
+    (rows.CREATE_VOLUME, "ALREADY_EXISTS"): INCOMPATIBLE,
+    (rows.CREATE_VOLUME, "OUT_OF_RANGE"): "unsupported capacity_range for volume {name}",
+    (rows.CREATE_VOLUME, "NOT_FOUND"): "volume {name} content source {source} does not exist",
     (
-        CREATE_VOLUME,
+        rows.CREATE_VOLUME,
         "INVALID_ARGUMENT",
     ): "volume {name} snapshot source {source} is not compatible with these parameters",
-    (CREATE_VOLUME, "RESOURCE_EXHAUSTED"): "unable to provision {name} in accessible_topology",
-    (DELETE_VOLUME, "FAILED_PRECONDITION"): "volume {disk} is in use",
-    (EXPAND_VOLUME, "INVALID_ARGUMENT"): "requested capabilities not compatible with volume {disk}",
-    (EXPAND_VOLUME, "NOT_FOUND"): "volume {disk} could not be found",
-    (EXPAND_VOLUME, "FAILED_PRECONDITION"): ONLINE,
-    (EXPAND_VOLUME, "OUT_OF_RANGE"): "unsupported capacity_range for volume {disk}",
-    (CUT_SNAPSHOT, "ALREADY_EXISTS"): OTHER_SOURCE,
-    (CUT_SNAPSHOT, "ABORTED"): "snapshot {name} is already pending",
-    (CUT_SNAPSHOT, "RESOURCE_EXHAUSTED"): "storage provider does not have enough space for this snapshot",
-    (REMOVE_SNAPSHOT, "FAILED_PRECONDITION"): SNAPSHOT_IN_USE,
-    (REMOVE_SNAPSHOT, "ABORTED"): "snapshot {snapshot} has a pending operation",
-    (VALIDATE, "NOT_FOUND"): "volume {disk} could not be found",
-    (LIST_VOLUMES, "ABORTED"): "invalid starting token {name}",
-    (LIST_SNAPSHOTS, "ABORTED"): "invalid starting token {name}",
+    (rows.CREATE_VOLUME, "RESOURCE_EXHAUSTED"): "unable to provision {name} in accessible_topology",
+    (rows.DELETE_VOLUME, "FAILED_PRECONDITION"): "volume {disk} is in use",
+    (rows.EXPAND_VOLUME, "INVALID_ARGUMENT"): "requested capabilities not compatible with volume {disk}",
+    (rows.EXPAND_VOLUME, "NOT_FOUND"): "volume {disk} could not be found",
+    (rows.EXPAND_VOLUME, "FAILED_PRECONDITION"): ONLINE,
+    (rows.EXPAND_VOLUME, "OUT_OF_RANGE"): "unsupported capacity_range for volume {disk}",
+    (rows.CUT_SNAPSHOT, "ALREADY_EXISTS"): OTHER_SOURCE,
+    (rows.CUT_SNAPSHOT, "ABORTED"): "snapshot {name} is already pending",
+    (rows.CUT_SNAPSHOT, "RESOURCE_EXHAUSTED"): "storage provider does not have enough space for this snapshot",
+    (rows.REMOVE_SNAPSHOT, "FAILED_PRECONDITION"): SNAPSHOT_IN_USE,
+    (rows.REMOVE_SNAPSHOT, "ABORTED"): "snapshot {snapshot} has a pending operation",
+    (rows.VALIDATE, "NOT_FOUND"): "volume {disk} could not be found",
+    (rows.LIST_VOLUMES, "ABORTED"): "invalid starting token {name}",
+    (rows.LIST_SNAPSHOTS, "ABORTED"): "invalid starting token {name}",
 }
 FINAL = {
     "INVALID_ARGUMENT": 400,
@@ -88,13 +78,13 @@ def of_driver(
     return Refusal(FINAL.get(code, 502), f"{word}{text}: {said}{message[:_SHOWN]}")
 
 
-def subject(operation: VolumeOperation) -> str:
+def subject(operation: rows.VolumeOperation) -> str:
     """Name an operation, as in "backup of volume db1". The setup of a backup target has no volume."""
     whose = f"volume {operation.volume_id}" if operation.volume_id else f"namespace {operation.namespace}"
     return f"{operation.kind} of {whose}"
 
 
-def of_operation(operation: VolumeOperation, code: str, message: str) -> Refusal:
+def of_operation(operation: rows.VolumeOperation, code: str, message: str) -> Refusal:
     if operation.is_job:
         return Refusal(FINAL.get(code, 502), f"{subject(operation)}: {message[:_SHOWN]}")
     volume = operation.volume

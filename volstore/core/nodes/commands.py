@@ -24,23 +24,8 @@ from volstore.core.history.changes import NODE_DRAINED, NODE_GONE, REQUEST, SWEP
 from volstore.core.host_volumes import commands as host_volumes
 from volstore.core.lifecycle import outcomes
 from volstore.core.nodes import kept_drains
+from volstore.core.nodes import rows as node_rows
 from volstore.core.nodes.plugins import Agreed, follow_node
-from volstore.core.nodes.rows import (
-    BUILT_IN_POOLS,
-    CANCELED,
-    COMPLETE,
-    DEFAULT_POOL,
-    DRAINING,
-    NODE_STATUSES,
-    Drain,
-    Fingerprint,
-    LastDrain,
-    Node,
-    NodePool,
-    Plugin,
-    ReportedNode,
-    reported,
-)
 from volstore.core.nodes.tables import provider_of, requires_controller
 from volstore.core.quota import LEAST_REWRITTEN, LOOKED_AT
 from volstore.core.rules import Refusal, id_refusal, quoted
@@ -63,30 +48,32 @@ class ReportNode(Command, frozen=True, tag="describe-node"):
     decide whether its plugins need a controller.
     """
 
-    node: ReportedNode
+    node: node_rows.ReportedNode
     manages: bool = False
     trusted: bool = True
 
 
 def report_node(
-    state: State, node: ReportedNode, *, manages: bool, trusted: bool, weighs: bool = True
+    state: State, node: node_rows.ReportedNode, *, manages: bool, trusted: bool, weighs: bool = True
 ) -> Refusal | None:
     """Store a node's report. Its drain and its eligibility stay as they are, because only operators set them."""
     old, kept = state.node(node.id), kept_drains.kept_for(state, node.id)
     if old is not None:
-        before = reported(old)
+        before = node_rows.reported(old)
         node = replace(node, ineligible=before.ineligible, drain=before.drain, last_drain=before.last_drain)
     elif kept is not None:
         node = replace(node, ineligible=True, last_drain=kept.last_drain)
     agreed = None
     if weighs:
         node, agreed = weighed(state, node, trusted=trusted)
-    refusal = pool_refusal(NodePool(name=node.node_pool)) if node.node_pool != DEFAULT_POOL else None
+    refusal = (
+        pool_refusal(node_rows.NodePool(name=node.node_pool)) if node.node_pool != node_rows.DEFAULT_POOL else None
+    )
     refusal = refusal or _one_too_many(state, node.node_pool) or put_node(state, node, agreed)
     if refusal is not None:
         return refusal
     if state.pools.get(node.node_pool) is None:  # As in Nomad, a node's report creates its pool.
-        state.put_pool(NodePool(name=node.node_pool, create_index=state.index, modify_index=state.index))
+        state.put_pool(node_rows.NodePool(name=node.node_pool, create_index=state.index, modify_index=state.index))
     if manages:
         manage(state, node.id)
         agent_registered(state, node.id)
@@ -98,7 +85,7 @@ def report_node(
     return None
 
 
-def put_node(state: State, node: Node, agreed: dict[str, Agreed] | None = None) -> Refusal | None:
+def put_node(state: State, node: node_rows.Node, agreed: dict[str, Agreed] | None = None) -> Refusal | None:
     refusal = check_put_node(state, node)
     if refusal is not None:
         return refusal
@@ -117,7 +104,7 @@ def put_node(state: State, node: Node, agreed: dict[str, Agreed] | None = None) 
     return None
 
 
-def check_put_node(state: State, node: Node) -> Refusal | None:
+def check_put_node(state: State, node: node_rows.Node) -> Refusal | None:
     """Refuse a malformed report, and a report without the secret that the node has reported before."""
     refusal = id_refusal("node", node.id) or _status_refusal(node.status)
     for name, fingerprints in (
@@ -134,12 +121,12 @@ def check_put_node(state: State, node: Node) -> Refusal | None:
 
 
 def _status_refusal(status: str) -> str | None:
-    if status in NODE_STATUSES:
+    if status in node_rows.NODE_STATUSES:
         return None
-    return f"validation: unknown node status {quoted(status)}, one of: {', '.join(NODE_STATUSES)}"
+    return f"validation: unknown node status {quoted(status)}, one of: {', '.join(node_rows.NODE_STATUSES)}"
 
 
-def _fingerprints_refusal(name: str, fingerprints: dict[str, Fingerprint]) -> str | None:
+def _fingerprints_refusal(name: str, fingerprints: dict[str, node_rows.Fingerprint]) -> str | None:
     for plugin_id, fingerprint in fingerprints.items():
         refusal = id_refusal("plugin", plugin_id)
         if refusal is not None:
@@ -152,16 +139,18 @@ def _fingerprints_refusal(name: str, fingerprints: dict[str, Fingerprint]) -> st
     return None
 
 
-def normalised_node(node: Node) -> Node:
+def normalised_node(node: node_rows.Node) -> node_rows.Node:
     """The node, with each fingerprint's plugin ID set to its key."""
 
-    def named(fingerprints: dict[str, Fingerprint]) -> dict[str, Fingerprint]:
+    def named(fingerprints: dict[str, node_rows.Fingerprint]) -> dict[str, node_rows.Fingerprint]:
         return {id: replace(fingerprint, plugin_id=id) for id, fingerprint in fingerprints.items()}
 
     return replace(node, controller_plugins=named(node.controller_plugins), node_plugins=named(node.node_plugins))
 
 
-def _move_node(state: State, old: Node | None, new: Node, agreed: dict[str, Agreed] | None = None) -> None:
+def _move_node(
+    state: State, old: node_rows.Node | None, new: node_rows.Node, agreed: dict[str, Agreed] | None = None
+) -> None:
     same_status = old is not None and old.status == new.status
     moved = replace(
         new,
@@ -187,13 +176,15 @@ def manage(state: State, node_id: str) -> None:
     outcomes.follow_node(state, node_id)
 
 
-def weighed(state: State, node: ReportedNode, *, trusted: bool) -> tuple[ReportedNode, dict[str, Agreed]]:
+def weighed(
+    state: State, node: node_rows.ReportedNode, *, trusted: bool
+) -> tuple[node_rows.ReportedNode, dict[str, Agreed]]:
     """Weigh a report against the other nodes' reports. Return the report to store, and the resulting properties of its
     plugins.
 
     A node decides alone about plugins that no other node runs.
     """
-    old = state.node(node.id) or Node(id=node.id)
+    old = state.node(node.id) or node_rows.Node(id=node.id)
     controllers = dict(node.controller_plugins)
     agreed: dict[str, Agreed] = {}
     for id in {*node.controller_plugins, *node.node_plugins}:
@@ -219,7 +210,7 @@ def not_allowed(node_id: str) -> str:
     return f'not allowed: grant plugin {{ policy = "write" }} in the policy node-{node_id}, then start the agent again'
 
 
-def _provider(state: State, plugin: Plugin, old: Node, new: Node) -> str:
+def _provider(state: State, plugin: node_rows.Plugin, old: node_rows.Node, new: node_rows.Node) -> str:
     def others(provider: str) -> int:
         return state.instances.providing(plugin.id, provider) - (provider_of(old, plugin.id) == provider)
 
@@ -227,7 +218,9 @@ def _provider(state: State, plugin: Plugin, old: Node, new: Node) -> str:
     return said if said and (not plugin.provider or others(said) + 1 > others(plugin.provider)) else plugin.provider
 
 
-def _objection(plugin: Plugin, provider: str, node_id: str, seen: Fingerprint, *, trusted: bool) -> str:
+def _objection(
+    plugin: node_rows.Plugin, provider: str, node_id: str, seen: node_rows.Fingerprint, *, trusted: bool
+) -> str:
     if seen.provider not in ("", provider):
         return (
             f"other nodes run this plugin with the provider {quoted(provider)}: give this one another ID, or start "
@@ -245,14 +238,14 @@ def carry_over(before: State, after: State, node_id: str) -> None:
     if node is None:
         raise ValueError("a host is removed with its node")
     if after.node(node_id) is None:
-        told, agreed = weighed(after, reported(node), trusted=True)
+        told, agreed = weighed(after, node_rows.reported(node), trusted=True)
         if after.pools.get(told.node_pool) is None:
-            after.put_pool(NodePool(name=told.node_pool, create_index=after.index, modify_index=after.index))
+            after.put_pool(node_rows.NodePool(name=told.node_pool, create_index=after.index, modify_index=after.index))
         _move_node(after, None, replace(told, drain=None), agreed)
     manage(after, node_id)
 
 
-def may_report_node(state: State, rights: Rights, node: Node) -> bool:
+def may_report_node(state: State, rights: Rights, node: node_rows.Node) -> bool:
     """Whether the caller may report this node.
 
     A known node proves its identity by its secret, in the report or as its token. An unknown node needs a token that
@@ -277,7 +270,7 @@ def _node_cost(state: State, id: str) -> int:
     return 0 if node is None else state.node_bytes(id) + _plugins(node) * LEAST_REWRITTEN
 
 
-def _plugins(node: Node) -> int:
+def _plugins(node: node_rows.Node) -> int:
     return len(node.node_plugins) + len(node.controller_plugins)
 
 
@@ -315,7 +308,7 @@ def check_set_node_status(state: State, command: SetNodeStatus) -> Refusal | Non
     return _changed_meanwhile(node, command.if_modify_index)
 
 
-def _changed_meanwhile(node: Node, wanted: int) -> Refusal | None:
+def _changed_meanwhile(node: node_rows.Node, wanted: int) -> Refusal | None:
     if wanted in (0, node.modify_index):
         return None
     return Refusal(409, f"node {node.id} has changed meanwhile: its ModifyIndex is {node.modify_index}, not {wanted}")
@@ -470,7 +463,7 @@ class UpdateDrain(Command, frozen=True, tag="update-drain-v2"):
     """
 
     id: str
-    drain: Drain | None = None
+    drain: node_rows.Drain | None = None
     eligible: bool = False
     meta: dict[str, str] = field(default_factory=dict)
 
@@ -483,7 +476,7 @@ def _update_drain(state: State, command: UpdateDrain) -> Refusal | None:
     node = state.node(command.id)
     if node is None:
         return _NOT_FOUND
-    on, known = command.drain is not None, reported(node)
+    on, known = command.drain is not None, node_rows.reported(node)
     if state.attachments.host(node.id) is not None:
         refusal = fences.drain(state, node.id, on=on)
         if refusal is not None:
@@ -492,14 +485,16 @@ def _update_drain(state: State, command: UpdateDrain) -> Refusal | None:
     if drain is not None:
         started = known.drain.started_at if known.drain is not None else state.stamp
         drain = replace(drain, started_at=started)
-        last = LastDrain(status=DRAINING, started_at=started, updated_at=state.stamp, meta=command.meta)
+        last = node_rows.LastDrain(
+            status=node_rows.DRAINING, started_at=started, updated_at=state.stamp, meta=command.meta
+        )
     elif known.drain is not None and last is not None:
-        last = replace(last, status=CANCELED, updated_at=state.stamp, meta=command.meta or last.meta)
+        last = replace(last, status=node_rows.CANCELED, updated_at=state.stamp, meta=command.meta or last.meta)
     _put(state, replace(known, drain=drain, last_drain=last, ineligible=on or not command.eligible))
     return None
 
 
-def _put(state: State, node: ReportedNode) -> None:
+def _put(state: State, node: node_rows.ReportedNode) -> None:
     """Store the node, and update the tables that depend on it."""
     old = state.node(node.id)
     state.put_node(replace(node, modify_index=state.index), heard=False)
@@ -535,16 +530,16 @@ def end_drains(state: State) -> None:
         _end_drain(state, EndDrain(id))
 
 
-def drained(state: State, node: Node | None) -> bool:
+def drained(state: State, node: node_rows.Node | None) -> bool:
     """Whether the node's drain is complete: no claims are left there."""
-    return isinstance(node, ReportedNode) and node.drain is not None and not state.volumes_claimed_on(node.id)
+    return isinstance(node, node_rows.ReportedNode) and node.drain is not None and not state.volumes_claimed_on(node.id)
 
 
 def _end_drain(state: State, command: EndDrain) -> Refusal | None:
     """End a complete drain. The node stays ineligible, as in Nomad."""
     node = state.node(command.id)
-    if isinstance(node, ReportedNode) and drained(state, node):
-        last = node.last_drain and replace(node.last_drain, status=COMPLETE, updated_at=state.stamp)
+    if isinstance(node, node_rows.ReportedNode) and drained(state, node):
+        last = node.last_drain and replace(node.last_drain, status=node_rows.COMPLETE, updated_at=state.stamp)
         _put(state, replace(node, drain=None, last_drain=last))
     return None
 
@@ -570,7 +565,7 @@ def _set_eligibility(state: State, command: SetEligibility) -> Refusal | None:
     node = state.node(command.id)
     if node is None:
         return _NOT_FOUND
-    known = reported(node)
+    known = node_rows.reported(node)
     if command.eligible and known.drain is not None:
         return Refusal(
             409, f"can not set node {node.id}'s scheduling eligibility to eligible while it is draining: end that first"
@@ -598,12 +593,12 @@ Declaration(
 class PutNodePool(Command, frozen=True, tag="put-node-pool"):
     """Create or replace a node pool. The indexes in `pool` are empty."""
 
-    pool: NodePool
+    pool: node_rows.NodePool
 
 
-def pool_refusal(pool: NodePool) -> Refusal | None:
+def pool_refusal(pool: node_rows.NodePool) -> Refusal | None:
     """Refuse an invalid node pool. A pool that a node's report names is checked here too."""
-    if pool.name in BUILT_IN_POOLS:
+    if pool.name in node_rows.BUILT_IN_POOLS:
         return Refusal(400, f"validation: modifying node pool {quoted(pool.name)} is not allowed")
     if not _POOL_NAME.fullmatch(pool.name):
         return Refusal(
@@ -648,7 +643,7 @@ class DeleteNodePool(Command, frozen=True, tag="delete-node-pool"):
 
 def _delete_pool(state: State, command: DeleteNodePool) -> Refusal | None:
     name = command.name
-    if name in BUILT_IN_POOLS:
+    if name in node_rows.BUILT_IN_POOLS:
         return Refusal(400, f"validation: deleting node pool {quoted(name)} is not allowed")
     if state.pools.get(name) is None:
         return Refusal(404, "node pool not found")

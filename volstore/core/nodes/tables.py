@@ -9,15 +9,7 @@ from typing import TypeVar
 import msgspec
 
 from volstore.core.events import NodeChanged
-from volstore.core.nodes.rows import (
-    BUILT_IN_POOLS,
-    DEFAULT_POOL,
-    Fingerprint,
-    Node,
-    NodePool,
-    ReportedNode,
-    controller_calls,
-)
+from volstore.core.nodes import rows
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Ordered, grown, with_prefix
 from volstore.core.store.tombstones import NODE, POOL, Tombstones
@@ -34,25 +26,25 @@ class NodePools:
     __slots__ = ("_nodes", "table")
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
-        self.table = Rows(POOL, "node_pools", NodePool, lambda row: row.name, tombstones, note)
+        self.table = Rows(POOL, "node_pools", rows.NodePool, lambda row: row.name, tombstones, note)
         self._nodes: dict[str, set[str]] = {}
 
-    def get(self, name: str) -> NodePool | None:
-        return BUILT_IN_POOLS.get(name) or self.table.get(name)
+    def get(self, name: str) -> rows.NodePool | None:
+        return rows.BUILT_IN_POOLS.get(name) or self.table.get(name)
 
-    def __iter__(self) -> Iterator[NodePool]:
+    def __iter__(self) -> Iterator[rows.NodePool]:
         return iter(self.all())
 
     def moved_since(self, name: str, index: int) -> bool:
-        built_in = BUILT_IN_POOLS.get(name)
+        built_in = rows.BUILT_IN_POOLS.get(name)
         return self.table.moved_since(name, index) if built_in is None else built_in.modify_index > index
 
     def any_moved_since(self, index: int) -> bool:
         return self.table.any_moved_since(index)
 
-    def all(self, prefix: str = "") -> list[NodePool]:
+    def all(self, prefix: str = "") -> list[rows.NodePool]:
         """All pools, by name."""
-        pools = {**BUILT_IN_POOLS, **self.table.rows}
+        pools = {**rows.BUILT_IN_POOLS, **self.table.rows}
         return [pools[name] for name in sorted(pools) if name.startswith(prefix)]
 
     def node_ids(self, name: str) -> list[str]:
@@ -65,7 +57,7 @@ class NodePools:
     def has_nodes(self, name: str) -> bool:
         return name in self._nodes
 
-    def follow(self, old: Node | None, new: Node | None) -> None:
+    def follow(self, old: rows.Node | None, new: rows.Node | None) -> None:
         """Update the index from a node's report `old` to `new`."""
         before, after = _pool_of(old), _pool_of(new)
         if before == after:
@@ -78,10 +70,10 @@ class NodePools:
             self._nodes.setdefault(after, set()).add(new.id)
 
 
-def _pool_of(node: Node | None) -> str | None:
+def _pool_of(node: rows.Node | None) -> str | None:
     if node is None:
         return None
-    return node.node_pool if isinstance(node, ReportedNode) else DEFAULT_POOL
+    return node.node_pool if isinstance(node, rows.ReportedNode) else rows.DEFAULT_POOL
 
 
 class Draining:
@@ -96,8 +88,8 @@ class Draining:
         self._ids: dict[str, None] = {}
         self.left: dict[str, None] = {}
 
-    def follow(self, node: Node | None, id: str) -> None:
-        if isinstance(node, ReportedNode) and node.drain is not None:
+    def follow(self, node: rows.Node | None, id: str) -> None:
+        if isinstance(node, rows.ReportedNode) and node.drain is not None:
             self._ids[id] = None
         elif self._ids:
             self._ids.pop(id, None)
@@ -107,13 +99,15 @@ class Draining:
             self.left.update(dict.fromkeys(id for id in nodes if id in self._ids))
 
 
-class Nodes(Rows[Node]):
+class Nodes(Rows[rows.Node]):
     """Nodes by ID, with the indexes that follow from their reports: plugin instances, pools, drains."""
 
     __slots__ = ("_draining", "_ids", "instances", "names", "pools")
 
     def __init__(self, tombstones: Tombstones, note: Note, draining: Draining) -> None:
-        super().__init__(NODE, "nodes", Node, lambda row: row.id, tombstones, note, grown(Node, ReportedNode))
+        super().__init__(
+            NODE, "nodes", rows.Node, lambda row: row.id, tombstones, note, grown(rows.Node, rows.ReportedNode)
+        )
         self.instances = Instances()
         self.pools = NodePools(tombstones, note)
         self.names = Counter[str]()
@@ -121,7 +115,7 @@ class Nodes(Rows[Node]):
         self._ids: Ordered[str] = Ordered()
         self._draining = draining
 
-    def store(self, row: Node, *, heard: bool = True) -> Node | None:
+    def store(self, row: rows.Node, *, heard: bool = True) -> rows.Node | None:
         """Add or replace a node.
 
         `heard` is false if an operator changed the row, which is no sign of life from the node.
@@ -131,7 +125,7 @@ class Nodes(Rows[Node]):
         self._note(NodeChanged(NODE, row.id, old, row, heard))
         return old
 
-    def delete(self, id: str, index: int) -> Node:
+    def delete(self, id: str, index: int) -> rows.Node:
         old = self.remove(id)
         self._ids.remove(id)
         self._forget_name(old)
@@ -142,12 +136,12 @@ class Nodes(Rows[Node]):
         self._note(NodeChanged(NODE, id, old, None))
         return old
 
-    def load(self, encoded: bytes) -> Node:
+    def load(self, encoded: bytes) -> rows.Node:
         node = super().load(encoded)
         self._follow(None, node)
         return node
 
-    def _follow(self, old: Node | None, new: Node) -> None:
+    def _follow(self, old: rows.Node | None, new: rows.Node) -> None:
         if old is None:
             self._ids.add(new.id)
         else:
@@ -157,12 +151,12 @@ class Nodes(Rows[Node]):
         self.pools.follow(old, new)
         self.instances.replace(old, new)
 
-    def _forget_name(self, node: Node) -> None:
+    def _forget_name(self, node: rows.Node) -> None:
         self.names[node.name] -= 1
         if not self.names[node.name]:
             del self.names[node.name]
 
-    def matching(self, prefix: str) -> Iterator[Node]:
+    def matching(self, prefix: str) -> Iterator[rows.Node]:
         """The nodes whose ID starts with `prefix`, by ID."""
         return map(self.rows.__getitem__, with_prefix(self._ids, prefix))
 
@@ -176,14 +170,14 @@ class Nodes(Rows[Node]):
         )
 
 
-def effective(node: Node, fingerprint: Fingerprint) -> Fingerprint:
+def effective(node: rows.Node, fingerprint: rows.Fingerprint) -> rows.Fingerprint:
     """Return the fingerprint as it counts for the plugin: an instance on a node that is down is unhealthy."""
     if node.status != "down" or not fingerprint.healthy:
         return fingerprint
     return msgspec.structs.replace(fingerprint, healthy=False)
 
 
-def requires_controller(fingerprint: Fingerprint) -> bool:
+def requires_controller(fingerprint: rows.Fingerprint) -> bool:
     info = fingerprint.controller_info
     return (
         fingerprint.requires_controller_plugin
@@ -192,7 +186,7 @@ def requires_controller(fingerprint: Fingerprint) -> bool:
     )
 
 
-def provider_of(node: Node, plugin_id: str) -> str | None:
+def provider_of(node: rows.Node, plugin_id: str) -> str | None:
     """The provider that a node reports for a plugin; None if it doesn't run the plugin."""
     fingerprint = node.node_plugins.get(plugin_id) or node.controller_plugins.get(plugin_id)
     return None if fingerprint is None else fingerprint.provider
@@ -215,7 +209,7 @@ class Instances:
         self._requiring: Counter[Hashable] = Counter()
         self._calls: dict[str, Counter[int]] = {}
 
-    def replace(self, old: Node | None, new: Node | None) -> None:
+    def replace(self, old: rows.Node | None, new: rows.Node | None) -> None:
         """Update the index from a node's report `old` to `new`. The cost depends on the node's instances only."""
         if old is not None:
             for plugin_id in old.controller_plugins:
@@ -252,12 +246,12 @@ class Instances:
         """
         return min(self._calls.get(plugin_id, ()), default=1)
 
-    def _count(self, node: Node, by: int) -> None:
+    def _count(self, node: rows.Node, by: int) -> None:
         for plugin_id in {*node.controller_plugins, *node.node_plugins}:
             _add(self._providing, (plugin_id, provider_of(node, plugin_id)), by)
         for plugin_id, fingerprint in node.controller_plugins.items():
             _add(self._requiring, plugin_id, by * requires_controller(fingerprint))
-            if most := controller_calls(node, plugin_id):
+            if most := rows.controller_calls(node, plugin_id):
                 _add(self._calls.setdefault(plugin_id, Counter()), most, by)
                 if not self._calls[plugin_id]:
                     del self._calls[plugin_id]
@@ -275,13 +269,13 @@ class Instances:
         """The nodes with the plugin's controllers, and those with its node instances, in no order."""
         return self._controllers.get(plugin_id, ()), self._nodes.get(plugin_id, ())
 
-    def controllers(self, plugin_id: str, nodes: Mapping[str, Node]) -> list[tuple[str, Fingerprint]]:
+    def controllers(self, plugin_id: str, nodes: Mapping[str, rows.Node]) -> list[tuple[str, rows.Fingerprint]]:
         return [
             (id, effective(nodes[id], nodes[id].controller_plugins[plugin_id]))
             for id in sorted(self._controllers.get(plugin_id, ()))
         ]
 
-    def nodes(self, plugin_id: str, nodes: Mapping[str, Node]) -> list[tuple[str, Fingerprint]]:
+    def nodes(self, plugin_id: str, nodes: Mapping[str, rows.Node]) -> list[tuple[str, rows.Fingerprint]]:
         return [
             (id, effective(nodes[id], nodes[id].node_plugins[plugin_id]))
             for id in sorted(self._nodes.get(plugin_id, ()))

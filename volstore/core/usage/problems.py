@@ -18,19 +18,8 @@ from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.schedules.rows import OFF
 from volstore.core.schedules.running import NEWEST_KEPT
 from volstore.core.state import State
+from volstore.core.usage import storages
 from volstore.core.usage.storage_board import FULL, GROUP_METADATA, INODES, NEARLY_FULL, POOL_METADATA, SPACE, Limit
-from volstore.core.usage.storages import (
-    BIN,
-    KEPT,
-    SNAPSHOTS,
-    VOLUMES,
-    Homes,
-    Storage,
-    Taker,
-    is_registered,
-    takers,
-    without_disks,
-)
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Volume
 from volstore.core.wording import node_name
@@ -42,14 +31,16 @@ _NAMED = 3
 _LIMITS = {INODES: "inodes", POOL_METADATA: "thin pool's metadata", GROUP_METADATA: "metadata area"}
 
 
-def of_storages(state: State, found: Sequence[Storage], may_read: Callable[[str], bool]) -> Iterator[Problem]:
+def of_storages(state: State, found: Sequence[storages.Storage], may_read: Callable[[str], bool]) -> Iterator[Problem]:
     """Yield the problems of all storages. They name only the volumes of namespaces for which `may_read` is true.
     Outdated reports are ignored, because a dead node is a problem of its own."""
     for storage in found:
         yield from _faults(state, storage)
         yield from _fullness(state, storage, may_read)
     if any(storage.contents is not None for storage in found):
-        for volume, storage in without_disks(state, Homes(state, found), state.volumes(VolumeQuery())):
+        for volume, storage in storages.without_disks(
+            state, storages.Homes(state, found), state.volumes(VolumeQuery())
+        ):
             if may_read(volume.namespace):
                 yield _disk_gone(state, volume, storage)
             else:
@@ -57,16 +48,16 @@ def of_storages(state: State, found: Sequence[Storage], may_read: Callable[[str]
                 yield Problem(DISK_GONE, text, storage.node_id, storage.plugin_id)
 
 
-def of_volumes_storage(state: State, found: Sequence[Storage], volume: Volume) -> Iterator[Problem]:
+def of_volumes_storage(state: State, found: Sequence[storages.Storage], volume: Volume) -> Iterator[Problem]:
     """Yield what the volume's reader must know of its storage. These problems name nothing of other namespaces."""
-    homes = Homes(state, (storage for storage in found if storage.plugin_id == volume.plugin_id))
-    for _, storage in without_disks(state, homes, [volume]):
+    homes = storages.Homes(state, (storage for storage in found if storage.plugin_id == volume.plugin_id))
+    for _, storage in storages.without_disks(state, homes, [volume]):
         yield _disk_gone(state, volume, storage)
     if (home := homes.of(volume)) is not None:
         yield from _fullness(state, home, lambda namespace: namespace == volume.namespace)
 
 
-def _title(state: State, storage: Storage) -> str:
+def _title(state: State, storage: storages.Storage) -> str:
     place = f" on node {node_name(state, storage.node_id)}" if storage.node_id else ""
     name = f"storage {storage.name}" if storage.name else "the storage"
     return f"{name} of plugin {storage.plugin_id}{place}"
@@ -81,7 +72,7 @@ def _in(namespace: str) -> dict[str, str]:
     return {} if namespace == DEFAULT_NAMESPACE else {"namespace": namespace}
 
 
-def _faults(state: State, storage: Storage) -> Iterator[Problem]:
+def _faults(state: State, storage: storages.Storage) -> Iterator[Problem]:
     """Yield each sentence once, with the nodes that say it. If the plugin works nowhere, health says so already, and
     the plugin's failure to answer would add nothing. But of a plugin that a node hasn't registered, as after a boot
     without the storage, that failure is all that is known."""
@@ -89,7 +80,7 @@ def _faults(state: State, storage: Storage) -> Iterator[Problem]:
     nodes_by_text: dict[tuple[str, str], list[str]] = {}
     for said in storage.said:
         found = [(STORAGE_FAULT, f"has a fault: {fault}") for fault in said.report.faults]
-        if said.report.error and not is_registered(state, storage.plugin_id, said.node_id):
+        if said.report.error and not storages.is_registered(state, storage.plugin_id, said.node_id):
             found.append((STORAGE_FAULT, f"can't be reached: {said.report.error}"))
         elif said.report.error and plugin is not None and plugin.schedulable:
             found.append((STORAGE_UNMEASURED, f"can't be measured: {said.report.error}"))
@@ -103,7 +94,7 @@ def _faults(state: State, storage: Storage) -> Iterator[Problem]:
         yield Problem(kind, f"{_title(state, storage)}{seen} {text}", only, storage.plugin_id)
 
 
-def _disk_gone(state: State, volume: Volume, storage: Storage) -> Problem:
+def _disk_gone(state: State, volume: Volume, storage: storages.Storage) -> Problem:
     ready = [snapshot for snapshot in lives.snapshots_of(state, volume) if snapshot.ready]
     revert = ready and command_line("volume revert", volume.id, ready[-1].name, **_in(volume.namespace))
     text = (
@@ -114,7 +105,7 @@ def _disk_gone(state: State, volume: Volume, storage: Storage) -> Problem:
     return Problem(DISK_GONE, text, storage.node_id, storage.plugin_id, volume.namespace, volume.id)
 
 
-def _fullness(state: State, storage: Storage, may_read: Callable[[str], bool]) -> Iterator[Problem]:
+def _fullness(state: State, storage: storages.Storage, may_read: Callable[[str], bool]) -> Iterator[Problem]:
     """Yield a problem for each limit that is nearly used up."""
     said = storage.measured
     for limit in said.report.limits if said.is_current else ():
@@ -124,7 +115,7 @@ def _fullness(state: State, storage: Storage, may_read: Callable[[str], bool]) -
         percent = f"{limit.used * 100 // (limit.used + limit.available)}%"
         how = f"is {percent} full" if limit.kind == SPACE else f"has used {percent} of its "
         what = "" if limit.kind == SPACE else _LIMITS.get(limit.kind, limit.kind)
-        found = takers(state, storage, lambda namespace: True)
+        found = storages.takers(state, storage, lambda namespace: True)
         ways = _Ways(state, limit, found).all(may_read) if storage.contents is not None else []
         enlarge = f"To enlarge it, {limit.cure}" if limit.cure else ""
         text = ". ".join(filter(None, (f"{_title(state, storage)} {how}{what}, with {free} free", *ways, enlarge)))
@@ -135,7 +126,7 @@ def _fullness(state: State, storage: Storage, may_read: Callable[[str], bool]) -
 class _Ways:
     """The ways to free some of one limit, as sentences."""
 
-    def __init__(self, state: State, limit: Limit, found: list[Taker]) -> None:
+    def __init__(self, state: State, limit: Limit, found: list[storages.Taker]) -> None:
         self._state, self._limit = state, limit
         self._found = sorted(found, key=self._weight, reverse=True)
 
@@ -144,11 +135,15 @@ class _Ways:
         readable = set(filter(may_read, {taker.row.namespace for taker in self._found}))
         others = [taker for taker in self._found if taker.row.namespace not in readable]
 
-        def of(use: str) -> list[Taker]:
+        def of(use: str) -> list[storages.Taker]:
             return [taker for taker in self._found if taker.use == use and taker.row.namespace in readable]
 
-        ways = [self._bin(of(BIN)) if of(BIN) or not others else ""]
-        for use, words in ((SNAPSHOTS, self._snapshots), (KEPT, self._kept), (VOLUMES, self._volumes)):
+        ways = [self._bin(of(storages.BIN)) if of(storages.BIN) or not others else ""]
+        for use, words in (
+            (storages.SNAPSHOTS, self._snapshots),
+            (storages.KEPT, self._kept),
+            (storages.VOLUMES, self._volumes),
+        ):
             if some := of(use):
                 ways.append(words(some))
         if others:
@@ -158,7 +153,7 @@ class _Ways:
             )
         return [*ways, self._rest()]
 
-    def _weight(self, taker: Taker) -> int:
+    def _weight(self, taker: storages.Taker) -> int:
         """Each logical volume takes about as much of a group's metadata area as any other."""
         return {INODES: taker.inodes, GROUP_METADATA: 1}.get(self._limit.kind, taker.bytes or 0)
 
@@ -167,13 +162,13 @@ class _Ways:
             return f"{number:,} logical volume{'s' * (number != 1)}"
         return f"{number:,} inodes" if self._limit.kind == INODES else bytes_text(number)
 
-    def _amount(self, some: Sequence[Taker]) -> str:
+    def _amount(self, some: Sequence[storages.Taker]) -> str:
         total = sum(map(self._weight, some))
         if self._limit.kind != GROUP_METADATA and any(taker.bytes is None for taker in some):
             return f"at least {self._text(total)}" if total else "an amount that isn't measured yet"
         return self._text(total)
 
-    def _bin(self, some: list[Taker]) -> str:
+    def _bin(self, some: list[storages.Taker]) -> str:
         """A few volumes are named in the command, so that their namespace keeps its bin on other storages."""
         if not some:
             return "The bin holds nothing there"
@@ -183,7 +178,7 @@ class _Ways:
             commands.append(f"`{command_line('volume bin empty', *(() if ids[_NAMED:] else ids), **_in(namespace))}`")
         return f"The bin holds {self._amount(some)}: destroy that for good with {' and '.join(commands)}"
 
-    def _snapshots(self, some: list[Taker]) -> str:
+    def _snapshots(self, some: list[storages.Taker]) -> str:
         by_volume = Counter[str]()
         for taker in some:
             by_volume[_label(taker.row)] += self._weight(taker)
@@ -201,12 +196,12 @@ class _Ways:
             text += f", and keep fewer with `{fewer}`"
         return text
 
-    def _kept(self, some: list[Taker]) -> str:
+    def _kept(self, some: list[storages.Taker]) -> str:
         row = some[0].row
         delete = command_line("volume bin empty --kept", row.id, **_in(row.namespace), disk=row.external_id)
         return f"Deregistered volumes hold {self._amount(some)}: destroy the largest for good with `{delete}`"
 
-    def _volumes(self, some: list[Taker]) -> str:
+    def _volumes(self, some: list[storages.Taker]) -> str:
         """Only a directory gives room back when its files are deleted, and only a directory has inodes of the
         storage."""
         largest = some[0]

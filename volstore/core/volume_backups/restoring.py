@@ -22,33 +22,25 @@ from volstore.core.facts.values import is_protected
 from volstore.core.history.changes import FROM_BACKUP, REQUEST
 from volstore.core.kept import bin, keeping, reverting
 from volstore.core.lifecycle import deleting, names, operations, outcomes
+from volstore.core.lifecycle import rows as lifecycle_rows
 from volstore.core.lifecycle.kinds import NodeChoice
-from volstore.core.lifecycle.rows import (
-    DONE,
-    FAILED,
-    SECOND,
-    CallResult,
-    JobOperation,
-    VolumeOperation,
-    full_operation,
-)
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, jobs, saving
 from volstore.core.volume_backups.rows import Scratch
 from volstore.core.volumes.rows import Volume
 
-DELETE_AGAIN = 300 * SECOND
+DELETE_AGAIN = 300 * lifecycle_rows.SECOND
 
 
 def scratch_id(state: State, volume_id: str) -> str:
     return f"{volume_id.encode()[:200].decode(errors='ignore')}.restoring-{state.index}"
 
 
-def begin(state: State, job: JobOperation, create: VolumeOperation) -> str:
+def begin(state: State, job: lifecycle_rows.JobOperation, create: lifecycle_rows.VolumeOperation) -> str:
     """Begin the restore `job`, and the `create` of its temporary volume. That volume gets neither snapshots nor
     protection from its class, and needs no fence device."""
     facts = {SCHEDULE.name: "off", PROTECTED.name: FALSE}
-    create_id = operations.begin(state, replace(full_operation(create), facts=facts, failover=MANUAL))
+    create_id = operations.begin(state, replace(lifecycle_rows.full_operation(create), facts=facts, failover=MANUAL))
     id = operations.begin(state, replace(job, parameters=job.parameters | {"mount": create.volume_id}))
     state.volume_backups.scratch.put(
         Scratch(
@@ -65,11 +57,11 @@ def begin(state: State, job: JobOperation, create: VolumeOperation) -> str:
     return id
 
 
-def _scratch_of(state: State, job: VolumeOperation) -> Volume | None:
+def _scratch_of(state: State, job: lifecycle_rows.VolumeOperation) -> Volume | None:
     return state.volume(job.namespace, job.parameters["mount"])
 
 
-def _waits_for(state: State, job: VolumeOperation) -> str:
+def _waits_for(state: State, job: lifecycle_rows.VolumeOperation) -> str:
     if "written" in job.parameters:
         return "the new disk to be unmounted"
     if "backup" not in job.parameters:
@@ -79,7 +71,7 @@ def _waits_for(state: State, job: VolumeOperation) -> str:
     return jobs.turn_of(state, job)
 
 
-def _written(state: State, job: VolumeOperation, report: Report) -> None:
+def _written(state: State, job: lifecycle_rows.VolumeOperation, report: Report) -> None:
     row, is_gone = jobs.repository_of(state, job), job.parameters["backup"] in report.gone
     # A backup that another cluster or the target's own host has pruned says nothing about the others.
     report = replace(report, made=None, damage="" if is_gone else report.damage)
@@ -88,9 +80,9 @@ def _written(state: State, job: VolumeOperation, report: Report) -> None:
     if job.cancelled:
         jobs.stop(state, job, "it was cancelled")
     elif is_gone:
-        jobs.stop(state, job, f"the target no longer has backup {job.name}", FAILED)
+        jobs.stop(state, job, f"the target no longer has backup {job.name}", lifecycle_rows.FAILED)
     elif report.damage:
-        jobs.stop(state, job, f"repository {row.folder} is damaged: {reported.damage}", FAILED)
+        jobs.stop(state, job, f"repository {row.folder} is damaged: {reported.damage}", lifecycle_rows.FAILED)
     else:
         operations.requeue(state, replace(job, parameters=job.parameters | {"written": "true"}))
 
@@ -113,7 +105,7 @@ def follow(state: State) -> None:
         job = state.lifecycle.operations.get(row.operation_id)
         if job is not None and not job.ended:
             if why := _obstacle(state, row, job):
-                jobs.stop(state, job, why, FAILED)
+                jobs.stop(state, job, why, lifecycle_rows.FAILED)
                 operations.assign_jobs(state)
             else:
                 _go_on(state, row, job)
@@ -126,7 +118,7 @@ def _has_the_new_disk(state: State, row: Scratch, volume: Volume) -> bool:
     return disk is not None and disk.csi_name == row.csi_name
 
 
-def _obstacle(state: State, row: Scratch, job: VolumeOperation) -> str:
+def _obstacle(state: State, row: Scratch, job: lifecycle_rows.VolumeOperation) -> str:
     """Say why the restore can't succeed any more."""
     scratch, create = state.volume(*row.key), state.lifecycle.operations.get(row.create_id)
     if scratch is None and (create is None or create.ended):
@@ -145,18 +137,18 @@ def _obstacle(state: State, row: Scratch, job: VolumeOperation) -> str:
     if "backup" in job.parameters:
         return ""
     backup = state.lifecycle.operations.get(job.partner)
-    if backup is None or (backup.ended and backup.state != DONE):
+    if backup is None or (backup.ended and backup.state != lifecycle_rows.DONE):
         return backup.error if backup is not None else "its backup has vanished"
     made = [saved for saved in jobs.repository_of(state, job).staying if saved.id == backup.snapshot_id]
     return "files changed during the copy" if backup.ended and not (made and made[0].consistent) else ""
 
 
-def _go_on(state: State, row: Scratch, job: VolumeOperation) -> None:
+def _go_on(state: State, row: Scratch, job: lifecycle_rows.VolumeOperation) -> None:
     scratch, now = state.volume(*row.key), job
     if "backup" not in job.parameters and (backup := state.lifecycle.operations.rows[job.partner]).ended:
         # From here on nobody may claim the volume. Until now the backup had to.
         parameters = job.parameters | {"backup": backup.snapshot_id}
-        now = replace(full_operation(now), parameters=parameters, name=backup.name, reverts=True)
+        now = replace(lifecycle_rows.full_operation(now), parameters=parameters, name=backup.name, reverts=True)
     if scratch is not None and not job.external_id:
         now = replace(now, external_id=scratch.external_id)
     if now is not job:
@@ -180,13 +172,13 @@ def _is_let_go(state: State, scratch: Volume) -> bool:
     return not _is_attached(state, scratch)
 
 
-def _finish(state: State, row: Scratch, job: VolumeOperation, scratch: Volume) -> None:
+def _finish(state: State, row: Scratch, job: lifecycle_rows.VolumeOperation, scratch: Volume) -> None:
     """Give the new disk to the real volume."""
     volume = reverting.volume_of(state, job)
     if volume is not None and job.partner and _is_attached(state, volume):
         return  # The node that has read the volume for the move is still unmounting it.
     if refusal := reverting.late_refusal(state, job):
-        operations.end(state, job, FAILED, refusal)
+        operations.end(state, job, lifecycle_rows.FAILED, refusal)
         _dispose(state, row)
         return
     state.recorder.begin(job.caller, REQUEST)
@@ -195,15 +187,15 @@ def _finish(state: State, row: Scratch, job: VolumeOperation, scratch: Volume) -
     if volume is None:
         state.recorder.begin(job.caller, FROM_BACKUP)
         whole = replace(keeping.without_claims(scratch), id=job.volume_id, name=job.volume_id)
-        keeping.register_again(state, whole, full_operation(job).facts)
+        keeping.register_again(state, whole, lifecycle_rows.full_operation(job).facts)
     else:
-        disk = CallResult(
+        disk = lifecycle_rows.CallResult(
             id=scratch.external_id, size=scratch.capacity, context=scratch.context, topologies=scratch.topologies
         )
         reverting.swap_disk(state, volume, job, disk, FROM_BACKUP)
         made = state.lifecycle.disks.rows[scratch.plugin_id, scratch.external_id]
         state.lifecycle.put_disk(replace(made, volume_id=volume.id))
-    operations.end(state, job, DONE)
+    operations.end(state, job, lifecycle_rows.DONE)
 
 
 def _dispose(state: State, row: Scratch) -> None:

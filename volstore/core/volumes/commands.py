@@ -38,26 +38,7 @@ from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
 from volstore.core.store.frozen import NOTHING
 from volstore.core.store.interning import remembering
-from volstore.core.volumes.rows import (
-    ACCESS_MODES_TODAY,
-    ATTACHMENT_MODES,
-    KEPT_EMPTY,
-    READER_AS_INIT_WRITES,
-    READER_ONLY,
-    REDACTED,
-    Capability,
-    DatedVolume,
-    Key,
-    MountOptions,
-    StatedVolume,
-    Topology,
-    TopologyRequest,
-    Volume,
-    dated,
-    is_top_level,
-    shown_modes,
-    stated,
-)
+from volstore.core.volumes import rows as volume_rows
 
 RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "requested_topologies")
 """A register may change these fields only if the volume is unused and is given with top-level modes."""
@@ -66,7 +47,7 @@ CLEARED = ("context", "parameters", "topologies")
 _NO_IDS = (".", "..")
 UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 _identifying = attrgetter("name", "external_id", "clone_id", "snapshot_id", "plugin_id", "parameters")
-_Kind = tuple[str, tuple[Capability, ...], TopologyRequest | None, dict[str, str]]
+_Kind = tuple[str, tuple[volume_rows.Capability, ...], volume_rows.TopologyRequest | None, dict[str, str]]
 
 # The commands that register volumes.
 
@@ -80,11 +61,11 @@ class Registration(Command, frozen=True):
     were given as empty. `failover` has the volumes' own failover settings. A volume that isn't in it keeps its setting.
     """
 
-    volumes: tuple[Volume, ...]
+    volumes: tuple[volume_rows.Volume, ...]
     keep_secrets: bool = False
     if_exists: int = 0
-    empty: dict[Key, tuple[str, ...]] = field(default_factory=dict)
-    failover: dict[Key, str] = field(default_factory=dict)
+    empty: dict[volume_rows.Key, tuple[str, ...]] = field(default_factory=dict)
+    failover: dict[volume_rows.Key, str] = field(default_factory=dict)
 
 
 class RegisterVolumes(Registration, frozen=True, tag="put-volumes"):
@@ -148,7 +129,7 @@ def _register_quota(state: State, command: Registration, most_bytes: int) -> Ref
     return None
 
 
-def _volume_grows(state: State, given: Volume) -> bool:
+def _volume_grows(state: State, given: volume_rows.Volume) -> bool:
     old = state.volume(given.namespace, given.id)
     return (
         old is None
@@ -190,12 +171,12 @@ Declaration(
 # Checks of a volume that don't depend on the state.
 
 
-def merge_form_refusal(volume: Volume, *, as_nomad: bool = False) -> str | None:
+def merge_form_refusal(volume: volume_rows.Volume, *, as_nomad: bool = False) -> str | None:
     """Return why a volume is malformed, whatever the state is, or None if it isn't.
 
     `as_nomad` adds the checks that only today's Nomad makes, for the commands from before level 9.
     """
-    refusal = shape_refusal(volume, ACCESS_MODES_TODAY)
+    refusal = shape_refusal(volume, volume_rows.ACCESS_MODES_TODAY)
     if refusal is not None:
         return refusal
     if volume.id in _NO_IDS:
@@ -206,7 +187,7 @@ def merge_form_refusal(volume: Volume, *, as_nomad: bool = False) -> str | None:
     return _capacity_refusal(volume) or (_request_refusal(volume.requested_topologies) if checks_request else None)
 
 
-def shape_refusal(volume: Volume, access_modes: tuple[str, ...]) -> str | None:
+def shape_refusal(volume: volume_rows.Volume, access_modes: tuple[str, ...]) -> str | None:
     """Return why a volume's ID, plugin or modes are missing or malformed, or None if they are valid."""
     access, attachment, capabilities = volume.access_mode, volume.attachment_mode, volume.requested_capabilities
     if not (volume.id and volume.plugin_id and (capabilities or (access and attachment))):
@@ -218,7 +199,7 @@ def shape_refusal(volume: Volume, access_modes: tuple[str, ...]) -> str | None:
     )
 
 
-def _missing(volume: Volume) -> str:
+def _missing(volume: volume_rows.Volume) -> str:
     modes = () if volume.requested_capabilities else (volume.access_mode, volume.attachment_mode)
     given = (volume.id, volume.plugin_id, *modes)
     wanted = ("volume id", "plugin id", "access mode", "attachment mode")[: len(given)]
@@ -228,16 +209,21 @@ def _missing(volume: Volume) -> str:
 
 def _modes_refusal(where: str, access: str, attachment: str, access_modes: tuple[str, ...]) -> str | None:
     """Return why one of the two modes is unknown, or None. An empty mode is accepted here."""
-    if access in access_modes and attachment in ATTACHMENT_MODES:
+    if access in access_modes and attachment in volume_rows.ATTACHMENT_MODES:
         return None
-    for kind, mode, known in (("access", access, access_modes), ("attachment", attachment, ATTACHMENT_MODES)):
+    for kind, mode, known in (
+        ("access", access, access_modes),
+        ("attachment", attachment, volume_rows.ATTACHMENT_MODES),
+    ):
         if mode and mode not in known:
             return f"validation: {where}unknown {kind} mode {quoted(mode)}, one of: {', '.join(known)}"
     return None
 
 
 @lru_cache(maxsize=256)
-def _capabilities_refusal(capabilities: tuple[Capability, ...], access_modes: tuple[str, ...]) -> str | None:
+def _capabilities_refusal(
+    capabilities: tuple[volume_rows.Capability, ...], access_modes: tuple[str, ...]
+) -> str | None:
     """Return why a capability is invalid, or None.
 
     The result is cached, as most volumes request the same capabilities.
@@ -254,7 +240,7 @@ def _capabilities_refusal(capabilities: tuple[Capability, ...], access_modes: tu
     return None
 
 
-def bytes_refusal(volume: Volume) -> str | None:
+def bytes_refusal(volume: volume_rows.Volume) -> str | None:
     for name, value in (
         ("RequestedCapacityMin", volume.requested_capacity_min),
         ("RequestedCapacityMax", volume.requested_capacity_max),
@@ -265,7 +251,7 @@ def bytes_refusal(volume: Volume) -> str | None:
     return None
 
 
-def _capacity_refusal(volume: Volume) -> str | None:
+def _capacity_refusal(volume: volume_rows.Volume) -> str | None:
     """Return why the capacities are invalid, or None. A maximum of 0 means that there is no maximum."""
     low, high = volume.requested_capacity_min, volume.requested_capacity_max
     if low >= 0 and (low <= high or high == 0) and volume.capacity >= 0:
@@ -276,7 +262,7 @@ def _capacity_refusal(volume: Volume) -> str | None:
     return refusal
 
 
-def _request_refusal(request: TopologyRequest | None) -> str | None:
+def _request_refusal(request: volume_rows.TopologyRequest | None) -> str | None:
     if request is None:
         return None
     for topology in request.required:
@@ -295,7 +281,7 @@ def size(number: int) -> str:
     return f"{whole}.{tenth} {UNITS[power]}" if tenth and whole < 10 else f"{whole} {UNITS[power]}"
 
 
-def modes_and_capabilities(volume: Volume) -> tuple[str, str, tuple[Capability, ...]]:
+def modes_and_capabilities(volume: volume_rows.Volume) -> tuple[str, str, tuple[volume_rows.Capability, ...]]:
     """Return the access mode, attachment mode and capabilities of a valid volume.
 
     Missing modes are taken from its first capability, and missing capabilities from its modes.
@@ -305,10 +291,10 @@ def modes_and_capabilities(volume: Volume) -> tuple[str, str, tuple[Capability, 
     return volume.access_mode or first.access_mode, volume.attachment_mode or first.attachment_mode, capabilities
 
 
-@lru_cache(maxsize=len(ACCESS_MODES_TODAY) * len(ATTACHMENT_MODES))
-def _capability(access_mode: str, attachment_mode: str) -> tuple[Capability, ...]:
+@lru_cache(maxsize=len(volume_rows.ACCESS_MODES_TODAY) * len(volume_rows.ATTACHMENT_MODES))
+def _capability(access_mode: str, attachment_mode: str) -> tuple[volume_rows.Capability, ...]:
     """Return the capabilities for these modes. The cache lets all volumes with the same modes share one object."""
-    return (Capability(access_mode, attachment_mode),)
+    return (volume_rows.Capability(access_mode, attachment_mode),)
 
 
 # Checks against the state, and the rows that a register stores.
@@ -319,7 +305,7 @@ def check_merge(state: State, command: Registration, *, as_nomad: bool = False) 
     refusal."""
     if not command.volumes:
         return Refusal(400, "missing volume definition")
-    seen: set[Key] = set()
+    seen: set[volume_rows.Key] = set()
     plugin_id = namespace = None  # The plugin and the namespace that were last looked up.
     for volume in command.volumes:
         form = merge_form_refusal(volume, as_nomad=as_nomad)
@@ -357,12 +343,12 @@ def check_merge(state: State, command: Registration, *, as_nomad: bool = False) 
     return None
 
 
-def _exists(volume: Volume, status: int) -> Refusal:
+def _exists(volume: volume_rows.Volume, status: int) -> Refusal:
     why = "this request may only create volumes" if status == 412 else "this server has strict_register on"
     return Refusal(status, f"volume {volume.id} already exists in namespace {short(volume.namespace)}, and {why}")
 
 
-def has_top_level_modes(existing: Volume | None, given: Volume) -> bool:
+def has_top_level_modes(existing: volume_rows.Volume | None, given: volume_rows.Volume) -> bool:
     """Whether the top-level modes of `given` count.
 
     They count if it has no capabilities. They also count if a client has read a volume with top-level modes and sends
@@ -371,12 +357,14 @@ def has_top_level_modes(existing: Volume | None, given: Volume) -> bool:
     return not given.requested_capabilities or (
         existing is not None
         and bool(given.access_mode and given.attachment_mode)
-        and is_top_level(existing)
+        and volume_rows.is_top_level(existing)
         and given.requested_capabilities == existing.requested_capabilities
     )
 
 
-def _prepared(existing: Volume, given: Volume, command: Registration) -> tuple[Volume, Volume]:
+def _prepared(
+    existing: volume_rows.Volume, given: volume_rows.Volume, command: Registration
+) -> tuple[volume_rows.Volume, volume_rows.Volume]:
     """Adjust the stored and the given volume, so that the checks and the merge of today's Nomad follow the rules of
     level 9.
 
@@ -386,7 +374,7 @@ def _prepared(existing: Volume, given: Volume, command: Registration) -> tuple[V
         given = replace(given, secrets=existing.secrets)
     if not has_top_level_modes(existing, given):
         return existing, given
-    if (given.access_mode, given.attachment_mode) != shown_modes(existing):
+    if (given.access_mode, given.attachment_mode) != volume_rows.shown_modes(existing):
         # The user changed the modes, so they replace the capabilities.
         given = replace(given, requested_capabilities=())
     if existing.in_use:
@@ -404,11 +392,12 @@ def _prepared(existing: Volume, given: Volume, command: Registration) -> tuple[V
 
 
 _REDACTED_FLAGS = (
-    f'MountOptions.MountFlags ["{REDACTED}"] is what a read shows instead of them: give the flags themselves'
+    f'MountOptions.MountFlags ["{volume_rows.REDACTED}"] is what a read shows instead of them: '
+    "give the flags themselves"
 )
 
 
-def stated_capacity(state: State, existing: Volume, given: Volume) -> int:
+def stated_capacity(state: State, existing: volume_rows.Volume, given: volume_rows.Volume) -> int:
     """Return the capacity that a register sets, or 0 if it sets none.
 
     If volstore created the disk, only the plugin can change its capacity. Otherwise an older volume file would undo the
@@ -418,7 +407,7 @@ def stated_capacity(state: State, existing: Volume, given: Volume) -> int:
     return 0 if disk is not None and disk.csi_name else given.capacity
 
 
-def _change_refusal(state: State, existing: Volume, given: Volume) -> Refusal | None:
+def _change_refusal(state: State, existing: volume_rows.Volume, given: volume_rows.Volume) -> Refusal | None:
     """Refuse a change that a registered volume doesn't allow. The text lists all reasons."""
     against = _identity(existing, given)
     plugin = state.plugin(given.plugin_id)
@@ -429,7 +418,7 @@ def _change_refusal(state: State, existing: Volume, given: Volume) -> Refusal | 
         )
     if existing.in_use:
         capabilities = modes_and_capabilities(given)[2]
-        used = Capability(existing.access_mode, existing.attachment_mode)
+        used = volume_rows.Capability(existing.access_mode, existing.attachment_mode)
         if used not in capabilities and capabilities != existing.requested_capabilities:
             against.append(
                 "volume requested capabilities update was not compatible with existing capability in use "
@@ -451,7 +440,7 @@ def _change_refusal(state: State, existing: Volume, given: Volume) -> Refusal | 
     return Refusal(409, f"{text}: claimed by {holders(state, existing)}" if existing.in_use else text)
 
 
-def _identity(existing: Volume, given: Volume) -> list[str]:
+def _identity(existing: volume_rows.Volume, given: volume_rows.Volume) -> list[str]:
     """Return an error for each changed field that identifies or creates the storage.
 
     An empty field counts as unchanged.
@@ -474,53 +463,55 @@ def _identity(existing: Volume, given: Volume) -> list[str]:
     return texts
 
 
-def _plain(volume: Volume) -> Volume:
+def _plain(volume: volume_rows.Volume) -> volume_rows.Volume:
     """Return the volume with the mode READER_AS_INIT_WRITES, which isn't one of CSI's, replaced by READER_ONLY."""
-    if volume.access_mode == READER_AS_INIT_WRITES:
-        volume = replace(volume, access_mode=READER_ONLY)
+    if volume.access_mode == volume_rows.READER_AS_INIT_WRITES:
+        volume = replace(volume, access_mode=volume_rows.READER_ONLY)
     if not reads_as_init_writes(volume):
         return volume
     capabilities = tuple(
-        replace(wanted, access_mode=READER_ONLY) if wanted.access_mode == READER_AS_INIT_WRITES else wanted
+        replace(wanted, access_mode=volume_rows.READER_ONLY)
+        if wanted.access_mode == volume_rows.READER_AS_INIT_WRITES
+        else wanted
         for wanted in volume.requested_capabilities
     )
     return replace(volume, requested_capabilities=tuple(dict.fromkeys(capabilities)))
 
 
-def reads_as_init_writes(volume: Volume) -> bool:
+def reads_as_init_writes(volume: volume_rows.Volume) -> bool:
     """Whether the volume was given with the mode READER_AS_INIT_WRITES, at the top level or in a capability."""
-    if volume.access_mode == READER_AS_INIT_WRITES:
+    if volume.access_mode == volume_rows.READER_AS_INIT_WRITES:
         return True
     for wanted in volume.requested_capabilities:  # noqa: SIM110, any() takes three times as long for one
-        if wanted.access_mode == READER_AS_INIT_WRITES:
+        if wanted.access_mode == volume_rows.READER_AS_INIT_WRITES:
             return True
     return False
 
 
-def _asked(volume: Volume) -> TopologyRequest | None:
+def _asked(volume: volume_rows.Volume) -> volume_rows.TopologyRequest | None:
     """The volume's requested topologies; None if the request is empty."""
     request = volume.requested_topologies
     return request if request is not None and (request.required or request.preferred) else None
 
 
-def _required(volume: Volume) -> tuple[Topology, ...]:
+def _required(volume: volume_rows.Volume) -> tuple[volume_rows.Topology, ...]:
     return volume.requested_topologies.required if volume.requested_topologies is not None else ()
 
 
-def _flags(options: MountOptions | None) -> tuple[str, ...]:
+def _flags(options: volume_rows.MountOptions | None) -> tuple[str, ...]:
     return options.mount_flags if options is not None else ()
 
 
-def _is_redacted(options: MountOptions | None) -> bool:
-    return options is not None and options.mount_flags == (REDACTED,)
+def _is_redacted(options: volume_rows.MountOptions | None) -> bool:
+    return options is not None and options.mount_flags == (volume_rows.REDACTED,)
 
 
-def _some(options: MountOptions | None) -> MountOptions | None:
+def _some(options: volume_rows.MountOptions | None) -> volume_rows.MountOptions | None:
     """The mount options; None if they are empty."""
     return options if options is not None and (options.fs_type or options.mount_flags) else None
 
 
-def _options(existing: Volume, given: Volume) -> MountOptions | None:
+def _options(existing: volume_rows.Volume, given: volume_rows.Volume) -> volume_rows.MountOptions | None:
     """Return the given mount options.
 
     If the flags are the placeholder that reads show, the stored flags take its place.
@@ -531,20 +522,24 @@ def _options(existing: Volume, given: Volume) -> MountOptions | None:
     return options
 
 
-def put_volume(state: State, given: Volume, command: Registration, *, as_nomad: bool = False) -> DatedVolume:
+def put_volume(
+    state: State, given: volume_rows.Volume, command: Registration, *, as_nomad: bool = False
+) -> volume_rows.DatedVolume:
     existing = state.volume(given.namespace, given.id)
     row = _row(state, existing, given, command, as_nomad)
     state.put_volume(row, None if existing is None else ())
     return row
 
 
-def _row(state: State, existing: Volume | None, given: Volume, command: Registration, as_nomad: bool) -> DatedVolume:
+def _row(
+    state: State, existing: volume_rows.Volume | None, given: volume_rows.Volume, command: Registration, as_nomad: bool
+) -> volume_rows.DatedVolume:
     """Return the row to store for a valid volume. `existing` is its present row, if it has one."""
     if as_nomad:
         row = _new(state, given) if existing is None else _merged(state, existing, _plain(given))
-        return stated(row, False, None, ()) if isinstance(row, StatedVolume) else row
+        return volume_rows.stated(row, False, None, ()) if isinstance(row, volume_rows.StatedVolume) else row
     empty = command.empty.get((given.namespace, given.id), ())
-    kept_empty = tuple(name for name in empty if name in KEPT_EMPTY) if empty else ()
+    kept_empty = tuple(name for name in empty if name in volume_rows.KEPT_EMPTY) if empty else ()
     if existing is None:
         row, top_level, own = _new(state, given), not given.requested_capabilities, None
     else:
@@ -555,12 +550,12 @@ def _row(state: State, existing: Volume | None, given: Volume, command: Registra
         own = own_modes(state, existing) if top_level and given.requested_capabilities else None
         if own is not None and not row.in_use:
             row = replace(row, access_mode=own.access_mode, attachment_mode=own.attachment_mode)
-    if top_level or kept_empty or isinstance(row, StatedVolume):
-        return stated(row, top_level, own, kept_empty)
+    if top_level or kept_empty or isinstance(row, volume_rows.StatedVolume):
+        return volume_rows.stated(row, top_level, own, kept_empty)
     return row
 
 
-def moves_kept_secrets(state: State, given: Volume, empty: tuple[str, ...] = ()) -> bool:
+def moves_kept_secrets(state: State, given: volume_rows.Volume, empty: tuple[str, ...] = ()) -> bool:
     """Whether a register that keeps the stored secrets also changes the context or the mount flags.
 
     These fields decide which server gets the secrets, and the caller may not be allowed to know the secrets. `empty`
@@ -582,18 +577,18 @@ def _kind(given: tuple[str, str, *_Kind]) -> _Kind:
     The result is cached, so that similar volumes share these objects.
     """
     access, attachment, namespace, capabilities, request, parameters = given
-    modes = Volume("", access_mode=access, attachment_mode=attachment, requested_capabilities=capabilities)
+    modes = volume_rows.Volume("", access_mode=access, attachment_mode=attachment, requested_capabilities=capabilities)
     return namespace, modes_and_capabilities(_plain(modes))[2], request, parameters or NOTHING
 
 
-def _plugin_of(state: State, volume: Volume) -> Plugin:
+def _plugin_of(state: State, volume: volume_rows.Volume) -> Plugin:
     plugin = state.plugin_row(volume.plugin_id)
     if plugin is None:
         raise ValueError("a volume is registered only with a plugin that is there")
     return plugin
 
 
-def _new(state: State, given: Volume) -> DatedVolume:
+def _new(state: State, given: volume_rows.Volume) -> volume_rows.DatedVolume:
     namespace, capabilities, request, parameters = _kind(
         (
             given.access_mode,
@@ -607,7 +602,7 @@ def _new(state: State, given: Volume) -> DatedVolume:
     plugin = _plugin_of(state, given)
     id, first, index = given.id, capabilities[0], state.index
     # The arguments are positional, in the order of the fields, because so many keyword arguments are slow.
-    return DatedVolume(
+    return volume_rows.DatedVolume(
         id,
         namespace,
         id if given.name == id else given.name,  # An equal name shares the ID's string, to save memory.
@@ -640,14 +635,16 @@ def _new(state: State, given: Volume) -> DatedVolume:
     )
 
 
-def _merged(state: State, existing: Volume, given: Volume) -> DatedVolume:
+def _merged(state: State, existing: volume_rows.Volume, given: volume_rows.Volume) -> volume_rows.DatedVolume:
     """Return the existing volume, updated with the fields of the valid volume `given`."""
     capabilities = modes_and_capabilities(given)[2]
-    used = Capability(existing.access_mode, existing.attachment_mode) if existing.in_use else capabilities[0]
+    used = (
+        volume_rows.Capability(existing.access_mode, existing.attachment_mode) if existing.in_use else capabilities[0]
+    )
     unmoved = given.requested_capacity_min == given.requested_capacity_max == 0
     bounds = existing if unmoved else given
     return replace(
-        dated(existing),
+        volume_rows.dated(existing),
         access_mode=used.access_mode,
         attachment_mode=used.attachment_mode,
         # An early release didn't derive topologies from the request, so such a volume gets them now.
@@ -697,7 +694,7 @@ def _deregister_volume(state: State, command: DeregisterVolume) -> Refusal | Non
     return None
 
 
-def _attached_refusal(state: State, volume: Volume | None) -> Refusal | None:
+def _attached_refusal(state: State, volume: volume_rows.Volume | None) -> Refusal | None:
     """Refuse to deregister a volume that a node still has, even with `force`.
 
     The node needs the volume's secrets to give it up.

@@ -11,19 +11,8 @@ from typing import Any, NamedTuple
 
 import re2
 
+from volstore.formats.filter import parser
 from volstore.formats.filter.literals import COERCIONS, Unconvertible, quote
-from volstore.formats.filter.parser import (
-    And,
-    Collection,
-    EvaluationError,
-    Expression,
-    Match,
-    Not,
-    Operator,
-    Or,
-    SyntaxFault,
-    parse,
-)
 from volstore.formats.filter.schema import (
     DYNAMIC,
     INT,
@@ -117,11 +106,11 @@ def _go_text(error: re2.error) -> str:
 
 
 _NEGATED = {
-    Operator.NOT_EQUAL: Operator.EQUAL,
-    Operator.NOT_IN: Operator.IN,
-    Operator.NOT_EMPTY: Operator.EMPTY,
-    Operator.NOT_NIL: Operator.NIL,
-    Operator.NOT_MATCHES: Operator.MATCHES,
+    parser.Operator.NOT_EQUAL: parser.Operator.EQUAL,
+    parser.Operator.NOT_IN: parser.Operator.IN,
+    parser.Operator.NOT_EMPTY: parser.Operator.EMPTY,
+    parser.Operator.NOT_NIL: parser.Operator.NIL,
+    parser.Operator.NOT_MATCHES: parser.Operator.MATCHES,
 }
 
 Test = Callable[[Any], bool]
@@ -140,7 +129,7 @@ class Matcher:
     The value in the filter is converted only once for each type that it is compared with.
     """
 
-    def __init__(self, node: Match, take: Take) -> None:
+    def __init__(self, node: parser.Match, take: Take) -> None:
         self._take = take
         self._raw = node.value
         self._selector = str(node.selector)
@@ -160,7 +149,7 @@ class Matcher:
 
     def of(self, schema: Schema, value: Any) -> bool:
         """Whether a value matches. Raises EvaluationError."""
-        if self._operator is Operator.NIL and isinstance(schema, Nullable):
+        if self._operator is parser.Operator.NIL and isinstance(schema, Nullable):
             return (value is None) is not self._negated
         schema, value = settled(schema, value)
         return self.prepared(schema)(value)
@@ -171,15 +160,15 @@ class Matcher:
     def _made(self, schema: Schema) -> Test:
         try:
             match self._operator:
-                case Operator.EQUAL:
+                case parser.Operator.EQUAL:
                     return self._equal(schema)
-                case Operator.IN:
+                case parser.Operator.IN:
                     return self._in(schema)
-                case Operator.EMPTY:
+                case parser.Operator.EMPTY:
                     if isinstance(schema, Sequence | Table) or schema == STRING:
                         return lambda value: not value
                     raise self._cannot("is-empty", schema)
-                case Operator.NIL:
+                case parser.Operator.NIL:
                     if isinstance(schema, Sequence | Table):
                         return lambda value: not value
                     if schema.kind == "invalid" or isinstance(schema, Record):
@@ -187,11 +176,11 @@ class Matcher:
                     raise self._cannot("is-nil", schema)
                 case _:
                     return self._matches(schema)
-        except EvaluationError as error:
+        except parser.EvaluationError as error:
             return _failing(str(error))
 
-    def _cannot(self, operation: str, schema: Schema) -> EvaluationError:
-        return EvaluationError(
+    def _cannot(self, operation: str, schema: Schema) -> parser.EvaluationError:
+        return parser.EvaluationError(
             f"cannot perform {operation} operations on type {schema.kind} for selector: {quote(self._selector)}"
         )
 
@@ -199,11 +188,11 @@ class Matcher:
         try:
             return COERCIONS[kind](self._raw)
         except Unconvertible as error:
-            raise EvaluationError(f"error getting match value in expression: {error}") from error
+            raise parser.EvaluationError(f"error getting match value in expression: {error}") from error
 
     def _equal(self, schema: Schema) -> Test:
         if not isinstance(schema, Scalar) or schema.kind not in COERCIONS:
-            raise EvaluationError("unable to find suitable primitive comparison function for matching")
+            raise parser.EvaluationError("unable to find suitable primitive comparison function for matching")
         return partial(eq, self._coerced(schema.kind))
 
     def _in(self, schema: Schema) -> Test:
@@ -225,7 +214,7 @@ class Matcher:
         if isinstance(item, Dynamic):
             return self._among_any
         if not isinstance(item, Scalar):
-            raise EvaluationError('unable to find suitable primitive comparison function for "in" comparison')
+            raise parser.EvaluationError('unable to find suitable primitive comparison function for "in" comparison')
         wanted = self._coerced(item.kind)
         return lambda value: bool(value) and wanted in value
 
@@ -237,7 +226,7 @@ class Matcher:
         for element in value or ():
             schema, _ = settled(Dynamic(), element)
             if schema.kind not in COERCIONS:
-                raise EvaluationError(
+                raise parser.EvaluationError(
                     'unable to find suitable primitive comparison function for "in" comparison in interface slice: '
                     f"{schema.kind}"
                 )
@@ -250,12 +239,12 @@ class Matcher:
 
     def _matches(self, schema: Schema) -> Test:
         if schema != STRING:
-            raise EvaluationError(f"value of type {schema.type_name} is not convertible to []byte")
+            raise parser.EvaluationError(f"value of type {schema.type_name} is not convertible to []byte")
         try:
             pattern = compile_pattern(self._raw)
             search, size = pattern
         except BadPattern as error:
-            raise EvaluationError(str(error)) from None
+            raise parser.EvaluationError(str(error)) from None
         take = self._take
 
         def found(value: str) -> bool:
@@ -269,7 +258,7 @@ class Matcher:
 
 def _failing(text: str) -> Test:
     def fails(value: Any) -> bool:
-        raise EvaluationError(text)
+        raise parser.EvaluationError(text)
 
     return fails
 
@@ -305,9 +294,11 @@ class Steps:
         self.row += steps
         self.answer[0] += steps
         if self.row > MOST_STEPS_OF_ROW:
-            raise EvaluationError(f"the filter's blocks and patterns take over {MOST_STEPS_OF_ROW} steps for a row")
+            raise parser.EvaluationError(
+                f"the filter's blocks and patterns take over {MOST_STEPS_OF_ROW} steps for a row"
+            )
         if self.answer[0] > MOST_STEPS:
-            raise EvaluationError(f"the filter's blocks and patterns take over {MOST_STEPS} steps")
+            raise parser.EvaluationError(f"the filter's blocks and patterns take over {MOST_STEPS} steps")
 
 
 class Predicate:
@@ -345,7 +336,7 @@ def compile_filter(text: str, shape: Record) -> Predicate:
     """
     steps = Steps()
     compiler = _Compiler(shape, steps)
-    test = compiler.compiled(parse(text), {})
+    test = compiler.compiled(parser.parse(text), {})
     return Predicate(test, steps, compiler.comparisons, is_costly=bool(compiler.blocks or compiler.patterns))
 
 
@@ -355,18 +346,18 @@ class _Compiler:
         self._steps = steps
         self.comparisons = self.blocks = self.patterns = 0
 
-    def compiled(self, node: Expression, names: Names) -> Test:
+    def compiled(self, node: parser.Expression, names: Names) -> Test:
         match node:
-            case Not():
+            case parser.Not():
                 operand = self.compiled(node.operand, names)
                 return lambda row: not operand(row)
-            case And():
+            case parser.And():
                 return self._all([self.compiled(operand, names) for operand in node.operands])
-            case Or():
+            case parser.Or():
                 return self._any([self.compiled(operand, names) for operand in node.operands])
-            case Match():
+            case parser.Match():
                 return self._match(node, names)
-            case Collection():
+            case parser.Collection():
                 return self._collection(node, names)
 
     @staticmethod
@@ -389,11 +380,13 @@ class _Compiler:
 
         return either
 
-    def _match(self, node: Match, names: Names) -> Test:
+    def _match(self, node: parser.Match, names: Names) -> Test:
         self.comparisons += 1
-        self.patterns += node.operator in (Operator.MATCHES, Operator.NOT_MATCHES)
+        self.patterns += node.operator in (parser.Operator.MATCHES, parser.Operator.NOT_MATCHES)
         if self.patterns > MOST_PATTERNS:
-            raise SyntaxFault(f"a filter may have {MOST_PATTERNS} patterns (matches); one may have several parts: a|b")
+            raise parser.SyntaxFault(
+                f"a filter may have {MOST_PATTERNS} patterns (matches); one may have several parts: a|b"
+            )
         test, path, absent = Matcher(node, self._steps.take), node.selector.path, node.operator.if_absent
         look = self._looking(path, names)
 
@@ -440,7 +433,7 @@ class _Compiler:
             if not rest:
                 return found
             if variable.base is None:
-                raise EvaluationError(
+                raise parser.EvaluationError(
                     f"/{path[0]} references a {variable.schema.type_name} so {pointer(path)} is invalid"
                 )
             return walk(found, rest, variable)
@@ -462,7 +455,7 @@ class _Compiler:
 
         return found
 
-    def _collection(self, node: Collection, names: Names) -> Test:
+    def _collection(self, node: parser.Collection, names: Names) -> Test:
         binding, every, path = node.binding, node.every, node.selector.path
         known = self._direct(path, names)
         default, place, element = _variables(DYNAMIC if known is None else known[0])
@@ -481,7 +474,7 @@ class _Compiler:
             except Missing:
                 return every
             if not isinstance(schema, _COLLECTIONS):
-                raise EvaluationError(f"{node.selector} is not a list or a map")
+                raise parser.EvaluationError(f"{node.selector} is not a list or a map")
             if not value:
                 return every
             table = isinstance(schema, Table)
@@ -491,7 +484,7 @@ class _Compiler:
             for key, member in value.items() if table else enumerate(value):
                 take(steps)
                 if same:
-                    raise EvaluationError(
+                    raise parser.EvaluationError(
                         f'"{binding.index}" cannot be used as a placeholder for both the index and the value'
                     )
                 place.value = element.key = default.key = key

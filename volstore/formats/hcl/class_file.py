@@ -6,23 +6,8 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from volstore.common.units import parse_duration
-from volstore.formats.hcl import json_form, parser, volume_file
+from volstore.formats.hcl import fields, json_form, parser, volume_file
 from volstore.formats.hcl.doubts import doubts
-from volstore.formats.hcl.fields import (
-    FieldError,
-    Schema,
-    map_of,
-    merged,
-    only_item,
-    read_fields,
-    show,
-    size,
-    text,
-    texts,
-    unknown,
-    written,
-    written_text,
-)
 from volstore.formats.hcl.parser import HclError, Item, Items, Value
 
 _FORM = 'class "NAME" { … }'
@@ -49,14 +34,14 @@ def parse(source: str, name: str) -> ClassFile:
         else:
             content = parser.parse(source, hcl2_objects=True)
             classes = _of_blocks(content)
-    except (HclError, FieldError) as error:
+    except (HclError, fields.FieldError) as error:
         place = "" if error.place is None else ":{}:{}".format(*error.place)
         raise ClassFileError(f"{name}{place}: {error}") from None
     if not classes:
         raise ClassFileError(f"{name}: there is no class in it: write {_FORM}")
     names = [found["Name"] for found in classes]
     if twice := next((found for found in names if names.count(found) > 1), None):
-        raise ClassFileError(f"{name}: class {show(twice)} is there twice")
+        raise ClassFileError(f"{name}: class {fields.show(twice)} is there twice")
     return ClassFile(classes, doubts(content, name, decodes_as_nomad=False))
 
 
@@ -64,7 +49,7 @@ def _of_json(value: Value) -> list[dict[str, Any]]:
     classes = []
     for items in value if isinstance(value, list) else [value]:
         if not isinstance(items, tuple):
-            raise FieldError(f"a class must be an object, not {show(items)}")
+            raise fields.FieldError(f"a class must be an object, not {fields.show(items)}")
         classes += [_of_the_api(items)] if any(item.name == "Name" for item in items) else _of_blocks(items)
     return classes
 
@@ -74,7 +59,7 @@ def _of_the_api(items: Items) -> dict[str, Any]:
     stored class keeps its secrets."""
     found: dict[str, Any] = volume_file.plain(items, items[0].place)
     if not isinstance(found["Name"], str) or not found["Name"]:
-        raise FieldError('missing class name: write "Name": "…"')
+        raise fields.FieldError('missing class name: write "Name": "…"')
     return found
 
 
@@ -82,9 +67,9 @@ def _of_blocks(items: Items) -> list[dict[str, Any]]:
     classes = []
     for item in items:
         if item.name in _CLASS:
-            raise FieldError(f"{item.name} belongs inside a block {_FORM}", item.place)
+            raise fields.FieldError(f"{item.name} belongs inside a block {_FORM}", item.place)
         if item.name != "class":
-            raise unknown(item, ("class",), "the file")
+            raise fields.unknown(item, ("class",), "the file")
         # In JSON, the names of the classes are the keys of an object.
         if len(item.keys) == 1 and isinstance(item.value, tuple):
             classes += [_class(named.name, named) for named in item.value]
@@ -95,56 +80,58 @@ def _of_blocks(items: Items) -> list[dict[str, Any]]:
 
 def _class(name: str, item: Item) -> dict[str, Any]:
     if not name or not isinstance(item.value, tuple) or len(item.keys) > 2:
-        raise FieldError(f"expected a block with a name: {_FORM}", item.place)
-    found = {"Name": name, "Secrets": {}, **read_fields(item.value, _CLASS, "a class")}
+        raise fields.FieldError(f"expected a block with a name: {_FORM}", item.place)
+    found = {"Name": name, "Secrets": {}, **fields.read_fields(item.value, _CLASS, "a class")}
     if not found.get("PluginID"):
-        raise FieldError(f'class {show(name)} needs a plugin: write plugin_id = "…"', item.place)
+        raise fields.FieldError(f'class {fields.show(name)} needs a plugin: write plugin_id = "…"', item.place)
     if found.get("Namespaces") == []:
-        raise FieldError(f'class {show(name)} would serve no namespace: name one, or write ["*"] for all', item.place)
+        raise fields.FieldError(
+            f'class {fields.show(name)} would serve no namespace: name one, or write ["*"] for all', item.place
+        )
     return found
 
 
 def _duration(group: list[Item]) -> str:
-    found = written_text(group)
+    found = fields.written_text(group)
     try:
         parse_duration(found)
     except ValueError as error:
-        raise FieldError(f"{group[0].name}: {error}", only_item(group).place) from None
+        raise fields.FieldError(f"{group[0].name}: {error}", fields.only_item(group).place) from None
     return found
 
 
 def _written_map(group: list[Item]) -> dict[str, str]:
     """Read a map whose values stay as they were written. Volume files turn 0770 into "504" as Nomad does, but Nomad has
     no classes, so there is nothing to match here."""
-    return map_of(group[0].name, merged(group), written)
+    return fields.map_of(group[0].name, fields.merged(group), fields.written)
 
 
 def _schedule(group: list[Item]) -> dict[str, Any]:
-    return read_fields(merged(group), _SCHEDULE, "snapshot_schedule")
+    return fields.read_fields(fields.merged(group), _SCHEDULE, "snapshot_schedule")
 
 
-_SCHEDULE: Schema = {"every": ("Every", _duration), "keep": ("Keep", _duration)}
+_SCHEDULE: fields.Schema = {"every": ("Every", _duration), "keep": ("Keep", _duration)}
 _OF_VOLUMES = volume_file.VOLUME
-_CLASS: Schema = {
-    "description": ("Description", written_text),
-    "namespaces": ("Namespaces", texts),
-    "plugin_id": ("PluginID", text),
+_CLASS: fields.Schema = {
+    "description": ("Description", fields.written_text),
+    "namespaces": ("Namespaces", fields.texts),
+    "plugin_id": ("PluginID", fields.text),
     "parameters": ("Parameters", _written_map),
     "secrets": ("Secrets", _written_map),
     "capability": ("Capabilities", _OF_VOLUMES["capability"][1]),
     "mount_options": _OF_VOLUMES["mount_options"],
     "topology_request": ("Topologies", _OF_VOLUMES["topology_request"][1]),
-    "default_size": ("DefaultSize", size),
-    "max_size": ("MaxSize", size),
-    "owner": ("Owner", written_text),
-    "group": ("Group", written_text),
-    "mode": ("Mode", written_text),
-    "prefix": ("Prefix", written_text),
-    "failover": ("Failover", text),
+    "default_size": ("DefaultSize", fields.size),
+    "max_size": ("MaxSize", fields.size),
+    "owner": ("Owner", fields.written_text),
+    "group": ("Group", fields.written_text),
+    "mode": ("Mode", fields.written_text),
+    "prefix": ("Prefix", fields.written_text),
+    "failover": ("Failover", fields.text),
     "delete_on_remove": ("DeleteOnRemove", volume_file.switch),
     "snapshot_schedule": ("SnapshotSchedule", _schedule),
     "snapshot_parameters": ("SnapshotParameters", _written_map),
     "keep_deleted": ("KeepDeleted", _duration),
-    "backup_pause": ("BackupPause", written_text),
+    "backup_pause": ("BackupPause", fields.written_text),
     "protected": ("Protected", volume_file.switch),
 }

@@ -4,18 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from volstore.formats.hcl import json_form, parser
-from volstore.formats.hcl.fields import (
-    FieldError,
-    Schema,
-    merged,
-    only_item,
-    read_fields,
-    show,
-    text,
-    text_map,
-    unknown,
-)
+from volstore.formats.hcl import fields, json_form, parser
 from volstore.formats.hcl.parser import HclError, Item, Items
 
 
@@ -34,7 +23,7 @@ def parse(source: str, name: str) -> list[dict[str, Any]]:
     try:
         items = json_form.parse(source, last_commas=True) if json_form.is_json(source) else parser.parse(source)
         pools = [pool for item in items for pool in _pools(item)]
-    except (HclError, FieldError) as error:
+    except (HclError, fields.FieldError) as error:
         place = "" if error.place is None else ":{}:{}".format(*error.place)
         raise PoolFileError(f"{name}{place}: {error}") from None
     if not pools:
@@ -44,9 +33,9 @@ def parse(source: str, name: str) -> list[dict[str, Any]]:
 
 def _pools(item: Item) -> list[dict[str, Any]]:
     if item.name != "node_pool":
-        raise unknown(item, ("node_pool",), "the file")
+        raise fields.unknown(item, ("node_pool",), "the file")
     if not isinstance(item.value, tuple):
-        raise FieldError('expected a block: node_pool "NAME" { … }', item.place)
+        raise fields.FieldError('expected a block: node_pool "NAME" { … }', item.place)
     if len(item.keys) == 1:  # In JSON, and optionally in HCL, the pools' names are the keys of an object.
         return [_pool(named.name, named.value, named) for named in item.value]
     return [_pool(item.keys[1], item.value, item)]
@@ -54,30 +43,30 @@ def _pools(item: Item) -> list[dict[str, Any]]:
 
 def _pool(name: str, value: object, item: Item) -> dict[str, Any]:
     if not isinstance(value, tuple) or len(item.keys) > 2:
-        raise FieldError('expected a block: node_pool "NAME" { … }', item.place)
-    return {"Name": name, **read_fields(value, _POOL, "a node pool")}
+        raise fields.FieldError('expected a block: node_pool "NAME" { … }', item.place)
+    return {"Name": name, **fields.read_fields(value, _POOL, "a node pool")}
 
 
 def _scheduler(group: list[Item]) -> dict[str, Any]:
-    items: Items = merged(group)
-    return read_fields(items, _SCHEDULER, "a scheduler's configuration")
+    items: Items = fields.merged(group)
+    return fields.read_fields(items, _SCHEDULER, "a scheduler's configuration")
 
 
 def _flag(group: list[Item]) -> bool:
-    item = only_item(group)
+    item = fields.only_item(group)
     flags = {True: True, False: False, "true": True, "false": False}
     if not isinstance(item.value, bool | str) or item.value not in flags:
-        raise FieldError(f"{item.name} is true or false, not {show(item.value)}", item.place)
+        raise fields.FieldError(f"{item.name} is true or false, not {fields.show(item.value)}", item.place)
     return flags[item.value]
 
 
-_SCHEDULER: Schema = {
-    "scheduler_algorithm": ("SchedulerAlgorithm", text),
+_SCHEDULER: fields.Schema = {
+    "scheduler_algorithm": ("SchedulerAlgorithm", fields.text),
     "memory_oversubscription_enabled": ("MemoryOversubscriptionEnabled", _flag),
 }
-_POOL: Schema = {
-    "description": ("Description", text),
-    "meta": ("Meta", text_map),
-    "node_identity_ttl": ("NodeIdentityTTL", text),
+_POOL: fields.Schema = {
+    "description": ("Description", fields.text),
+    "meta": ("Meta", fields.text_map),
+    "node_identity_ttl": ("NodeIdentityTTL", fields.text),
     "scheduler_config": ("SchedulerConfiguration", _scheduler),
 }

@@ -20,28 +20,9 @@ from typing import Any, TypeVar
 import msgspec
 
 from volstore.client import segment
-from volstore.common.refusals import (
-    DISK_KEPT,
-    FAILING_OVER,
-    NEVER,
-    NO_VOLUME,
-    NODE_CLOSED,
-    NOT_YET,
-    TAKEN,
-    UNKNOWN_FIELD,
-)
+from volstore.common import refusals, volume_users
 from volstore.common.retry import Backoff, until_done
 from volstore.common.text import command_line
-from volstore.common.volume_users import (
-    BACKUP_USER,
-    HOLD_SUFFIX,
-    MOST_USERS,
-    MOUNT,
-    MOUNT_JOB,
-    USED_BY,
-    User,
-    reported_users,
-)
 from volstore.node.frontends.awaited_failovers import AwaitedFailovers
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.reconcile.paths import VolumeKey
@@ -86,7 +67,7 @@ class WantedMount:
     yields: bool = False
     for_job: bool = False
     patience: float = 0
-    user: User | None = None
+    user: volume_users.User | None = None
 
 
 def wanted_by(claim: Claim) -> WantedMount:
@@ -111,7 +92,7 @@ class OwnAllocations:
         self._node_name = node_name
         self._began: dict[str, int] = {}
         """When each running allocation began, in nanoseconds since 1970."""
-        self.users: dict[str, list[User]] = {}
+        self.users: dict[str, list[volume_users.User]] = {}
         """For each running allocation of holds, the users that the servers have been told of."""
 
     def id(self, wanted: WantedMount) -> str:
@@ -123,7 +104,10 @@ class OwnAllocations:
         volume = self._registry.identity.id, wanted.namespace, wanted.volume
         if not wanted.for_holds:
             return _uuid(*volume, wanted.path)
-        return _uuid(*volume, self._boot_id, READ if wanted.read_only else WRITE)[: -len(HOLD_SUFFIX)] + HOLD_SUFFIX
+        return (
+            _uuid(*volume, self._boot_id, READ if wanted.read_only else WRITE)[: -len(volume_users.HOLD_SUFFIX)]
+            + volume_users.HOLD_SUFFIX
+        )
 
     def is_own(self, id: str, wanted: WantedMount) -> bool:
         """Return whether this node agent made the allocation, rather than a scheduler."""
@@ -134,7 +118,7 @@ class OwnAllocations:
         return is_hold(claim.allocation_id) and claim.allocation_id != self.id(wanted_by(claim))
 
     async def start(
-        self, id: str, wanted: WantedMount, *, stopping: bool = False, users: list[User] | None = None
+        self, id: str, wanted: WantedMount, *, stopping: bool = False, users: list[volume_users.User] | None = None
     ) -> None:
         """Store the allocation as running.
 
@@ -142,7 +126,7 @@ class OwnAllocations:
         failing. `users` replaces the list of the holds' users.
         """
         users = users or ([wanted.user] if wanted.user else self.users.get(id, []))
-        users = users or ([BACKUP_USER] if wanted.for_job else [])
+        users = users or ([volume_users.BACKUP_USER] if wanted.for_job else [])
         await self._put(id, wanted, users, running=True, stopping=stopping or wanted.for_job)
         if users:
             self.users[id] = users
@@ -162,15 +146,15 @@ class OwnAllocations:
                 found[allocation["ID"]] = wanted
                 self._began.setdefault(allocation["ID"], allocation["CreateTime"])
                 if is_hold(allocation["ID"]):
-                    self.users.setdefault(allocation["ID"], reported_users(allocation))
+                    self.users.setdefault(allocation["ID"], volume_users.reported_users(allocation))
         return found
 
     async def _put(
-        self, id: str, wanted: WantedMount, users: list[User], *, running: bool, stopping: bool = False
+        self, id: str, wanted: WantedMount, users: list[volume_users.User], *, running: bool, stopping: bool = False
     ) -> None:
         now = time.time_ns()
         began = self._began.get(id) or now
-        users = users if is_hold(id) else [User(MOUNT, path=wanted.path)]
+        users = users if is_hold(id) else [volume_users.User(volume_users.MOUNT, path=wanted.path)]
         task = {"State": "running" if running else "dead", "StartedAt": _date(began)}
         stub = {
             "ID": id,
@@ -181,12 +165,12 @@ class OwnAllocations:
             "JobID": wanted.job,
             "Job": {"TaskGroups": [_group(wanted)]},
             "TaskGroup": wanted.volume,
-            "TaskStates": {MOUNT_JOB: task if running else {**task, "FinishedAt": _date(now)}},
+            "TaskStates": {volume_users.MOUNT_JOB: task if running else {**task, "FinishedAt": _date(now)}},
             "ClientStatus": "running" if running else "complete",
             "DesiredStatus": "run" if running and not stopping else "stop",
             "CreateTime": began,
             "ModifyTime": now,
-            USED_BY: [user.reported() for user in users[:MOST_USERS]],
+            volume_users.USED_BY: [user.reported() for user in users[: volume_users.MOST_USERS]],
         }
         await self._registry.done("PUT", "/v1/allocations", {"Allocations": [stub]})
         self._began[id] = began
@@ -205,7 +189,7 @@ def _group(wanted: WantedMount) -> dict[str, Any]:
         "Name": name,
         "Count": 1,
         "Volumes": {name: {"Name": name, "Type": "csi", "Source": name, "ReadOnly": read_only}},
-        "Tasks": [{"Name": MOUNT_JOB, "VolumeMounts": [mount]}],
+        "Tasks": [{"Name": volume_users.MOUNT_JOB, "VolumeMounts": [mount]}],
     }
 
 
@@ -353,18 +337,22 @@ class Claiming:
                 index = await self._claim_or_create(wanted, allocation_id, resume=resume)
             except Refused as error:
                 why, reason = str(error), error.reason
-                self.failovers.note(wanted.namespace, wanted.volume, awaited=reason == FAILING_OVER)
+                self.failovers.note(wanted.namespace, wanted.volume, awaited=reason == refusals.FAILING_OVER)
                 yields = wanted.for_holds or wanted.yields
-                if error.status != 409 or reason in (NEVER, DISK_KEPT) or (yields and reason == NODE_CLOSED):
+                if (
+                    error.status != 409
+                    or reason in (refusals.NEVER, refusals.DISK_KEPT)
+                    or (yields and reason == refusals.NODE_CLOSED)
+                ):
                     raise failed(why, reason) from None
-                if yields and reason == TAKEN and not leaves_here():
+                if yields and reason == refusals.TAKEN and not leaves_here():
                     if was_taken:
                         raise failed(why, reason) from None
                     # Ask once more, because the volume's last use on the other host may have ended a moment ago.
                     was_taken = True
                     await asyncio.sleep(_TOLD_SECONDS)
                     continue
-                if reason == FAILING_OVER:
+                if reason == refusals.FAILING_OVER:
                     why = f"its host is down, and is being fenced, as its failover is automatic: {why}"
             except RegistryUnavailable as error:
                 why, reason = f"the registry can't be asked: {error}", ""
@@ -391,14 +379,14 @@ class Claiming:
         try:
             return await self._claim(wanted, allocation_id, resume=resume)
         except Refused as error:
-            if error.reason != NO_VOLUME or not (wanted.volume_class or wanted.options):
+            if error.reason != refusals.NO_VOLUME or not (wanted.volume_class or wanted.options):
                 raise
         self.creating.add((wanted.namespace, wanted.volume))
         try:
             await self.ask_to_create(wanted)
         except OperationRuns as error:
             raise Refused(
-                409, _SERVERS_WORDS.sub(r"it is being created by operation \1", str(error)), NOT_YET
+                409, _SERVERS_WORDS.sub(r"it is being created by operation \1", str(error)), refusals.NOT_YET
             ) from None
         finally:
             self.creating.discard((wanted.namespace, wanted.volume))
@@ -418,7 +406,7 @@ class Claiming:
     async def ask_to_create(self, wanted: WantedMount) -> None:
         """Send the request that creates the volume if it is missing. Raises Refused and RegistryUnavailable."""
         if await self.is_lost(wanted.namespace, wanted.volume):
-            raise Refused(409, lost_text(wanted.namespace, wanted.volume), NEVER)
+            raise Refused(409, lost_text(wanted.namespace, wanted.volume), refusals.NEVER)
         path, node_id = f"/v1/volume/csi/{segment(wanted.volume)}", self._registry.identity.id
         parameters = {"namespace": wanted.namespace, "wait": _CREATE_WAIT}
         volume = {"Class": wanted.volume_class, "RequestedCapacityMin": wanted.size}
@@ -489,7 +477,7 @@ class Claiming:
         try:
             return await self._put(wanted, body | {"Share": True, "Resume": resume})
         except Refused as error:
-            if error.reason != UNKNOWN_FIELD:
+            if error.reason != refusals.UNKNOWN_FIELD:
                 raise
         return await self._put(wanted, body)  # Servers below feature level 9 know neither `Share` nor `Resume`.
 

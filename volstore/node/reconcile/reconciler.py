@@ -28,7 +28,7 @@ from volstore.node.host.dead_mounts import DeadMounts
 from volstore.node.host.host import Host
 from volstore.node.parts import REGISTRY_RETRY
 from volstore.node.plugins.plugins import Plugins
-from volstore.node.reconcile import observe
+from volstore.node.reconcile import observe, transitions
 from volstore.node.reconcile.observe import look
 from volstore.node.reconcile.operations import CALLS, Operations
 from volstore.node.reconcile.paths import Paths, VolumeKey
@@ -49,17 +49,6 @@ from volstore.node.reconcile.steps import (
     is_hurried,
     next_step,
     wanted,
-)
-from volstore.node.reconcile.transitions import (
-    NOT_MOUNTED,
-    StepOutcome,
-    calls_over,
-    died,
-    doubts_over,
-    forced,
-    given_up,
-    loaded,
-    rebuilt,
 )
 from volstore.node.reconcile.worker import CALL_SECONDS, NotWritten, StepWorker
 from volstore.node.work import (
@@ -186,11 +175,11 @@ class VolumeState:
         """Leave an item alone until the given time, without counting a failure."""
         self.backoffs[item] = ItemBackoff(until, reason, 0)
 
-    def back_off(self, item: str, outcome: StepOutcome, now: float) -> None:
+    def back_off(self, item: str, outcome: transitions.StepOutcome, now: float) -> None:
         """Make an item back off after a failure, for longer each time. CSI forbids repeating a call that the plugin
         doesn't implement, so such an item waits until the plugin or the work changes."""
         failures = self.backoffs[item].failures + 1 if item in self.backoffs else 1
-        schedule = BACKOFFS[WAITS if outcome.kind == NOT_MOUNTED else outcome.kind]
+        schedule = BACKOFFS[WAITS if outcome.kind == transitions.NOT_MOUNTED else outcome.kind]
         until = math.inf if outcome.code == "UNIMPLEMENTED" else now + schedule.after(failures)
         self.backoffs[item] = ItemBackoff(until, outcome.text, failures, outcome.is_final)
 
@@ -294,7 +283,7 @@ class Reconciler:
     async def run(self) -> None:
         """Reconcile until the task is cancelled. Raises RecordStoreError and HostRefused if the host can't be used."""
         await self._host.prepare_base()
-        self.records = {key: loaded(record, self._boot_id) for key, record in self._store.load().items()}
+        self.records = {key: transitions.loaded(record, self._boot_id) for key, record in self._store.load().items()}
         for name in self._store.damaged:
             log.error("record_damaged", file=name)
         self.plugins.start()
@@ -398,13 +387,13 @@ class Reconciler:
 
     async def force(self, key: VolumeKey, item: str) -> None:
         """Remove an item that has no claim, even if its plugin doesn't work."""
-        if key not in self.records or forced(self.records[key], item) == self.records[key]:
+        if key not in self.records or transitions.forced(self.records[key], item) == self.records[key]:
             self.try_again(key)
             return
         (volume := self._volume(key)).hurry()
         async with volume.lock:
             if key in self.records:
-                self.records[key] = forced(self.records[key], item)
+                self.records[key] = transitions.forced(self.records[key], item)
                 volume.backoffs, volume.waits = {}, {}
         self.reconcile()
 
@@ -426,7 +415,7 @@ class Reconciler:
             desired = self._desired.get(key)
             if wanted(desired) and self._volume(key).task is None and not self.plugins.view(key.plugin_id).why_not:
                 seen = look(table, self._host.paths, key, record, desired, self._host.shows_block_device)
-                self.records[key] = died(record, seen, device)
+                self.records[key] = transitions.died(record, seen, device)
         self.reconcile()
 
     def reconcile(self) -> None:
@@ -462,7 +451,7 @@ class Reconciler:
         if record is None:
             if desired is None or (volume.forgotten == desired.epoch and not wanted(desired)):
                 return None, None, seen
-            record = rebuilt(desired, seen, self._boot_id)
+            record = transitions.rebuilt(desired, seen, self._boot_id)
             if not record.nothing_left:
                 # Report the volume from now on, even if its plugin stays down for a long time.
                 self.records[key] = record
@@ -501,7 +490,9 @@ class Reconciler:
             shown, unchecked = False, key in self._inherited
         if nameless or (record is None and (shown or (unchecked and self.plugins.get(key.plugin_id) is not None))):
             taken = desired or Attachment(plugin_id=key.plugin_id, external_id=key.external_id, state=LEAVING)
-            record = self.records[key] = given_up(record or rebuilt(taken, seen, self._boot_id), nameless)
+            record = self.records[key] = transitions.given_up(
+                record or transitions.rebuilt(taken, seen, self._boot_id), nameless
+            )
         if record is not None and key in self._revoked:
             self._revoked[key] = True
         return record
@@ -516,7 +507,7 @@ class Reconciler:
             volume.calls_end = self._clock() + self._late_seconds
         if self._clock() < volume.calls_end:
             return record
-        record = calls_over(record)
+        record = transitions.calls_over(record)
         if key in self.records:
             self.records[key] = record
             self._to_report.set()
@@ -534,7 +525,7 @@ class Reconciler:
         now = self._clock()
         if volume.doubts_end is None:
             volume.doubts_end = now + self._late_seconds
-        return doubts_over(record) if now >= volume.doubts_end else record
+        return transitions.doubts_over(record) if now >= volume.doubts_end else record
 
     def _wake_at_end_of_backoffs(self, volume: VolumeState, now: float) -> None:
         ends = [backoff.until for backoff in volume.backoffs.values() if now < backoff.until < math.inf]
@@ -566,7 +557,7 @@ class Reconciler:
                     try:
                         record, outcome = await worker.do(step, record, seen, desired, plugin, on_begin=begun)
                     except NotWritten as failed:
-                        record, outcome = failed.record, StepOutcome(UNKNOWN, str(failed))
+                        record, outcome = failed.record, transitions.StepOutcome(UNKNOWN, str(failed))
                 self.records[key] = record
                 self._note(key, volume, step, record, outcome)
         finally:
@@ -592,7 +583,9 @@ class Reconciler:
         # The work lists the volume until the servers have processed the report, so remember not to rebuild its record.
         volume.forgotten = desired.epoch if desired else None
 
-    def _note(self, key: VolumeKey, volume: VolumeState, step: Step, record: Record, outcome: StepOutcome) -> None:
+    def _note(
+        self, key: VolumeKey, volume: VolumeState, step: Step, record: Record, outcome: transitions.StepOutcome
+    ) -> None:
         self._to_report.set()
         now = self._clock()
         if outcome.kind == CERTAIN:

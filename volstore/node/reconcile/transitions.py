@@ -13,19 +13,8 @@ from msgspec.structs import replace
 
 from volstore.csi.codes import DONE as CERTAIN
 from volstore.csi.codes import FINAL, NOT_SENT, WAITS
+from volstore.node.reconcile import steps
 from volstore.node.reconcile.record import ABSENT, DONE, STARTED, UNDOING, Disk, Progress, Record, Seen, Target, inside
-from volstore.node.reconcile.steps import (
-    CLEAN_UP,
-    PUBLISH,
-    SEAL,
-    STAGE,
-    STAGING,
-    TELL,
-    UNBIND,
-    UNPUBLISH,
-    UNSTAGE,
-    Step,
-)
 from volstore.node.work import BLOCK_DEVICE, LEAVING, READ, Attachment, Claim
 
 MOST_FORMER_TARGETS = 64
@@ -170,7 +159,7 @@ def forced(record: Record, item: str) -> Record:
     """Mark an item to be removed even without the plugin. If no other target is left, the staging is marked too."""
     there = {id: target for id, target in record.targets.items() if target.progress.phase != ABSENT}
     # A failed unstage makes the former targets be unpublished again. They must not keep the staging from being forced.
-    if item == STAGING:
+    if item == steps.STAGING:
         there = {id: target for id, target in there.items() if target.progress.phase != UNDOING}
     elif target := there.pop(item, None):
         record = _with(record, replace(target, progress=replace(target.progress, phase=UNDOING, force=True)))
@@ -187,14 +176,14 @@ def died(record: Record, seen: Seen, device: str) -> Record:
     return record
 
 
-def begin(record: Record, step: Step, desired: Attachment | None, seen: Seen) -> Record:
+def begin(record: Record, step: steps.Step, desired: Attachment | None, seen: Seen) -> Record:
     """Return the record to write before the step is executed."""
-    if step.kind == STAGE:
+    if step.kind == steps.STAGE:
         return replace(record, stage=replace(record.stage, phase=STARTED, clean=0, force=False, owed=False))
-    if step.kind in (UNSTAGE, CLEAN_UP) and step.item == STAGING:
+    if step.kind in (steps.UNSTAGE, steps.CLEAN_UP) and step.item == steps.STAGING:
         clean = 0 if seen.staging else record.stage.clean
         return replace(record, stage=replace(record.stage, phase=UNDOING, clean=clean))
-    if step.kind == PUBLISH:
+    if step.kind == steps.PUBLISH:
         assert desired is not None
         claim = next(claim for claim in desired.claims if claim.allocation_id == step.item)
         old = record.targets.get(step.item)
@@ -212,11 +201,11 @@ def begin(record: Record, step: Step, desired: Attachment | None, seen: Seen) ->
             subdirectory=desired.subdirectory,
         )
         return _with(replace(record, stage=replace(record.stage, force=False)), target)
-    if step.kind in (UNPUBLISH, CLEAN_UP):
+    if step.kind in (steps.UNPUBLISH, steps.CLEAN_UP):
         target = record.targets[step.item]
         clean = 0 if seen.shows(step.item) else target.progress.clean
         record = _with(record, replace(target, progress=replace(target.progress, phase=UNDOING, clean=clean)))
-        return forced(record, step.item) if step.kind == CLEAN_UP else record
+        return forced(record, step.item) if step.kind == steps.CLEAN_UP else record
     return record
 
 
@@ -226,12 +215,12 @@ def bound(record: Record, item: str, origin: tuple[str, str], *, made: bool) -> 
     return _with(record, replace(target, bound=origin, made=made or target.made, sealed=True))
 
 
-def with_disks(record: Record, step: Step, found: Iterable[Disk]) -> Record:
+def with_disks(record: Record, step: steps.Step, found: Iterable[Disk]) -> Record:
     """Add the devices that the volume's mounts show now to the devices that the record already has."""
     known = {disk.device: disk for disk in record.disks}
     # While a file system is mounted, no other disk can get its device number. A device node gives no such guarantee, so
     # it is believed only right after the plugin has published it.
-    certain = not record.block or step.kind == PUBLISH
+    certain = not record.block or step.kind == steps.PUBLISH
     for disk in found:
         if disk.device not in known or (certain and known[disk.device].life != disk.life):
             known[disk.device] = disk
@@ -245,13 +234,13 @@ def freed(record: Record) -> Record:
     return replace(record, disks=(), targets=kept)
 
 
-def finish(record: Record, step: Step, outcome: StepOutcome) -> Record:
+def finish(record: Record, step: steps.Step, outcome: StepOutcome) -> Record:
     """Return the record to write after the step was executed."""
-    if step.kind == STAGE:
+    if step.kind == steps.STAGE:
         stage = _set_up(record.stage, outcome)
         mounts = outcome.staging_mounted if stage.phase == DONE else record.stage_mounts
         return replace(record, stage=stage, stage_mounts=mounts)
-    if step.kind == PUBLISH:
+    if step.kind == steps.PUBLISH:
         target = record.targets[step.item]
         record = _with(record, replace(target, progress=_set_up(target.progress, outcome)))
         if outcome.kind == WAITS and record.stage.phase == DONE:
@@ -259,19 +248,19 @@ def finish(record: Record, step: Step, outcome: StepOutcome) -> Record:
             # harmless.
             return replace(record, stage=replace(record.stage, phase=STARTED))
         return record
-    if step == Step(CLEAN_UP):
+    if step == steps.Step(steps.CLEAN_UP):
         return replace(record, stage=_torn_down(record.stage, outcome, owed=True))
-    if step.kind in (UNPUBLISH, CLEAN_UP):
+    if step.kind in (steps.UNPUBLISH, steps.CLEAN_UP):
         target = record.targets[step.item]
-        progress = _torn_down(target.progress, outcome, owed=step.kind == CLEAN_UP)
+        progress = _torn_down(target.progress, outcome, owed=step.kind == steps.CLEAN_UP)
         return _with_former(record, replace(target, progress=progress))
-    if step.kind == TELL:
+    if step.kind == steps.TELL:
         return _told(record, step.item, outcome)
-    if step.kind == UNSTAGE:
+    if step.kind == steps.UNSTAGE:
         return _unstaged(record, outcome)
-    if step.kind == UNBIND and outcome.kind == CERTAIN:
+    if step.kind == steps.UNBIND and outcome.kind == CERTAIN:
         return _with(record, replace(record.targets[step.item], bound=None, made=False, sealed=False))
-    if step.kind == SEAL and outcome.kind == CERTAIN:
+    if step.kind == steps.SEAL and outcome.kind == CERTAIN:
         return _with(record, replace(record.targets[step.item], sealed=True))
     return record
 
@@ -289,7 +278,7 @@ def _set_up(progress: Progress, outcome: StepOutcome) -> Progress:
 
 def _told(record: Record, item: str, outcome: StepOutcome) -> Record:
     owed = outcome.kind != CERTAIN
-    if item != STAGING:
+    if item != steps.STAGING:
         target = record.targets[item]
         return _with_former(record, replace(target, progress=replace(target.progress, owed=owed)))
     # If the plugin refuses to unstage, the targets are unpublished once more, for the reason given in `_unstaged`.

@@ -19,29 +19,10 @@ from volstore.linux.children import slot
 from volstore.node.host import user_path, volume_root
 from volstore.node.host.host import Host, HostRefused, NotEmpty
 from volstore.node.plugins.plugins import Plugin
-from volstore.node.reconcile import requests, transitions
+from volstore.node.reconcile import requests, steps, transitions
 from volstore.node.reconcile.paths import NAMELESS
 from volstore.node.reconcile.record import ABSENT, Progress, Record, Seen, Target
 from volstore.node.reconcile.record_store import RecordStore
-from volstore.node.reconcile.steps import (
-    BIND,
-    CHECK_FREE,
-    CLEAN_UP,
-    HIDE,
-    MAKE_READ_ONLY,
-    PUBLISH,
-    SEAL,
-    STAGE,
-    STAGING,
-    TELL,
-    UNBIND,
-    UNPUBLISH,
-    UNSTACK,
-    UNSTAGE,
-    Step,
-    is_forced,
-    wanted,
-)
 from volstore.node.reconcile.transitions import NOT_MOUNTED, StepOutcome
 from volstore.node.work import DETACHING, Attachment
 
@@ -50,7 +31,18 @@ CALL_SECONDS = 120.0
 SLOT_SECONDS = 10.0
 """How long a CSI call counts against the limit of a plugin's parallel calls. After that it gives up its slot, so that
 calls that hang don't hold up other volumes."""
-_TAKING_AWAY = frozenset({UNBIND, HIDE, UNSTACK, UNPUBLISH, UNSTAGE, CLEAN_UP, TELL, CHECK_FREE})
+_TAKING_AWAY = frozenset(
+    {
+        steps.UNBIND,
+        steps.HIDE,
+        steps.UNSTACK,
+        steps.UNPUBLISH,
+        steps.UNSTAGE,
+        steps.CLEAN_UP,
+        steps.TELL,
+        steps.CHECK_FREE,
+    }
+)
 
 log = structlog.get_logger()
 
@@ -80,7 +72,7 @@ class StepWorker:
 
     async def do(
         self,
-        step: Step,
+        step: steps.Step,
         record: Record,
         seen: Seen,
         desired: Attachment | None,
@@ -96,7 +88,7 @@ class StepWorker:
         """
         await self.host.block_lost_devices(record)
         begun = self._with_disks(transitions.begin(record, step, desired, seen), step)
-        if step.kind == BIND:
+        if step.kind == steps.BIND:
             return await self._bind(step, begun)
         try:
             await self._must_be_unused(step, begun, desired)
@@ -117,15 +109,15 @@ class StepWorker:
         if finished.lingers:
             if not (held := await self._why_held(finished)):
                 finished = transitions.freed(finished)
-            elif step.kind == CHECK_FREE:
+            elif step.kind == steps.CHECK_FREE:
                 outcome = StepOutcome(UNKNOWN, held)
             # While TELL keeps failing, no CHECK_FREE runs. So its outcome must also say what holds the disk.
-            elif step == Step(TELL) and outcome.kind != DONE:
+            elif step == steps.Step(steps.TELL) and outcome.kind != DONE:
                 outcome = StepOutcome(UNKNOWN, f"{held}; {outcome.text}")
         self._write_for(step, finished, finished)
         return finished, outcome
 
-    def _with_disks(self, record: Record, step: Step) -> Record:
+    def _with_disks(self, record: Record, step: steps.Step) -> Record:
         return transitions.with_disks(record, step, self.host.disks(record))
 
     async def _why_held(self, record: Record) -> str:
@@ -140,7 +132,7 @@ class StepWorker:
         except OSError as error:
             raise NotWritten(otherwise, error) from error
 
-    def _write_for(self, step: Step, record: Record, otherwise: Record) -> None:
+    def _write_for(self, step: steps.Step, record: Record, otherwise: Record) -> None:
         """Write a record, but ignore a failure if the step only removes something.
 
         A volume must be able to leave a host whose own disk is full, or its service could run nowhere. That is safe,
@@ -153,52 +145,52 @@ class StepWorker:
                 raise
             log.warning("record_not_written", plugin=record.plugin_id, volume=record.external_id, reason=str(error))
 
-    async def _must_be_unused(self, step: Step, record: Record, desired: Attachment | None) -> None:
+    async def _must_be_unused(self, step: steps.Step, record: Record, desired: Attachment | None) -> None:
         """Raise HostRefused if the step would take a target away from its users."""
-        if step.kind not in (UNBIND, HIDE, UNPUBLISH, CLEAN_UP) or step.item == STAGING:
+        if step.kind not in (steps.UNBIND, steps.HIDE, steps.UNPUBLISH, steps.CLEAN_UP) or step.item == steps.STAGING:
             return
         if not self.host.is_blocked(record, step.item):  # Otherwise the search would find the users of another device.
             await self._must_be_last_mount(step.item, record, desired)
         target = self.host.paths.target(record.key, step.item)
-        if step.kind == UNPUBLISH and self._is_there(target, record):
+        if step.kind == steps.UNPUBLISH and self._is_there(target, record):
             await self.host.must_be_idle(target)
-        elif step.kind == CLEAN_UP:
+        elif step.kind == steps.CLEAN_UP:
             self.host.may_detach(target)
 
     async def _perform(
-        self, step: Step, record: Record, desired: Attachment | None, plugin: Plugin | None
+        self, step: steps.Step, record: Record, desired: Attachment | None, plugin: Plugin | None
     ) -> StepOutcome:
         paths, key = self.host.paths, record.key
-        if step.kind == CHECK_FREE:
+        if step.kind == steps.CHECK_FREE:
             return StepOutcome()  # There is nothing to do here, because `do` ends every step with this check.
-        if step.kind == STAGE:
+        if step.kind == steps.STAGE:
             assert desired is not None
             assert plugin is not None
             self.host.make_directory(paths.staging(key))
             outcome = await self._call(plugin, "NodeStageVolume", requests.stage(desired, record, paths, _rpcs(plugin)))
             return replace(outcome, staging_mounted=bool(self.host.table().within(paths.staging(key))))
-        if step.kind == PUBLISH:
+        if step.kind == steps.PUBLISH:
             assert desired is not None
             assert plugin is not None
             return await self._publish(step.item, record, desired, plugin)
-        if step.kind in (UNSTAGE, TELL) and step.item == STAGING:
+        if step.kind in (steps.UNSTAGE, steps.TELL) and step.item == steps.STAGING:
             return await self._unstage(record, plugin)
-        if step == Step(CLEAN_UP):
+        if step == steps.Step(steps.CLEAN_UP):
             return await self._clear_staging(record)
-        if step.kind in (UNBIND, HIDE):
-            return await self._unbind(step, record, force=is_forced(desired, record, step.item))
+        if step.kind in (steps.UNBIND, steps.HIDE):
+            return await self._unbind(step, record, force=steps.is_forced(desired, record, step.item))
         target = paths.target(key, step.item)
-        if step.kind in (UNPUBLISH, TELL):
+        if step.kind in (steps.UNPUBLISH, steps.TELL):
             assert plugin is not None
             return await self._unpublish(step.item, record, plugin)
-        if step.kind == CLEAN_UP:
+        if step.kind == steps.CLEAN_UP:
             detach = self.host.may_detach(target)
             return await self._remove(target, record.targets[step.item].progress, detach=detach)
-        if step.kind == UNSTACK:
+        if step.kind == steps.UNSTACK:
             await self.host.unmount_to(target, 1)
-        elif step.kind == MAKE_READ_ONLY:
+        elif step.kind == steps.MAKE_READ_ONLY:
             await self.host.make_read_only(target)
-        elif step.kind == SEAL:
+        elif step.kind == steps.SEAL:
             await user_path.seal(record.targets[step.item].path)
         return StepOutcome()
 
@@ -278,7 +270,7 @@ class StepWorker:
         taken = desired is None or desired.state == DETACHING
         # If a second node agent on this kernel has got the volume, its mounts would be mistaken for a container's.
         idle = not (taken and self._is_with_another_agent(record))
-        if not idle and not is_forced(desired, record, item):
+        if not idle and not steps.is_forced(desired, record, item):
             return
         shared = desired is not None and desired.access_mode == "multi-node-multi-writer" and not record.one_writer
         if shared and not item.startswith(NAMELESS):
@@ -315,7 +307,7 @@ class StepWorker:
         self.host.remove_mount_point(path, f"{self.host.paths.base}/p")
         return _unless(mounting, path)
 
-    async def _bind(self, step: Step, record: Record) -> tuple[Record, StepOutcome]:
+    async def _bind(self, step: steps.Step, record: Record) -> tuple[Record, StepOutcome]:
         target = record.targets[step.item]
         source = self.host.paths.target(record.key, step.item)
         directory = target.directory(source)
@@ -334,7 +326,7 @@ class StepWorker:
             return record, StepOutcome(WAITS, str(refusal))
         return record, StepOutcome()
 
-    async def _unbind(self, step: Step, record: Record, *, force: bool) -> StepOutcome:
+    async def _unbind(self, step: steps.Step, record: Record, *, force: bool) -> StepOutcome:
         target = record.targets[step.item]
         source, path = self.host.paths.target(record.key, step.item), target.path
         assert target.bound is not None
@@ -346,7 +338,7 @@ class StepWorker:
             present = self.host.origin(target.directory(source))
             await user_path.hide(self.host, path, present, detach=force and self.host.may_detach(path))
         await user_path.hide_copies(self.host, source, path, target.bound)
-        if step.kind == UNBIND and not self.stays_sealed(target):
+        if step.kind == steps.UNBIND and not self.stays_sealed(target):
             await user_path.give_back(path, made=target.made)
         await self.host.changed()
         return StepOutcome()
@@ -369,7 +361,7 @@ class StepWorker:
 def _has_its_one_target(item: str, record: Record, desired: Attachment) -> str:
     """Explain why a plugin may have refused a second target, which CSI allows in the single-node modes. Return "" if
     that can't be the reason. Many plugins accept a second target, so the node agent always tries."""
-    others = {claim.allocation_id for claim in wanted(desired)} - {item}
+    others = {claim.allocation_id for claim in steps.wanted(desired)} - {item}
     first = next(
         (target for id, target in record.targets.items() if id in others and target.progress.phase != ABSENT), None
     )

@@ -16,18 +16,8 @@ from msgspec import Struct
 from cluster.net.tcp import TlsContexts
 from volstore.http.server.members import MembersClient
 from volstore.server.config.config import AgentConfig
+from volstore.tls import certificates
 from volstore.tls.authority import Authority
-from volstore.tls.certificates import (
-    ROLES,
-    CertificateError,
-    Role,
-    identifies,
-    issued_by,
-    names_of,
-    paths_of,
-    read_certificates,
-    role_name,
-)
 from volstore.tls.revocation import CertificateId, Revocations, id_of, read_revoked
 
 if TYPE_CHECKING:
@@ -163,14 +153,14 @@ def load_tls(
     now: datetime.datetime,
 ) -> Tls:
     """Read and check the TLS files of the member `name`. Raises TlsError if they can't be used."""
-    member = role_name(Role.SERVER, region)
+    member = certificates.role_name(certificates.Role.SERVER, region)
     path, authorities, revoked, objection = _check(files, name, region, member, now)
     contexts = [_context(files, server=server) for server in (True, False, True, False)]
     serving, dialling, https, client = contexts
     objection = objection or _rehearse(files, serving, dialling, member)
     for context in contexts:
         revocations.guard(context)
-    raft = TlsContexts(serving, dialling, member, ROLES)
+    raft = TlsContexts(serving, dialling, member, certificates.ROLES)
     # The certificates name members, and not hosts. The log's own handshake compares the member's name instead.
     raft.client.check_hostname = False
     https.verify_mode = ssl.CERT_REQUIRED if verify_https_client else ssl.CERT_NONE
@@ -189,27 +179,27 @@ def _check(
     """Check the files. Returns the chain from this server's certificate to its root, the trusted authorities, the
     revoked certificates, and the `objection` of `Tls`."""
     try:
-        authorities = read_certificates(files.authorities)
-        chain = read_certificates(files.certificate)
+        authorities = certificates.read_certificates(files.authorities)
+        chain = certificates.read_certificates(files.certificate)
         issuers = [*authorities, *chain[1:]]  # Intermediate authorities can revoke certificates too.
         revoked = read_revoked(files.revoked, issuers) if files.revoked is not None else frozenset()
-    except CertificateError as error:
+    except certificates.CertificateError as error:
         raise TlsError(str(error)) from None
-    proven = names_of(chain[0])
-    if not identifies(name):
+    proven = certificates.names_of(chain[0])
+    if not certificates.identifies(name):
         raise TlsError(f"a server with TLS can't be called {name!r}: every server's certificate has that name")
     how = f"make one with `volstore tls cert create --server --name {name} --region {region}`"
     for wanted, why in ((name, "this server's name"), (member, "the role of a server")):
         if wanted not in proven:
             shown = ", ".join(sorted(proven)) or "no name at all"
             raise TlsError(f"{files.certificate} proves {shown}, but not {wanted!r}, {why}: {how}")
-    if not issued_by(chain, authorities):
+    if not certificates.issued_by(chain, authorities):
         raise TlsError(f"{files.certificate} is not signed by an authority in {files.authorities}: {how}")
     if chain[0].not_valid_after_utc <= now:
         raise TlsError(f"{files.certificate} {_out_of_date(chain[0], now)}: {how}")
     if id_of(chain[0]) in revoked:
         raise TlsError(f"{files.certificate} was revoked: {how}")
-    paths = list(paths_of(chain[0], chain[1:], authorities))
+    paths = list(certificates.paths_of(chain[0], chain[1:], authorities))
     if not paths:
         objection = f"{files.authorities} lacks the root authority of {files.certificate}: add its certificate"
         return chain, authorities, revoked, objection
