@@ -15,6 +15,7 @@ import contextlib
 import errno
 import os
 import subprocess
+import time
 from collections.abc import Collection, Iterable
 from pathlib import Path
 
@@ -29,6 +30,7 @@ _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _MOST_ROUNDS = 50
 _LOOK_SECONDS = 0.005
 _GUARD_SECONDS = 0.5
+_EXIT_SECONDS = 1.0
 
 
 class Freezer:
@@ -108,9 +110,16 @@ class Freezer:
 def _dissolve(frozen: Collection[Path]) -> None:
     for group in frozen:
         cgroups.freeze(group, frozen=False)
-    for group in frozen:
-        _move_all(group, group.parent)
-        cgroups.remove_cgroup(group)
+    # The kernel doesn't move a process that is exiting, and such a process keeps its cgroup from being removed.
+    end = time.monotonic() + _EXIT_SECONDS
+    while True:
+        for group in frozen:
+            _move_all(group, group.parent)
+            cgroups.remove_cgroup(group)
+        frozen = [group for group in frozen if group.exists()]
+        if not frozen or time.monotonic() > end:
+            return
+        time.sleep(_LOOK_SECONDS)
 
 
 def _move_all(source: Path, target: Path) -> None:

@@ -55,6 +55,15 @@ async def test_all_processes_stand_still_and_return_to_their_cgroups(service, pa
     assert list(service.cgroup.rglob("volstore-pause-*")) == []
 
 
+async def test_a_process_that_exits_at_the_thaw_leaves_no_cgroup_behind(service, pauses, monkeypatch):
+    """The kernel refuses to remove the cgroup until that process has gone."""
+    service.start("cat")
+    remove = cgroups.remove_cgroup
+    async with pauses.of(Writers({service.cgroup}), 600):
+        monkeypatch.setattr(cgroups, "remove_cgroup", lambda _: monkeypatch.setattr(cgroups, "remove_cgroup", remove))
+    assert list(service.cgroup.rglob("volstore-pause-*")) == []
+
+
 @pytest.mark.parametrize("is_earlier", [True, False])
 async def test_the_thaw_wakes_nothing_that_a_fence_or_the_user_has_frozen(service, pauses, is_earlier):
     process = service.start("cat")
