@@ -27,7 +27,7 @@ def of_inconsistent_schedules(state: State, rows: Iterable[VolumeSchedule | None
             name = row.volume_id if row.namespace == DEFAULT_NAMESPACE else row.id
             text = (
                 f"the last {_IN_A_ROW} scheduled snapshots of volume {name} are inconsistent, because its files "
-                "changed during each copy: a database in them may be damaged. Back the database up with its own "
-                "tools, or keep it in a volume of the LVM plugin"
+                "changed during each copy: a database in them may be damaged. Keep the volume in an LVM thin pool, "
+                "or back it up with a pause: see `volstore volume backup schedule --help`"
             )
             yield SNAPSHOTS_INCONSISTENT, text, "", "", row.namespace, row.volume_id

@@ -110,8 +110,8 @@ def verb(directory: Path, socket_path: Path, node_id: str | None, shared: bool, 
     grows, copies and deletes volumes, and takes snapshots. It closes DIRECTORY to other users.
 
     A snapshot or clone copies one file after the other, so it is not for a running database: stop the database first,
-    or keep it on LVM. A copy during which files keep changing is marked as inconsistent. A copy that would take the
-    storage's last 5%, or its last 10 GiB if that is less, is refused.
+    keep it on LVM, or use `volstore volume backup`. A copy during which files keep changing is marked as inconsistent.
+    A copy that would take the storage's last 5%, or its last 10 GiB if that is less, is refused.
 
     Mount flags are those of a bind mount, such as ro, noexec, nosuid, nodev and noatime; others are ignored with a
     warning. `volstore setup node` starts this plugin for --plugin dir, --nfs and --shared-dir.
