@@ -4,10 +4,10 @@ import gc
 
 from volstore.api.events.topics import READERS
 from volstore.api.resources import RESOURCES
-from volstore.common.topics import TOPICS
 from volstore.core.state import State
 from volstore.core.store.rows import Rows
 from volstore.core.store.tombstones import PLUGIN
+from volstore.protocol.topics import TOPICS
 
 
 def tables_of(state):

@@ -14,7 +14,7 @@ from tests.process.agents import until
 from volstore.cli.events import in_words
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.client.event_stream import Follower
-from volstore.common.topics import TOPICS
+from volstore.protocol.topics import TOPICS
 
 
 @pytest.fixture

@@ -12,7 +12,6 @@ from tests.core.machine import Machine, allocation, node, put_node, volume
 from volstore.api.events.summaries import change_words
 from volstore.api.failover.work import fencing_view
 from volstore.backup.differences import differences
-from volstore.common.fence_devices import ATTRIBUTE
 from volstore.core.attachments.commands import FenceNode, ReportOutcome
 from volstore.core.backups.commands import BeginRestore, ConfirmNodes, NoteRecovery, RestoreBackup, RestorePiece
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
@@ -38,6 +37,7 @@ from volstore.core.legacy.fall_backs import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue
 from volstore.core.volumes.commands import DeregisterVolume
+from volstore.protocol.fence_devices import ATTRIBUTE
 from volstore.server.leader.duties import steps
 
 KEY = ("default", "v")

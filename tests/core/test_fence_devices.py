@@ -10,8 +10,6 @@ from tests.core.attachments.test_sharing import restored
 from tests.core.test_failover import answer, backup, begin, begun, fence, fleet, holder, problems, restore
 from volstore.api.failover.work import fencing_view
 from volstore.backup.differences import differences
-from volstore.common.fence_agents import targets
-from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.commands import fall_back_of
@@ -23,6 +21,8 @@ from volstore.core.failover.rows import Switch
 from volstore.core.legacy.fall_backs import PutFenceDevice
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys.queue import next_up
+from volstore.protocol.fence_agents import targets
+from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.server.leader.duties import steps
 
 

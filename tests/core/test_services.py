@@ -9,7 +9,6 @@ from tests.core.attachments.test_sharing import restored
 from tests.core.backups.test_restore import backup_of
 from tests.core.machine import volume
 from tests.core.test_standbys import KEY, claim, fleet, join, states
-from volstore.common import service_events as events
 from volstore.core.attachments.problems import of_volume
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
@@ -21,6 +20,7 @@ from volstore.core.standbys.commands import JoinQueueWithOthers, LeaveQueue, Mov
 from volstore.core.standbys.services import FORGOTTEN_AFTER, ReportService, pause_left
 from volstore.core.state import State
 from volstore.core.volumes.commands import DeregisterVolume
+from volstore.protocol import service_events as events
 
 SECOND = 10**9
 

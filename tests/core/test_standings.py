@@ -5,7 +5,6 @@ import pytest
 from tests.core.machine import volume
 from tests.core.test_services import SECOND, claim, leave, problems, running, service, tell
 from tests.core.test_standbys import KEY, states
-from volstore.common import service_events as events
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.attachments.problems import of_registry
 from volstore.core.cluster_commands import AdoptLevel
@@ -13,6 +12,7 @@ from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
 from volstore.core.standbys.rows import Standing
 from volstore.core.standbys.standing import ReportStanding
+from volstore.protocol import service_events as events
 
 
 def stands(machine, node, run="run", volume_id="v", **standing):

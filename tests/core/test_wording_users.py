@@ -5,11 +5,11 @@ from msgspec.structs import replace
 
 from tests.core.attachments.test_attachments import release
 from tests.core.test_wording import claim, holding, shown
-from volstore.common.volume_users import USED_BY, User
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.wording import for_people
+from volstore.protocol.volume_users import USED_BY, User
 
 PG = User("container", "pg", engine="docker")
 DEREGISTER = DeregisterVolume("default", "v")

@@ -25,7 +25,9 @@ from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import Record
 from volstore.node.reconcile.record_store import RecordStore
 from volstore.node.settings import PluginSettings
-from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.reports import HostReport, Outcome
+from volstore.protocol.work import Work
 
 _IN_MOVED_TO = 0x80
 

@@ -24,7 +24,8 @@ from tests.csi.driver import Fault, Settings, alone_with, write_whole
 from tests.forked import Forked, Program
 from volstore.linux import mountinfo, syscalls
 from volstore.node.reconcile.paths import Paths, VolumeKey
-from volstore.node.work import Attachment, Claim, HostReport, Operation, Revoked, Work
+from volstore.protocol.reports import HostReport
+from volstore.protocol.work import Attachment, Claim, Operation, Revoked, Work
 
 PLUGIN = "dirs"
 PATIENCE_SECONDS = 60.0

@@ -6,7 +6,8 @@ import pytest
 
 from volstore.node.frontends.mounting import once
 from volstore.node.parts import WorkFeed, run_until
-from volstore.node.work import RegistryUnavailable, Work
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.work import Work
 
 
 class Idle:

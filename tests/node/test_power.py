@@ -14,7 +14,7 @@ from tests import vcenter
 from tests.process.agents import until
 from volstore.node import power
 from volstore.node.plugins.fence_programs import FencePrograms, FenceResult
-from volstore.node.work import FenceDevice, Switch
+from volstore.protocol.work import FenceDevice, Switch
 
 REAL = FencePrograms(Path("/usr/sbin"))
 

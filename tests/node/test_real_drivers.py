@@ -18,7 +18,7 @@ from volstore.csi.calls import CODEC, CallFailed, Driver, secrets_in, shown
 from volstore.csi.serving import Answer, Refusal, Served, listen
 from volstore.node.plugins.plugins import take_fingerprint
 from volstore.node.reconcile.operations import _request
-from volstore.node.work import Operation
+from volstore.protocol.work import Operation
 
 EXCHANGES = [json.loads(line) for line in (REFERENCE / "csi-exchanges.jsonl").read_text().splitlines()]
 

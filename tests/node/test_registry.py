@@ -18,7 +18,8 @@ from volstore.client.exchange import Request
 from volstore.client.over_aiohttp import OverAiohttp
 from volstore.node.host.state_dir import Identity
 from volstore.node.registry import Registry
-from volstore.node.work import Outcome, PollAgain, RegistryUnavailable
+from volstore.node.work import PollAgain, RegistryUnavailable
+from volstore.protocol.reports import Outcome
 
 
 def of_two_members() -> Registry:

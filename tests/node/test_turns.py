@@ -29,7 +29,8 @@ from volstore.core.turns.commands import DrawTicket, ReturnTicket
 from volstore.node import turns
 from volstore.node.frontends.claiming import RequestFailed
 from volstore.node.registry import Refused
-from volstore.node.work import RegistryUnavailable, Ticket, Work
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.work import Ticket, Work
 
 
 class TwoWriters(AssertionError):

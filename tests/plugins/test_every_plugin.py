@@ -13,9 +13,9 @@ import pytest
 
 from volstore import plugins, shipped
 from volstore.cli.setup import node as setup_node
-from volstore.common import plugin_properties
 from volstore.csi import messages
 from volstore.csi.serving import Refusal
+from volstore.protocol import plugin_properties
 from volstore.setup.machine import Machine
 from volstore.setup.storage import storages_of
 

@@ -78,7 +78,7 @@ def next_build() -> Path:
 def with_a_new_fact() -> Path:
     """This tree after the guide's recipe for a fact was followed."""
     new_fact = f'FACTS = (\n    Fact("note", level={LEVEL}),\n'
-    return _copy(_OFTEN, {"volstore/common/volume_facts.py": [("\nFACTS = (\n", "\n" + new_fact)]})
+    return _copy(_OFTEN, {"volstore/protocol/volume_facts.py": [("\nFACTS = (\n", "\n" + new_fact)]})
 
 
 def _folder() -> Path:

@@ -11,7 +11,7 @@ import pytest
 
 from tests.csi.world import needs_root, until
 from tests.process.test_setup import a_site, node_body, status_of
-from volstore.common.join_token import parse_join_token
+from volstore.protocol.join_token import parse_join_token
 from volstore.setup.services import Processes, Service
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]

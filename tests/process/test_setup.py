@@ -27,7 +27,7 @@ from tests.csi.world import needs_root, until
 from tests.process.agents import free_ports
 from volstore.cli import main
 from volstore.client import Connection, HttpError, SyncClient
-from volstore.common.join_token import parse_join_token
+from volstore.protocol.join_token import parse_join_token
 from volstore.server.dev_node import Mounts
 from volstore.setup import machine as machine_module
 from volstore.setup.services import Processes

@@ -199,7 +199,12 @@ def parameters(function):
 # The lists that appliers read.
 
 
-NOT_READ_BY_APPLIERS = ("volstore.core.wording", "volstore.common.refusals", "volstore.common.text_files")
+NOT_READ_BY_APPLIERS = (
+    "volstore.core.wording",
+    "volstore.common.refusals",  # in 0.3.0
+    "volstore.common.text_files",
+    "volstore.protocol.refusals",
+)
 WITH_ALL_FACTS = (("volstore.core.facts.values", "_OF_DISKS"), ("volstore.core.history.changes", "_NOTED"))
 """These lists follow from FACTS, so they grow with it. Each fact is pinned by itself, with its level."""
 
@@ -213,7 +218,10 @@ def lists():
     facts = module_of("Fact").FACTS
     found = {(f"fact {fact.name}", json.dumps(fact[1:5])) for fact in facts}
     for name, module in list(sys.modules.items()):
-        if name.startswith(("volstore.core.", "volstore.common.")) and name not in NOT_READ_BY_APPLIERS:
+        if (
+            name.startswith(("volstore.core.", "volstore.common.", "volstore.protocol."))
+            and name not in NOT_READ_BY_APPLIERS
+        ):
             for constant in re.findall(r"^(_?[A-Z][A-Z0-9_]*)\b.* = ", inspect.getsource(module), re.MULTILINE):
                 value = None if (name, constant) in WITH_ALL_FACTS else plain(getattr(module, constant))
                 if value and isinstance(value, list | dict) and "<object>" not in (text := json.dumps(value)):

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from tests.releases import trees
-from volstore.common.volume_facts import FACTS
 from volstore.core.store import levels
+from volstore.protocol.volume_facts import FACTS
 
 RECORDS = {path.parent.name: json.loads(path.read_text()) for path in trees.RECORDS.glob("*/lists.json")}
 

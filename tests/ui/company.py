@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from tests.core.lifecycle.driver import Driver
 from tests.core.volume_backups.restic import Restic
 from tests.ui.hosts import GIB, Host, send
-from volstore.common.volume_users import CONTAINER, FSTAB, SERVICE, User
+from volstore.protocol.volume_users import CONTAINER, FSTAB, SERVICE, User
 
 _TEAMS = (
     *("billing", "blog", "chat", "crm", "docs", "git", "ledger", "mail", "maps", "media"),

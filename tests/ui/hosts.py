@@ -12,9 +12,9 @@ from tests.api.lifecycle.agent import ABLE
 from tests.core.lifecycle.driver import Driver
 from tests.core.volume_backups.restic import Restic
 from tests.ui.fleet import node_id
-from volstore.common import backup_jobs
-from volstore.common.volume_users import USED_BY, User
 from volstore.core.lifecycle.guards import KNOWS_ROOTS
+from volstore.protocol import backup_jobs
+from volstore.protocol.volume_users import USED_BY, User
 
 GIB = 1 << 30
 _LIMIT = 60.0

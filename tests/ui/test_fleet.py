@@ -16,7 +16,7 @@ from tests.ui.hosts import GIB, Host, send
 from tests.ui.tabs import Tabs
 from tests.ui.test_lifecycle import card, press, submit
 from tests.ui.test_looks import for_everybody
-from volstore.common.volume_users import CONTAINER, SERVICE, User
+from volstore.protocol.volume_users import CONTAINER, SERVICE, User
 
 pytestmark = pytest.mark.timeout(300)
 

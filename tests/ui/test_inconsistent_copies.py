@@ -7,7 +7,7 @@ from playwright.sync_api import Page, expect
 
 from tests.ui.hosts import Host
 from tests.ui.test_lifecycle import card, host, page, phones, press, submit
-from volstore.common.plugin_properties import INCONSISTENT
+from volstore.protocol.plugin_properties import INCONSISTENT
 
 __all__ = ["host", "page", "phones"]
 pytestmark = pytest.mark.timeout(300)

@@ -21,7 +21,6 @@ from volstore.api.acl.tokens import draw
 from volstore.api.acl.views import go_time
 from volstore.api.attachments.health import MOST_SHOWN
 from volstore.api.common.views import View, encode
-from volstore.common.join_token import JoinToken
 from volstore.common.text import command_line, printable, shortened
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import GrantedToken
@@ -32,6 +31,7 @@ from volstore.core.nodes.rows import Node, ReportedNode
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http import toolkit as http
+from volstore.protocol.join_token import JoinToken
 from volstore.tls.authority import Authority
 from volstore.tls.certificates import NAME, CertificateError, Role, fingerprint, identifies, public_key_in
 

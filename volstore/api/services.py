@@ -15,7 +15,6 @@ from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import Order, PageRequest, answer, wanted
 from volstore.api.common.views import View
 from volstore.api.standbys import StandbyView, standby_view
-from volstore.common.volume_users import users_in_words
 from volstore.core.attachments.problems import STANDBYS_BLOCKED, Problem, of_queue
 from volstore.core.classes.rows import AUTOMATIC, MANUAL
 from volstore.core.failover.rules import is_automatic
@@ -26,6 +25,7 @@ from volstore.core.state import State
 from volstore.core.volumes.rows import Key
 from volstore.core.wording import users_behind
 from volstore.http import toolkit as http
+from volstore.protocol.volume_users import users_in_words
 
 
 class ServiceView(View):

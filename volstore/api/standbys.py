@@ -12,7 +12,6 @@ from operator import attrgetter
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from volstore.api.attachments.views import ServiceWorkView, SicknessWorkView, StandingWorkView
 from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import Order
 from volstore.api.common.resource import Events, Resource, Right
@@ -33,6 +32,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import RowChanged
 from volstore.core.wording import node_name
 from volstore.http import toolkit as http
+from volstore.protocol import work
 
 _READS = Right(http.READ_VOLUME)
 _MISSING_NODE = "missing node ID"
@@ -135,7 +135,7 @@ def _list(call: http.Call) -> http.Query:
     )
 
 
-def service_work(state: State, row: Standby) -> ServiceWorkView | None:
+def service_work(state: State, row: Standby) -> work.Service | None:
     """Collect what the node agent of a standby must know about the standby's service."""
     if not state.has(levels.SERVICES):
         return None
@@ -144,21 +144,21 @@ def service_work(state: State, row: Standby) -> ServiceWorkView | None:
     service = state.standbys.service(key) or Service(namespace=key[0], volume_id=key[1])
     now, sickness, shown = time.time_ns(), service.sickness, None
     if sickness is not None and sickness.node_id != row.node_id:
-        shown = SicknessWorkView(
+        shown = work.Sickness(
             index=sickness.index,
             plugin_ids=sorted({volume.plugin_id for volume in volumes_of(state, service.key)}),
             reaches=sickness.reach.get(row.node_id),
             ways=list(sickness.ways),
         )
     other = relief(state, service, but=row.node_id)
-    return ServiceWorkView(
+    return work.Service(
         failures=recent_failures(state, service, now),
         is_blocked=service.blocked_on == row.node_id,
         is_sick=sickness is not None and shown is None,
         pause_ns=pause_left(state, service, now),
         relief="" if other is None else node_name(state, other.node_id),
         sickness=shown,
-        standing=StandingWorkView(**asdict(standing_of(row))) if state.has(levels.STANDINGS) else None,
+        standing=work.Standing(**asdict(standing_of(row))) if state.has(levels.STANDINGS) else None,
         was_here=service.last_holder == row.node_id,
     )
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from volstore.api.attachments.views import TicketView
 from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.lifecycle.work import some_node
 from volstore.core.state import State
@@ -18,14 +17,15 @@ from volstore.core.turns.commands import DrawTicket, ReturnTicket
 from volstore.core.turns.granting import tickets_of
 from volstore.core.turns.problems import obstacle
 from volstore.http import toolkit as http
+from volstore.protocol import work
 
 _MISSING_NODE = "missing node ID"
 
 
-def ticket_views(state: State, node_id: str) -> list[TicketView]:
+def ticket_views(state: State, node_id: str) -> list[work.Ticket]:
     """List the node's tickets, as its agent gets them in its work."""
     return [
-        TicketView(granted=ticket.granted, id=ticket.id, obstacle=obstacle(state, ticket))
+        work.Ticket(granted=ticket.granted, id=ticket.id, obstacle=obstacle(state, ticket))
         for ticket in tickets_of(state, node_id)
     ]
 

@@ -11,7 +11,7 @@ from volstore.cli.common.arguments import SingleDash, connected
 from volstore.cli.common.output import complain, echo
 from volstore.client import SyncClient
 from volstore.common.text import json_text, printable
-from volstore.common.topics import TOPICS
+from volstore.protocol.topics import TOPICS
 
 _HELP = f"""Follow the changes in the registry, until you interrupt it.
 

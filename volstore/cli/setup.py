@@ -23,9 +23,9 @@ from volstore.cli.common.output import Failed, Form, NotFound, complain, echo, f
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.common.setup_options import SetupOptions
 from volstore.client import HttpError, SyncClient, segment
-from volstore.common.join_token import ROLES, TTLS, JoinToken, parse_join_token
 from volstore.common.text import bare_token
 from volstore.plugins import modules
+from volstore.protocol.join_token import ROLES, TTLS, JoinToken, parse_join_token
 
 _TYPE = "join-"
 """The type of a join token begins with this, and ends with the role, as in "join-node"."""

@@ -13,7 +13,7 @@ from volstore.client.errors import BadAnswer, ClientError, HttpError, OperationF
 from volstore.client.exchange import CREATE_ONLY, WARNING, Answer, Headers, Transport, accepted, request_of
 from volstore.client.members import Members, new_key
 from volstore.client.over_http_client import OverHttpClient, result_of
-from volstore.common.refusals import NO_CLAIM, REASON_HEADER, reason_in
+from volstore.protocol.refusals import NO_CLAIM, REASON_HEADER, reason_in
 
 if TYPE_CHECKING:
     from volstore.client.rows import Backup, KeptVolume, Operation, Row, Snapshot, Usage, Volume

@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 
 from volstore.client.connection import Connection
 from volstore.client.errors import BadAnswer, HttpError
-from volstore.common.refusals import NO_PLUGIN, REASON_HEADER, reason_in
+from volstore.protocol.refusals import NO_PLUGIN, REASON_HEADER, reason_in
 
 CONNECTING = 5.0
 """The time limit for connecting, in seconds."""
@@ -57,7 +57,7 @@ class Answer(NamedTuple):
 
     @property
     def reason(self) -> str:
-        """The code of an error (see volstore/common/refusals.py), or "" if the answer has none."""
+        """The code of an error (see volstore/protocol/refusals.py), or "" if the answer has none."""
         return reason_in(self.status, self.headers.get(REASON_HEADER, ""), self.text) if self.status >= 400 else ""
 
     @property

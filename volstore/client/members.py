@@ -16,8 +16,8 @@ from typing import Any
 from volstore.client.connection import Connection, ports_of, servers_of
 from volstore.client.errors import BadAddress, Unreachable
 from volstore.client.exchange import Answer, Request, Transport
-from volstore.common.refusals import KEY_NEEDS_TOKEN, NO_LEADER
 from volstore.common.text import join_address
+from volstore.protocol.refusals import KEY_NEEDS_TOKEN, NO_LEADER
 
 MEMBERS = "/v1/agent/members"
 ANSWERING = 15.0

@@ -6,7 +6,7 @@ fails for a table that isn't. The removal of a volume, the delete of a namespace
 backups all go by this list.
 
 What users set for a volume must also come back with `volume restore`, and be in an export. Make such a setting a fact
-(volstore/common/volume_facts.py), which needs no new table and no line here.
+(volstore/protocol/volume_facts.py), which needs no new table and no line here.
 """
 
 from __future__ import annotations

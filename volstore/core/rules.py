@@ -33,7 +33,7 @@ _SURROGATE = re.compile("[\ud800-\udfff]")
 class Refusal(NamedTuple):
     """The refusal of a command, which then changes nothing: an HTTP status, and the text for the client.
 
-    `reason` is a code from volstore/common/refusals.py. It isn't stored, so it may be added to a refusal that is
+    `reason` is a code from volstore/protocol/refusals.py. It isn't stored, so it may be added to a refusal that is
     already released.
     """
 

@@ -13,12 +13,12 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 
 from volstore.common.text import command_line, shortened
-from volstore.common.volume_users import UNKNOWN, User, listed, users_in_words, users_of
 from volstore.core.attachments.rows import HostClaim
 from volstore.core.claims.rows import Allocation, Claim
 from volstore.core.nodes.rows import Node
 from volstore.core.state import State
 from volstore.core.volumes.rows import Topology
+from volstore.protocol.volume_users import UNKNOWN, User, listed, users_in_words, users_of
 
 _SEGMENTS_SHOWN = 400
 _HOST_NAME = re.compile(r"\w[\w.-]*", re.ASCII)

@@ -14,10 +14,10 @@ from grpclib.const import Cardinality, Handler, Status
 from grpclib.exceptions import GRPCError
 from grpclib.server import Server
 
-from volstore.common.plugin_properties import MANIFEST, Properties
 from volstore.csi import messages
 from volstore.csi.calls import CODEC
 from volstore.csi.sockets import make_room
+from volstore.protocol.plugin_properties import MANIFEST, Properties
 
 Answer = Callable[[dict[str, Any]], Awaitable[dict[str, Any]]]
 

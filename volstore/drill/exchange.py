@@ -12,9 +12,9 @@ import msgspec
 from volstore.client.errors import ClientError, Unreachable
 from volstore.client.exchange import Headers, Request
 from volstore.client.over_aiohttp import OverAiohttp
-from volstore.common.refusals import NOT_APPLIED, REASON_HEADER, reason_in
 from volstore.drill.record import Kind, Outcome
 from volstore.drill.targets.target import Access
+from volstore.protocol.refusals import NOT_APPLIED, REASON_HEADER, reason_in
 
 
 @dataclass(frozen=True, slots=True)

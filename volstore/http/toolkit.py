@@ -26,6 +26,7 @@ from volstore.http.auth.rights import (
     speaks_for_nodes,
     visible_namespaces,
 )
+from volstore.http.json.body import Body
 from volstore.http.json.parameters import (
     BLOCKING,
     BOOLEAN,

@@ -22,9 +22,7 @@ from typing import Any, NoReturn
 import structlog
 
 from volstore.common.descriptors import raise_descriptor_limit
-from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.common.libraries import UnfitLibrary, check_node_agent
-from volstore.common.tickets import ticket_directory
 from volstore.csi.sockets import make_room
 from volstore.linux import mountinfo, pause_notes, syscalls, systemd
 from volstore.linux.children import pidfd_open
@@ -73,6 +71,8 @@ from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
 from volstore.node.settings import NodeSettings
 from volstore.node.turns import GroupTurns
+from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
+from volstore.protocol.tickets import ticket_directory
 
 _PR_SET_DUMPABLE = 4
 

@@ -17,7 +17,8 @@ from volstore.common.retry import Backoff, until_done
 from volstore.node import power
 from volstore.node.plugins.fence_programs import FAILED, OFF, ON, FenceResult
 from volstore.node.registry import Refused, Registry
-from volstore.node.work import FenceAttempt, FenceDevice, Fencing, RegistryUnavailable, Switch, Work, lease_clock
+from volstore.node.work import RegistryUnavailable, lease_clock
+from volstore.protocol.work import FenceAttempt, FenceDevice, Fencing, Switch, Work
 
 CHECK_EVERY = 3600.0
 CHECK_AGAIN = Backoff(30, 900)

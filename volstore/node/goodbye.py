@@ -22,7 +22,8 @@ import structlog
 from volstore.linux import children
 from volstore.node.lifeline import ANSWER_SECONDS, TELLING_SECONDS, Way, tell
 from volstore.node.registry import NotKnown, Refused, Registry
-from volstore.node.work import RegistryUnavailable, Work
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.work import Work
 
 LINGER_SECONDS = 10.0
 """How long a node agent that can't run sends heartbeats before it exits. systemd then starts a new node agent, which

@@ -14,7 +14,8 @@ import structlog
 
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import Supervisor, first_failure
-from volstore.node.work import PollAgain, RegistryUnavailable, Work, WorkSource, lease_clock
+from volstore.node.work import PollAgain, RegistryUnavailable, WorkSource, lease_clock
+from volstore.protocol.work import Work
 
 REGISTRY_RETRY = Backoff(0.2, 10)
 

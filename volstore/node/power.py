@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-from volstore.common.fence_agents import calls_sleep_off, doubts_off
 from volstore.node.plugins.fence_programs import FAILED, OFF, ON, STATUS, FenceResult
-from volstore.node.work import FenceDevice, Switch
+from volstore.protocol.fence_agents import calls_sleep_off, doubts_off
+from volstore.protocol.work import FenceDevice, Switch
 
 _ALONE_OFF = (
     'it says "off" while another device of its group says "on": switch it on, or name the outlet that feeds this host'

@@ -18,13 +18,13 @@ from typing import Any
 
 import structlog
 
-from volstore.common.plugin_properties import attribute_prefix
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import wait_for
 from volstore.common.text import shortened
 from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.registry import HEARTBEAT_SECONDS, NotKnown, Refused, Registry
 from volstore.node.work import RegistryUnavailable
+from volstore.protocol.plugin_properties import attribute_prefix
 
 FIRST_LOOK_SECONDS = 3.0
 """How long a newly started node agent waits for its plugins' fingerprints before it registers. Without them, the

@@ -23,11 +23,13 @@ from volstore.client import Answer, ClientError, Connection, segment
 from volstore.client.exchange import CONNECTING, request_of
 from volstore.client.members import Members
 from volstore.client.over_aiohttp import OverAiohttp
-from volstore.common.refusals import OPERATION_RUNS
 from volstore.common.text_files import Unreadable, parse_token, read_text
 from volstore.linux.children import TookTooLong, ask_child
 from volstore.node.host.state_dir import Identity
-from volstore.node.work import Expansion, HostReport, Measure, Outcome, PollAgain, RegistryUnavailable, Work
+from volstore.node.work import PollAgain, RegistryUnavailable
+from volstore.protocol.refusals import OPERATION_RUNS
+from volstore.protocol.reports import Expansion, HostReport, Measure, Outcome
+from volstore.protocol.work import Work
 
 POLL_SECONDS = 60.0
 """How long a server holds a poll while it has no news."""
@@ -44,7 +46,7 @@ log = structlog.get_logger()
 
 class Refused(Exception):
     """The servers have refused a request. `status` is the HTTP status, and `reason` is a code from
-    volstore/common/refusals.py or ""."""
+    volstore/protocol/refusals.py or ""."""
 
     def __init__(self, status: int, text: str, reason: str = "") -> None:
         super().__init__(text or f"status {status}")

@@ -22,11 +22,12 @@ import structlog
 from volstore.client import segment
 from volstore.common.private_files import replace_private
 from volstore.common.tasks import wait_for
-from volstore.common.tickets import TICKET_ID
 from volstore.linux.lock_files import remove_if_free
 from volstore.node.frontends.claiming import RequestFailed, Update
 from volstore.node.registry import Refused
-from volstore.node.work import RegistryUnavailable, Ticket, Work
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.tickets import TICKET_ID
+from volstore.protocol.work import Ticket, Work
 
 LOOK_SECONDS = 0.05
 """How often the locks are checked while this node has tickets."""
@@ -43,6 +44,9 @@ class Requests(Protocol):
 
 
 class _Drawing(msgspec.Struct, frozen=True, rename={"id": "ID", "group": "Group", "group_name": "GroupName"}):
+    """A ticket's note on this host's disk. The servers declare their request by themselves, because a stored note must
+    stay readable whatever that request gains."""
+
     id: str
     group: str
     group_name: str

@@ -8,17 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import os
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
-from typing import Any
 
 from volstore.cli.common.output import Failed
 from volstore.linux import pause_notes
+from volstore.protocol import control_socket
+from volstore.protocol.control_socket import Line
 
-Line = dict[str, Any]
-"""A request, or one line of an answer. Each is a JSON object."""
 _RECONNECT_SECONDS = 0.2
 
 
@@ -50,17 +48,19 @@ class Agent:
         request's other fields, because they may have changed since the last try. Raises Failed if the node agent
         refuses the request.
         """
+
+        def request() -> Line:
+            return {"Do": what, **self._names, **more()}
+
         while True:
             try:
-                reader, writer = await asyncio.open_unix_connection(self._socket_path)
-                with contextlib.closing(writer):
-                    writer.write(json.dumps({"Do": what, **self._names, **more()}).encode() + b"\n")
-                    while (text := await reader.readline()).endswith(b"\n"):
-                        if "Failed" in (line := json.loads(text)):
-                            raise Failed(f"Error: {line['Failed']}")
+                async with contextlib.aclosing(control_socket.ask_async(self._socket_path, request)) as lines:
+                    async for line in lines:
                         yield line
                         if "Done" in line:
                             return
+            except control_socket.Refused as error:
+                raise Failed(f"Error: {error}") from None
             except (FileNotFoundError, ConnectionError, BlockingIOError):
                 yield {"Kind": "absent", "Text": f"no node agent answers at {self._socket_path}"}
             except OSError as error:

@@ -14,10 +14,11 @@ import uuid
 from pathlib import Path
 
 from volstore.cli.common.output import Failed, complain
-from volstore.common.service_events import FAILED
 from volstore.linux import cgroups, systemd
 from volstore.linux.workload import Children
-from volstore.run.agent import Agent, Line
+from volstore.protocol.control_socket import Line
+from volstore.protocol.service_events import FAILED
+from volstore.run.agent import Agent
 from volstore.run.containers import send
 from volstore.run.network import Network
 from volstore.run.service import NOT_STARTED, News, Service

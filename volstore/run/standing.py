@@ -6,7 +6,8 @@ queue, which is repeated whenever the node agent restarts.
 
 from __future__ import annotations
 
-from volstore.run.agent import Agent, Line
+from volstore.protocol.control_socket import Line
+from volstore.run.agent import Agent
 from volstore.run.checks import NOT_PASSED
 from volstore.run.service import NOT_STARTED, News, Service
 

@@ -21,12 +21,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from volstore.cli.common.output import Failed, complain
-from volstore.common.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.linux import addresses, cgroups, systemd
 from volstore.linux.storage_ways import ways_to
 from volstore.linux.workload import Child, Children, ending_of
-from volstore.run.agent import Agent, Line
+from volstore.protocol.control_socket import Line
+from volstore.protocol.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
+from volstore.run.agent import Agent
 from volstore.run.checks import NOT_PASSED, HealthCheck, StorageCheck
 from volstore.run.containers import ServiceContainers, places_of, send
 from volstore.run.network import Network
@@ -65,7 +66,7 @@ class End:
     """How a turn has ended.
 
     `status` is the status with which the run exits, or None if the run goes back into the queue. `event` (from
-    common/service_events.py) and `text` are reported to the registry. `is_taken` says that a move, a drain or a fence
+    protocol/service_events.py) and `text` are reported to the registry. `is_taken` says that a move, a drain or a fence
     has taken the volume away.
     """
 

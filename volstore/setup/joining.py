@@ -22,8 +22,8 @@ from volstore.cli.common import contexts
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, HttpError, SyncClient
 from volstore.common import paths
-from volstore.common.join_token import JoinToken
 from volstore.common.units import format_duration
+from volstore.protocol.join_token import JoinToken
 from volstore.setup.machine import Machine
 from volstore.tls.certificates import fingerprint, pem_of, read_certificates
 

@@ -17,7 +17,6 @@ import click
 from volstore.cli.common.node_socket import NoAgent, answer
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, SyncClient
-from volstore.common.join_token import JoinToken
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import Unreadable, parse_toml, read_text
 from volstore.formats.toml import toml
@@ -25,6 +24,7 @@ from volstore.linux import mountinfo
 from volstore.node.host import state_dir
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir
 from volstore.node.settings import NodeSettings, load
+from volstore.protocol.join_token import JoinToken
 from volstore.setup.joining import check_cluster, context_file, join, keep_context, urls
 from volstore.setup.machine import Machine, secret_in, show_plan, write, write_key, write_once
 from volstore.setup.services import Service, services_of, wait_for

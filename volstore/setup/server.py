@@ -21,12 +21,12 @@ from volstore.backup.destinations import S3
 from volstore.cli.common.output import Failed, complain, echo, failing
 from volstore.client import ClientError, Connection, HttpError, SyncClient, Unreachable, segment
 from volstore.common import paths
-from volstore.common.join_token import TTLS, JoinToken
 from volstore.common.private_files import replace_private
 from volstore.common.quorum import majority
 from volstore.common.text import command_line, host_and_port, join_address
 from volstore.formats.toml import toml, toml_line
 from volstore.http.auth.caller import hash_secret
+from volstore.protocol.join_token import TTLS, JoinToken
 from volstore.server.config.config import AgentConfig, ConfigError, load
 from volstore.server.config.safeguards import why_not_join
 from volstore.server.config.settings import is_loopback

@@ -14,10 +14,10 @@ from typing import Any, Protocol, cast
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.cli.common.setup_options import SetupOptions
 from volstore.client import ClientError, HttpError, SyncClient, segment
-from volstore.common import refusals
 from volstore.node.host import state_dir
 from volstore.node.settings import load
 from volstore.plugins import modules
+from volstore.protocol import refusals
 from volstore.setup.machine import Machine
 from volstore.setup.services import Service
 

@@ -8,9 +8,9 @@ import contextlib
 from tests.core.lifecycle.driver import Driver, Refused
 from tests.core.volume_backups.restic import Restic
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, make_token, with_token
-from volstore.common import backup_jobs
 from volstore.core.cluster_commands import AdoptLevel, AdvanceTime
 from volstore.core.store.levels import LEVEL
+from volstore.protocol import backup_jobs
 
 ABLE = dict.fromkeys(
     (

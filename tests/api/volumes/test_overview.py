@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from volstore.common.volume_users import HOLD_SUFFIX
 from volstore.core.lifecycle.rows import Disk
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.protocol.volume_users import HOLD_SUFFIX
 
 HOLD = f"8ca83f60-0000-0000-0000{HOLD_SUFFIX}"
 

@@ -16,9 +16,9 @@ from volstore.api.attachments.health import Flapping, details
 from volstore.api.operator.endpoints import operator_routes
 from volstore.cli.volumes import overview
 from volstore.client import HttpError, SyncClient
-from volstore.common.volume_users import CONTAINER, SERVICE, User
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.store.levels import LEVEL
+from volstore.protocol.volume_users import CONTAINER, SERVICE, User
 
 
 @pytest.fixture

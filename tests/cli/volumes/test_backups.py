@@ -8,8 +8,8 @@ import pytest
 from tests.core.volume_backups.restic import Folder
 from tests.http.conftest import quiet_log
 from volstore.client import Backup, SyncClient
-from volstore.common import backup_jobs
 from volstore.core.volume_backups.commands import RunBackups
+from volstore.protocol import backup_jobs
 
 __all__ = ["quiet_log"]
 SECRETS = "# for S3\nexport AWS_ACCESS_KEY_ID=key-id\nAWS_SECRET_ACCESS_KEY='quiet=words'  # new\r\n"

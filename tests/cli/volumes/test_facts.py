@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tests.http.conftest import quiet_log
-from volstore.common.volume_facts import FACTS
+from volstore.protocol.volume_facts import FACTS
 
 __all__ = ["quiet_log"]
 

@@ -19,7 +19,6 @@ from tests.core.attachments.test_sharing import (
     use,
 )
 from tests.core.machine import allocation, drain_node, fingerprint, node, put_managed_node
-from volstore.common.refusals import FAILING_OVER, LEAVING, NEVER, NO_VOLUME, NODE_CLOSED, NOT_YET, TAKEN, reason_in
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume
@@ -33,6 +32,7 @@ from volstore.core.standbys.commands import JoinQueue
 from volstore.core.store.outcomes import Idempotency
 from volstore.core.volumes.rows import Capability, MountOptions, Topology
 from volstore.core.wording import for_people
+from volstore.protocol.refusals import FAILING_OVER, LEAVING, NEVER, NO_VOLUME, NODE_CLOSED, NOT_YET, TAKEN, reason_in
 
 CLAIM = ClaimVolume("default", "v", "web-m2", WRITE, share=True)
 BLOCK = Capability("single-node-writer", "block-device")

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from tests.core.classes.storage import Storage
 from tests.core.classes.test_schedules import minutes, schedule, taken
-from volstore.common.plugin_properties import INCONSISTENT
 from volstore.core.attachments.problems import of_registry, of_volume
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.lifecycle.commands import ReportCall, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import is_inconsistent
 from volstore.core.schedules.rows import OFF
 from volstore.core.store import levels
+from volstore.protocol.plugin_properties import INCONSISTENT
 
 
 class Busy(Storage):

@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from tests.core.kept.conftest import DAILY, HOUR, WITH_BIN, Site
 from tests.core.lifecycle.fleet import wanted
-from volstore.common import refusals
 from volstore.core.attachments.problems import of_registry
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import NoteRecovery
@@ -25,6 +24,7 @@ from volstore.core.lifecycle.commands import (
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Volume
+from volstore.protocol import refusals
 
 DB = "default", "db"
 DELETE, REVERT = DeleteVolume(*DB), RevertVolume(*DB, "monday", snapshots_survive=True)

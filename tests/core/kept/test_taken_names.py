@@ -3,7 +3,6 @@
 from tests.core.kept.conftest import Site
 from tests.core.lifecycle.fleet import wanted
 from tests.core.machine import Machine, fingerprint
-from volstore.common import refusals
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.classes.commands import PutClass
 from volstore.core.classes.rows import VolumeClass
@@ -15,6 +14,7 @@ from volstore.core.lifecycle.commands import CreateVolumes, DeleteVolume
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Volume
+from volstore.protocol import refusals
 
 DB = "default", "db"
 FACTS = {"failover": "manual", "snapshot_schedule": "every 6h, kept for 168h"}

@@ -5,13 +5,13 @@ from msgspec.structs import replace
 
 from tests.core.machine import Machine, controller, fingerprint, node, put_node
 from volstore.api.volumes.snapshot_survival import snapshots_survive
-from volstore.common.plugin_properties import Properties, attribute_prefix, read
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.joining.storage_class import AddStorageClass
 from volstore.core.lifecycle.sizes import shrink_refusal
 from volstore.core.nodes.rows import reported
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.plugin_properties import Properties, attribute_prefix, read
 
 ZFS = "zfs.csi.volstore"
 ALL = Properties(keeps_snapshots=True, never_shrinks=True, default_size=4096)

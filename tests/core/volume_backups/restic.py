@@ -7,7 +7,7 @@ from hashlib import sha256
 
 import msgspec
 
-from volstore.common import backup_jobs as jobs
+from volstore.protocol import backup_jobs as jobs
 
 GIVEN = {
     jobs.SETUP: jobs.Setup,

@@ -21,7 +21,6 @@ from tests.core.lifecycle.fleet import NODES
 from tests.core.machine import SECOND, Machine
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.api.lifecycle.work import _lease as lease_of
-from volstore.common.backup_jobs import PRUNE, RESTORE
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.backups import pause
 from volstore.core.classes.commands import PutGuardedClass
@@ -33,6 +32,7 @@ from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.volume_backups import catalogue, commands, schedules
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.backup_jobs import PRUNE, RESTORE
 
 IDS = ("a", "b", "c")
 TORN = "half a restore"

@@ -5,7 +5,6 @@ import pytest
 from tests.core.lifecycle.fleet import wanted
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.api.lifecycle.operations import named_view
-from volstore.common.backup_jobs import RESTORE, SAVE
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.classes.rows import GuardedClass, Schedule
@@ -15,6 +14,7 @@ from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolume
 from volstore.core.lifecycle.jobs import ReportProgress
 from volstore.core.volume_backups.commands import CreateFromBackup, DeleteBackups, MoveByCopy, RevertToBackup
 from volstore.core.volumes.commands import RegisterVolumes
+from volstore.protocol.backup_jobs import RESTORE, SAVE
 
 HOUR = 3600 * 10**9
 CAREFUL = GuardedClass(

@@ -6,7 +6,6 @@ from msgspec.structs import replace
 from tests.core.lifecycle.fleet import wanted
 from tests.core.machine import allocation
 from tests.core.volume_backups.saving_fleet import SavingFleet
-from volstore.common import backup_jobs
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.classes.commands import PutGuardedClass, PutPausingClass
 from volstore.core.classes.rows import GuardedClass, PausingClass
@@ -24,6 +23,7 @@ from volstore.core.volume_backups.commands import (
     YieldBackup,
 )
 from volstore.core.volumes.rows import Capability, Volume
+from volstore.protocol import backup_jobs
 
 SECOND = 10**9
 MINUTE, DAY = 60 * SECOND, 86400 * SECOND

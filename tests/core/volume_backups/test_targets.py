@@ -6,7 +6,6 @@ from tests.core.acl.test_access import put_policy, put_token
 from tests.core.lifecycle.fleet import wanted
 from tests.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
 from volstore.api.lifecycle.work import assigned
-from volstore.common.backup_jobs import PASSWORD, RESTIC_ATTRIBUTE
 from volstore.core.backups import at_stake
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.classes.commands import PutClass
@@ -25,6 +24,7 @@ from volstore.core.volume_backups.commands import (
     SetUpBackups,
 )
 from volstore.core.volumes.commands import RegisterVolumes
+from volstore.protocol.backup_jobs import PASSWORD, RESTIC_ATTRIBUTE
 
 MINUTE = 60 * 10**9
 

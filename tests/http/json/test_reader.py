@@ -10,9 +10,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tests.saved import SAVED
-from volstore.api.attachments.views import Body
 from volstore.api.volumes.body import REGISTER, read_volumes
 from volstore.http.json import reader as json_input
+from volstore.http.json.body import Body
 from volstore.http.json.reader import InvalidBody, read_json
 from volstore.http.json.schema import SchemaError
 

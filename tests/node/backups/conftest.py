@@ -11,12 +11,12 @@ import msgspec
 import pytest
 
 from tests.node.backups.servers import program
-from volstore.common import backup_jobs
-from volstore.common.backup_jobs import Catalogue, Check, Prune, Report, Restore, Save, Setup, Source
 from volstore.node.backups.jobs import BackupJobs
 from volstore.node.lifecycle.jobs import Job
 from volstore.node.moments.passes import UNCHANGED, Pass, Reading
-from volstore.node.work import Operation
+from volstore.protocol import backup_jobs
+from volstore.protocol.backup_jobs import Catalogue, Check, Prune, Report, Restore, Save, Setup, Source
+from volstore.protocol.work import Operation
 
 PASSWORD = "planted-password"
 FOLDER = "db1-0a"

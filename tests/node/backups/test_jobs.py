@@ -14,10 +14,10 @@ import pytest
 
 from tests.csi.world import needs_root, until
 from tests.node.backups.conftest import FOLDER, PASSWORD
-from volstore.common.backup_jobs import Catalogue, Check, Found, Prune, Report, Save, Setup, Source
 from volstore.node.backups import listing, process, program, target, top_directory
 from volstore.node.lifecycle.jobs import JobFailed
 from volstore.node.moments.access import Yielded
+from volstore.protocol.backup_jobs import Catalogue, Check, Found, Prune, Report, Save, Setup, Source
 
 pytestmark = pytest.mark.slow
 

@@ -13,8 +13,8 @@ from tests.node.backups import servers
 from tests.node.backups.conftest import FOLDER, PASSWORD, Node
 from tests.node.backups.servers import REST_PORT, REST_SECRETS, S3_PORT, S3_SECRETS
 from tests.node.backups.test_jobs import flip_a_byte, largest, refusal
-from volstore.common.backup_jobs import Check, Prune, Report, Setup
 from volstore.node.backups import repository, restic, target
+from volstore.protocol.backup_jobs import Check, Prune, Report, Setup
 
 pytestmark = [pytest.mark.slow, needs_root]
 LOOPBACK = "127.0.0.1"

@@ -12,7 +12,7 @@ import pytest
 
 from tests.csi.world import World, attachment, claim, needs_root, remove_sealed, until
 from volstore.linux import mountinfo, syscalls
-from volstore.node.work import Revoked
+from volstore.protocol.work import Revoked
 
 pytestmark = needs_root
 

@@ -7,11 +7,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from volstore.common.refusals import TAKEN
 from volstore.node.frontends.awaited_failovers import AwaitedFailovers
 from volstore.node.frontends.claiming import RequestFailed, Update
 from volstore.node.holds import hold_starters, refused
 from volstore.node.holds.refused import PERMANENT, RefusalKeeper, Use
+from volstore.protocol.refusals import TAKEN
 
 
 @pytest.mark.parametrize("is_unmounted", [False, True])

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from volstore.common import plugin_properties
-from volstore.common.service_events import CUT_OFF, REACHES
 from volstore.common.tasks import Supervisor
 from volstore.node.frontends import service_reports
 from volstore.node.frontends.service_reports import Witness
-from volstore.node.work import Sickness
+from volstore.protocol import plugin_properties
+from volstore.protocol.service_events import CUT_OFF, REACHES
+from volstore.protocol.work import Sickness
 from volstore.run.turn import Turn
 
 

@@ -10,7 +10,7 @@ from tests.node.test_fleet import nothing_left, one_host
 from volstore.node.host.device_links import DeviceLinks
 from volstore.node.reconcile.paths import Paths
 from volstore.node.reconcile.record import Record, Target
-from volstore.node.work import AttachmentReport, HostReport, TargetReport
+from volstore.protocol.reports import AttachmentReport, HostReport, TargetReport
 
 
 def test_links_stay_in_their_directory_and_the_next_agent_removes_only_its_own(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ from tests.node.reconcile.test_leaving import done, told
 from tests.node.test_fleet import one_host
 from volstore.linux import mountinfo, syscalls
 from volstore.node.host.host import Host
-from volstore.node.work import Attachment, Revoked
+from volstore.protocol.work import Attachment, Revoked
 
 pytestmark = needs_root
 _SHUT_DOWN, _WITHOUT_FLUSH = 0x8004587D, 2

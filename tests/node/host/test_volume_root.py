@@ -11,7 +11,7 @@ import pytest
 from tests.csi.world import World, attachment, claim, needs_root, until
 from volstore.linux import syscalls
 from volstore.node.host import volume_root
-from volstore.node.work import Root
+from volstore.protocol.work import Root
 
 pytestmark = needs_root
 

@@ -11,8 +11,9 @@ from volstore.csi.serving import Refusal, Served, listen
 from volstore.node.lifecycle.operations import TakenAttempts, VolumeOperations
 from volstore.node.plugins.plugins import Plugin, take_fingerprint
 from volstore.node.settings import PluginSettings
-from volstore.node.work import Operation, RegistryUnavailable, Work, lease_clock
+from volstore.node.work import RegistryUnavailable, lease_clock
 from volstore.plugins.dir.plugin import DirPlugin
+from volstore.protocol.work import Operation, Work
 
 MOUNT = {"mount": {}, "access_mode": {"mode": "SINGLE_NODE_SINGLE_WRITER"}}
 

@@ -10,7 +10,7 @@ import pytest
 from tests.process.agents import until
 from volstore.node.plugins.fence_programs import FencePrograms, FenceResult
 from volstore.node.power import PowerCut
-from volstore.node.work import FenceDevice, Switch
+from volstore.protocol.work import FenceDevice, Switch
 
 OPTIONS = {"ip": "10.0.9.1", "password": "a 'b' $c"}
 DEVICE = FenceDevice(node_id="n", program="fence_test", options=OPTIONS)

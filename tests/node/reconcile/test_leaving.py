@@ -19,7 +19,7 @@ from tests.csi.fleet import Host, fleet_of
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, remove_sealed, until
 from tests.node.test_adoption import _snapshot, rebuild
 from volstore.linux import mountinfo, syscalls
-from volstore.node.work import Revoked
+from volstore.protocol.work import Revoked
 
 pytestmark = needs_root
 _MAPS = """

@@ -14,7 +14,7 @@ from tests.csi.driver import SECRET, Fault
 from tests.csi.world import World, needs_root, until
 from volstore.node.parts import WorkFeed
 from volstore.node.reconcile.reconciler import Reconciler
-from volstore.node.work import Operation, Work
+from volstore.protocol.work import Operation, Work
 
 pytestmark = needs_root
 

@@ -31,7 +31,7 @@ from volstore.node.reconcile.steps import (
     wanted,
 )
 from volstore.node.reconcile.transitions import NOT_MOUNTED, StepOutcome, begin, bound, finish, loaded, rebuilt
-from volstore.node.work import Attachment, Claim
+from volstore.protocol.work import Attachment, Claim
 
 ALLOCATIONS = ("a1", "a2", "a3")
 FAILURES = (UNKNOWN, PENDING, WAITS, FINAL, NOT_SENT)

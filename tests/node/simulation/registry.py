@@ -16,7 +16,9 @@ from volstore.core.commands import Command
 from volstore.core.store.outcomes import Outcome as Applied
 from volstore.http.json.reader import at_once
 from volstore.http.json.replies import Reply
-from volstore.node.work import HostReport, Outcome, RegistryUnavailable, Work
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.reports import HostReport, Outcome
+from volstore.protocol.work import Work
 
 if TYPE_CHECKING:
     from tests.node.simulation.world import World

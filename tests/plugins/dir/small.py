@@ -8,9 +8,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from volstore.common.plugin_properties import INCONSISTENT
 from volstore.csi.serving import Refusal
 from volstore.plugins.dir.plugin import DirPlugin
+from volstore.protocol.plugin_properties import INCONSISTENT
 
 MIB = 2**20
 MOUNT = {"mount": {}, "access_mode": {"mode": "SINGLE_NODE_WRITER"}}

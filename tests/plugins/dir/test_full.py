@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from tests.plugins.dir.small import KINDS, MIB, MOUNT, Folder, file_system, fill, free, refusal_of, sh
-from volstore.common.plugin_properties import ONLY_FIND
 from volstore.linux import trees
 from volstore.linux.proc_stat import life_of
 from volstore.plugins.dir import copying, room
+from volstore.protocol.plugin_properties import ONLY_FIND
 
 FIND = {"parameters": {ONLY_FIND: "true"}}
 WITHOUT_REFLINKS = [("ext4",), ("xfs", "-m", "reflink=0")]

@@ -9,11 +9,11 @@ import json
 import pytest
 
 from tests.plugins.lvm.model import EXTENT, Volume, is_locked
-from volstore.common.tickets import ticket_directory
 from volstore.csi import storage_report
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import group, storage
 from volstore.plugins.lvm.plugin import answers
+from volstore.protocol.tickets import ticket_directory
 
 MIB = 2**20
 

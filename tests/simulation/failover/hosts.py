@@ -14,8 +14,6 @@ from tests.core.machine import allocation
 from tests.simulation.failover.servers import SETTINGS, Server
 from tests.simulation.loop import NodeLoop
 from volstore.api.attachments.endpoints import ReadWork
-from volstore.common.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
-from volstore.common.refusals import FAILING_OVER
 from volstore.core.attachments.commands import ReportAttachments, ReportOutcome
 from volstore.core.attachments.rows import TargetState, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
@@ -33,7 +31,10 @@ from volstore.node.fencing import FenceWork
 from volstore.node.plugins.fence_programs import FAILED, OFF, ON, STATUS, FenceResult
 from volstore.node.registration import HeartbeatSender
 from volstore.node.registry import Refused
-from volstore.node.work import RegistryUnavailable, Work
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
+from volstore.protocol.refusals import FAILING_OVER
+from volstore.protocol.work import Work
 from volstore.server.leader.duties import hear
 from volstore.server.leader.quorum import ANSWERS_WITHIN
 

@@ -13,9 +13,9 @@ from tests.simulation.failover.hosts import WORKS
 from tests.simulation.failover.rules import Rules
 from tests.simulation.failover.world import FAULTY, PLAIN, SETTLING, World
 from volstore.api.standbys import service_work
-from volstore.common.service_events import AILING, ENDED, FAILED, KEPT, RECOVERED, STUCK, WELL
 from volstore.core.standbys.services import ReportService
 from volstore.node.frontends.service_reports import Witness
+from volstore.protocol.service_events import AILING, ENDED, FAILED, KEPT, RECOVERED, STUCK, WELL
 
 DOUBTS, STOPS, IS_STUCK = 10, 20, 27
 """Seconds after its storage has died at which a holder does so."""

@@ -43,6 +43,7 @@ from volstore.core.store.logtime import MAX_STEP
 from volstore.core.volumes.rows import Capability, MountOptions
 from volstore.core.wording import for_people, node_name
 from volstore.http import toolkit as http
+from volstore.protocol import reports, work
 
 # A node agent reads its work here, and people read the same node's volumes.
 
@@ -76,7 +77,7 @@ class ReadWork(Struct, frozen=True):
         operations = [
             operation for operation in state.attachments.assigned_to(host.id) if not call_waits(state, operation)
         ]
-        view = views.WorkView(
+        view = work.Work(
             index=max(state.index, 1),
             held_ns=round((self.now() - self.asked_at) * 1e9),
             attachments=[_attachment(state, row) for row in attached],
@@ -84,9 +85,7 @@ class ReadWork(Struct, frozen=True):
             host_volumes=[_host_volume(row) for row in state.host_volumes.on_node(host.id)],
             operations=[_assigned(state, operation, self.log_now()) for operation in operations],
             restored_index=state.attachments.restored_at,
-            revoked=[
-                views.RevokedView(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked
-            ],
+            revoked=[work.Revoked(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked],
             standbys=[_standby(state, row) for row in state.standbys.on_node(host.id)],
             tickets=ticket_views(state, host.id),
         )
@@ -111,8 +110,8 @@ class ReadWork(Struct, frozen=True):
         return http.Reply(json=http.Json(encode(view)), headers={"Cache-Control": "no-store"})
 
 
-def _standby(state: State, row: Standby) -> views.StandbyWorkView:
-    return views.StandbyWorkView(
+def _standby(state: State, row: Standby) -> work.Standby:
+    return work.Standby(
         holder=node_name(state, row.holder),
         namespace=row.namespace,
         obstacle=row.obstacle,
@@ -123,8 +122,8 @@ def _standby(state: State, row: Standby) -> views.StandbyWorkView:
     )
 
 
-def _host_volume(row: HostVolume) -> views.HostVolumeWorkView:
-    return views.HostVolumeWorkView(
+def _host_volume(row: HostVolume) -> work.HostVolume:
+    return work.HostVolume(
         capacity_max_bytes=row.capacity_max,
         capacity_min_bytes=row.capacity_min,
         host_path=row.path,
@@ -140,12 +139,12 @@ def _host_volume(row: HostVolume) -> views.HostVolumeWorkView:
     )
 
 
-def _attachment(state: State, row: attachment_rows.Attachment) -> views.HostAttachmentView:
+def _attachment(state: State, row: attachment_rows.Attachment) -> work.Attachment:
     why, operation = waits(state, row), state.attachments.call(row.operation_id)
     if state.failover.under_way(row.node_id):
         why = BEING_FENCED.format(row.node_id)
     disk = state.lifecycle.disks.get((row.plugin_id, row.external_id))
-    return views.HostAttachmentView(
+    return work.Attachment(
         one_writer=one_writer.is_guarded(state, row),
         expand_to=owed_by(disk, row),
         root=lifecycle.root_view(disk),
@@ -166,7 +165,7 @@ def _attachment(state: State, row: attachment_rows.Attachment) -> views.HostAtta
         publish_context=row.publish_context,
         secrets=_secrets(state, row) if row.live and row.state != attachment_rows.DETACHING else {},
         claims=[
-            views.HostClaimView(
+            work.Claim(
                 allocation_id=claim.allocation_id,
                 namespace=claim.namespace,
                 volume_id=claim.volume_id,
@@ -210,7 +209,7 @@ def _secrets(state: State, row: attachment_rows.Attachment) -> dict[str, str]:
     return volume.secrets if volume is not None else {}
 
 
-def _assigned(state: State, operation: attachment_rows.Operation, log_now: int) -> views.AssignedView:
+def _assigned(state: State, operation: attachment_rows.Operation, log_now: int) -> work.Operation:
     row = state.attachments.get(operation.attachment_key)
     args: dict[str, object] = {"volume_id": operation.external_id}
     secrets: dict[str, str] = {}
@@ -225,7 +224,7 @@ def _assigned(state: State, operation: attachment_rows.Operation, log_now: int) 
                 "readonly": False,
                 "volume_context": row.volume_context,
             }
-    return views.AssignedView(
+    return work.Operation(
         id=operation.id,
         attempt=operation.attempt,
         kind=operation.kind,
@@ -275,11 +274,11 @@ class ReadHost(Struct, frozen=True):
             ]
             + [fence for fence in _fences(state) if host.id in (fence.node_id, fence.executor)],
             revoked=[
-                views.RevokedView(plugin_id=note.plugin_id, external_id=note.external_id if sees_all else "")
+                work.Revoked(plugin_id=note.plugin_id, external_id=note.external_id if sees_all else "")
                 for note in host.revoked
             ],
             unexpected=[
-                views.UnexpectedBody(
+                reports.Unexpected(
                     path=mount.path,
                     plugin_id=mount.plugin_id,
                     external_id=mount.external_id if sees_all else "",
@@ -373,7 +372,7 @@ PUBLISH_CONTEXT_BYTES = 16 * 1024
 
 _MISSING = "missing node ID"
 
-_REPORT, _OUTCOME, _FENCE = views.Body(views.HostReportBody), views.Body(views.OutcomeBody), views.Body(views.FenceBody)
+_REPORT, _OUTCOME, _FENCE = http.Body(reports.HostReport), http.Body(reports.Outcome), http.Body(views.FenceBody)
 
 
 def _work(call: http.Call) -> http.Query:
@@ -441,13 +440,13 @@ async def _only_news(call: http.Call, command: ReportAttachments) -> ReportAttac
 
 
 async def _outcome(call: http.Call) -> http.Reply:
-    body: views.OutcomeBody = _OUTCOME.of(call.body) if call.batch is None else call.batch[0]
+    body: reports.Outcome = _OUTCOME.of(call.body) if call.batch is None else call.batch[0]
     id = call.path_id("missing operation ID")
     done = await http.commit(call, lifecycle.outcome_command(id, body) or _attach_outcome(id, body))
     return done.reply(http.Json(encode(views.ReportedView(index=done.index))))
 
 
-def _attach_outcome(id: str, body: views.OutcomeBody) -> ReportOutcome:
+def _attach_outcome(id: str, body: reports.Outcome) -> ReportOutcome:
     context = body.result.get("publish_context") or {}
     if not isinstance(context, dict) or not all(isinstance(value, str) for value in context.values()):
         raise ApiError(400, "validation: Result.publish_context: expected an object of strings")
@@ -492,7 +491,7 @@ WORK = http.Read(
     need=_own,
     denial="the secret of the node",
     summary="The work of a node agent; a blocking query, for that node alone",
-    answer=views.WorkView,
+    answer=work.Work,
     parameters=http.BLOCKING,
     statuses=(404,),
     ask=_work,

@@ -11,7 +11,6 @@ from typing import Annotated
 from msgspec import Meta
 from prometheus_client.core import Metric
 
-from volstore.api.attachments.views import Body
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
 from volstore.api.operator.metrics import gauge, gauges
@@ -80,7 +79,7 @@ class ReportTakenView(View):
     wants_contents: bool
 
 
-_REPORT = Body(ReportBody)
+_REPORT = http.Body(ReportBody)
 
 
 def _read_report(text: bytes) -> Generator[None, None, ReportBody]:

@@ -11,14 +11,12 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from functools import partial
-from typing import Annotated, NamedTuple
+from typing import NamedTuple
 from weakref import WeakKeyDictionary
 
-from msgspec import Meta
 from msgspec.structs import asdict
 from prometheus_client.core import Metric
 
-from volstore.api.attachments.views import Body
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
 from volstore.api.operator.metrics import gauges
@@ -29,6 +27,8 @@ from volstore.core.usage.board import Board, Measured, Usage
 from volstore.core.usage.commands import ReportConditions, is_news
 from volstore.core.volumes.rows import Key
 from volstore.http import toolkit as http
+from volstore.protocol.messages import Count
+from volstore.protocol.reports import Measure
 
 LONGEST_MESSAGE = 300
 MOST_LISTED = 20
@@ -36,34 +36,14 @@ MOST_IN_METRICS = 1000
 _REUSED = 100
 """The totals are reused for this many times the time that it took to compute them."""
 
-_Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
-
-
-class _Figures(View, kw_only=True, forbid_unknown_fields=True):
-    available_bytes: _Count = 0
-    available_inodes: _Count = 0
-    total_bytes: _Count = 0
-    total_inodes: _Count = 0
-    used_bytes: _Count = 0
-    used_inodes: _Count = 0
-
 
 # These endpoints take the nodes' reports.
-
-
-class MeasureBody(View, forbid_unknown_fields=True):
-    """`Condition`: why the plugin finds the volume abnormal; "" if it is normal, null if it doesn't say."""
-
-    plugin_id: str
-    external_id: str
-    usage: _Figures | None = None
-    condition: str | None = None
 
 
 class MeasuresBody(View, forbid_unknown_fields=True):
     """Some of the volumes that are mounted on a node."""
 
-    volumes: list[MeasureBody] = []  # noqa: RUF012  # msgspec copies it
+    volumes: list[Measure] = []  # noqa: RUF012  # msgspec copies it
 
 
 class MeasuredView(View):
@@ -72,7 +52,7 @@ class MeasuredView(View):
     conditions_differ: bool
 
 
-_MEASURES = Body(MeasuresBody)
+_MEASURES = http.Body(MeasuresBody)
 
 
 def _conditions(node_id: str, body: MeasuresBody) -> tuple[Condition, ...]:
@@ -124,6 +104,17 @@ REPORT_CONDITIONS = http.Write(
 
 
 # These endpoints serve the figures.
+
+
+class _Figures(View, kw_only=True, forbid_unknown_fields=True):
+    """The fields of a node's `reports.Usage`. They are declared again, because answers have another order of keys."""
+
+    available_bytes: Count = 0
+    available_inodes: Count = 0
+    total_bytes: Count = 0
+    total_inodes: Count = 0
+    used_bytes: Count = 0
+    used_inodes: Count = 0
 
 
 class UsageView(_Figures):

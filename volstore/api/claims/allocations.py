@@ -18,7 +18,6 @@ from volstore.api.common.paging import SORTED, answer, by_index_and, wanted
 from volstore.api.common.resource import Events, Resource, Right, Search, Watched
 from volstore.api.common.schemas import RESOURCES
 from volstore.api.common.views import View, encode
-from volstore.common.volume_users import reported_users, users_in_words
 from volstore.core.acl.callers import READ_JOB, Rights
 from volstore.core.acl.commands import name_errors
 from volstore.core.claims.allocation_commands import (
@@ -39,6 +38,7 @@ from volstore.core.store import tombstones
 from volstore.core.store.errors import ApiError
 from volstore.core.store.rows import RowChanged
 from volstore.http import toolkit as http
+from volstore.protocol.volume_users import reported_users, users_in_words
 
 LeftOut = list[tuple[str, str]]
 """This collects the ID and the refusal of each allocation of a batch that isn't stored, for the answer."""

@@ -20,7 +20,6 @@ from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.views import ClaimedVolumeView, Sees, claimed_volume_view, nobody
 from volstore.api.volumes.watch import work_of
-from volstore.common.refusals import LEAVING, NO_CLAIM, NOT_YET, REASON_HEADER, reason_in
 from volstore.core.acl.callers import MOUNT, Rights, sees_allocation
 from volstore.core.attachments.rows import ATTACHED, Attachment
 from volstore.core.backups.restored import waits
@@ -35,6 +34,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.store.outcomes import Outcome
 from volstore.core.wording import for_people
 from volstore.http import toolkit as http
+from volstore.protocol.refusals import LEAVING, NO_CLAIM, NOT_YET, REASON_HEADER, reason_in
 
 C = TypeVar("C", bound=Command)
 

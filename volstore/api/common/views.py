@@ -10,13 +10,7 @@ from __future__ import annotations
 import msgspec
 from msgspec import Struct
 
-_UPPER_CASE = ("id", "csi", "ttl", "http", "dc", "fs", "tls", "json", "gc", "acl")
-_ACRONYMS = {**{word: word.upper() for word in _UPPER_CASE}, "ids": "IDs"}
-
-
-def go_name(field: str) -> str:
-    """Spell a field's name as Go does: `external_id` becomes `ExternalID`."""
-    return "".join(_ACRONYMS.get(word, word.capitalize()) for word in field.split("_"))
+from volstore.protocol.messages import go_name
 
 
 class View(Struct, rename=go_name):

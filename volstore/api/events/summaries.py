@@ -10,7 +10,6 @@ from typing import Any
 import msgspec
 
 from volstore.common.text import shortened
-from volstore.common.volume_users import User, listed, users_in_words, users_of
 from volstore.core.claims.rows import CONTROLLER_DETACHED, NODE_DETACHED, READY_TO_FREE, UNPUBLISHING, Claim
 from volstore.core.events import PluginChanged, VolumeChanged
 from volstore.core.history import changes as history_changes
@@ -18,6 +17,7 @@ from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
 from volstore.core.volumes.rows import REDACTED, Volume
 from volstore.core.wording import holder_words, host_name, users_behind
+from volstore.protocol.volume_users import User, listed, users_in_words, users_of
 
 SHOWN = 3
 """A text names at most so many allocations or fields."""

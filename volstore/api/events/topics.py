@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator
 from volstore.api.common.resource import MANAGEMENT, Right
 from volstore.api.events.buffer import Entry, Rendered, Subject
 from volstore.api.resources import RESOURCES
-from volstore.common.topics import TOPICS
 from volstore.core.acl.callers import READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.events import NodeChanged, PluginChanged, VolumeChanged
@@ -20,6 +19,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume
 from volstore.http import toolkit as http
+from volstore.protocol.topics import TOPICS
 
 ANY = "*"
 _NEVER_HERE = (

@@ -8,13 +8,12 @@ from typing import Annotated
 from msgspec import Meta, field
 
 from volstore.api.acl.views import go_time
-from volstore.api.attachments.views import Body, Count, ReportedView, StrictBody
+from volstore.api.attachments.views import ReportedView
 from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import Order
 from volstore.api.common.resource import Events, Resource, Right, immediate
 from volstore.api.common.views import View, encode
 from volstore.api.nodes.endpoints import READS_NODES
-from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.failover import brakes, fencing
 from volstore.core.failover import rows as failover_rows
@@ -33,6 +32,8 @@ from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
 from volstore.core.wording import for_people, node_name
 from volstore.http import toolkit as http
+from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
+from volstore.protocol.messages import Count, StrictBody
 
 _MISSING_NODE, _MISSING_FENCE, _MISSING_VOLUME = "missing node ID", "missing fence ID", "missing volume ID"
 
@@ -161,7 +162,7 @@ FENCE_DEVICES = Resource[failover_rows.FenceDevice](
     events=Events(topic="FenceDevice", right=READS_NODES),
     search=None,
 )
-_DEVICE, _FURTHER, _CHECK = Body(FenceDeviceBody), Body(FurtherDeviceBody), Body(CheckBody)
+_DEVICE, _FURTHER, _CHECK = http.Body(FenceDeviceBody), http.Body(FurtherDeviceBody), http.Body(CheckBody)
 
 
 async def _put_device(call: http.Call) -> http.Reply:
@@ -343,7 +344,7 @@ FENCES = Resource[failover_rows.Fence](
     ),
     search=None,
 )
-_OUTCOME = Body(FenceOutcomeBody)
+_OUTCOME = http.Body(FenceOutcomeBody)
 
 
 def _event_type(event: RowChanged[failover_rows.Fence]) -> str:
@@ -406,7 +407,7 @@ class PauseBody(StrictBody, frozen=True, kw_only=True):
     reason: str = ""
 
 
-_PAUSE = Body(PauseBody)
+_PAUSE = http.Body(PauseBody)
 
 
 def _failover_view(state: State) -> FailoverView:
@@ -468,7 +469,7 @@ SETTINGS = Resource[failover_rows.VolumeFailover](
     events=None,
     search=None,
 )
-_SETTING = Body(VolumeFailoverBody)
+_SETTING = http.Body(VolumeFailoverBody)
 
 
 def _read_setting(call: http.Call) -> http.Query:

@@ -6,7 +6,6 @@ a dead host, and might switch a healthy host off.
 
 from __future__ import annotations
 
-from volstore.api.attachments.views import Body, StrictBody
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
 from volstore.api.failover.endpoints import FenceView, fence_view, some_node
@@ -17,6 +16,7 @@ from volstore.core.failover.host_commands import ReportAgent, RequestPowerOff
 from volstore.core.state import State
 from volstore.core.wording import for_people
 from volstore.http import toolkit as http
+from volstore.protocol.messages import StrictBody
 
 _MISSING = "missing node ID"
 
@@ -41,7 +41,7 @@ class AgentStateBody(StrictBody, frozen=True, kw_only=True):
     problem: str = ""
 
 
-_POWER_OFF, _AGENT_STATE = Body(PowerOffBody), Body(AgentStateBody)
+_POWER_OFF, _AGENT_STATE = http.Body(PowerOffBody), http.Body(AgentStateBody)
 
 
 def _read_request(call: http.Call) -> http.Query:

@@ -1,67 +1,25 @@
 """The part of a node agent's work that is about fencing: which hosts to switch off or on, and which devices to check.
 
 The servers never talk to a fence device themselves. They hand each attempt to a node agent, together with the device's
-options, which may include passwords. `volstore/node/work.py` declares the same types on the agent's side.
+options, which may include passwords.
 """
 
 from __future__ import annotations
 
 from msgspec.structs import asdict
 
-from volstore.api.common.views import View
-from volstore.common.fence_agents import no_proof
 from volstore.core.failover import devices, fencing
 from volstore.core.failover.brakes import paused
 from volstore.core.failover.rows import DUE, OFF, RUNNING, Fence, FenceDevice, caused, grouped
 from volstore.core.state import State
+from volstore.protocol import work
+from volstore.protocol.fence_agents import no_proof
 
 _POWER_ON_WITHIN = 300 * fencing.SECOND
 """A fenced host is switched on again only within this time after the proof. Later, somebody may be working on it."""
 
 
-class SwitchWorkView(View):
-    never_suspended: bool
-    off_seconds: int
-    options: dict[str, str]
-    program: str
-    status_seconds: int
-
-
-class DeviceWorkView(View):
-    """Another node's fence devices, with their secrets. `Program` and `Options` repeat the first, for node agents of
-    0.2.0. `Watched`: check them often, as that node's agent has stopped, and only they can tell if its host dies."""
-
-    groups: list[list[SwitchWorkView]]
-    node_id: str
-    options: dict[str, str]
-    program: str
-    revision: int
-    watched: bool
-
-
-class AttemptView(View):
-    """`WasCut`: an earlier attempt has cut the power, so "off" is a proof from any program."""
-
-    attempt: int
-    device: DeviceWorkView
-    id: str
-    lease_ns: int
-    was_cut: bool
-
-
-class FencingView(View):
-    """`Attempts`: hosts to power off. `Checks`: devices whose status to report. `HasDevice`: the node itself has
-    one. `PowerOn`: hosts to switch on again after their proof."""
-
-    attempts: list[AttemptView]
-    checks: list[DeviceWorkView]
-    has_device: bool
-    power_on: list[AttemptView]
-    switched_off: bool
-    """True if this node itself is fenced, and its fence device has switched it off."""
-
-
-def fencing_view(state: State, node_id: str, log_now: int) -> FencingView | None:
+def fencing_view(state: State, node_id: str, log_now: int) -> work.Fencing | None:
     """Collect the node's fencing work. Returns None if the cluster has no fence device.
 
     An attempt is left out while failover is paused, or once its proof would no longer count. The agent may not have
@@ -86,7 +44,7 @@ def fencing_view(state: State, node_id: str, log_now: int) -> FencingView | None
         for device in failover.checked_by(node_id)
         if devices.can_run(state, node_id, device) and not any(no_proof(switch.program) for switch in device.switches)
     ]
-    return FencingView(
+    return work.Fencing(
         attempts=[_attempt(state, fence, log_now) for fence in attempts],
         checks=[_device(state, device) for device in checks],
         has_device=node_id in failover.devices.rows,
@@ -95,8 +53,8 @@ def fencing_view(state: State, node_id: str, log_now: int) -> FencingView | None
     )
 
 
-def _attempt(state: State, fence: Fence, log_now: int) -> AttemptView:
-    return AttemptView(
+def _attempt(state: State, fence: Fence, log_now: int) -> work.FenceAttempt:
+    return work.FenceAttempt(
         attempt=fence.attempt,
         device=_device(state, state.failover.devices.rows[fence.node_id]),
         id=fence.id,
@@ -105,9 +63,9 @@ def _attempt(state: State, fence: Fence, log_now: int) -> AttemptView:
     )
 
 
-def _device(state: State, device: FenceDevice) -> DeviceWorkView:
-    return DeviceWorkView(
-        groups=[[SwitchWorkView(**asdict(switch)) for switch in group] for group in grouped(device).groups],
+def _device(state: State, device: FenceDevice) -> work.FenceDevice:
+    return work.FenceDevice(
+        groups=[[work.Switch(**asdict(switch)) for switch in group] for group in grouped(device).groups],
         node_id=device.node_id,
         options=device.options,
         program=device.program,
@@ -116,7 +74,7 @@ def _device(state: State, device: FenceDevice) -> DeviceWorkView:
     )
 
 
-def secrets_in(view: FencingView | None) -> set[str]:
+def secrets_in(view: work.Fencing | None) -> set[str]:
     """Name the devices whose options this work reveals. The audit log records these names, as options may be
     secrets."""
     if view is None:

@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from volstore.api.attachments.views import Body, HostVolumeBody, ReportedView
+from volstore.api.attachments.views import HostVolumeBody, ReportedView
 from volstore.api.claims.allocation_views import stub_of
 from volstore.api.common.filters import schema_of
 from volstore.api.common.large_views import AT_ONCE_BYTES, Render, encoded, large_reply, stubs, weight
@@ -262,7 +262,7 @@ T = TypeVar("T")
 MISSING = "missing volume ID"
 _LONGEST = 4096
 """A path or an error that a node agent reports may have so many bytes."""
-_REPORT = Body(HostVolumeBody)
+_REPORT = http.Body(HostVolumeBody)
 
 
 def _event_type(event: RowChanged[HostVolume], cause: str) -> str:

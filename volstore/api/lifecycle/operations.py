@@ -18,7 +18,6 @@ from volstore.api.common.paging import Order
 from volstore.api.common.resource import Events, Resource, Right
 from volstore.api.common.schemas import PLUGIN_ID
 from volstore.api.common.views import View
-from volstore.common.refusals import OPERATION_RUNS
 from volstore.common.text import bytes_text
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.backups import pause
@@ -39,6 +38,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.wording import node_name
 from volstore.http import toolkit as http
+from volstore.protocol.refusals import OPERATION_RUNS
 
 WAIT_SECONDS = 120.0
 """A request waits this long for its operations, unless it has a `wait` parameter."""

@@ -9,7 +9,6 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from volstore.api.attachments.views import RootView
 from volstore.api.common.large_views import AT_ONCE_BYTES
 from volstore.api.common.resource import immediate
 from volstore.api.common.schemas import IDENTIFIER
@@ -40,6 +39,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import rewriting_refusal
 from volstore.core.volumes.rows import Key, Volume
 from volstore.http import toolkit as http
+from volstore.protocol import work
 
 WRITES = 'csi-write-volume in {namespace} and in the namespace that owns the disk, and plugin { policy = "read" }'
 DESPITE_SNAPSHOTS = http.Parameter(
@@ -301,7 +301,7 @@ class DiskView(View):
     expand_error: str
     expand_to: int
     operations: list[OperationView]
-    root: RootView | None
+    root: work.Root | None
 
 
 def _disk(namespace: str, id: str, state: State) -> DiskView:

@@ -11,11 +11,9 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Struct
 
-from volstore.api.attachments import views as attachment_views
+from volstore.api.attachments.views import LeaseBody, LeaseView, ReportedView
 from volstore.api.common.views import encode
 from volstore.api.volume_backups import work as backups
-from volstore.common import backup_jobs
-from volstore.common.plugin_properties import INCONSISTENT, ONLY_FIND
 from volstore.core.acl.callers import Rights
 from volstore.core.backups import pause
 from volstore.core.commands import Command
@@ -29,6 +27,9 @@ from volstore.core.store.errors import ApiError
 from volstore.core.store.logtime import MAX_STEP
 from volstore.core.volumes.rows import READER_AS_INIT_WRITES, READER_ONLY, Capability, MountOptions, Topology, Volume
 from volstore.http import toolkit as http
+from volstore.protocol import backup_jobs, reports, work
+from volstore.protocol.messages import Count
+from volstore.protocol.plugin_properties import INCONSISTENT, ONLY_FIND
 
 _LONGEST = 4096
 """An ID or a message from a driver may have at most this many characters."""
@@ -41,11 +42,11 @@ _REPORT_BYTES = 1024 * 1024
 # The work.
 
 
-def assigned(state: State, node_id: str) -> list[attachment_views.AssignedView]:
+def assigned(state: State, node_id: str) -> list[work.Operation]:
     """The attempts and questions that the node shall run. The state must be up to date, or the node could be given an
     attempt that has already gone to another node."""
     views = [
-        attachment_views.AssignedView(
+        work.Operation(
             id=operation.id,
             attempt=operation.attempt,
             kind=operation.call,
@@ -61,7 +62,7 @@ def assigned(state: State, node_id: str) -> list[attachment_views.AssignedView]:
         for operation in state.lifecycle.assigned_to(node_id)
     ]
     return views + [
-        attachment_views.AssignedView(
+        work.Operation(
             id=question.id,
             attempt=1,
             kind=question.call,
@@ -97,10 +98,10 @@ def _lease(state: State, operation: VolumeOperation) -> int:
     return max(0, operation.lease_until - MAX_STEP - state.log_time)
 
 
-def root_view(disk: Disk | None) -> attachment_views.RootView | None:
+def root_view(disk: Disk | None) -> work.Root | None:
     if disk is None or (root := disk.root) is None:
         return None
-    return attachment_views.RootView(group=root.group, mode=root.mode, owner=root.owner, subdirectory=root.subdirectory)
+    return work.Root(group=root.group, mode=root.mode, owner=root.owner, subdirectory=root.subdirectory)
 
 
 def args_of(operation: VolumeOperation) -> dict[str, Any]:
@@ -204,7 +205,7 @@ class CsiSnapshot(Struct):
 class _CsiAnswer(Struct):
     volume: CsiVolume | None = None
     snapshot: CsiSnapshot | None = None
-    capacity_bytes: attachment_views.Count = 0
+    capacity_bytes: Count = 0
     node_expansion_required: bool = False
     job: dict[str, str] | None = None
     """The result of a job, which the node agent sends in place of a driver's answer."""
@@ -233,7 +234,7 @@ def result_of(answer: dict[str, Any]) -> CallResult:
     return CallResult(size=read.capacity_bytes, needs_node=read.node_expansion_required)
 
 
-def outcome_command(id: str, body: attachment_views.OutcomeBody) -> Command | None:
+def outcome_command(id: str, body: reports.Outcome) -> Command | None:
     """The command that reports this outcome of a question or a volume operation. None means that the ID belongs to an
     attach or a detach, which the caller handles."""
     code, message = body.code[:64], body.message[:_LONGEST]
@@ -247,14 +248,14 @@ def outcome_command(id: str, body: attachment_views.OutcomeBody) -> Command | No
 # Leases and expansions.
 
 
-class RenewalBody(attachment_views.LeaseBody, frozen=True, kw_only=True):
+class RenewalBody(LeaseBody, frozen=True, kw_only=True):
     """A job may say how many of its bytes are done."""
 
-    done_bytes: attachment_views.Count = 0
-    total_bytes: attachment_views.Count = 0
+    done_bytes: Count = 0
+    total_bytes: Count = 0
 
 
-_LEASE, _EXPANSION = attachment_views.Body(RenewalBody), attachment_views.Body(attachment_views.ExpansionBody)
+_LEASE, _EXPANSION = http.Body(RenewalBody), http.Body(reports.Expansion)
 
 
 async def _renew(call: http.Call) -> http.Reply:
@@ -266,7 +267,7 @@ async def _renew(call: http.Call) -> http.Reply:
     state = call.service.registry.state
     operation = state.lifecycle.operations.get(command.id)
     lease = _lease(state, operation) if operation is not None and operation.attempt == command.attempt else 0
-    return done.reply(http.Json(encode(attachment_views.LeaseView(index=done.index, lease_ns=lease))))
+    return done.reply(http.Json(encode(LeaseView(index=done.index, lease_ns=lease))))
 
 
 async def _expanded(call: http.Call) -> http.Reply:
@@ -275,7 +276,7 @@ async def _expanded(call: http.Call) -> http.Reply:
     done = await http.commit(
         call, ReportExpansion(node_id, body.plugin_id, body.external_id, body.capacity_bytes, error)
     )
-    return done.reply(http.Json(encode(attachment_views.ReportedView(index=done.index))))
+    return done.reply(http.Json(encode(ReportedView(index=done.index))))
 
 
 def some_node(call: http.Call, state: State, rights: Rights) -> bool:
@@ -288,7 +289,7 @@ RENEW = http.Write(
     before_body=some_node,
     denial="the secret of the node",
     summary="Renew the lease of an operation's attempt",
-    answer=attachment_views.LeaseView,
+    answer=LeaseView,
     body=_LEASE,
     reply=_renew,
 )
@@ -298,7 +299,7 @@ EXPANDED = http.Write(
     before_body=some_node,
     denial="the secret of the node",
     summary="Report that a node has grown a volume's file system, or why it couldn't",
-    answer=attachment_views.ReportedView,
+    answer=ReportedView,
     body=_EXPANSION,
     reply=_expanded,
 )

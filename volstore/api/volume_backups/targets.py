@@ -14,11 +14,11 @@ from volstore.api.common.views import View
 from volstore.api.lifecycle.operations import DETACH, Waiting
 from volstore.api.lifecycle.volumes import BegunView, answer
 from volstore.api.volume_backups.views import READS, TARGETS, BackupTargetView, target_view
-from volstore.common.backup_jobs import PASSWORD
 from volstore.core.rules import operations_in
 from volstore.core.state import State
 from volstore.core.volume_backups.commands import RemoveBackupTarget, ScheduleBackups, SetUpBackups
 from volstore.http import toolkit as http
+from volstore.protocol.backup_jobs import PASSWORD
 
 _TIME = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])").fullmatch
 

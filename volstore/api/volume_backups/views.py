@@ -9,7 +9,6 @@ from volstore.api.acl.views import go_duration
 from volstore.api.common.filters import schema_of
 from volstore.api.common.resource import Events, Resource, Right
 from volstore.api.common.views import View
-from volstore.common.volume_facts import BACKUP_SCHEDULE
 from volstore.core.acl.callers import WRITE_VOLUME
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
@@ -17,6 +16,7 @@ from volstore.core.volume_backups import catalogue, problems, settings
 from volstore.core.volume_backups.rows import PLAN, REPOSITORY, TARGET, Plan, Repository, Saved, Target
 from volstore.core.volumes.rows import Volume
 from volstore.http import toolkit as http
+from volstore.protocol.volume_facts import BACKUP_SCHEDULE
 
 READS = Right((*http.READ_VOLUME, WRITE_VOLUME))
 GOOD, INCONSISTENT, DAMAGED, DELETING = "good", "inconsistent", "damaged", "deleting"

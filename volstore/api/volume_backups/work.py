@@ -7,10 +7,7 @@ from typing import Any
 
 import msgspec
 
-from volstore.common import backup_jobs
-from volstore.common.backup_jobs import Check, Prune, Restore, Save, Setup, Source
 from volstore.common.units import parse_duration
-from volstore.common.volume_facts import BACKUP_PAUSE, CLASS, NEVER_PAUSE, for_the_api
 from volstore.core.facts.values import facts_of
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import VolumeOperation
@@ -18,6 +15,9 @@ from volstore.core.state import State
 from volstore.core.volume_backups import jobs, settings
 from volstore.core.volumes.commands import modes_and_capabilities
 from volstore.core.volumes.rows import Volume
+from volstore.protocol import backup_jobs
+from volstore.protocol.backup_jobs import Check, Prune, Restore, Save, Setup, Source
+from volstore.protocol.volume_facts import BACKUP_PAUSE, CLASS, NEVER_PAUSE, for_the_api
 
 
 def secrets_for(state: State, job: VolumeOperation) -> dict[str, str]:

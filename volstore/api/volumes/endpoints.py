@@ -25,7 +25,6 @@ from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.lists import VOLUME, ChangesView, Page, VolumeLists
 from volstore.api.volumes.other_disks import telling_of_other_disks
 from volstore.api.volumes.watch import VolumeTopic
-from volstore.common.volume_facts import FAILOVER
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights, sees_allocation
 from volstore.core.attachments.claiming import listed_refusal
 from volstore.core.facts.commands import RegisterWithFacts, facts_refusal
@@ -44,6 +43,7 @@ from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.formats.hcl import volume_file
 from volstore.http import toolkit as http
+from volstore.protocol.volume_facts import FAILOVER
 
 _EMPTY_LIST = b"[]"
 MISSING_ID = "missing volume ID"

@@ -1,7 +1,7 @@
 """The endpoints that read and set the facts of volumes, and the facts in the body of a register or a create.
 
 A fact is something that users say about a volume besides Nomad's fields, such as its protection. Nomad's answers must
-stay as they are, so facts have routes of their own. All follows from the list in `common/volume_facts.py`.
+stay as they are, so facts have routes of their own. All follows from the list in `protocol/volume_facts.py`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import NEXT, rendered
 from volstore.api.common.resource import Events, Resource, Right, Watched, immediate
 from volstore.api.common.views import View
-from volstore.common.volume_facts import FACTS, FALSE, TRUE, Fact, for_the_api
 from volstore.core.acl.callers import WRITE_VOLUME
 from volstore.core.classes.rows import keep_deleted_of
 from volstore.core.classes.use import class_of
@@ -29,6 +28,7 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.http import toolkit as http
+from volstore.protocol.volume_facts import FACTS, FALSE, TRUE, Fact, for_the_api
 
 FactsByVolume = dict[Key, dict[str, str]]
 

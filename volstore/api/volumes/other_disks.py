@@ -12,7 +12,6 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from itertools import islice
 
-from volstore.common.refusals import DISK_KEPT, NO_VOLUME
 from volstore.common.text import bytes_text
 from volstore.core.classes.use import class_of
 from volstore.core.facts.values import advice
@@ -24,6 +23,7 @@ from volstore.core.rules import quoted
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume
 from volstore.http import toolkit as http
+from volstore.protocol.refusals import DISK_KEPT, NO_VOLUME
 
 _NAMED = 5
 """A text names at most this many disks, and an answer warns of at most this many volumes."""

@@ -18,8 +18,6 @@ from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
 from volstore.api.volume_backups.views import VolumeBackupView, last_backup
 from volstore.api.volumes.views import VolumeView, nobody, volume_view
-from volstore.common.plugin_properties import INCONSISTENT
-from volstore.common.volume_users import listed
 from volstore.core.attachments.problems import is_lost, is_stuck
 from volstore.core.attachments.rows import ATTACHING, Attachment, HostClaim
 from volstore.core.claims.rows import WRITE, Claim
@@ -34,6 +32,8 @@ from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import holder_words, host_name, users_behind
 from volstore.http import toolkit as http
+from volstore.protocol.plugin_properties import INCONSISTENT
+from volstore.protocol.volume_users import listed
 
 PAGE = 500
 MOST_HOLDERS = 200

@@ -16,7 +16,6 @@ from volstore.api.lifecycle import registering
 from volstore.api.operator.cluster_admin import ClusterAdmin
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import described, how_to_change_disks
-from volstore.common.volume_facts import FAILOVER, SCHEDULE
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.facts.commands import RegisterWithFacts
 from volstore.core.facts.values import advice, own_facts
@@ -37,6 +36,7 @@ from volstore.core.volumes.commands import (
 )
 from volstore.core.volumes.rows import Volume, dates, given_empty, is_top_level, registered_modes
 from volstore.http import toolkit as http
+from volstore.protocol.volume_facts import FAILOVER, SCHEDULE
 
 EXTERNAL_ID = http.Parameter("external_id", "Which disk is meant, if several have had the volume's ID.")
 _EXISTS = 412

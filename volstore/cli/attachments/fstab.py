@@ -22,8 +22,8 @@ from volstore.cli.common.arguments import Duration, SingleDash
 from volstore.cli.common.node_socket import NoAgent, ask
 from volstore.cli.common.output import Failed, complain
 from volstore.common.settings import ConfigError
-from volstore.common.volume_options import OF_ONE_VOLUME, first_use_fields
 from volstore.linux import mount_points, mountinfo, syscalls
+from volstore.protocol.volume_options import OF_ONE_VOLUME, first_use_fields
 
 FAILURE = 32
 """The exit code of a failed mount or unmount, as in mount(8)."""

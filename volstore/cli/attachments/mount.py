@@ -15,7 +15,7 @@ from volstore.cli.common.node_socket import answer, ask
 from volstore.cli.common.output import Form, complain, echo, inodes_text, space_text, table
 from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.volumes import overview
-from volstore.common.volume_users import SERVICE, USED_BY, listed, reported_users
+from volstore.protocol.volume_users import SERVICE, USED_BY, listed, reported_users
 
 SOCKET_VARIABLE = "VOLSTORE_NODE_SOCKET"
 DEFAULT_SOCKET = "/run/volstore/node.sock"

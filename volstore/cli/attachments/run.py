@@ -21,8 +21,8 @@ import click
 from volstore.cli.attachments.mount import first_use, namespace_option, socket_option
 from volstore.cli.common.arguments import Duration, SingleDash
 from volstore.cli.common.output import Failed, complain
-from volstore.common.service_events import MOST_VOLUMES
 from volstore.linux import mountinfo
+from volstore.protocol.service_events import MOST_VOLUMES
 
 _CLEAN_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE)
 """If the command dies of one of these signals, `volstore run` dies of the same signal. systemd counts such a death as

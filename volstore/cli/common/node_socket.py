@@ -1,16 +1,14 @@
-"""Sends requests to this host's node agent. They go over its Unix socket, and need no token."""
+"""Sends a command's requests to this host's node agent, and words their failures for the user."""
 
 from __future__ import annotations
 
-import json
-import os
-import select
-import socket
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 from volstore.cli.common.output import Failed
+from volstore.protocol import control_socket
 
 _SILENT_SECONDS = 1.7
 """After so many seconds without an answer, the user is told that the node agent is silent. A working node agent says
@@ -31,29 +29,23 @@ def ask(path: Path, request: dict[str, Any], *, tells: bool = False) -> Iterator
     With `tells`, a line for the user is also yielded if the node agent stays silent. Raises Failed if the request is
     refused, and NoAgent if no node agent answers.
     """
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
-        try:
-            connection.connect(os.fspath(path))
-            connection.sendall(json.dumps(request).encode() + b"\n")
-            if tells and not select.select([connection], [], [], _SILENT_SECONDS)[0]:
-                yield {"Kind": "waits", "Text": f"the node agent at {path} hasn't answered yet"}
-            with connection.makefile("rb") as lines:
-                for line in lines:
-                    said = json.loads(line)
-                    if "Failed" in said:
-                        raise Failed(f"Error: {said['Failed']}")
-                    yield said
-                    if "Done" in said:
-                        return
-        except OSError as error:
-            raise NoAgent(
-                f"Error: no node agent answers at {path} ({error.strerror or error}): start it with "
-                "systemctl start volstore-node, or without systemd with volstore node run",
-                broke_off=isinstance(error, ConnectionResetError),
-            ) from None
-        except ValueError:
-            raise Failed(f"Error: the program at {path} is no node agent") from None
-    raise NoAgent("Error: the node agent broke off its answer; see its log, and repeat", broke_off=True)
+    said: control_socket.Line = {}
+    try:
+        with closing(control_socket.ask(path, request, _SILENT_SECONDS if tells else None)) as lines:
+            for said in lines:
+                yield said
+    except control_socket.Refused as error:
+        raise Failed(f"Error: {error}") from None
+    except OSError as error:
+        raise NoAgent(
+            f"Error: no node agent answers at {path} ({error.strerror or error}): start it with "
+            "systemctl start volstore-node, or without systemd with volstore node run",
+            broke_off=isinstance(error, ConnectionResetError),
+        ) from None
+    except ValueError:
+        raise Failed(f"Error: the program at {path} is no node agent") from None
+    if "Done" not in said:
+        raise NoAgent("Error: the node agent broke off its answer; see its log, and repeat", broke_off=True)
 
 
 def answer(path: Path, request: dict[str, Any]) -> Any:

@@ -27,7 +27,7 @@ from volstore.cli.nodes.removal import remove
 from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import show_allocations
 from volstore.client import SyncClient, segment
-from volstore.common.volume_users import MOUNT_JOB
+from volstore.protocol.volume_users import MOUNT_JOB
 
 _TITLES = {
     "The cluster's nodes": ("status", "volumes", "drain", "remove", "eligibility", "pool", "report"),

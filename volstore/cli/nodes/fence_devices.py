@@ -18,8 +18,8 @@ from volstore.cli.common.output import Failed, Form, complain, echo, failing, fi
 from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.nodes.drain import whole_node_id
 from volstore.client import SyncClient, segment
-from volstore.common.fence_agents import calls_sleep_off, is_unknown, stops_guests
-from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
+from volstore.protocol.fence_agents import calls_sleep_off, is_unknown, stops_guests
+from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 
 
 @click.group("fence-device", cls=Group)

@@ -14,7 +14,7 @@ from volstore.cli.common.output import ago, echo, failing, fields, table
 from volstore.cli.operator.storage import show_storage
 from volstore.client import HttpError, SyncClient
 from volstore.common.text import printable
-from volstore.common.volume_users import listed
+from volstore.protocol.volume_users import listed
 
 _NOT_OFFERED = (403, 404, 405)
 _MOST_ROWS = 12

@@ -22,7 +22,7 @@ from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import find_volume, show_host_volume, show_problems, show_volume
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import join_address, printable
-from volstore.common.volume_users import listed
+from volstore.protocol.volume_users import listed
 
 
 @click.group(cls=Group)

@@ -16,9 +16,9 @@ from volstore.cli.common.output import show_warnings
 from volstore.cli.volumes.definitions import CHANGED, CREATED, Change, Key, change
 from volstore.cli.volumes.operations import wait_for
 from volstore.client import HttpError, OperationFailed, SyncClient, segment
-from volstore.common.volume_facts import FACTS
 from volstore.formats.hcl.volume_file import definition
 from volstore.http.json.reader import weight_at_most
+from volstore.protocol.volume_facts import FACTS
 
 T = TypeVar("T")
 

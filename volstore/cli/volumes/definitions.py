@@ -17,9 +17,9 @@ from typing import Any, TypeVar
 from volstore.cli.common.output import Failed
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import shortened
-from volstore.common.volume_facts import FACTS, for_the_api
 from volstore.core.volumes.rows import READER_AS_INIT_WRITES, READER_ONLY, REDACTED, Topology, Volume, registered_modes
 from volstore.formats.hcl.volume_file import FILE_NAMES, definition
+from volstore.protocol.volume_facts import FACTS, for_the_api
 
 _PAGE = "1000"
 _AT_ONCE = 8

@@ -10,7 +10,7 @@ import click
 from volstore.cli.common.arguments import SingleDash, complete_volume, connected, output_options
 from volstore.cli.common.output import Form, echo, failing, fields
 from volstore.client import HttpError, SyncClient, segment
-from volstore.common.volume_facts import BACKUP_PAUSE, BACKUP_SCHEDULE, FACTS, FAILOVER, PROTECTED, SCHEDULE
+from volstore.protocol.volume_facts import BACKUP_PAUSE, BACKUP_SCHEDULE, FACTS, FAILOVER, PROTECTED, SCHEDULE
 
 _SHOWN_ELSEWHERE = (FAILOVER, SCHEDULE, PROTECTED, BACKUP_SCHEDULE, BACKUP_PAUSE)
 """`volume status` shows these facts in lines of their own, which also count a value that comes from the volume's

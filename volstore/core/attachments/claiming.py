@@ -12,7 +12,6 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from volstore.common import refusals
 from volstore.core.attachments.operations import attaches, settle
 from volstore.core.attachments.rows import ATTACHED, ATTACHING, DETACHING, Attachment, AttachmentKey, Host, HostClaim
 from volstore.core.attachments.unanswered_attach import comes_back
@@ -23,6 +22,7 @@ from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Topology, Volume
+from volstore.protocol import refusals
 
 _ONE_WRITER = "multi-node-single-writer"
 _WRONG_PART = "the path {} must have no .., nothing unprintable, and at most 1024 bytes"

@@ -8,7 +8,6 @@ volume itself counts.
 
 from __future__ import annotations
 
-from volstore.common import refusals
 from volstore.core.attachments.claiming import rivals, words
 from volstore.core.attachments.rows import DETACHING, LEAVING, Attachment
 from volstore.core.backups.restored import cause, silent_host, unchecked
@@ -19,6 +18,7 @@ from volstore.core.standbys import one_writer
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Volume
+from volstore.protocol import refusals
 
 _ONE_WRITER = "multi-node-single-writer"
 

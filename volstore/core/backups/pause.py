@@ -7,10 +7,10 @@ and a delete that somebody asks for after the restore is carried out. at_stake.p
 
 from __future__ import annotations
 
-from volstore.common.backup_jobs import PRUNE
 from volstore.core.backups.rows import RestorePause
 from volstore.core.lifecycle.rows import CLEAN_UP, DELETE, DELETE_SNAPSHOT, VolumeOperation
 from volstore.core.state import State
+from volstore.protocol.backup_jobs import PRUNE
 
 RESTORED, RECOVERED = "a backup was restored", "the cluster was recovered"
 WAITS = "it waits for volstore operator failover resume"

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common import refusals
 from volstore.core.attachments import claiming, sharing
 from volstore.core.claims import rules
 from volstore.core.claims.counts import size
@@ -25,6 +24,7 @@ from volstore.core.rules import Refusal, quoted, short
 from volstore.core.standbys.queue import jump_refusal
 from volstore.core.state import State
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, ATTACHMENT_MODES, Capability, StatedVolume, Volume, stated
+from volstore.protocol import refusals
 
 _MANY_READERS = "multi-node-reader-only"
 _BY_WRITERS = (

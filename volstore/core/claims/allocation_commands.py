@@ -9,7 +9,6 @@ from typing import ClassVar
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
-from volstore.common.volume_users import USED_BY, reported_users
 from volstore.core import quota
 from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all
 from volstore.core.claims import counts
@@ -27,6 +26,7 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.tables import AT_MOST_LATER
 from volstore.core.volumes.rows import Key
+from volstore.protocol.volume_users import USED_BY, reported_users
 
 MOST_REFUSED = 50
 """How many allocations of one report can be refused while the others are stored. If there are more, the whole report is

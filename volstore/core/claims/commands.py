@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from volstore.common.refusals import NO_CLAIM
 from volstore.core import quota
 from volstore.core.acl.callers import Rights, is_node_of_all, may_mount
 from volstore.core.claims.access_modes import check_modes
@@ -17,6 +16,7 @@ from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.store.frozen import Frozen
 from volstore.core.volumes.rows import Capability, Volume
+from volstore.protocol.refusals import NO_CLAIM
 
 # Taking a claim.
 

@@ -6,7 +6,6 @@ volume up, and fail at once if it isn't. The rules needn't know the difference, 
 
 from __future__ import annotations
 
-from volstore.common.refusals import FAILING_OVER, LEAVING, NOT_YET, TAKEN
 from volstore.core.attachments.rows import DETACHING, Attachment, HostClaim
 from volstore.core.claims.commands import ClaimVolume, check_use
 from volstore.core.claims.rows import WRITE
@@ -15,12 +14,13 @@ from volstore.core.rules import Refusal
 from volstore.core.standbys import one_writer
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.refusals import FAILING_OVER, LEAVING, NOT_YET, TAKEN
 
 _ONE_WRITER = "multi-node-single-writer"
 
 
 def reason_of_conflict(state: State, claim: ClaimVolume, reason: str) -> str:
-    """Return the code (common/refusals.py) for a claim that the rules refused with the status 409 and the code
+    """Return the code (protocol/refusals.py) for a claim that the rules refused with the status 409 and the code
     `reason`."""
     if reason != TAKEN:
         return reason or NOT_YET

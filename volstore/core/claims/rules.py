@@ -6,7 +6,6 @@ attachments/ adds those about what nodes still have mounted.
 
 from __future__ import annotations
 
-from volstore.common import refusals
 from volstore.core.attachments import claiming
 from volstore.core.claims.holders import claims_of, claims_on, holders
 from volstore.core.claims.rows import READ, READY_TO_FREE, RELEASE, TAKEN, WRITE, Allocation
@@ -15,6 +14,7 @@ from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store.frozen import Frozen
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, Volume
+from volstore.protocol import refusals
 
 SINGLE_WRITER = "single-node-single-writer"
 READER_ONLY_MODES = ("single-node-reader-only", "multi-node-reader-only")

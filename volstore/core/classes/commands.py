@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common.refusals import PROTECTED
 from volstore.core.classes.rows import GuardedClass, PausingClass, VolumeClass, guarded
 from volstore.core.classes.rules import class_refusal, hides_a_secret, may_be_secret
 from volstore.core.classes.use import follow_root, not_found, volumes_of
@@ -19,6 +18,7 @@ from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import REDACTED, Capability
+from volstore.protocol.refusals import PROTECTED
 
 MOST_CLASSES = 256
 _USUAL = (Capability("single-node-writer", "file-system"),)

@@ -6,10 +6,10 @@ import re
 from collections.abc import Iterator
 
 from volstore.common.units import format_duration
-from volstore.common.volume_facts import pause_fault
 from volstore.core.classes.rows import FAILOVERS, Schedule, VolumeClass, backup_pause_of, keep_deleted_of
 from volstore.core.rules import Refusal, id_refusal, quoted
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, ATTACHMENT_MODES, READER_AS_INIT_WRITES
+from volstore.protocol.volume_facts import pause_fault
 
 LONGEST_DESCRIPTION = 256
 SHORTEST_PERIOD = 10**9

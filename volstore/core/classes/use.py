@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from volstore.common.volume_facts import SNAPSHOT_PARAMETERS
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.acl.rights import Acl
 from volstore.core.classes.rows import VolumeClass, guarded
@@ -20,6 +19,7 @@ from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import MountOptions, Volume
+from volstore.protocol.volume_facts import SNAPSHOT_PARAMETERS
 
 SUBDIRECTORY = "data"
 """A volume of a class keeps its files in this directory of its disk. The top of a new file system contains

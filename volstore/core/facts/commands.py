@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from volstore.common.text import command_line
-from volstore.common.volume_facts import BY_NAME, FAILOVER, PROTECTED, SCHEDULE, TRUE
 from volstore.core.acl.callers import WRITE_VOLUME, Rights
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace, level_of, named_in
 from volstore.core.facts.values import disk_refusal, facts_of, form_refusal, set_facts, without_disk_facts
@@ -23,6 +22,7 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Key, Volume
+from volstore.protocol.volume_facts import BY_NAME, FAILOVER, PROTECTED, SCHEDULE, TRUE
 
 
 def _level_of_facts(names: Iterable[str]) -> int:

@@ -12,8 +12,6 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import astuple, replace
 
-from volstore.common import volume_facts
-from volstore.common.refusals import PROTECTED as IS_PROTECTED
 from volstore.common.text import command_line
 from volstore.core.classes.rows import FAILOVERS, GuardedClass, VolumeClass
 from volstore.core.classes.rules import is_class_name, root_errors
@@ -29,6 +27,8 @@ from volstore.core.schedules.giving import own_schedule, schedule_of_words, sche
 from volstore.core.state import State
 from volstore.core.volume_backups import settings as backup_settings
 from volstore.core.volumes.rows import Volume
+from volstore.protocol import volume_facts
+from volstore.protocol.refusals import PROTECTED as IS_PROTECTED
 
 _OF_DISKS = frozenset(fact.name for fact in volume_facts.FACTS if fact.of_disk)
 _STORED_ELSEWHERE = _OF_DISKS | {volume_facts.FAILOVER.name, volume_facts.SCHEDULE.name}

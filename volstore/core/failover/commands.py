@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common.fence_devices import device_error
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, is_node_of_all
 from volstore.core.attachments.fences import LONGEST_REASON
 from volstore.core.backups.at_stake import end_pause
@@ -21,6 +20,7 @@ from volstore.core.rules import Refusal, quoted, short
 from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
 from volstore.core.store import levels
+from volstore.protocol.fence_devices import device_error
 
 # Fence devices. The command that sets one is in device_commands.py.
 

@@ -6,14 +6,6 @@ a device, the leader and the health report all ask this module, so that they can
 
 from __future__ import annotations
 
-from volstore.common.fence_agents import doubts_off, no_proof, targets
-from volstore.common.fence_devices import (
-    GROUPS_ATTRIBUTE,
-    LONGEST_SECONDS,
-    OFF_SECONDS,
-    STATUS_SECONDS,
-    device_error,
-)
 from volstore.common.text import command_line
 from volstore.core.failover.rows import FAILED, OFF, FenceDevice, GroupedDevice, Groups, Switch
 from volstore.core.failover.rules import can_execute
@@ -22,6 +14,14 @@ from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.wording import node_name
+from volstore.protocol.fence_agents import doubts_off, no_proof, targets
+from volstore.protocol.fence_devices import (
+    GROUPS_ATTRIBUTE,
+    LONGEST_SECONDS,
+    OFF_SECONDS,
+    STATUS_SECONDS,
+    device_error,
+)
 
 MOST_GROUPS, MOST_IN_GROUP = 4, 4
 

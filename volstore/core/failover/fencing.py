@@ -10,8 +10,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common.fence_agents import doubts_off
-from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.core.attachments import fences, operations
 from volstore.core.attachments.rows import Host
 from volstore.core.backups import unlisted
@@ -23,6 +21,8 @@ from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.wording import node_name
+from volstore.protocol.fence_agents import doubts_off
+from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 
 SECOND = 10**9
 MARGIN = 10 * SECOND

@@ -5,10 +5,10 @@ from __future__ import annotations
 from msgspec import field
 from msgspec.structs import asdict
 
-from volstore.common.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.core.attachments.rows import Host
 from volstore.core.nodes.rows import LastDrain
 from volstore.core.store.frozen import Frozen
+from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 
 FENCE, FENCE_DEVICE, VOLUME_FAILOVER = "fence", "fence_device", "volume_failover"
 """The names of these resources in tombstones and events."""

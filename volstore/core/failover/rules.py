@@ -3,7 +3,6 @@ be mounted, and which nodes can run fence programs."""
 
 from __future__ import annotations
 
-from volstore.common.fence_devices import ATTRIBUTE
 from volstore.common.text import command_line
 from volstore.core.attachments.rows import ASSIGNED, DETACHING, Attachment, WatchedAttachment
 from volstore.core.classes.rows import AUTOMATIC, MANUAL
@@ -14,6 +13,7 @@ from volstore.core.nodes.rows import ReportedNode
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.fence_devices import ATTRIBUTE
 
 BEING_FENCED = "node {} is being fenced, and gets no work until that has ended: see volstore operator failover status"
 

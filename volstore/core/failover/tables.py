@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from volstore.common.fence_agents import Target, targets
 from volstore.core.failover import rows
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
+from volstore.protocol.fence_agents import Target, targets
 
 KEPT = 200
 """How many fences are kept after they have ended. The oldest go first."""

@@ -15,11 +15,11 @@ from typing import Any
 import msgspec
 from msgspec.structs import astuple, replace
 
-from volstore.common.volume_facts import BY_NAME
-from volstore.common.volume_users import User
 from volstore.core.claims.rows import Claim
 from volstore.core.store.frozen import NOTHING, Frozen
 from volstore.core.volumes.rows import DatedVolume, StatedVolume, Volume, dated
+from volstore.protocol.volume_facts import BY_NAME
+from volstore.protocol.volume_users import User
 
 MOST_BYTES = 8 * 1024
 MOST_CLAIMS = 32

@@ -12,7 +12,6 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from volstore.common.volume_users import reported_users
 from volstore.core.acl.rows import Caller
 from volstore.core.acl.tables import Access
 from volstore.core.claims.rows import Allocation
@@ -22,6 +21,7 @@ from volstore.core.history.table import PLUGINS, RESTORES, Histories, HistoryBou
 from volstore.core.nodes.rows import Plugin
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.volume_users import reported_users
 
 _SECOND = 10**9
 

@@ -8,7 +8,6 @@ the nodes.
 
 from __future__ import annotations
 
-from volstore.common import refusals
 from volstore.core.acl.callers import Rights
 from volstore.core.classes.commands import MOST_CLASSES
 from volstore.core.classes.rows import GuardedClass
@@ -21,6 +20,7 @@ from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Capability
+from volstore.protocol import refusals
 
 _DEFAULT_SIZES = {"dir.csi.volstore": 0, "lvm.csi.volstore": 2**30}
 """Below the level DECLARED_PROPERTIES, only these drivers get a class, with this default size. Never change it."""

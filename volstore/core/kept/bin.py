@@ -11,7 +11,6 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from volstore.common import refusals
 from volstore.core.backups import pause
 from volstore.core.belongings import remove_volume
 from volstore.core.classes.rows import keep_deleted_of
@@ -28,6 +27,7 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Volume
+from volstore.protocol import refusals
 
 TRY_AGAIN = 60 * SECOND
 """If a disk's time is over but its delete can't begin, perhaps because the controller is down, the bin tries again

@@ -10,7 +10,6 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from volstore.common.volume_facts import PROTECTED
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.values import own_facts, set_facts
 from volstore.core.kept.rows import DEREGISTERED, DROPPED, KeptVolume, damaged
@@ -22,6 +21,7 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.rows import Capability, StatedVolume, Volume, is_top_level, registered_modes, stated
+from volstore.protocol.volume_facts import PROTECTED
 
 
 def manages_disks(state: State) -> bool:

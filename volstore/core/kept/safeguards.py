@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common.volume_facts import PROTECTED, TRUE
 from volstore.core.classes.rows import VolumeClass, guarded
 from volstore.core.classes.use import volumes_of
 from volstore.core.facts.values import is_protected, protects, set_facts
 from volstore.core.kept import keeping
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.volume_facts import PROTECTED, TRUE
 
 
 def with_safeguards(restored: VolumeClass, present: VolumeClass | None) -> VolumeClass:

@@ -7,7 +7,6 @@ in the state machine, so that it holds for all front ends and for older node age
 
 from __future__ import annotations
 
-from volstore.common import refusals
 from volstore.core.backups.restored import cause, silence, silent_host, unchecked
 from volstore.core.facts.values import advice
 from volstore.core.kept.keeping import is_former_tenants
@@ -18,6 +17,7 @@ from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
+from volstore.protocol import refusals
 
 
 def kept_under(state: State, namespace: str, volume_id: str) -> KeptVolume | None:

@@ -18,7 +18,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common.volume_facts import PROTECTED, TRUE
 from volstore.core.belongings import remove_volume
 from volstore.core.classes.rows import GuardedClass, guarded
 from volstore.core.facts.values import is_protected, protects, set_facts
@@ -33,6 +32,7 @@ from volstore.core.schedules import giving
 from volstore.core.state import State
 from volstore.core.store.tables import Table
 from volstore.core.volumes.rows import Key, Volume
+from volstore.protocol.volume_facts import PROTECTED, TRUE
 
 
 def follow_storage(before: State, after: State, *, knows_all: bool) -> None:

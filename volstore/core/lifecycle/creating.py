@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common import refusals
 from volstore.core.attachments.claiming import reaches
 from volstore.core.backups import pause
 from volstore.core.classes.use import filled
@@ -38,6 +37,7 @@ from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.commands import RegisterVolumes, merge_form_refusal, put_volume
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, REDACTED, Topology, TopologyRequest, Volume
+from volstore.protocol import refusals
 
 _MOST_PLACES = 32
 """A create tries at most this many topologies in its search for free space."""

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from volstore.common.volume_facts import SCHEDULE
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME
 from volstore.core.acl.rights import Acl
 from volstore.core.lifecycle import lives
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.volume_facts import SCHEDULE
 
 
 def other_owner(state: State, volume: Volume) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from msgspec.structs import asdict, replace
 
-from volstore.common.plugin_properties import INCONSISTENT
 from volstore.common.text import command_line
 from volstore.core.classes.use import snapshot_parameters
 from volstore.core.history.changes import SNAPSHOT_NAME
@@ -22,6 +21,7 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.plugin_properties import INCONSISTENT
 
 _LONGEST_PAUSE = 60
 """While a snapshot isn't ready, the driver is asked again after at most this many seconds."""

@@ -12,12 +12,12 @@ from typing import Any, Generic, TypeVar
 
 from sortedcontainers import SortedList
 
-from volstore.common.backup_jobs import RESTORE
 from volstore.core.lifecycle import rows as lifecycle_rows
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Sizes, Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.backup_jobs import RESTORE
 
 Row = TypeVar("Row")
 _DEEPEST = 32

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from volstore.common import plugin_properties
-from volstore.common.plugin_properties import Properties
 from volstore.core.nodes.rows import ReportedNode
 from volstore.core.state import State
+from volstore.protocol import plugin_properties
+from volstore.protocol.plugin_properties import Properties
 
 
 def declared_on(state: State, node_id: str, plugin_id: str, provider: str) -> Properties:

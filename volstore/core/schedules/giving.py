@@ -9,7 +9,6 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.common.units import format_duration, parse_duration
-from volstore.common.volume_facts import SCHEDULE_WORDS
 from volstore.core.classes.rows import Schedule
 from volstore.core.classes.rules import schedule_fault
 from volstore.core.classes.use import class_of
@@ -18,6 +17,7 @@ from volstore.core.schedules.rows import OFF, VolumeSchedule
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.volume_facts import SCHEDULE_WORDS
 
 
 def store(state: State, row: VolumeSchedule) -> None:

@@ -6,7 +6,6 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator
 
-from volstore.common.volume_users import CONTAINER, listed
 from volstore.core.claims.rows import Claim
 from volstore.core.failover.rules import is_automatic
 from volstore.core.refused.waiting import could_mount, standing_by
@@ -17,6 +16,7 @@ from volstore.core.standbys.rows import HOLDING
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import holder_words, node_name, users_behind
+from volstore.protocol.volume_users import CONTAINER, listed
 
 SEVERAL_WRITERS = "several-writers"
 _SWARM_TASK = re.compile(r".+\.\d+\.[a-z0-9]{25}")

@@ -7,8 +7,6 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
-from volstore.common import refusals
-from volstore.common.service_events import MOST_VOLUMES
 from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all, may_mount
 from volstore.core.claims.changes import ClaimChanges, free_node
 from volstore.core.commands import Command, Declaration, in_namespace
@@ -20,6 +18,8 @@ from volstore.core.standbys import queue
 from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby
 from volstore.core.state import State
 from volstore.core.store import levels
+from volstore.protocol import refusals
+from volstore.protocol.service_events import MOST_VOLUMES
 
 LONGEST_QUEUE = 100
 MOST_ON_NODE = 1000

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from volstore.common.text import command_line
-from volstore.common.volume_users import listed
 from volstore.core.failover.rules import is_automatic
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.standbys import queue, sickness
@@ -18,6 +17,7 @@ from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key
 from volstore.core.wording import fence_advice, node_name
+from volstore.protocol.volume_users import listed
 
 SERVICE_DOWN, SERVICE_FAILING, NO_STANDBY = "service-down", "service-failing", "no-standby"
 ADDRESS_SHARED, STANDBY_UNFIT = "address-shared", "standby-unfit"

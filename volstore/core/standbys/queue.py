@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from volstore.common import refusals
 from volstore.core.attachments.claiming import needs_no_plugin, reaches
 from volstore.core.claims.rows import WRITE
 from volstore.core.classes.rows import VolumeClass
@@ -25,6 +24,7 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Key, Volume
+from volstore.protocol import refusals
 
 _WRITER_BESIDE_READERS = ("multi-node-single-writer", "multi-node-multi-writer")
 _MOST_ALIASES = 100

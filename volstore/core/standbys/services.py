@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common import service_events as events
 from volstore.core.acl.callers import is_node_of_all
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.failover.rules import is_automatic
@@ -21,6 +20,7 @@ from volstore.core.standbys import queue
 from volstore.core.standbys.rows import HOLDING, WAITING, Service, Sickness, Standby, standing_of
 from volstore.core.state import State
 from volstore.core.store import levels
+from volstore.protocol import service_events as events
 
 LONGEST_TEXT = 400
 LONGEST_PAUSE = 60 * 10**9
@@ -31,7 +31,7 @@ KEEPS_FAILING = 3
 
 
 class ReportService(Command, frozen=True, tag="report-service"):
-    """Report that one of the events in common/service_events.py has happened on a node. `text` describes it for people.
+    """Report that one of the events in protocol/service_events.py has happened on a node. `text` is for people.
 
     A sick holder says in `ways` how it reaches the storage. A standby that has tried those ways gives the index of that
     sickness in `sickness`.

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from volstore.common.refusals import NO_LEADER, NOT_APPLIED
+from volstore.protocol.refusals import NO_LEADER, NOT_APPLIED
 
 
 class ApiError(Exception):
     """A request is answered with the HTTP status `status` and with `text`.
 
-    `reason` is a code from volstore/common/refusals.py, by which programs decide. `retry_after` is in seconds. `allow`
-    lists the methods for an answer with the status 405.
+    `reason` is a code from volstore/protocol/refusals.py, by which programs decide. `retry_after` is in seconds.
+    `allow` lists the methods for an answer with the status 405.
     """
 
     def __init__(

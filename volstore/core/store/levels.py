@@ -55,7 +55,7 @@ DISK_PLACES = 10
 EXECUTOR_RIGHTS = 10
 """A node carries out fences only if its policy lets it see other nodes."""
 FACTS = 10
-"""Volumes have facts (common/volume_facts.py), and a change of a class reaches the facts of its disks."""
+"""Volumes have facts (protocol/volume_facts.py), and a change of a class reaches the facts of its disks."""
 FENCES_IN_GROUPS = 10
 """Fence devices have groups, fences have causes, and hosts have notes."""
 GENERATED_NAMES = 10

@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from msgspec.structs import asdict, replace
 
-from volstore.common.backup_jobs import MOST_BACKUPS, Backup, Report
 from volstore.common.text import command_line
 from volstore.core.lifecycle import lives
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
@@ -18,6 +17,7 @@ from volstore.core.state import State
 from volstore.core.volume_backups.rows import Repository, Saved, Target
 from volstore.core.volume_backups.settings import DAY
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.backup_jobs import MOST_BACKUPS, Backup, Report
 
 WEEK = 7 * DAY
 _SHORTEST_ID = 8

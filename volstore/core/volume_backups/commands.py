@@ -8,9 +8,6 @@ from typing import TypeVar
 from msgspec import field
 from msgspec.structs import replace
 
-from volstore.common.backup_jobs import RESTORE
-from volstore.common.backup_targets import secrets_fault, target_fault
-from volstore.common.volume_facts import BACKUP_PAUSE, pause_fault
 from volstore.core.acl.callers import Rights
 from volstore.core.attachments.claiming import reaches
 from volstore.core.classes.rows import Schedule
@@ -38,6 +35,9 @@ from volstore.core.volume_backups import (
 from volstore.core.volume_backups.catalogue import Listed
 from volstore.core.volume_backups.rows import Target
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.backup_jobs import RESTORE
+from volstore.protocol.backup_targets import secrets_fault, target_fault
+from volstore.protocol.volume_facts import BACKUP_PAUSE, pause_fault
 
 
 def _not_found(id: str) -> Refusal:

@@ -10,14 +10,6 @@ from typing import TypeVar
 
 import msgspec
 
-from volstore.common.backup_jobs import (
-    KINDS,
-    NO_RESTIC,
-    REPORT,
-    RESTIC_ATTRIBUTE,
-    Catalogue,
-    Report,
-)
 from volstore.core.acl.callers import MOUNT
 from volstore.core.attachments.claiming import reaches
 from volstore.core.claims.rows import WRITE
@@ -30,6 +22,14 @@ from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.volume_backups.rows import Repository
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, Volume
+from volstore.protocol.backup_jobs import (
+    KINDS,
+    NO_RESTIC,
+    REPORT,
+    RESTIC_ATTRIBUTE,
+    Catalogue,
+    Report,
+)
 
 LEVEL = 11
 ABLE = "is up, runs volstore 0.4.0 or later, and may mount volumes of the namespace"

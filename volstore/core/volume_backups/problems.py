@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from volstore.common.units import format_duration, parse_duration
-from volstore.common.volume_facts import BACKUP_PAUSE, LONGEST_PAUSE, NEVER_PAUSE
 from volstore.core.facts.values import facts_of
 from volstore.core.lifecycle.problems import Found
 from volstore.core.lifecycle.rows import SECOND
@@ -16,6 +15,7 @@ from volstore.core.volume_backups import catalogue, settings, upkeep
 from volstore.core.volume_backups.catalogue import advice
 from volstore.core.volume_backups.rows import Plan, Repository, Saved
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.volume_facts import BACKUP_PAUSE, LONGEST_PAUSE, NEVER_PAUSE
 
 BACKUP_OLD, BACKUP_FAILS, BACKUP_DAMAGED = "backup-old", "backup-fails", "backup-damaged"
 BACKUP_EMPTY, BACKUPS_INCONSISTENT = "backup-empty", "backups-inconsistent"

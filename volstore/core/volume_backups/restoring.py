@@ -12,8 +12,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common.backup_jobs import RESTORE, Report
-from volstore.common.volume_facts import FALSE, PROTECTED, SCHEDULE
 from volstore.core.backups import pause
 from volstore.core.belongings import remove_volume
 from volstore.core.claims.changes import ClaimChanges, free_node
@@ -28,6 +26,8 @@ from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, jobs, saving
 from volstore.core.volume_backups.rows import Scratch
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.backup_jobs import RESTORE, Report
+from volstore.protocol.volume_facts import FALSE, PROTECTED, SCHEDULE
 
 DELETE_AGAIN = 300 * lifecycle_rows.SECOND
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common.backup_jobs import RESTORE, SAVE, Report
 from volstore.core.claims.holders import claims
 from volstore.core.claims.rows import Claim
 from volstore.core.history.changes import BACKUP_NAME
@@ -16,6 +15,7 @@ from volstore.core.standbys import queue
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, jobs, settings, upkeep
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.backup_jobs import RESTORE, SAVE, Report
 
 AFTER_YIELDING = 15
 """A backup that has given way is tried again after this many seconds. By then the volume has its new host."""

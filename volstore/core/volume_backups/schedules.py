@@ -7,7 +7,6 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from volstore.common.backup_jobs import CHECK, PRUNE, SAVE, SETUP
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.rows import VolumeFacts
 from volstore.core.lifecycle import guards, operations, texts
@@ -19,6 +18,7 @@ from volstore.core.volume_backups import catalogue, jobs, restoring, saving, set
 from volstore.core.volume_backups.rows import Plan, Repository, Target
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.backup_jobs import CHECK, PRUNE, SAVE, SETUP
 
 AT_ONCE, PLANNED_AT_ONCE = 32, 256
 """One command begins, and plans, at most this many backups, so that applying it stays quick."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from volstore.common.units import format_duration, parse_duration
-from volstore.common.volume_facts import BACKUP_PAUSE, BACKUP_SCHEDULE, SCHEDULE_WORDS
 from volstore.core.classes.rows import Schedule, backup_pause_of
 from volstore.core.classes.use import class_of
 from volstore.core.facts.rows import facts_id
@@ -12,6 +11,7 @@ from volstore.core.lifecycle.rows import SECOND
 from volstore.core.schedules.rows import OFF
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.volume_facts import BACKUP_PAUSE, BACKUP_SCHEDULE, SCHEDULE_WORDS
 
 DAY = 24 * 3600 * SECOND
 NIGHTLY, AT_NIGHT = Schedule(DAY, 30 * DAY), 2 * 3600

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common.backup_jobs import PASSWORD, SETUP, Catalogue, Found
 from volstore.core.classes.rows import Schedule
 from volstore.core.lifecycle import operations
 from volstore.core.lifecycle.rows import DONE, FAILED, SECOND, JobOperation, VolumeOperation
@@ -15,6 +14,7 @@ from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, jobs
 from volstore.core.volume_backups.rows import Repository, Target
+from volstore.protocol.backup_jobs import PASSWORD, SETUP, Catalogue, Found
 
 READ_AGAIN = 60 * SECOND
 """If the cluster has to read a target again and can't, it tries again after this pause."""

@@ -10,7 +10,6 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
-from volstore.common.backup_jobs import CHECK, PRUNE, RESTORE, Report
 from volstore.core.backups import pause
 from volstore.core.lifecycle import operations
 from volstore.core.lifecycle.rows import DONE, FAILED, VolumeOperation
@@ -19,6 +18,7 @@ from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, jobs
 from volstore.core.volume_backups.rows import Repository, Saved
 from volstore.core.volume_backups.settings import DAY
+from volstore.protocol.backup_jobs import CHECK, PRUNE, RESTORE, Report
 
 NEWEST_KEPT = 3
 PARTS = 8

@@ -19,7 +19,6 @@ from typing import Any
 from msgspec import field
 from msgspec.structs import replace
 
-from volstore.common import refusals
 from volstore.core import quota
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, may_mount
 from volstore.core.attachments import claiming
@@ -39,6 +38,7 @@ from volstore.core.state import State
 from volstore.core.store.frozen import NOTHING
 from volstore.core.store.interning import remembering
 from volstore.core.volumes import rows as volume_rows
+from volstore.protocol import refusals
 
 RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "requested_topologies")
 """A register may change these fields only if the volume is unused and is given with top-level modes."""

@@ -15,7 +15,6 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from volstore.common.text import in_quotes, json_text
-from volstore.common.volume_facts import FACTS
 from volstore.formats.hcl import json_form, parser
 from volstore.formats.hcl.doubts import doubts
 from volstore.formats.hcl.fields import (
@@ -38,6 +37,7 @@ from volstore.formats.hcl.fields import (
     written_text,
 )
 from volstore.formats.hcl.parser import HclError, Item, Items, Number, Place, Value
+from volstore.protocol.volume_facts import FACTS
 
 # The part below reads volumes from the API's JSON: the body of a register, an answer, the output of `volume status
 # --json`, or a list of these. Computed fields are left out, and the placeholder of a hidden value is never registered

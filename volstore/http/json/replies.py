@@ -10,10 +10,10 @@ from typing import Protocol
 import msgspec
 from msgspec import Struct
 
-from volstore.common.refusals import REASON_HEADER
 from volstore.common.text import printable
 from volstore.core.store.errors import ApiError
 from volstore.http.json.reader import without_texts
+from volstore.protocol.refusals import REASON_HEADER
 
 JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"

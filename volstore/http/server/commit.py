@@ -13,7 +13,6 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from volstore.common.refusals import KEY_NEEDS_TOKEN
 from volstore.core import room
 from volstore.core.commands import Command, cost_of, may, named_in, quota_refusal
 from volstore.core.quota import REWRITTEN_BYTES
@@ -29,6 +28,7 @@ from volstore.http.json.replies import Json, Reply
 from volstore.http.limits.table import LIGHT_BODY
 from volstore.http.server.call import Call
 from volstore.http.server.registry import Contact, freshness
+from volstore.protocol.refusals import KEY_NEEDS_TOKEN
 
 C = TypeVar("C", bound=Command)
 T = TypeVar("T")

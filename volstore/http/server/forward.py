@@ -6,12 +6,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
-from volstore.common.refusals import REASON_HEADER
 from volstore.core.store.errors import ApiError
 from volstore.http.json.replies import WARNING, Reply
 from volstore.http.server.call import Call
 from volstore.http.server.members import MemberUnreachable
 from volstore.http.server.registry import LeadershipMoved, ServerView
+from volstore.protocol.refusals import REASON_HEADER
 
 HOPS_HEADER = "X-Volstore-Hops"
 """This header counts the servers that have forwarded the request."""

@@ -1,6 +1,6 @@
 """Runs the jobs that set up a backup target, and that make, restore, prune and check backups.
 
-volstore/common/backup_jobs.py says what each job is given and what it reports.
+volstore/protocol/backup_jobs.py says what each job is given and what it reports.
 """
 
 from __future__ import annotations
@@ -15,9 +15,6 @@ from typing import Any, TypeVar
 import msgspec
 import structlog
 
-from volstore.common import backup_jobs
-from volstore.common.backup_jobs import Backup, Catalogue, Check, InRepository, Prune, Report, Restore, Save, Setup
-from volstore.common.backup_targets import secrets_fault, target_fault
 from volstore.node.backups import program
 from volstore.node.backups.listing import Listing
 from volstore.node.backups.new_disk import NotNew, being_filled
@@ -28,6 +25,9 @@ from volstore.node.backups.target import Entry, Target, WrongTarget
 from volstore.node.lifecycle.jobs import Job, JobFailed, JobFunction
 from volstore.node.moments.access import VolumeAccess, Yielded
 from volstore.node.moments.passes import Pass
+from volstore.protocol import backup_jobs
+from volstore.protocol.backup_jobs import Backup, Catalogue, Check, InRepository, Prune, Report, Restore, Save, Setup
+from volstore.protocol.backup_targets import secrets_fault, target_fault
 
 G = TypeVar("G", bound=Setup | InRepository)
 

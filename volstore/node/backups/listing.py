@@ -14,8 +14,8 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
-from volstore.common.backup_jobs import Backup
 from volstore.node.backups.top_directory import TopDirectory
+from volstore.protocol.backup_jobs import Backup
 
 T = TypeVar("T")
 

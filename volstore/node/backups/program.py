@@ -9,8 +9,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.common.backup_jobs import NO_RESTIC, RESTIC_ATTRIBUTE
 from volstore.linux import children
+from volstore.protocol.backup_jobs import NO_RESTIC, RESTIC_ATTRIBUTE
 
 OLDEST = (0, 18)
 """Older versions can't restore sparse files, or give the same exit code for a wrong password and for no repository."""

@@ -14,7 +14,6 @@ from typing import Any, TypeVar
 import msgspec
 import structlog
 
-from volstore.common.backup_jobs import Backup
 from volstore.node.backups import top_directory
 from volstore.node.backups.listing import DATA_TAG, NOTE_FILE, RECORD_TAG, Listing, Record, Snapshot, tags_of
 from volstore.node.backups.restic import (
@@ -28,6 +27,7 @@ from volstore.node.backups.restic import (
     ResticFailed,
 )
 from volstore.node.backups.top_directory import TopDirectory
+from volstore.protocol.backup_jobs import Backup
 
 T = TypeVar("T")
 

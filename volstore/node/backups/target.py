@@ -1,4 +1,4 @@
-"""Opens the repositories of a backup target, and keeps its catalogue. volstore/common/backup_jobs.py has the layout.
+"""Opens the repositories of a backup target, and keeps its catalogue. volstore/protocol/backup_jobs.py has the layout.
 
 A repository that isn't found needn't be new: the share may not be mounted, or the bucket may have been emptied.
 Starting afresh there would hide the loss, or fill a host's own disk. So only `setup` makes the catalogue, a volume gets
@@ -15,11 +15,11 @@ from pathlib import Path
 
 import msgspec
 
-from volstore.common.backup_jobs import CATALOGUE, MOST_BACKUPS, PAGE, Catalogue, Folder, Found, Setup
 from volstore.linux import children
 from volstore.node.backups.listing import Listing
 from volstore.node.backups.repository import Damaged, Repository
 from volstore.node.backups.restic import WRONG_PASSWORD, Restic, ResticFailed
+from volstore.protocol.backup_jobs import CATALOGUE, MOST_BACKUPS, PAGE, Catalogue, Folder, Found, Setup
 
 SETUP_SECONDS = 15.0
 """How long `setup` waits for the target's first answer. A user is waiting, and may have mistyped the address."""

@@ -12,7 +12,8 @@ from typing import NamedTuple
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE, STARTED, Target
-from volstore.node.work import Attachment, Claim, TargetReport
+from volstore.protocol.reports import TargetReport
+from volstore.protocol.work import Attachment, Claim
 
 
 class Claimed(NamedTuple):

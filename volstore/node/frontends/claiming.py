@@ -20,14 +20,15 @@ from typing import Any, TypeVar
 import msgspec
 
 from volstore.client import segment
-from volstore.common import refusals, volume_users
 from volstore.common.retry import Backoff, until_done
 from volstore.common.text import command_line
 from volstore.node.frontends.awaited_failovers import AwaitedFailovers
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.registry import ANSWER_SECONDS, OperationRuns, Refused, Registry
-from volstore.node.work import READ, WRITE, Claim, RegistryUnavailable, Work, is_hold
+from volstore.node.work import RegistryUnavailable, is_hold
+from volstore.protocol import refusals, volume_users
+from volstore.protocol.work import READ, WRITE, Claim, Work
 
 # An allocation is `running` before it claims its volume. It becomes `complete` once the servers know that nothing of
 # its mount is left, whoever released the claim. Nomad's commands wait for that state during a drain, and they find a

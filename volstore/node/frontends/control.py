@@ -1,8 +1,7 @@
 """Serves the Unix socket through which commands on this host talk to the node agent.
 
-A request is one line of JSON. The answer is several lines of JSON, and the last line has the key `Done` or `Failed`.
-Everybody who may open the socket may mount volumes. If a client hangs up during a mount, what its request has made is
-undone.
+volstore/protocol/control_socket.py has the client, and describes the lines. Everybody who may open the socket may mount
+volumes. If a client hangs up during a mount, what its request has made is undone.
 """
 
 from __future__ import annotations
@@ -33,7 +32,8 @@ from volstore.node.holds.holds import Holds
 from volstore.node.holds.refused import SYSTEMD, RefusalKeeper, Use
 from volstore.node.holds.stopping import Stopping
 from volstore.node.turns import GroupTurns
-from volstore.node.work import READ, is_hold
+from volstore.node.work import is_hold
+from volstore.protocol.work import READ
 
 LONGEST_LINE = 64 * 1024
 WAITING_CLIENTS = 4096

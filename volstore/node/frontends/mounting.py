@@ -40,7 +40,8 @@ from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE, Target, inside
 from volstore.node.reconcile.steps import STAGING
 from volstore.node.registry import Refused
-from volstore.node.work import ATTACHED, READ, Attachment, Claim, RegistryUnavailable, is_hold
+from volstore.node.work import RegistryUnavailable, is_hold
+from volstore.protocol.work import ATTACHED, READ, Attachment, Claim
 
 T = TypeVar("T")
 

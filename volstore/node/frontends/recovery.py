@@ -14,7 +14,6 @@ from collections.abc import Collection
 from functools import partial
 from pathlib import Path
 
-from volstore.common.service_events import RECOVERED
 from volstore.common.tasks import Supervisor
 from volstore.linux import cgroups
 from volstore.linux.children import in_child
@@ -25,7 +24,8 @@ from volstore.node.holds import hold_users
 from volstore.node.holds.hold_store import RUN
 from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
-from volstore.node.work import READ
+from volstore.protocol.service_events import RECOVERED
+from volstore.protocol.work import READ
 
 LOOK_SECONDS = 3.0
 """How long to pause between two test writes to the storage. It is also the time limit of each write."""

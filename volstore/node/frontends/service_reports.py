@@ -17,14 +17,15 @@ import structlog
 
 from volstore.client import segment
 from volstore.common.retry import Backoff, until_done
-from volstore.common.service_events import CUT_OFF, REACHES
 from volstore.common.tasks import Supervisor
 from volstore.csi.calls import CallFailed
 from volstore.linux.storage_ways import leads_to_storage
 from volstore.node.frontends.claiming import RequestFailed
 from volstore.node.plugins.plugins import Plugins, probe
 from volstore.node.registry import Refused, Registry
-from volstore.node.work import RegistryUnavailable, Sickness, Standby, Work
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.service_events import CUT_OFF, REACHES
+from volstore.protocol.work import Sickness, Standby, Work
 
 Key = tuple[str, str]
 """A service is named by its namespace and the ID of its first volume."""

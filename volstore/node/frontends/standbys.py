@@ -16,9 +16,7 @@ from typing import Any
 import structlog
 
 from volstore.client import segment
-from volstore.common.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
 from volstore.common.retry import Backoff, Retry
-from volstore.common.service_events import AILING, ENDED, FAILED, STUCK
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.node.frontends import run_refusals
 from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
@@ -33,7 +31,10 @@ from volstore.node.holds.holds import Holds
 from volstore.node.holds.refused import RefusalKeeper
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.registry import Refused, Registry
-from volstore.node.work import RegistryUnavailable, Standby, Work
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
+from volstore.protocol.service_events import AILING, ENDED, FAILED, STUCK
+from volstore.protocol.work import Standby, Work
 
 LOOK_SECONDS = 1.0
 """How often to check that a row's process is still alive, while that process isn't connected to the node agent."""

@@ -11,14 +11,14 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-import msgspec
 import structlog
 
 from volstore.client import segment
 from volstore.common.tasks import wait_for
 from volstore.node.frontends.turns import Run
 from volstore.node.registry import Refused, Registry
-from volstore.node.work import RegistryUnavailable, Standby, Standing
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.work import Standby, Standing
 
 REWORDED_SECONDS = 5.0
 """A standing in which only the words have changed is sent at most this often. A failing health check may print
@@ -67,10 +67,21 @@ async def keep_reporting(run: Run, registry: Registry, listed: Callable[[], Stan
             await wait_for(run.standing_changed, sent_at + REWORDED_SECONDS - clock())
         else:
             try:
-                await registry.done("PUT", path, names | msgspec.to_builtins(wanted))
+                await registry.done("PUT", path, names | _as_request(wanted))
             except RegistryUnavailable:
                 await asyncio.sleep(_AGAIN_SECONDS)
                 continue
             except Refused as error:
                 log.warning("standing_refused", volume=run.key[1], reason=str(error))
             sent, sent_at = wanted, clock()
+
+
+def _as_request(standing: Standing) -> dict[str, object]:
+    """Name the fields one by one, because `Standing` is a part of the work, and may gain a field that older servers
+    would refuse here."""
+    return {
+        "Unready": standing.unready,
+        "Obstacle": standing.obstacle,
+        "Addresses": standing.addresses,
+        "IsFailing": standing.is_failing,
+    }

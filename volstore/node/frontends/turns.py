@@ -21,7 +21,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from volstore.common.service_events import BLOCKED, KEPT, PASSED
 from volstore.common.tasks import Supervisor
 from volstore.linux import cgroups
 from volstore.node.frontends.claimed import Claimed
@@ -32,7 +31,9 @@ from volstore.node.holds.hold_store import RUN, Hold
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
-from volstore.node.work import ATTACHED, Service, Standby, Standing, Work, is_hold
+from volstore.node.work import is_hold
+from volstore.protocol.service_events import BLOCKED, KEPT, PASSED
+from volstore.protocol.work import ATTACHED, Service, Standby, Standing, Work
 
 KEPT_SECONDS = 2.0
 """How long something must keep the volume on this host before the service starts here again."""

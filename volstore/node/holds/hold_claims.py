@@ -12,11 +12,12 @@ import math
 from collections.abc import Callable, Iterator
 
 from volstore.common.retry import Backoff, until_done
-from volstore.common.volume_users import User
 from volstore.node.frontends.claiming import Claiming, WantedMount, wanted_by
 from volstore.node.frontends.mounting import Mounting, once
 from volstore.node.registry import Refused
-from volstore.node.work import Claim, RegistryUnavailable, is_hold
+from volstore.node.work import RegistryUnavailable, is_hold
+from volstore.protocol.volume_users import User
+from volstore.protocol.work import Claim
 
 LINGER_SECONDS = 5.0
 """How long a claim outlasts its last hold, so that a service that restarts doesn't lose its volume."""

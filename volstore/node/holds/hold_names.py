@@ -15,7 +15,6 @@ from pathlib import Path
 import structlog
 
 from volstore.common.tasks import wait_for
-from volstore.common.volume_users import CONTAINER, FSTAB, SERVICE, User
 from volstore.linux.containers import Container, cgroup_of
 from volstore.linux.proc_stat import parent_of
 from volstore.node.holds import hold_starters, hold_stop
@@ -23,6 +22,7 @@ from volstore.node.holds.hold_store import RUN, Hold
 from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.work import is_hold
+from volstore.protocol.volume_users import CONTAINER, FSTAB, SERVICE, User
 
 PAUSE_SECONDS = 1.0
 """How long to wait before each search. A container needs about this long to start after its volume is mounted."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 
 from volstore.node.holds.hold_store import Hold, HoldKey
-from volstore.node.work import Claim
+from volstore.protocol.work import Claim
 
 
 class HoldTable:

@@ -23,7 +23,6 @@ from weakref import WeakValueDictionary
 import structlog
 from msgspec.structs import replace
 
-from volstore.common.refusals import NODE_CLOSED
 from volstore.common.tasks import wait_for
 from volstore.linux.cgroups import remove_cgroup
 from volstore.node.frontends.claimed import Claimed
@@ -39,7 +38,9 @@ from volstore.node.holds.hold_users import Process
 from volstore.node.host.host import HostRefused
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE
-from volstore.node.work import FILE_SYSTEM, READ, Attachment, Claim, Root, is_hold
+from volstore.node.work import is_hold
+from volstore.protocol.refusals import NODE_CLOSED
+from volstore.protocol.work import FILE_SYSTEM, READ, Attachment, Claim, Root
 
 UNUSED_SECONDS = 60.0
 """How long a container's hold may have no user before it ends. An engine that was killed never sends its Unmount."""

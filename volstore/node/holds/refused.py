@@ -22,7 +22,6 @@ import structlog
 
 from volstore.client import segment
 from volstore.common.private_files import replace_private
-from volstore.common.refusals import TAKEN
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.common.text import shortened
@@ -32,7 +31,9 @@ from volstore.node.frontends.mounting import Mounting
 from volstore.node.holds import hold_starters
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.registry import Refused, Registry
-from volstore.node.work import BLOCK_DEVICE, RegistryUnavailable
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.refusals import TAKEN
+from volstore.protocol.work import BLOCK_DEVICE
 
 SYSTEMD, RUN, PERMANENT, OTHER = "systemd", "run", "permanent", "other"
 """Besides the two engines, these can start a refused use again. SYSTEMD stands for a mount unit, RUN for the unit of a

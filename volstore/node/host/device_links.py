@@ -16,7 +16,7 @@ import structlog
 from volstore.node.reconcile.observe import PUBLISHED
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Record
-from volstore.node.work import HostReport
+from volstore.protocol.reports import HostReport
 
 _LONGEST_NAME = 255
 

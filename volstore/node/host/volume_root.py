@@ -15,7 +15,7 @@ from collections.abc import Callable
 from functools import partial
 
 from volstore.node.host.user_path import in_child_at
-from volstore.node.work import Root
+from volstore.protocol.work import Root
 
 _PREPARED = "trusted.volstore.prepared"
 """This extended attribute marks a directory that has been prepared. On a file system without such attributes, a

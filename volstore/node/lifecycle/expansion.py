@@ -21,7 +21,8 @@ from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE
 from volstore.node.reconcile.worker import CALL_SECONDS
-from volstore.node.work import Expansion, RegistryUnavailable
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.reports import Expansion
 
 _CALL = "NodeExpandVolume"
 _NOT_AGAIN = ("FAILED_PRECONDITION", "UNIMPLEMENTED")

@@ -11,11 +11,12 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 
-from volstore.common import backup_jobs
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE
-from volstore.node.work import Operation, Outcome
+from volstore.protocol import backup_jobs
+from volstore.protocol.reports import Outcome
+from volstore.protocol.work import Operation
 
 
 class JobFailed(Exception):

@@ -17,7 +17,6 @@ from typing import Any, Protocol
 import msgspec
 import structlog
 
-from volstore.common.backup_jobs import PROGRESS_SECONDS
 from volstore.common.private_files import replace_private
 from volstore.common.retry import Retry
 from volstore.common.tasks import wait_for
@@ -28,7 +27,10 @@ from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.reconcile.operations import CALLS, RETRY, disowned, tell
 from volstore.node.reconcile.requests import known_mode
 from volstore.node.reconcile.worker import CALL_SECONDS
-from volstore.node.work import Operation, Outcome, RegistryUnavailable, Reports, Work, lease_clock
+from volstore.node.work import RegistryUnavailable, Reports, lease_clock
+from volstore.protocol.backup_jobs import PROGRESS_SECONDS
+from volstore.protocol.reports import Outcome
+from volstore.protocol.work import Operation, Work
 
 Attempt = tuple[str, int]
 """An attempt is identified by its operation's ID and its number."""

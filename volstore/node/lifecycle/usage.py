@@ -31,7 +31,8 @@ from volstore.node.reconcile import requests
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE
-from volstore.node.work import Measure, RegistryUnavailable, Usage
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.reports import Measure, Usage
 
 ROUND_SECONDS = 20.0
 SECONDS_A_VOLUME = 0.06

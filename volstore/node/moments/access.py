@@ -8,8 +8,6 @@ import dataclasses
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import NamedTuple, TypeVar
 
-from volstore.common.refusals import NEVER, NODE_CLOSED, TAKEN
-from volstore.common.volume_users import MOUNT_JOB
 from volstore.node.frontends.claimed import Claims
 from volstore.node.frontends.claiming import RequestFailed, WantedMount
 from volstore.node.holds.hold_users import Process
@@ -22,6 +20,8 @@ from volstore.node.moments.snapshots import NoSnapshot, Snapshots
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE, Target
+from volstore.protocol.refusals import NEVER, NODE_CLOSED, TAKEN
+from volstore.protocol.volume_users import MOUNT_JOB
 
 T = TypeVar("T")
 

@@ -13,10 +13,10 @@ import stat
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.common.fence_agents import no_proof
-from volstore.common.fence_devices import device_error, is_credential
 from volstore.linux import children
-from volstore.node.work import Switch
+from volstore.protocol.fence_agents import no_proof
+from volstore.protocol.fence_devices import device_error, is_credential
+from volstore.protocol.work import Switch
 
 ON, OFF, FAILED = "on", "off", "failed"
 STATUS = "status"

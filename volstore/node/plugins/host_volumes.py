@@ -27,7 +27,8 @@ from volstore.linux import children as programs
 from volstore.linux import mountinfo
 from volstore.linux.children import in_child
 from volstore.node.registry import Refused
-from volstore.node.work import HostVolume, RegistryUnavailable, Work
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.work import HostVolume, Work
 
 # Host volumes are made by the built-in plugin mkdir, or by programs like those of Nomad's clients.
 #

@@ -17,14 +17,14 @@ from typing import Any, Protocol
 import msgspec
 import structlog
 
-from volstore.common import plugin_properties
-from volstore.common.plugin_properties import MANIFEST, Properties
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import Supervisor
 from volstore.csi.calls import CallFailed, Driver, shown
 from volstore.csi.codes import NOT_SENT, UNKNOWN, classify
 from volstore.node.reconcile.record import PluginFacts
 from volstore.node.settings import PluginDirectory, PluginSettings
+from volstore.protocol import plugin_properties
+from volstore.protocol.plugin_properties import MANIFEST, Properties
 
 # A fingerprint is what a plugin says about itself: its name, its services and capabilities, and the storage's name for
 # this host.

@@ -14,7 +14,8 @@ from volstore.linux.mountinfo import MountTable
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import ABSENT, DONE, UNDOING, Record, Seen, Target
 from volstore.node.reconcile.steps import STAGING, shows_at_path
-from volstore.node.work import BLOCK_DEVICE, Attachment, AttachmentReport, HostReport, TargetReport, Unexpected
+from volstore.protocol.reports import AttachmentReport, HostReport, TargetReport, Unexpected
+from volstore.protocol.work import BLOCK_DEVICE, Attachment
 
 
 def look(

@@ -22,7 +22,9 @@ from volstore.node.plugins.plugins import Plugin, Plugins
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.requests import known_mode
 from volstore.node.reconcile.steps import NO_EXTERNAL_ID
-from volstore.node.work import Operation, Outcome, RegistryUnavailable, Reports
+from volstore.node.work import RegistryUnavailable, Reports
+from volstore.protocol.reports import Outcome
+from volstore.protocol.work import Operation
 
 ATTACH, DETACH = "attach", "detach"
 CALLS = {ATTACH: "ControllerPublishVolume", DETACH: "ControllerUnpublishVolume"}

@@ -51,18 +51,9 @@ from volstore.node.reconcile.steps import (
     wanted,
 )
 from volstore.node.reconcile.worker import CALL_SECONDS, NotWritten, StepWorker
-from volstore.node.work import (
-    ATTACHING,
-    BLOCK_DEVICE,
-    LEAVING,
-    Attachment,
-    Claim,
-    HostReport,
-    RegistryUnavailable,
-    Reports,
-    Work,
-    lease_clock,
-)
+from volstore.node.work import RegistryUnavailable, Reports, lease_clock
+from volstore.protocol.reports import HostReport
+from volstore.protocol.work import ATTACHING, BLOCK_DEVICE, LEAVING, Attachment, Claim, Work
 
 # The classes below hold what the node agent knows about a volume only in memory: its running step and its backoffs.
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Record
-from volstore.node.work import BLOCK_DEVICE, Attachment
+from volstore.protocol.work import BLOCK_DEVICE, Attachment
 
 _OF_TODAY = ("SINGLE_NODE_SINGLE_WRITER", "SINGLE_NODE_MULTI_WRITER")
 

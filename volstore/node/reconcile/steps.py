@@ -19,7 +19,8 @@ from typing import NamedTuple
 from volstore.linux.mountinfo import MountTable
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.record import ABSENT, DONE, STARTED, UNDOING, PluginFacts, Progress, Record, Seen, Target
-from volstore.node.work import ATTACHED, LEAVING, READ, Attachment, Claim, is_hold
+from volstore.node.work import is_hold
+from volstore.protocol.work import ATTACHED, LEAVING, READ, Attachment, Claim
 
 STAGE, UNSTAGE = "stage", "unstage"
 PUBLISH, UNPUBLISH = "publish", "unpublish"

@@ -15,7 +15,7 @@ from volstore.csi.codes import DONE as CERTAIN
 from volstore.csi.codes import FINAL, NOT_SENT, WAITS
 from volstore.node.reconcile import steps
 from volstore.node.reconcile.record import ABSENT, DONE, STARTED, UNDOING, Disk, Progress, Record, Seen, Target, inside
-from volstore.node.work import BLOCK_DEVICE, LEAVING, READ, Attachment, Claim
+from volstore.protocol.work import BLOCK_DEVICE, LEAVING, READ, Attachment, Claim
 
 MOST_FORMER_TARGETS = 64
 """How many removed targets are remembered until the volume is unstaged. A plugin may refuse to unstage until they have

@@ -24,7 +24,7 @@ from volstore.node.reconcile.paths import NAMELESS
 from volstore.node.reconcile.record import ABSENT, Progress, Record, Seen, Target
 from volstore.node.reconcile.record_store import RecordStore
 from volstore.node.reconcile.transitions import NOT_MOUNTED, StepOutcome
-from volstore.node.work import DETACHING, Attachment
+from volstore.protocol.work import DETACHING, Attachment
 
 CALL_SECONDS = 120.0
 """The time limit of a CSI call. Nomad and the kubelet use the same."""

@@ -4,7 +4,7 @@ A volume is a directory, shown by a bind mount, or a file, shown as a loop devic
 and knows nothing of the registry and the node agent.
 """
 
-from volstore.common.plugin_properties import Properties
+from volstore.protocol.plugin_properties import Properties
 
 NAME = "dir.csi.volstore"
 PROPERTIES = Properties(

@@ -15,7 +15,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from volstore.common.plugin_properties import INCONSISTENT, ONLY_FIND
 from volstore.common.text import bytes_text
 from volstore.common.units import MAX_INT64
 from volstore.csi import storage_report
@@ -33,6 +32,7 @@ from volstore.plugins.dir.shared_folder import ROOT_IS_DENIED, RootIsDenied, Sha
 from volstore.plugins.dir.snapshots import Snapshot, Snapshots, snapshot_id
 from volstore.plugins.dir.usage import Usage
 from volstore.plugins.dir.volumes import Content, Volumes, is_block, kind_of, size_of
+from volstore.protocol.plugin_properties import INCONSISTENT, ONLY_FIND
 
 log = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ of one host has its volumes in a thin pool. A group that several hosts see has p
 while it holds the group's lock, which the servers grant (turn.py). docs/storage.md describes both.
 """
 
-from volstore.common.plugin_properties import Properties
+from volstore.protocol.plugin_properties import Properties
 
 NAME = "lvm.csi.volstore"
 # A shared volume group reserves and erases a volume's whole size, so volumes begin small and can be grown.

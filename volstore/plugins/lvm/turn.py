@@ -7,16 +7,16 @@ make it change the group without the lock.
 from __future__ import annotations
 
 import asyncio
-import json
 import secrets
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, closing
+from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 
-from volstore.common.tickets import ticket_directory
 from volstore.csi.serving import Refusal
 from volstore.linux.lock_files import locked
 from volstore.plugins.lvm.group import Group
+from volstore.protocol import control_socket
+from volstore.protocol.tickets import ticket_directory
 
 _REDIAL_SECONDS = 0.5
 
@@ -45,17 +45,14 @@ async def turn(node_socket: Path, group: Group, waits: Callable[[str], None]) ->
 async def _is_granted(node_socket: Path, request: dict[str, str], tell: Callable[[str], None]) -> bool:
     """False if the node agent isn't there or has ended. Its successor takes the same ticket. Raises Refusal."""
     try:
-        reader, writer = await asyncio.open_unix_connection(node_socket)
-        with closing(writer):
-            writer.write(json.dumps(request).encode() + b"\n")
-            while (line := await reader.readline()).endswith(b"\n"):
-                answer = json.loads(line)
-                if "Done" in answer:
+        async with aclosing(control_socket.ask_async(node_socket, lambda: request)) as lines:
+            async for line in lines:
+                if "Done" in line:
                     return True
-                if "Failed" in answer:
-                    text = f"volume group {request['GroupName']} is shared, and this host gets no turn to change it"
-                    raise Refusal("FAILED_PRECONDITION", f"{text}: {answer['Failed']}")
-                tell(answer["Text"])
+                tell(line["Text"])
+    except control_socket.Refused as error:
+        text = f"volume group {request['GroupName']} is shared, and this host gets no turn to change it"
+        raise Refusal("FAILED_PRECONDITION", f"{text}: {error}") from None
     except (FileNotFoundError, ConnectionError):
         return False
     return False

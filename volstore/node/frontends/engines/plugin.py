@@ -12,12 +12,9 @@ import msgspec
 import structlog
 
 from volstore.client import segment
-from volstore.common.refusals import HAS_SNAPSHOTS, NEVER, PROTECTED
 from volstore.common.tasks import Supervisor
 from volstore.common.text import bytes_text
 from volstore.common.units import parse_size
-from volstore.common.volume_options import OF_ONE_VOLUME, first_use_fields
-from volstore.common.volume_users import User
 from volstore.linux import mountinfo
 from volstore.linux.containers import DOCKER, PODMAN
 from volstore.node.frontends.claiming import RequestFailed, WantedMount
@@ -32,6 +29,9 @@ from volstore.node.holds.refused import OTHER, RefusalKeeper, Use
 from volstore.node.host import host, volume_root
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
+from volstore.protocol.refusals import HAS_SNAPSHOTS, NEVER, PROTECTED
+from volstore.protocol.volume_options import OF_ONE_VOLUME, first_use_fields
+from volstore.protocol.volume_users import User
 
 MOUNT_SECONDS = 110.0
 """How long a Mount waits for its volume. Docker waits 120 s for the answer, and so does podman with our

@@ -11,7 +11,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from volstore.common.fence_devices import is_credential
+from volstore.protocol.fence_devices import is_credential
 
 
 def _programs(names: str) -> frozenset[str]:

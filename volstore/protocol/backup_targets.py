@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from volstore.common.backup_jobs import VARIABLES
+from volstore.protocol.backup_jobs import VARIABLES
 
 _LONGEST, _LONGEST_SECRET = 1024, 8192
 _PATH = r"(/[!$&'()*+,\-.0-9:;=A-Z_a-z~]+)"
