@@ -32,7 +32,7 @@ import aiohttp
 from playwright.async_api import Browser, CDPSession, Page, async_playwright
 
 from tests.bench.processes import private_mib, processor_seconds
-from tests.drill.browser import chromium
+from tests.chromium import chromium
 from tests.process.agents import Agent, agents, leader, ready, until
 from tests.ui.fleet import fill
 

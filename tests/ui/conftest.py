@@ -12,17 +12,14 @@ from typing import Any, TypeVar
 
 import aiohttp
 import pytest
-from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
+from playwright.sync_api import Browser, ConsoleMessage, Page, expect
 
-from tests.drill.browser import LEAN, chromium
+from tests.chromium import launched
 from tests.process.agents import Agent, agents, formed
 from tests.ui.fleet import fill
 from tests.ui.tabs import Tabs
 
 T = TypeVar("T")
-
-_QUIET = ("background-networking", "component-update", "sync", "quic")
-"""Flags against background activity of the browser."""
 
 STRANGER = "evil.example"
 """The name of somebody else's site, which leads to this machine."""
@@ -56,22 +53,9 @@ def put(page: Page, path: str, body: Any) -> None:
 
 @pytest.fixture(scope="package")
 def browser() -> Iterator[Browser]:
-    program = chromium()
-    if program is None:
-        pytest.skip("there is no Chromium; on Debian: apt-get install chromium (.ci/run does so as root)")
-    with sync_playwright() as playwright:
-        started = playwright.chromium.launch(
-            executable_path=program,
-            args=[
-                *LEAN,
-                "--no-first-run",
-                "--renderer-process-limit=1",  # for each profile: see `Tabs`
-                f"--host-resolver-rules=MAP {STRANGER} 127.0.0.1",
-                *(f"--disable-{what}" for what in _QUIET),
-            ],
-        )
+    # One renderer for each profile: see `Tabs`.
+    with launched("--renderer-process-limit=1", f"--host-resolver-rules=MAP {STRANGER} 127.0.0.1") as started:
         yield started
-        started.close()
 
 
 @pytest.fixture(scope="package")

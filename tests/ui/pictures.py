@@ -17,7 +17,7 @@ from typing import Literal
 import aiohttp
 from playwright.async_api import Browser, ViewportSize, async_playwright
 
-from tests.drill.browser import chromium
+from tests.chromium import chromium
 from tests.process.agents import agents, formed
 from tests.ui.company import build
 

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
+from playwright.sync_api import Browser, Page
 
-from tests.drill.browser import chromium, page
+from tests.chromium import launched
 from tests.drill.recorded import recorded
 from tests.drill.results import failed, hostile, long, nothing
 from volstore.drill.record import Result
 from volstore.drill.report import html
+
+pytestmark = pytest.mark.xdist_group("drill report")
 
 PICTURES = Path(__file__).parents[3] / "artifacts" / "drill"
 DESK, PHONE, NARROWEST = 1280, 390, 320
@@ -65,75 +67,86 @@ _PALE = """(() => {
 """Text with less contrast than WCAG's 4.5 to 1."""
 
 
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with launched("--host-resolver-rules=MAP * ~NOTFOUND") as started:
+        yield started
+
+
+class Viewer:
+    """Shows files in the browser. It collects the console's messages in `complaints`, and all addresses in `asked`."""
+
+    def __init__(self, browser: Browser) -> None:
+        self._browser = browser
+        self.complaints: list[str] = []
+        self.asked: set[str] = set()
+
+    def open(self, file: Path, *, width: int, dark: bool = False, printed: bool = False) -> Page:
+        """A page that has loaded the file, in a window of this width in CSS pixels."""
+        page = self._browser.new_page(viewport={"width": width, "height": 900}, is_mobile=width < 600)
+        page.set_default_timeout(120_000)
+        page.emulate_media(media="print" if printed else "screen", color_scheme="dark" if dark else "light")
+        page.on("request", lambda request: self.asked.add(request.url))
+        page.on("console", lambda message: self.complaints.append(f"{message.type}: {message.text}"))
+        page.on("pageerror", lambda error: self.complaints.append(str(error)))
+        page.goto(file.as_uri())
+        return page
+
+
 @pytest.fixture
-def program() -> str:
-    found = chromium()
-    if found is None:
-        pytest.skip("there is no Chromium; on Debian: apt-get install chromium (.ci/run does so as root)")
-    return found
+def viewer(browser: Browser) -> Iterator[Viewer]:
+    yield Viewer(browser)
+    for context in browser.contexts:
+        context.close()
 
 
-def kept(folder: Path, result: Result) -> str:
-    """The page's file, and its address."""
+def kept(folder: Path, result: Result) -> Path:
     file = folder / "report.html"
     file.write_text(html(result), encoding="utf-8")
-    return file.as_uri()
+    return file
 
 
-async def test_the_report_of_a_real_drill_loads_nothing_complains_of_nothing_and_shows_its_verdict(
-    program: str, tmp_path: Path
+def test_the_report_of_a_real_drill_loads_nothing_complains_of_nothing_and_shows_its_verdict(
+    viewer: Viewer, tmp_path: Path
 ) -> None:
-    address = kept(tmp_path, recorded())
-    async with page(program) as tab:
-        for name, width, dark in (("desk", DESK, False), ("dark", DESK, True), ("phone", PHONE, False)):
-            await tab.open(address, width=width, dark=dark)
-            assert await tab.evaluate(_VISIBLE) == ["✓ passed", True]
-            assert await tab.evaluate(_PALE) == []
-            assert await tab.evaluate(_BEYOND) == []
-            assert await tab.evaluate(_BEYOND_CHART) == []
-            assert await tab.evaluate(_SMALLEST) >= 11
-            await tab.screenshot(PICTURES / f"report-{name}.png")
-        assert tab.complaints == []
-        assert set(tab.asked) == {address}
+    file = kept(tmp_path, recorded())
+    for name, width, dark in (("desk", DESK, False), ("dark", DESK, True), ("phone", PHONE, False)):
+        page = viewer.open(file, width=width, dark=dark)
+        assert page.evaluate(_VISIBLE) == ["✓ passed", True]
+        assert page.evaluate(_PALE) == []
+        assert page.evaluate(_BEYOND) == []
+        assert page.evaluate(_BEYOND_CHART) == []
+        assert page.evaluate(_SMALLEST) >= 11
+        page.screenshot(path=PICTURES / f"report-{name}.png", full_page=True)
+    assert viewer.complaints == []
+    assert viewer.asked == {file.as_uri()}
 
 
-async def test_a_report_that_tries_to_load_or_run_something_is_caught_by_this_test(
-    program: str, tmp_path: Path
-) -> None:
+def test_a_report_that_tries_to_load_or_run_something_is_caught_by_this_test(viewer: Viewer, tmp_path: Path) -> None:
     file = tmp_path / "bad.html"
     bad = '<img src="http://127.0.0.1:9/x.png"><script>console.log("ran")</script><p style="width:3000px">wide</p>'
     file.write_text(f'<!doctype html><html><body><span class="verdict">x</span>{bad}</body></html>')
-    async with page(program) as tab:
-        await tab.open(file.as_uri(), width=PHONE)
-        assert "http://127.0.0.1:9/x.png" in tab.asked
-        assert any("ran" in complaint for complaint in tab.complaints)
-        assert await tab.evaluate(_BEYOND) != []
+    page = viewer.open(file, width=PHONE)
+    assert page.evaluate(_BEYOND) != []
+    assert "http://127.0.0.1:9/x.png" in viewer.asked
+    assert any("ran" in complaint for complaint in viewer.complaints)
 
 
 @pytest.mark.parametrize("make", [hostile, nothing, lambda: failed(long()), lambda: failed(recorded())])
-async def test_no_report_is_wider_than_the_narrowest_phone_whatever_it_holds(
-    make: Callable[[], Result], program: str, tmp_path: Path
+def test_no_report_is_wider_than_the_narrowest_phone_whatever_it_holds(
+    make: Callable[[], Result], viewer: Viewer, tmp_path: Path
 ) -> None:
-    async with page(program) as tab:
-        address = kept(tmp_path, make())
-        for width in (NARROWEST, PHONE, 700, DESK):
-            await tab.open(address, width=width)
-            assert await tab.evaluate(_BEYOND) == [], width
-        assert tab.complaints == []
-        assert set(tab.asked) == {address}
+    file = kept(tmp_path, make())
+    for width in (NARROWEST, PHONE, 700, DESK):
+        assert viewer.open(file, width=width).evaluate(_BEYOND) == [], width
+    assert viewer.complaints == []
+    assert viewer.asked == {file.as_uri()}
 
 
-async def test_on_paper_it_is_dark_on_white_with_the_wide_charts(program: str, tmp_path: Path) -> None:
-    shown: dict[str, Any] = {}
-    async with page(program) as tab:
-        await tab.open(kept(tmp_path, failed(recorded())), width=700, dark=True, printed=True)
-        for name, expression in (
-            ("ground", "getComputedStyle(document.body).backgroundColor"),
-            ("wide", "getComputedStyle(document.querySelector('.wide')).display"),
-            ("phone", "getComputedStyle(document.querySelector('.phone')).display"),
-            ("pale", _PALE),
-        ):
-            shown[name] = await tab.evaluate(expression)
-        await tab.pdf(PICTURES / "report.pdf")
-    assert shown == {"ground": "rgb(255, 255, 255)", "wide": "block", "phone": "none", "pale": []}
-    assert (PICTURES / "report.pdf").read_bytes().startswith(b"%PDF-")
+def test_on_paper_it_is_dark_on_white_with_the_wide_charts(viewer: Viewer, tmp_path: Path) -> None:
+    page = viewer.open(kept(tmp_path, failed(recorded())), width=700, dark=True, printed=True)
+    assert page.evaluate("getComputedStyle(document.body).backgroundColor") == "rgb(255, 255, 255)"
+    assert page.evaluate("getComputedStyle(document.querySelector('.wide')).display") == "block"
+    assert page.evaluate("getComputedStyle(document.querySelector('.phone')).display") == "none"
+    assert page.evaluate(_PALE) == []
+    assert page.pdf(path=PICTURES / "report.pdf", format="A4", prefer_css_page_size=True).startswith(b"%PDF-")
