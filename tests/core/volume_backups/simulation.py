@@ -164,7 +164,10 @@ class World(SavingFleet):
         self.done(PauseFailover(False))
         for id in NODES:
             self._bring_up(id)
-        for _ in range(12):
+        self.live(60)
+        for id in IDS:  # This stands in for the weekly check, which finishes the failed deletes of deleted volumes.
+            self.do(commands.CheckBackups("default", id))
+        for _ in range(11):
             self.live(60)
             self.check()
         self._check_at_rest()

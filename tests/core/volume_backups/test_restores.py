@@ -95,7 +95,8 @@ def test_a_restore_that_does_not_succeed_leaves_nothing(fleet, end):
     assert (ids(fleet), set(fleet.driver.disks)) == (["v"], disks)
     assert not fleet.state.volume_backups.scratch
     assert not fleet.state.kept
-    assert (len(fleet.listed()), fleet.problems()) == (end != "gone", ["backup-damaged"] * (end == "damaged"))
+    problems = {"damaged": ["backup-damaged"], "gone": ["backup-old"]}.get(end, [])
+    assert (len(fleet.listed()), fleet.problems()) == (end != "gone", problems)
 
 
 def test_a_revert_swaps_the_disk_and_keeps_the_repository(fleet):

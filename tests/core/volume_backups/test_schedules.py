@@ -11,9 +11,9 @@ from volstore.core.classes.commands import PutGuardedClass, PutPausingClass
 from volstore.core.classes.rows import GuardedClass, PausingClass
 from volstore.core.facts.commands import SetFacts
 from volstore.core.kept.commands import RestoreVolume
-from volstore.core.lifecycle.commands import CreateVolumes, DeleteVolume
+from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.volume_backups import catalogue, problems, schedules
+from volstore.core.volume_backups import catalogue, problems, schedules, settings
 from volstore.core.volume_backups.commands import (
     BackUpVolume,
     CheckBackups,
@@ -80,6 +80,42 @@ def test_while_backups_fail_none_is_pruned_and_health_says_so(often):
     often.place.is_away = False
     often.save("data")
     assert (often.listed()[:2], len(often.listed()), often.problems()) == (before[-2:], 3, [])
+
+
+@pytest.mark.parametrize("has_schedule", [True, False])
+def test_a_failed_backup_that_a_user_asked_for_is_reported_and_not_repeated(fleet, has_schedule):
+    fleet.done(ScheduleBackups("default", off=not has_schedule))
+    fleet.done(CancelVolumeOperation(id := fleet.begun(BackUpVolume("default", "v"))))
+    fleet.fail(id, "ABORTED")
+    assert (fleet.operation(id).state, fleet.problems()) == ("cancelled", [])
+    due, fleet.place.is_away = fleet.state.volume_backups.plans.next_due(), True
+    assert fleet.finish(BackUpVolume("default", "v")).state == "failed"
+    assert (fleet.problems(), fleet.state.volume_backups.plans.next_due()) == (["backup-fails"], due)
+    fleet.place.is_away = False
+    fleet.save("data")
+    assert fleet.problems() == []
+
+
+def test_without_a_schedule_a_failed_backup_is_reported_for_a_day(fleet, monkeypatch):
+    fleet.done(ScheduleBackups("default", off=True))
+    fleet.place.is_away = True
+    fleet.finish(BackUpVolume("default", "v"))
+    monkeypatch.setattr(settings, "DAY", 2 * MINUTE)
+    for expected in (["backup-fails"], []):
+        fleet.live(61)
+        assert fleet.problems() == expected
+
+
+def test_a_volume_whose_recent_backups_were_deleted_is_reported(often):
+    often.done(ScheduleBackups("default", off=True))
+    often.save("old")
+    often.live(180)
+    often.done(ScheduleBackups("default", MINUTE, 60 * MINUTE))
+    for name, expected in ((often.save("new"), []), (often.save("newest"), ["backup-old"])):
+        often.finish(DeleteBackups("default", *name.split("/")))
+        assert often.problems() == expected
+    often.live(120)
+    assert often.problems() == []
 
 
 def test_a_backup_grows_old_while_the_servers_are_off(fleet):
@@ -206,10 +242,22 @@ def test_a_backup_leaves_the_list_before_it_is_deleted(fleet):
     id = fleet.begun(DeleteBackups("default", *name.split("/")))
     assert fleet.listed() == []
     fleet.fail(id, "FAILED_PRECONDITION")
-    assert fleet.listed() == []
+    assert (fleet.listed(), fleet.problems()) == ([], ["backup-fails", "backup-old"])
     fleet.save("next")
+    assert fleet.problems() == []
     (folder,) = fleet.place.folders.values()
     assert len(folder.backups) == 1
+
+
+def test_a_failed_delete_of_a_deleted_volumes_backups_is_reported_and_repeated(fleet, monkeypatch):
+    monkeypatch.setattr(catalogue, "WEEK", 10 * MINUTE)
+    fleet.save("data")
+    fleet.finish(DeleteVolume("default", "v"))
+    fleet.fail(fleet.begun(DeleteBackups("default", "v")), "FAILED_PRECONDITION")
+    assert fleet.problems() == ["backup-fails"]
+    fleet.live(600)
+    (folder,) = fleet.place.folders.values()
+    assert (folder.backups, list(fleet.state.volume_backups.repositories), fleet.problems()) == ({}, [], [])
 
 
 def test_an_append_only_target_keeps_its_backups_listed(often):
@@ -253,7 +301,7 @@ def test_a_repository_that_is_gone_is_never_made_again(fleet):
     fleet.save("data")
     fleet.place.folders.clear()
     assert fleet.finish(BackUpVolume("default", "v")).state == "failed"
-    assert (fleet.place.folders, fleet.problems()) == ({}, ["backup-damaged"])
+    assert (fleet.place.folders, fleet.problems()) == ({}, ["backup-damaged", "backup-fails"])
 
 
 def test_once_a_week_every_file_is_read_and_an_eighth_is_checked(fleet, monkeypatch):

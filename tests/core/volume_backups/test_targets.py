@@ -1,5 +1,7 @@
 """Setting a target up, sharing it, and what a restore of the registry does to the list of backups."""
 
+from copy import deepcopy
+
 import pytest
 
 from tests.core.acl.test_access import put_policy, put_token
@@ -85,7 +87,7 @@ def test_a_repeated_setup_does_not_bring_back_damage_that_was_given_up(fleet):
     folder.backups, folder.damage = {}, "it is gone"
     fleet.finish(CheckBackups("default", "v"))
     fleet.finish(DeleteBackups("default", "v", only_damaged=True))
-    assert (fleet.set_up().state, fleet.problems()) == ("done", [])
+    assert (fleet.set_up().state, fleet.problems()) == ("done", ["backup-old"])
     new = SavingFleet(fleet.places)
     assert (new.set_up(secrets={PASSWORD: "drawn"}).state, new.problems()) == ("done", ["backup-damaged"])
 
@@ -93,9 +95,26 @@ def test_a_repeated_setup_does_not_bring_back_damage_that_was_given_up(fleet):
 def test_a_copied_target_goes_on_with_its_repositories(fleet):
     fleet.save("monday")
     fleet.places["/copy"] = fleet.place
-    assert fleet.set_up(address="/copy").state == "done"
+    assert (fleet.set_up(address="/copy").state, fleet.problems()) == ("done", [])
     fleet.save("tuesday")
     assert (len(fleet.place.folders), fleet.saved_contents()) == (1, ["monday", "tuesday"])
+
+
+@pytest.mark.parametrize("kind", ["empty", "emptied", "old copy"])
+def test_health_names_the_volumes_that_have_no_recent_backup_in_a_new_target(fleet, kind):
+    fleet.done(ScheduleBackups("default", MINUTE, 60 * MINUTE))
+    fleet.save("monday")
+    fleet.places["/old copy"] = deepcopy(fleet.place)
+    fleet.live(300)
+    fleet.create("never-saved")
+    if kind == "emptied":
+        fleet.places.clear()
+    assert fleet.set_up(address=ADDRESS if kind == "emptied" else f"/{kind}", is_new=True).state == "done"
+    assert fleet.problems() == ["backup-old"]
+    fleet.done(ScheduleBackups("default", 30 * MINUTE))
+    assert fleet.problems() == ["backup-old"]
+    fleet.save("tuesday")
+    assert fleet.problems() == []
 
 
 def test_a_new_cluster_needs_only_the_target_and_the_password(fleet):

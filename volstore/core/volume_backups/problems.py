@@ -55,14 +55,17 @@ def _label(namespace: str, volume_id: str) -> str:
 
 
 def _of_plan(state: State, plan: Plan, now: int) -> Iterator[Found]:
-    if not plan.every:
-        return
     name, about = _label(plan.namespace, plan.volume_id), ("", "", plan.namespace, plan.volume_id)
-    if plan.age(state.log_time, now) > 2 * plan.every + _GRACE:
+    if plan.is_uncovered:
+        text = f"volume {name} has no recent backup in the target, because the target changed or backups were deleted"
+        cure = f"Run {advice('create', plan.namespace, plan.volume_id)}, or wait for the schedule"
+        yield BACKUP_OLD, f"{text}. {f'The last backup failed: {plan.error}' if plan.error else cure}", *about
+    elif plan.every and plan.age(state.log_time, now) > 2 * plan.every + _GRACE:
         text = f"volume {name} has had no good backup for more than {format_duration(2 * plan.every / SECOND)}"
         why = plan.error or f"to see why, run {advice('create', plan.namespace, plan.volume_id)}"
         yield BACKUP_OLD, f"{text}: {why}", *about
-    elif plan.error:
+    # Without a schedule, there may never be a next backup to end the report.
+    elif plan.error and (plan.every or state.log_time - plan.failed_at < settings.DAY):
         yield BACKUP_FAILS, f"the last backup of volume {name} failed: {plan.error}", *about
 
 

@@ -123,7 +123,10 @@ class Plan(Frozen, frozen=True, kw_only=True):
     good_date: int = 0
     """The same moment as a date, in nanoseconds since 1970."""
     error: str = ""
-    """Why the last scheduled backup failed."""
+    """Why the last backup failed."""
+    failed_at: int = 0
+    is_uncovered: bool = False
+    """The list has lost all of the volume's backups of the last two periods, as after a change of the target."""
     modify_index: int = 0
 
     def age(self, log_time: int, date: int) -> int:

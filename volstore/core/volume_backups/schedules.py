@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.rows import VolumeFacts
 from volstore.core.lifecycle import guards, operations, texts
-from volstore.core.lifecycle.rows import DONE, QUEUED, SECOND, VolumeOperation
+from volstore.core.lifecycle.rows import DONE, FAILED, QUEUED, SECOND, VolumeOperation
 from volstore.core.rules import short
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
@@ -52,7 +52,7 @@ def plan(state: State, volume: Volume) -> None:
     new, age = Plan(namespace=volume.namespace, volume_id=volume.id, every=every, at=target.at), 0
     if every and old is not None and old.every:
         # A shorter period must not make the volume overdue at once, and a volume that is overdue must stay so.
-        new, age = replace(new, error=old.error), old.age(state.log_time, state.stamp)
+        new, age = replace(new, error=old.error, is_uncovered=old.is_uncovered), old.age(state.log_time, state.stamp)
         age = age if age > 2 * old.every else min(age, every)
     _store(state, replace(_good(state, new, age), due=every and _next(state, every, target.at)))
 
@@ -136,9 +136,10 @@ def _save(state: State, due: Plan) -> None:
         saving.begin(state, volume, scheduled=True)
 
 
-def _failed(state: State, failed: Plan, why: str) -> None:
-    due = min(failed.due, state.log_time + TRY_AGAIN)
-    _store(state, replace(failed, error=short(why.removeprefix("validation: ")), due=due))
+def _failed(state: State, failed: Plan, why: str, *, scheduled: bool = True) -> None:
+    """Only a scheduled backup is tried again. A user may have chosen the time of any other backup for its pause."""
+    due = min(failed.due, state.log_time + TRY_AGAIN) if scheduled else failed.due
+    _store(state, replace(failed, error=short(why.removeprefix("validation: ")), failed_at=state.log_time, due=due))
 
 
 def _check(state: State, repository: Repository) -> None:
@@ -182,8 +183,11 @@ def _follow(state: State, event: Event) -> None:
             _plan_again(state, facts.namespace, facts.volume_id)
         case RowChanged(old=VolumeOperation(ended=False) as begun, new=VolumeOperation(ended=True) as ended):
             _follow_end(state, begun, ended)
-        case RowChanged(old=Repository(damage=""), new=Repository() as repository) if repository.damage:
-            _follow_damage(state, repository)
+        case RowChanged(old=Repository() as before, new=after):
+            if after is not None and after.damage and not before.damage:
+                _follow_damage(state, after)
+            if after is None or (after.edition, after.staying[-1:]) != (before.edition, before.staying[-1:]):
+                _follow_list(state, before)
 
 
 def _plan_again(state: State, namespace: str, volume_id: str) -> None:
@@ -212,8 +216,8 @@ def _follow_end(state: State, begun: VolumeOperation, ended: VolumeOperation) ->
     if ended.kind == SAVE and (row := state.volume_backups.plan_of(ended.namespace, ended.volume_id)) is not None:
         if ended.state == DONE:
             _store(state, replace(_good(state, row), error=""))
-        elif ended.scheduled and row.every:
-            _failed(state, row, ended.error.removeprefix(f"{texts.subject(ended)}: "))
+        elif ended.state == FAILED or (ended.scheduled and row.every):
+            _failed(state, row, ended.error.removeprefix(f"{texts.subject(ended)}: "), scheduled=ended.scheduled)
     elif ended.kind == SETUP and ended.state != DONE:
         targets.note_failure(state, ended)
     elif ended.kind in (PRUNE, CHECK) and ended.state != DONE:
@@ -226,3 +230,16 @@ def _follow_damage(state: State, repository: Repository) -> None:
     row = state.volume_backups.plan_of(volume.namespace, volume.id) if volume is not None else None
     if row is not None and row.due:
         _store(state, replace(row, due=min(row.due, state.log_time + TRY_AGAIN)))
+
+
+def _follow_list(state: State, before: Repository) -> None:
+    """A repository has another newest backup than `before`, or is gone. Note whether its volume has a recent backup,
+    because the time of the last good backup says nothing once that backup has left the list."""
+    volume = catalogue.volume_of(state, before)
+    row = state.volume_backups.plan_of(volume.namespace, volume.id) if volume is not None else None
+    if volume is None or row is None or not row.every or not (before.staying or row.is_uncovered):
+        return
+    newest = (saved for repository in catalogue.repositories_of(state, volume) for saved in repository.staying[-1:])
+    is_uncovered = all(state.log_time - saved.listed_at > 2 * row.every for saved in newest)
+    if is_uncovered != row.is_uncovered:
+        _store(state, replace(row, is_uncovered=is_uncovered))

@@ -124,11 +124,13 @@ def _checked(state: State, job: VolumeOperation, report: Report) -> None:
     row = catalogue.with_report(state, jobs.repository_of(state, job), report)
     if not (report.damage or job.parameters["subset"]):
         row = replace(row, damage="")
-    _store(state, replace(row, error="", checks=row.checks + job.scheduled), job)
+    row = replace(row, error="", checks=row.checks + job.scheduled)
+    _store(state, row, job)
     if report.damage:
         jobs.stop(state, job, f"repository {row.folder} is damaged: {row.damage}", FAILED)
     else:
         operations.end(state, job, DONE)
+        prune(state, row, keep=0)  # This repeats a delete that has failed, also if no further backup comes.
 
 
 jobs.declare(CHECK, "checking the backups", Report, _checked)
@@ -143,7 +145,8 @@ def note_failure(state: State, begun: VolumeOperation, ended: VolumeOperation) -
         # No node has had the job, so its backups are whole, unless another job is deleting them too.
         wanted = {id for job in jobs.working_in(state, row, PRUNE) for id in job.parameters["forget"].split()}
         row = _marked(row, set(begun.parameters["unharmed"].split()) - wanted, leaving=False)
-    if ended.state == FAILED and begun.scheduled and not row.damage:
+    is_unfinished = begun.kind == PRUNE and any(saved.leaving for saved in row.backups)
+    if ended.state == FAILED and (begun.scheduled or is_unfinished) and not row.damage:
         due = min(row.due, state.log_time + DAY) if begun.kind == CHECK else row.due
         row = replace(row, error=short(ended.error), due=due)
     catalogue.store(state, row)
