@@ -3,7 +3,7 @@
 A namespace has one *target*. It holds restic repositories that all have the same password:
 
     TARGET/volstore        The *catalogue*. It marks the place as a target, and names every other repository, because
-                           a REST server can't list folders.
+                           a REST server can't list folders. In a folder target, it also has the file `reserve`.
     TARGET/db1-3f9a1c2e    A volume's repository. The servers choose the folder, and never give it to a second volume,
                            so namespaces, clusters and later volumes of the same name can share a target.
 
@@ -182,6 +182,8 @@ class Report(Struct, frozen=True, kw_only=True):
     damage: str = ""
     """restic's words if the repository is damaged, or is missing although the catalogue is there. The job hasn't done
     its work then. A target that is away, full or locked is no damage, and fails the job."""
+    refusal: str = ""
+    """Why a prune has removed none of its backups. The job has seen them all after its last try."""
 
 
 def reported(result: Catalogue | Report) -> dict[str, str]:

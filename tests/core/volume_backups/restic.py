@@ -39,6 +39,7 @@ class Place:
     folders: dict = field(default_factory=dict)
     append_only: bool = False
     is_away: bool = False
+    has_no_room_to_delete: bool = False
     made: int = 0
 
 
@@ -77,6 +78,8 @@ class Restic:
             if given.id not in folder.backups:
                 return jobs.Report(gone=(given.id,), damage="it has lost the backup")
             self.contents[self.disk_of(given.namespace, given.mount)] = folder.backups[given.id][1]
+        elif isinstance(given, jobs.Prune) and place.has_no_room_to_delete and folder.backups.keys() >= {*given.forget}:
+            return jobs.Report(refusal="it is full")
         elif isinstance(given, jobs.Prune) and not place.append_only:
             folder.backups = {id: entry for id, entry in folder.backups.items() if id not in given.forget}
         unknown = (

@@ -123,6 +123,7 @@ class World(SavingFleet):
                 self._bring_up(id)
             case "target":
                 self.place.is_away, self.place.append_only = draw.random() < 0.2, draw.random() < 0.2
+                self.place.has_no_room_to_delete = draw.random() < 0.2
             case "restart":
                 self.twin = self.restored()
             case "save":
@@ -160,7 +161,7 @@ class World(SavingFleet):
         for _ in range(steps):
             self.draw.choices((self.act, self.attempt, self.wait, self.harm), (25, 55, 14, 6))[0]()
             self.check()
-        self.place.is_away = False
+        self.place.is_away = self.place.has_no_room_to_delete = False
         self.done(PauseFailover(False))
         for id in NODES:
             self._bring_up(id)

@@ -260,6 +260,18 @@ def test_a_failed_delete_of_a_deleted_volumes_backups_is_reported_and_repeated(f
     assert (folder.backups, list(fleet.state.volume_backups.repositories), fleet.problems()) == ({}, [], [])
 
 
+def test_backups_that_a_full_target_could_not_delete_are_listed_again(often):
+    name, often.place.has_no_room_to_delete = often.save("data"), True
+    first, second = (often.begun(DeleteBackups("default", *name.split("/"))) for _ in range(2))
+    often.done(often.call(often.operation(first)))
+    assert (often.operation(first).state, often.listed()) == ("failed", [])
+    often.live()
+    assert "it is full" in often.operation(second).error
+    assert (often.saved_contents(), often.problems()) == (["data"], [])
+    often.live(600)
+    assert (often.listed()[0].name, len(often.listed()), often.problems()) == (name, often.place.made, ["backup-fails"])
+
+
 def test_an_append_only_target_keeps_its_backups_listed(often):
     often.place.append_only = True
     often.write("data")

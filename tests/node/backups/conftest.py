@@ -11,6 +11,7 @@ import msgspec
 import pytest
 
 from tests.node.backups.servers import program
+from volstore.node.backups import reserve
 from volstore.node.backups.jobs import BackupJobs
 from volstore.node.lifecycle.jobs import Job
 from volstore.node.moments.passes import UNCHANGED, Pass, Reading
@@ -106,6 +107,24 @@ def described(top):
     return found
 
 
+@contextlib.contextmanager
+def on_small_disk(node, size):
+    """Move the target onto a file system of its own. Gives a function that fills that to the last byte."""
+
+    def fill():
+        with pytest.raises(OSError, match="No space left"), (node.place / "filler").open("ab") as file:
+            file.write(bytes(shutil.disk_usage(node.place).total))
+
+    aside = node.place.rename(node.folder / "aside")
+    node.place.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", node.place], check=True)
+    try:
+        shutil.copytree(aside, node.place, dirs_exist_ok=True)
+        yield fill
+    finally:
+        subprocess.run(["umount", node.place], check=True)
+
+
 @pytest.fixture(scope="session")
 def first_backup(tmp_path_factory):
     """A target with one backup of db1. Making a repository takes seconds, so the tests copy this target."""
@@ -114,12 +133,15 @@ def first_backup(tmp_path_factory):
     node.place.mkdir()
     (node.volume / "rows").write_bytes(os.urandom(300_000))
     assert node.do(Setup, may_create=True) == Catalogue(created=True)
-    return node.folder, node.save(may_create=True).made
+    made = node.save(may_create=True).made
+    (node.place / "volstore/reserve").unlink()
+    return node.folder, made
 
 
 @pytest.fixture
-def node(first_backup, tmp_path):
+def node(first_backup, tmp_path, monkeypatch):
     """A node whose target has the backup `first`."""
+    monkeypatch.setattr(reserve, "SIZE", 64 << 10)
     folder, made = first_backup
     for name in ("db1", "target"):
         shutil.copytree(folder / name, tmp_path / name)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import needs_root, until
-from tests.node.backups.conftest import FOLDER, PASSWORD
+from tests.node.backups.conftest import FOLDER, PASSWORD, on_small_disk
 from volstore.node.backups import listing, process, program, target, top_directory
 from volstore.node.lifecycle.jobs import JobFailed
 from volstore.node.moments.access import Yielded
@@ -266,6 +266,20 @@ def test_a_live_lock_stays_and_a_dead_one_goes(node):
     assert list(locks.iterdir()) == []
 
 
+@needs_root
+def test_the_lock_of_a_backup_whose_host_has_died_holds_up_no_backup_and_no_restore(node):
+    holding, locks = node.by_hand("backup", "--stdin"), node.repository / "locks"
+    holding["args"][:0] = ["unshare", "--uts", "sh", "-ec", 'hostname dead-host; exec "$@"', "-"]
+    with subprocess.Popen(**holding, stdin=subprocess.PIPE) as other:
+        try:
+            until(lambda: any(len(lock.name) == 64 for lock in locks.iterdir()), "the other host has its lock")
+        finally:
+            other.kill()
+    node.must_restore(node.save().made.id)
+    text = refusal(node.do, Prune, folder=FOLDER, forget=(node.first.id,))
+    assert "on dead-host. If that restic has died, its lock stays until" in text
+
+
 def test_a_program_that_has_the_process_id_of_an_old_lock_gets_no_signal(node, monkeypatch):
     """The holder runs under another name here, so it looks like a program that got its ID after a reboot."""
     (node.folder / "service").symlink_to(shutil.which("restic"))
@@ -282,38 +296,41 @@ def test_a_program_that_has_the_process_id_of_an_old_lock_gets_no_signal(node, m
 
 @needs_root
 def test_a_full_target_makes_no_backup_and_still_gives_the_old_ones(node):
-    aside = node.place.rename(node.folder / "aside")
-    node.place.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", node.place], check=True)
-    try:
-        shutil.copytree(aside, node.place, dirs_exist_ok=True)
+    with on_small_disk(node, "1m") as fill:
         (node.volume / "large").write_bytes(os.urandom(2 << 20))
         text = refusal(node.save)
         assert (text.startswith("FAILED_PRECONDITION: restic backup failed"), "no space left" in text) == (True, True)
         (node.volume / "large").unlink()
-        with pytest.raises(OSError, match="No space left"):
-            (node.place / "rest").write_bytes(bytes(1 << 20))
+        fill()
         assert node.do(Setup, may_create=False).repositories[0].backups == (node.first,)
         node.must_restore(node.first.id)
-    finally:
-        subprocess.run(["umount", node.place], check=True)
+
+
+@needs_root
+def test_a_backup_is_deleted_from_a_folder_that_has_no_byte_free(node):
+    with on_small_disk(node, "2m") as fill:
+        (node.volume / "rows").write_bytes(os.urandom(300_000))
+        old, new = node.first.id, node.save().made.id
+        fill()
+        assert node.do(Prune, folder=FOLDER, known=(old, new), forget=(old,)) == Report(gone=(old,))
+        assert shutil.disk_usage(node.place).free > 200_000
+
+        (node.place / "volstore/reserve").unlink()  # The prune has made the reserve again.
+        fill()
+        report = node.do(Prune, folder=FOLDER, known=(new,), forget=(new,))
+        assert (report.gone, "needs a few MiB of room" in report.refusal) == ((), True)
+        node.must_restore(new)
 
 
 @needs_root
 def test_a_backup_that_fills_the_target_gives_the_room_back(node):
-    aside = node.place.rename(node.folder / "aside")
-    node.place.mkdir()
-    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=30m", "tmpfs", node.place], check=True)
-    try:
-        shutil.copytree(aside, node.place, dirs_exist_ok=True)
+    with on_small_disk(node, "30m"):
         # restic uploads a pack of 16 MiB as soon as it is full, so the first fits, and a later one doesn't.
         (node.volume / "large").write_bytes(os.urandom(80 << 20))
         assert "no space left" in refusal(node.save, known=(node.first.id,))
         assert shutil.disk_usage(node.place).used < 2 << 20
         (node.volume / "large").unlink()
         node.must_restore(node.first.id)
-    finally:
-        subprocess.run(["umount", node.place], check=True)
 
 
 @needs_root

@@ -10,10 +10,10 @@ import pytest
 
 from tests.csi.world import needs_root, until
 from tests.node.backups import servers
-from tests.node.backups.conftest import FOLDER, PASSWORD, Node
+from tests.node.backups.conftest import FOLDER, PASSWORD, Node, on_small_disk
 from tests.node.backups.servers import REST_PORT, REST_SECRETS, S3_PORT, S3_SECRETS
 from tests.node.backups.test_jobs import flip_a_byte, largest, refusal
-from volstore.node.backups import repository, restic, target
+from volstore.node.backups import process, repository, restic, target
 from volstore.protocol.backup_jobs import Check, Prune, Report, Setup
 
 pytestmark = [pytest.mark.slow, needs_root]
@@ -86,6 +86,23 @@ def test_damage_on_a_server_is_found(node, monkeypatch, harm):
         harm(largest(node.repository / "data"))
         assert node.do(Check, folder=FOLDER).damage
         assert node.restore(node.first.id).damage
+
+
+def test_a_full_server_fails_the_job_for_good_and_keeps_its_backups(node, monkeypatch):
+    run = process.run
+
+    def without_patience(*arguments, **options):
+        """restic is given up at the first failed write, instead of after ten minutes."""
+        return run(*arguments, **options | {"is_hopeless": options["on_error"].__self__.stores_nothing})
+
+    monkeypatch.setattr(process, "run", without_patience)
+    with on_small_disk(node, "1m") as fill, over_rest(node, monkeypatch):
+        fill()
+        text = refusal(node.save)
+        assert (text.startswith("FAILED_PRECONDITION"), "the server may be full" in text) == (True, True)
+        report = node.do(Prune, folder=FOLDER, known=(node.first.id,), forget=(node.first.id,))
+        assert (report.gone, "needs a few MiB of room" in report.refusal) == ((), True)
+        node.must_restore(node.first.id)
 
 
 def test_a_server_that_is_away_fails_the_job_and_is_no_damage(node, monkeypatch):

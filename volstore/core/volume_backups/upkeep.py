@@ -65,6 +65,13 @@ def _marked(repository: Repository, ids: Collection[str], *, leaving: bool) -> R
     return replace(repository, backups=tuple(backups))
 
 
+def _returned(state: State, repository: Repository, job: VolumeOperation, ids: Collection[str]) -> Repository:
+    """List the backups again that `job` has left whole, unless another job is deleting them too."""
+    others = (other for other in jobs.working_in(state, repository, PRUNE) if other.id != job.id)
+    wanted = {id for other in others for id in other.parameters["forget"].split()}
+    return _marked(repository, set(ids) - wanted, leaving=False)
+
+
 def begin_delete(state: State, repository: Repository, ids: Collection[str], *, scheduled: bool) -> str:
     unharmed = sorted(saved.id for saved in repository.staying if saved.id in ids)
     catalogue.store(state, _marked(repository, ids, leaving=True))
@@ -94,8 +101,12 @@ def _pruned(state: State, job: VolumeOperation, report: Report) -> None:
         else:
             operations.end(state, job, DONE)
         return
-    is_left = any(saved.id in ids for saved in row.backups)
-    _store(state, replace(_marked(row, ids, leaving=False), append_only=is_left, error=""), job)
+    is_left, row = any(saved.id in ids for saved in row.backups), _returned(state, row, job, ids)
+    if report.refusal:
+        _store(state, row, job)
+        jobs.stop(state, job, short(report.refusal), FAILED)
+        return
+    _store(state, replace(row, append_only=is_left, error=""), job)
     if is_left and not job.scheduled:
         jobs.stop(state, job, "the target is append-only, so backups can be deleted only on its own host", FAILED)
     else:
@@ -141,11 +152,9 @@ def note_failure(state: State, begun: VolumeOperation, ended: VolumeOperation) -
     row = state.volume_backups.repositories.get(f"{begun.namespace}/{begun.parameters['folder']}")
     if row is None:
         return
-    if begun.kind == PRUNE and not begun.attempt:
-        # No node has had the job, so its backups are whole, unless another job is deleting them too.
-        wanted = {id for job in jobs.working_in(state, row, PRUNE) for id in job.parameters["forget"].split()}
-        row = _marked(row, set(begun.parameters["unharmed"].split()) - wanted, leaving=False)
-    is_unfinished = begun.kind == PRUNE and any(saved.leaving for saved in row.backups)
+    if begun.kind == PRUNE and not begun.attempt:  # No node has had the job.
+        row = _returned(state, row, begun, begun.parameters["unharmed"].split())
+    is_unfinished = any(saved.leaving for saved in row.backups) and not jobs.working_in(state, row, PRUNE)
     if ended.state == FAILED and (begun.scheduled or is_unfinished) and not row.damage:
         due = min(row.due, state.log_time + DAY) if begun.kind == CHECK else row.due
         row = replace(row, error=short(ended.error), due=due)

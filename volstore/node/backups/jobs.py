@@ -15,11 +15,11 @@ from typing import Any, TypeVar
 import msgspec
 import structlog
 
-from volstore.node.backups import program
+from volstore.node.backups import program, reserve
 from volstore.node.backups.listing import Listing
 from volstore.node.backups.new_disk import NotNew, being_filled
 from volstore.node.backups.program import NoRestic
-from volstore.node.backups.repository import Damaged, Saved
+from volstore.node.backups.repository import Damaged, Repository, Saved
 from volstore.node.backups.restic import ResticFailed
 from volstore.node.backups.target import Entry, Target, WrongTarget
 from volstore.node.lifecycle.jobs import Job, JobFailed, JobFunction
@@ -113,6 +113,7 @@ class BackupJobs:
         )
         await repository.record(made, saved.top, save.definition)
         log.info("backup_made", volume=volume, id=made.id[:8], files=saved.files, files_read=saved.files_read)
+        await reserve.keep(target.place)
         why = "" if reading.how else reading.why_not
         return _report(save, listing, made=made, why_inconsistent=why, may_be_parent=reading.may_be_parent)
 
@@ -139,7 +140,24 @@ async def _set_up(job: Job, target: Target, setup: Setup) -> Catalogue:
 async def _prune(job: Job, target: Target, prune: Prune) -> Report:
     repository, listing = await target.open(prune.folder)
     await repository.unlock()
-    return _report(prune, await repository.forget(listing, set(prune.forget)))
+    try:
+        listing = await _forget(target, repository, listing, set(prune.forget))
+    except ResticFailed as error:
+        # If backups have gone and their data hasn't, they must stay marked, so that their delete is repeated.
+        if not error.is_full or not (listing := await repository.look_again()).good.keys() >= set(prune.forget):
+            raise
+        return _report(prune, listing, refusal=f"restic needs a few MiB of room in the target to delete: {error}")
+    await reserve.keep(target.place)
+    return _report(prune, listing)
+
+
+async def _forget(target: Target, repository: Repository, listing: Listing, ids: set[str]) -> Listing:
+    try:
+        return await repository.forget(listing, ids)
+    except ResticFailed as error:
+        if not (error.is_full and await reserve.release(target.place)):
+            raise
+    return await repository.forget(await repository.look_again(), ids)
 
 
 async def _check(job: Job, target: Target, check: Check) -> Report:

@@ -97,7 +97,7 @@ class Repository:
         is_complete = not any(line.startswith("Ignoring") for line in output.complaints)
         return Listing(_decoded(output, list[Snapshot], "list of snapshots"), is_complete=is_complete)
 
-    async def _look_again(self) -> Listing:
+    async def look_again(self) -> Listing:
         if (found := await self.look()) is None:
             raise ResticFailed(f"the repository {self.place} has gone away", NO_REPOSITORY, Output())
         return found
@@ -195,7 +195,7 @@ class Repository:
                 if error.code != INCOMPLETE:
                     raise
             # restic 0.18 exits with 0 even if it could remove no snapshot, so only a new listing tells.
-            after = await self._look_again()
+            after = await self.look_again()
             if after.snapshots.keys() >= set(doomed):
                 return after
         try:
@@ -241,7 +241,7 @@ class Repository:
                 raise
             if arguments[0] not in ("snapshots", "init"):
                 # Files also go missing when the target goes away under restic. This call then raises the true cause.
-                await self._look_again()
+                await self.look_again()
             raise Damaged(self._restic.words(signs[:1] or list(error.output.complaints)[:1])) from None
 
     def _locked(self, error: ResticFailed) -> ResticFailed:

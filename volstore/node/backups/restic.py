@@ -23,6 +23,8 @@ _COUNTERS = ("total_files", "total_bytes", "files_done", "bytes_done", "files_re
 _ELAPSED = re.compile(r"^\[[\d:]+\]")
 _STACK_FRAME = re.compile(r"\t|(?:main|runtime|github\.com/|golang\.org/)\S*$")
 _FULL = re.compile("no space left|quota exceeded|insufficient storage", re.IGNORECASE)
+_NOT_STORED = re.compile(r"Save\(.* unexpected HTTP response \(500\)")
+"""rclone's REST server gives only this answer when its disk is full, and restic then keeps trying."""
 _BEING_STOPPED = re.compile("signal terminated received|context canceled")
 _RETRY = re.compile(r" returned error, retrying after \S+:")
 _PASSED_ON = ("PATH", "SSL_CERT_FILE", "SSL_CERT_DIR")
@@ -41,7 +43,7 @@ class ResticFailed(Exception):
     def __init__(self, text: str, code: int | None, output: Output) -> None:
         super().__init__(text)
         self.code, self.output = code, output
-        self.is_full = any(map(_FULL.search, output.complaints))
+        self.is_full = any(map(_FULL.search, output.complaints)) or (code is None and output.stores_nothing())
 
 
 @dataclass
@@ -84,6 +86,10 @@ class Output:
         words = " ".join(" ".join(part for part in line.splitlines() if not _STACK_FRAME.match(part)).split())
         if words and not _BEING_STOPPED.search(words):
             self.complaints.append(_RETRY.sub(":", words))
+
+    def stores_nothing(self) -> bool:
+        """Return whether a server has failed to store a file, without saying why."""
+        return any(map(_NOT_STORED.search, self.complaints))
 
     def lacks_bucket(self) -> bool:
         """Return whether S3 has said that there is no such bucket. restic takes that for a passing fault."""
@@ -140,7 +146,8 @@ class Restic:
         except process.Stalled:
             if output.lacks_bucket():
                 raise ResticFailed(f"the bucket of {self.repository} doesn't exist", NO_REPOSITORY, output) from None
-            raise self._failure(f"restic {arguments[0]} made no progress for {patience:g} s", None, output) from None
+            what = f"restic {arguments[0]} made no progress for {patience:g} s"
+            raise self._failure(what + ", and the server may be full" * output.stores_nothing(), None, output) from None
         if code == -signal.SIGKILL:
             limit = process.memory_limit() >> 20
             raise self._failure(f"restic {arguments[0]} was killed, perhaps at its limit of {limit} MiB", code, output)
