@@ -168,3 +168,12 @@ def test_a_service_that_starts_during_a_move_keeps_its_disk(local):
     local.live(60)
     assert "used during the move" in local.operation(id).error
     assert (ids(local), local.volume("v").external_id, local.drivers["n2"].disks) == (["v"], disk, {})
+
+
+def test_a_move_to_a_node_of_an_earlier_release_is_refused():
+    fleet = SavingFleet(local=True)
+    fleet.set_up()
+    fleet.finish(CreateVolumes((wanted("v"),), node_id="n1"))
+    fleet.up("n2", attributes=())
+    assert "runs volstore 0.4.0 or later" in fleet.do(MoveByCopy("default", "v", "n2")).text
+    assert not fleet.state.lifecycle.unfinished()

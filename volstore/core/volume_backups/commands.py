@@ -389,6 +389,8 @@ def _way_refusal(state: State, volume: Volume, node_id: str) -> Refusal | None:
     node = state.node(node_id)
     if node is None or node.status != "ready" or volume.plugin_id not in node.node_plugins:
         return Refusal(409, f"node {short(node_id)} isn't up, or doesn't run plugin {volume.plugin_id}")
+    if not jobs.restic_of(state, node_id, volume.namespace):  # Nobody could claim the volume while the restore waits.
+        return Refusal(409, f"a move needs a node that {jobs.ABLE}, and node {node_id} isn't such a node")
     there = placement.topology_of(state, node_id, volume.plugin_id)
     if not volume.topologies or reaches(there, volume.topologies):
         return Refusal(409, f"validation: node {node_id} can reach volume {volume.id} already, so nothing is copied")

@@ -78,7 +78,7 @@ def working_in(state: State, repository: Repository, *kinds: str) -> list[Volume
 # The choice of a node.
 
 
-def _restic_of(state: State, node_id: str, namespace: str) -> str:
+def restic_of(state: State, node_id: str, namespace: str) -> str:
     """The node's version of restic, or "" if the node must get no job of this namespace, and so none of its secrets."""
     node, host = state.node(node_id), state.attachments.host(node_id)
     if node is None or host is None or node.status != "ready" or host.fenced:
@@ -100,7 +100,7 @@ def _best(state: State, job: VolumeOperation, node_ids: Iterable[str]) -> str:
     ranked = [
         (restic == NO_RESTIC, bool(job.refusals) and id == job.executor, _running_on(state, id) is not None, id)
         for id in node_ids
-        if (restic := _restic_of(state, id, job.namespace))
+        if (restic := restic_of(state, id, job.namespace))
     ]
     return min(ranked)[-1] if ranked else ""
 
