@@ -38,6 +38,11 @@ def _seconds(host: Host, script: str) -> float:
     return time.perf_counter() - began
 
 
+def _processor_seconds(host: Host) -> float:
+    """How much all processes of the host have computed. Other work on the machine hardly changes this figure."""
+    return int((host.cgroup / "cpu.stat").read_text().split()[1]) / 1e6
+
+
 def _most_memory(host: Host) -> float:
     """The largest peak of resident memory among the restics that the node agent runs now, in MiB."""
     peaks = [0.0]
@@ -53,14 +58,17 @@ def _most_memory(host: Host) -> float:
 
 def _beside(host: Host, case: str, ours: str, by_hand: str, peaks: list[float]) -> Row:
     os.sync()  # Neither run may pay for what was written before it.
+    began = _processor_seconds(host)
     theirs = _seconds(host, by_hand)
     os.sync()
+    between = _processor_seconds(host)
     with ThreadPoolExecutor() as pool:
         timed = pool.submit(_seconds, host, ours)
         while not timed.done():
             peaks.append(_most_memory(host))
             time.sleep(0.1)
-    return Row(case, timed.result(), " s", theirs, most=round(1.1 + 5 / theirs, 2))
+    note = f"CPU: {short(_processor_seconds(host) - between)} s and {short(between - began)} s"
+    return Row(case, timed.result(), " s", theirs, most=round(1.1 + 5 / theirs, 2), note=note)
 
 
 def _volume(a: Host, b: Host, volume: str, what: str, files: int, size: int) -> Iterator[Row]:

@@ -6,7 +6,7 @@ equality of timestamps counts, so the clocks of hosts and file servers don't mat
 
 - Timestamps are coarse, so a write in the same tick as an earlier one changes nothing. `arm` waits for the next tick.
 - A write through mmap sets the timestamp only if its page was clean. `arm` has all dirty pages written out.
-- A write sets the timestamp when it begins, and a large one may go on for long. A survey waits for its end.
+- A write sets the timestamp when it begins, and a large one may go on for long. The first survey waits for its end.
 - A client of NFS caches attributes for up to a minute. So a survey asks the server about each file. What another host
   still has in its cache isn't in the copy, just as it wouldn't be there after that host's power was cut.
 
@@ -65,11 +65,12 @@ class Watch:
         self.trusts_timestamps = self._is_local or (self._is_nfs and syscalls.has_statx())
         self._timeless_inode = _BTRFS_STUB if kind == "btrfs" else None
 
-    def survey(self, visit: Callable[[trees.Entry, int], None] | None = None) -> Survey:
-        """`visit` is given each file, and a number that differs between two surveys if that file has changed."""
+    def survey(self, visit: Callable[[trees.Entry, int], None] | None = None, *, is_last: bool = False) -> Survey:
+        """`visit` is given each file, and a number that differs between two surveys if that file has changed. The
+        survey after a copy `is_last`, and waits for no write, because a write under way has set its timestamp."""
         digest = size = inodes = fractions = 0
         reads, is_stopped = not self.trusts_timestamps, self._stop.is_set
-        recent = time.time() - _LONGEST_WRITE_SECONDS
+        waits, recent = self._is_local and not is_last, time.time() - _LONGEST_WRITE_SECONDS
         for directory, name, found in trees.once_each(trees.walk(self._top, fresh=not self._is_local)):
             if is_stopped():
                 raise Stopped
@@ -79,7 +80,7 @@ class Watch:
             fractions = fractions or found.st_ctime_ns % 10**9
             # Blocks that are only reserved beyond the end of a file aren't copied.
             size, inodes = size + min(found.st_blocks * 512, found.st_size + 4095), inodes + 1
-            if self._is_local and found.st_ctime > recent and stat.S_ISREG(found.st_mode):
+            if waits and found.st_ctime > recent and stat.S_ISREG(found.st_mode):
                 kernel.await_writes(name, directory)
             if reads and stat.S_ISREG(found.st_mode):
                 state += hash((found.st_ctime_ns, self._checksum(directory, name)))
@@ -102,7 +103,7 @@ class Watch:
     def has_changed(self, before: Survey, visit: Callable[[trees.Entry, int], None] | None = None) -> bool:
         if self._is_nfs:  # The server sets the timestamp of this host's own writes only when it gets them.
             kernel.sync_file_system(self._folder)
-        return self.survey(visit).digest != before.digest
+        return self.survey(visit, is_last=True).digest != before.digest
 
     def _checksum(self, directory: int | None, name: str) -> int:
         """The checksum of a file's data, without reading its holes. It is -1 for a file that has vanished."""
