@@ -145,6 +145,10 @@ async def tell(log, machine):
         import story_of_level_10
 
         await story_of_level_10.tell(do)
+    if "back-up-volume" in do.kinds:
+        import story_of_level_11
+
+        await story_of_level_11.tell(do)
     if "take-claim" in do.kinds:
         for chapter in (access, claims, nodes, attachments, host_volumes):
             await chapter(do)

@@ -1,0 +1,120 @@
+"""The chapters of story.py for feature level 11: backups of volumes, a service's standing, and declared restores.
+
+The namespace's schedule of backups is off for most of the story, so that the time of day doesn't change the story.
+"""
+
+import itertools
+import json
+
+import inside
+from story import HOUR, node, uuid
+from story_of_level_9 import MIB, ONE_WRITER, create, named, running, work
+
+G, H = map(uuid, range(0xB1, 0xB3))
+PLUGIN = "local"
+MAY_MOUNT = 'namespace "*" { capabilities = ["csi-mount-volume"] }'
+_numbers = itertools.count(1)
+
+
+async def tell(do):
+    await do("adopt-level", level=11)
+    for chapter in (others, backups):
+        await chapter(do)
+
+
+async def others(do):
+    await create(do, "stands")
+    await work(do)
+    place = {"namespace": "default", "volume_id": "stands", "node_id": uuid(0xA1), "run_id": "run"}
+    await do("join-queue-v2", **place, boot_id="boot", others=[])
+    await do("report-standing", **place, standing={"unready": "it is starting", "addresses": ["192.0.2.1"]})
+    await do("leave-queue", **place)
+    await do("make-room", namespace="default", most_bytes=2**40)
+    await do.refused("begin-job", kind="backup", **named("stands"))  # Every kind of job has a command of its own.
+    await do.restore("restore-declared", keep_access=True)
+    await do("pause-failover", paused=False)
+
+
+async def backups(do):
+    for chapter in (hosts, targets, saving, restores):
+        await chapter(do)
+
+
+async def hosts(do):
+    """Two hosts that have restic, and storage of their own."""
+    rules = inside.module_of("PolicyError").parse_policy(MAY_MOUNT)
+    for node_id in (G, H):
+        report = node(node_id, PLUGIN, attributes={"volstore.restic": "0.18.1", f"csi.{PLUGIN}.controller_calls": "4"})
+        report["controller_plugins"][PLUGIN]["controller_info"]["supports_create_delete"] = True
+        report["node_plugins"][PLUGIN]["node_info"]["accessible_topology"] = {"segments": {"host": node_id}}
+        await do("put-acl-policy", name=f"node-{node_id}", description="", text=MAY_MOUNT, rules=rules)
+        await do("describe-node", node=report, manages=True)
+        await do.report("report-host", node_id)
+
+
+def report_of(job):
+    """What a node reports for a job that has succeeded."""
+    if job.kind == "backup-setup":
+        return {"created": True}
+    if job.kind == "backup":
+        number, source = next(_numbers), {"volume": job.volume_id, "volume_class": "pausing", "capacity": MIB}
+        made = {"id": f"{number:x}" * 64, "time": 1_800_000_000 + number, "source": source, "size": 1000, "files": 2}
+        return {"made": made | {"consistent": True}}
+    return {"gone": job.parameters.get("forget", "").split()}
+
+
+async def finish(do):
+    """As the nodes, answer all calls and jobs."""
+    while running(do):
+        job = running(do)[0]
+        if job.is_job:
+            result = {"context": {"report": json.dumps(report_of(job))}}
+        else:
+            result = {"id": f"id-{job.csi_name}", "size": MIB, "topologies": [{"segments": {"host": job.executor}}]}
+        await do("report-call", id=job.id, attempt=job.attempt, code="OK", result=result)
+    assert not do.state.lifecycle.unfinished(), do.state.lifecycle.unfinished()
+
+
+async def targets(do):
+    await do.refused("set-up-backups", namespace="default", address="sftp:host:/backups")
+    for namespace in ("prod", "default"):
+        await do(
+            "set-up-backups",
+            namespace=namespace,
+            address="/backups",
+            new_password="throw-away",
+            every=1000 * HOUR,
+            keep=2000 * HOUR,
+        )
+        await finish(do)
+        await do("schedule-backups", namespace=namespace, off=True)
+    await do("remove-backup-target", namespace="prod")
+    await do("run-backups")
+
+
+async def saving(do):
+    row = {"name": "pausing", "namespaces": ["*"], "plugin_id": PLUGIN, "capabilities": ONE_WRITER, "default_size": MIB}
+    await do("put-class-v3", row=row | {"backup_pause": "10s"})
+    await do("create-volumes", volumes=[{"id": "saved"}], classes={("default", "saved"): "pausing"}, node_id=G)
+    await finish(do)
+    await do("back-up-volume", **named("saved"))
+    (job,) = running(do)
+    await do("report-progress", id=job.id, attempt=job.attempt, done_bytes=500, total_bytes=1000)
+    await do("yield-backup", **named("saved"), for_good=True)  # A backup that a user has asked for goes on.
+    await finish(do)
+    await do("back-up-volume", **named("saved"))
+    await finish(do)
+    await do("check-backups", **named("saved"))
+    await finish(do)
+    await do("delete-backups", **named("saved"), which="1" * 8)
+    await finish(do)
+
+
+async def restores(do):
+    await do.refused("create-from-backup", **named("saved"), backup="saved")
+    await do("create-from-backup", **named("from-backup"), backup="saved", node_id=H)
+    await finish(do)
+    await do("revert-to-backup", **named("saved"), backup="saved")
+    await finish(do)
+    await do("move-by-copy", **named("saved"), node_id=H)
+    await finish(do)

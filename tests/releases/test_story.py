@@ -1,0 +1,33 @@
+"""The story's chapter on the backups of volumes runs on this tree, so that the next release can be recorded."""
+
+import importlib
+from types import SimpleNamespace
+
+import pytest
+
+from tests.releases import trees
+from volstore.core.fsm import Fsm
+from volstore.core.volume_backups import commands
+
+
+@pytest.mark.slow
+async def test_the_story_applies_every_command_of_backups(monkeypatch):
+    monkeypatch.syspath_prepend(trees.FOLDER)
+    story, chapters = map(importlib.import_module, ("story", "story_of_level_11"))
+    machine, applied = Fsm(), set()
+
+    async def propose(entry, deadline):
+        return SimpleNamespace(result=machine.apply(entry))
+
+    class Noting(story.Teller):
+        async def __call__(self, tag, **fields):
+            applied.add(tag)
+            return await super().__call__(tag, **fields)
+
+    do = Noting(SimpleNamespace(propose=propose), machine)
+    await do("adopt-level", level=11)
+    await do("put-namespace", name="prod")
+    await chapters.backups(do)
+
+    assert applied >= {tag for tag, kind in do.kinds.items() if kind.__module__ == commands.__name__} > set()
+    assert [volume.topologies[0].segments["host"] for volume in do.state.volumes_in("default")] == [chapters.H] * 2
