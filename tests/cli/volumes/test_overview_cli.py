@@ -65,3 +65,10 @@ async def test_a_terminal_shows_a_plugins_nodes_by_name_and_says_which_is_down(h
     assert re.search(r"^second +false .* ill$", (await cli("plugin", "status", "p")).stdout, re.MULTILINE)
     held.apply(SetNodeStatus("2", "down"))
     assert re.search(r"^second +false .* its node is down$", (await cli("plugin", "status", "p")).stdout, re.MULTILINE)
+
+
+async def test_this_hosts_mounts_name_a_backup_that_alone_has_a_volume(cli, monkeypatch):
+    claim = {"Volume": "db1", "Namespace": "default", "Path": "/p", "Mode": "rw", "State": "published", "Error": ""}
+    unused = claim | {"Permanent": False, "Holds": []}
+    monkeypatch.setattr(mount, "answer", lambda *_: [unused | {"Backup": True}, unused])
+    assert [line.split()[5] for line in (await cli("mounts")).stdout.splitlines()[1:]] == ["backup", "nobody"]

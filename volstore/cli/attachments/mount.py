@@ -216,7 +216,7 @@ def _rows(claim: dict[str, Any]) -> Iterator[dict[str, Any]]:
     if overview.on_terminal():
         claim = claim | {"State": overview.step_in_words(claim["State"])}
     if permanent or not holds:
-        yield claim | {"Held By": "permanent" if permanent else "nobody"}
+        yield claim | {"Held By": "permanent" if permanent else "backup" if claim.get("Backup") else "nobody"}
     for hold in holds:
         held_by = (overview.on_terminal() and _named_users(hold)) or hold["Kind"]
         yield claim | hold | {"Held By": held_by, "Error": hold["Error"] or claim["Error"]}

@@ -253,6 +253,7 @@ class Control:
                 "Error": self._mounting.problem_of(Claimed(attachment, claim, target)),
                 "Permanent": not is_hold(claim.allocation_id),
                 "Holds": held.get(claim.allocation_id, []),
+                "Backup": self._holds.is_prolonged(claim.allocation_id),
             }
             for attachment, claim, target in self._mounting.claims.all()
         ]
@@ -269,6 +270,7 @@ class Control:
                 "Error": why,
                 "Permanent": not is_hold(item),
                 "Holds": held.get(item, []),
+                "Backup": False,
             }
             for (key, item, target), why in self._mounting.unclaimed()
         ]
