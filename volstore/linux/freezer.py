@@ -29,7 +29,7 @@ printf '%s\n' "$FROZEN" | while read -r one; do echo 0 >"$one/cgroup.freeze"; do
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _MOST_ROUNDS = 50
 _LOOK_SECONDS = 0.005
-_GUARD_SECONDS = 0.5
+_GUARD_SECONDS = 2.0
 _EXIT_SECONDS = 1.0
 
 
