@@ -340,7 +340,7 @@ def main() -> int:
         return 1
     folder = Path(tempfile.mkdtemp(prefix="vr-", dir="/tmp"))
     create_keys(folder / "keys")
-    flags = ("--encryption-key-file", str(folder / "keys"))
+    flags = ("--encryption-key-file", str(folder / "keys"), "--heartbeat-grace", "1s")
     with fleet_of(folder, asked.servers, flags, attaches=True, needs_secret=True) as fleet:
         rounds = Rounds(fleet, asked.seed, asked.long_seconds)
         try:

@@ -11,6 +11,7 @@ import ctypes
 import os
 import signal
 import sys
+import time
 from pathlib import Path
 
 import msgspec
@@ -79,6 +80,7 @@ class FileSource:
             self._moved.set()
 
     async def poll(self, index: int) -> Work:
+        began = time.monotonic_ns()
         while True:
             self._moved.clear()
             try:
@@ -86,7 +88,8 @@ class FileSource:
             except FileNotFoundError:
                 raise RegistryUnavailable("no work file") from None
             if work.index > index:
-                return work
+                # Leases count from the answer only if it says how long the poll was held, as a server's does.
+                return msgspec.structs.replace(work, held_ns=time.monotonic_ns() - began)
             await self._moved.wait()
 
 

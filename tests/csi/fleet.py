@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -17,7 +18,7 @@ import pytest
 
 from tests import forked
 from tests.csi.driver import SECRET, Fault, Settings, alone_with, write_whole
-from tests.csi.world import DRIVER, PLUGIN, remove_tree, until
+from tests.csi.world import DRIVER, PLUGIN, contents, remove_tree, until, whole_lines
 from tests.forked import Forked, Program
 from tests.process.agents import Agent, agents
 from volstore.cli.attachments import node_agent
@@ -29,7 +30,9 @@ from volstore.node.reconcile.paths import Paths, VolumeKey
 Process = Forked | subprocess.Popen[bytes]
 _AGENT = Program("volstore.node", ("volstore.node.daemon",))
 _COMMAND = Program("volstore", ("volstore.cli.attachments.mount", "volstore.common.units"))
-SERVER_FLAGS = ("--min-heartbeat-ttl", "1s", "--heartbeat-grace", "1s")
+SERVER_FLAGS = ("--min-heartbeat-ttl", "1s", "--heartbeat-grace", "8s")
+"""The grace outlasts a slow sync, and a node agent's pause after the servers were away. Otherwise a test's node would
+count as down by chance."""
 
 
 class Host:
@@ -88,7 +91,20 @@ class Host:
     def ready(self) -> Host:
         until(lambda: self.fleet.node(self.id).get("CSINodePlugins", {}).get(PLUGIN, {}).get("Healthy"), self.text)
         until(lambda: self.run("mounts")[0] == 0, "the agent answers its users")
+        # What the servers say may stem from an earlier node agent, or from before they were away.
+        until(self._knows_that_it_is_ready, self.text)
         return self
+
+    def _knows_that_it_is_ready(self) -> bool:
+        with socket.socket(socket.AF_UNIX) as line:
+            line.settimeout(100)
+            line.connect(str(self.socket))
+            line.sendall(b'{"Do": "status"}\n')
+            with line.makefile() as answers:
+                status = msgspec.json.decode(answers.readline())["Done"]
+        has_work = "no server has said yet what is claimed here" not in status["Missing"]
+        has_plugin = any(plugin["ID"] == PLUGIN and plugin["Healthy"] for plugin in status["Plugins"])
+        return status["Registered"] and has_work and has_plugin
 
     def text(self) -> str:
         return self.log.read_text() if self.log.exists() else ""
@@ -229,16 +245,13 @@ class Fleet:
             write_whole(self.driver_settings.faults, msgspec.json.encode(list(faults)))
 
     def calls(self, name: str) -> list[dict[str, Any]]:
-        try:
-            lines = self.driver_settings.calls.read_bytes().splitlines()
-        except FileNotFoundError:
-            return []
+        lines = whole_lines(self.driver_settings.calls)
         return [call for line in lines if (call := msgspec.json.decode(line))["call"] == name]
 
     def leaks(self) -> list[str]:
         """The files, logs and metrics of servers and hosts that contain the volumes' secret."""
         folders = {*(server.folder for server in self.servers), *(host.root for host in self.hosts)}
-        texts = {str(file): file.read_bytes() for folder in folders for file in folder.rglob("*") if file.is_file()}
+        texts = {str(file): text for folder in folders for file, text in contents(folder).items()}
         for server in self.servers:
             client = SyncClient(Connection(server.url, **self.identity))
             texts[f"metrics of {server.name}"], _ = client.transfer("GET", "/v1/metrics?format=prometheus")

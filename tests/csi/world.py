@@ -51,6 +51,24 @@ def until(condition: Callable[[], Any], what: str | Callable[[], str], seconds: 
         time.sleep(min(0.01 + waited / 5, 0.1))
 
 
+def whole_lines(file: Path) -> list[bytes]:
+    """The lines of a file to which another process appends, without a line that is only partly written."""
+    try:
+        return file.read_bytes().split(b"\n")[:-1]
+    except FileNotFoundError:
+        return []
+
+
+def contents(folder: Path) -> dict[Path, bytes]:
+    """The files below a folder in which running processes remove files meanwhile."""
+    found = {}
+    for file in (Path(directory, name) for directory, _, names in os.walk(folder) for name in names):
+        with contextlib.suppress(FileNotFoundError):
+            if file.is_file():
+                found[file] = file.read_bytes()
+    return found
+
+
 class World:
     """Everything of a test lies below `root`; nothing of it is left after `close`."""
 
@@ -123,11 +141,7 @@ class World:
 
     def calls(self, name: str = "") -> list[dict[str, Any]]:
         """The driver's calls, in order."""
-        try:
-            lines = self.driver_settings.calls.read_bytes().splitlines()
-        except FileNotFoundError:
-            return []
-        found = [msgspec.json.decode(line) for line in lines]
+        found = [msgspec.json.decode(line) for line in whole_lines(self.driver_settings.calls)]
         return [call for call in found if not name or call["call"] == name]
 
     # The agent.

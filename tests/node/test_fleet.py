@@ -11,7 +11,7 @@ import pytest
 
 from tests.csi.driver import SECRET, Fault
 from tests.csi.fleet import Fleet, Host, first_reason, fleet_of
-from tests.csi.world import PLUGIN, needs_root, remove_sealed, until
+from tests.csi.world import PLUGIN, contents, needs_root, remove_sealed, until
 
 pytestmark = needs_root
 
@@ -150,7 +150,7 @@ def test_an_agent_that_was_killed_goes_on_with_what_is_mounted(fleet: Fleet) -> 
 
 def test_agent_and_driver_killed_while_they_mount(fleet: Fleet) -> None:
     host = one_host(fleet)
-    fleet.faults(Fault(call="NodeStageVolume", kind="late", seconds=3))
+    fleet.faults(Fault(call="NodeStageVolume", kind="hang"))
     mounting = host.popen("mount", "db1", str(host.user / "db1"))
     until(lambda: fleet.calls("NodeStageVolume"), "staging began")
     host.kill_agent()
@@ -229,10 +229,10 @@ def test_no_secret_is_in_any_file_or_log(fleet: Fleet, tmp_path: Path) -> None:
     one, _ = two_hosts(fleet)
     one.mount()
     one.unmount()
-    files = [path for path in one.root.rglob("*") if path.is_file()] + list(tmp_path.glob("*.log"))
+    files = contents(one.root) | {path: path.read_bytes() for path in tmp_path.glob("*.log")}
     assert files
-    for path in files:
-        assert SECRET.encode() not in path.read_bytes(), path
+    for path, text in files.items():
+        assert SECRET.encode() not in text, path
     assert PLUGIN in one.run("mounts", "--json")[1] or one.run("mounts")[1] == "Nothing is mounted"
 
 
@@ -297,7 +297,7 @@ def test_an_agent_that_has_not_heard_what_is_claimed_does_not_call_it_unmounted(
 def test_a_mount_that_cannot_be_undone_at_once_is_undone_later(fleet: Fleet) -> None:
     host = one_host(fleet)
     fleet.faults(Fault(call="NodePublishVolume", kind="dies"))
-    code, _, err = host.run("mount", "--wait", "2s", "db1", str(host.user / "db1"))
+    code, _, err = host.run("mount", "--wait", "8s", "db1", str(host.user / "db1"))
     assert (code, "still being undone" in err) == (1, True), err
     host.kill_driver()
     host.start_driver()

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.fleet import SERVER_FLAGS, Fleet
-from tests.csi.world import PLUGIN, needs_root, until
+from tests.csi.world import PLUGIN, contents, needs_root, until
 from tests.process.test_tls import authority, secured
 from volstore.client import Connection, HttpError, SyncClient
 
@@ -59,7 +59,6 @@ def test_with_tls_and_access_control_a_node_needs_a_token_once_and_a_policy_to_m
             host.unmount()
             assert not host.holds()
             assert "allocations_not_listed" not in host.text()
-            written = [path for path in host.root.rglob("*") if path.is_file()]
-            assert not [path for path in written if token["SecretID"].encode() in path.read_bytes()]
+            assert not [path for path, text in contents(host.root).items() if token["SecretID"].encode() in text]
         finally:
             fleet.close()

@@ -11,7 +11,7 @@ import pytest
 from grpclib.server import Server
 
 from tests.csi.driver import SECRET, Fault
-from tests.csi.world import World, attachment, claim, needs_root, until
+from tests.csi.world import World, attachment, claim, contents, needs_root, until
 from volstore.csi.calls import CODEC, CallFailed, Driver
 
 pytestmark = needs_root
@@ -284,10 +284,10 @@ def test_secrets_reach_the_driver_and_no_file_report_or_log(world: World) -> Non
     world.gone()
     assert "[secret]" in world.log.read_text()
     told_by_test = {world.agent_settings.work, world.driver_settings.calls}
-    for file in world.root.rglob("*"):
-        if file.is_file() and file not in told_by_test:
-            assert SECRET.encode() not in file.read_bytes()
-            assert b"publish-password" not in file.read_bytes()
+    for file, text in contents(world.root).items():
+        if file not in told_by_test:
+            assert SECRET.encode() not in text
+            assert b"publish-password" not in text
 
 
 def test_a_wrong_secret_is_tried_again_as_soon_as_it_is_mended(world: World) -> None:

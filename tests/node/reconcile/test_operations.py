@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 
 from tests.csi.driver import SECRET, Fault
-from tests.csi.world import World, needs_root, until
+from tests.csi.world import World, needs_root, until, whole_lines
 from volstore.node.parts import WorkFeed
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.protocol.work import Operation, Work
@@ -29,10 +29,7 @@ def operation(kind: str = "attach", attempt: int = 1, seconds: float = 60, **mem
 
 
 def outcomes(world: World) -> list[dict[str, Any]]:
-    try:
-        return [msgspec.json.decode(line) for line in world.agent_settings.outcomes.read_bytes().splitlines()]
-    except FileNotFoundError:
-        return []
+    return [msgspec.json.decode(line) for line in whole_lines(world.agent_settings.outcomes)]
 
 
 def outcome(world: World, number: int = 1) -> dict[str, Any]:
@@ -89,7 +86,7 @@ def test_a_refusal_is_reported_in_the_drivers_words_without_secrets(world: World
 
 def test_a_call_that_hangs_ends_with_its_lease(world: World) -> None:
     attaching(world, Fault(call="ControllerPublishVolume", kind="hang"))
-    world.want(operations=[operation(seconds=1)])
+    world.want(operations=[operation(seconds=2)])
     found = outcome(world)["Outcome"]
     assert (found["Code"], found["Unanswered"]) == ("DEADLINE_EXCEEDED", True)
 
