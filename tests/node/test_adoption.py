@@ -116,8 +116,8 @@ def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_ad
         assert f"node {one.name} ({one.id}, up) has it" in err
         code, out, err = one.run("node", "adopt")
         assert code == 0, err
+        until(lambda: one.run("mounts")[1].count("published") == 2, one.text)
     assert out == "The registry lists all that is here"
-    until(lambda: one.run("mounts")[1].count("published") == 2, one.text)
     for name in ("db1", "db2"):
         one.unmount(volume=name)
     assert not one.holds("db1")

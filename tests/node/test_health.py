@@ -15,11 +15,15 @@ def texts(fleet, kind):
 
 
 def shows(fleet, kind, gauge):
-    """The text of the only problem of this kind, once it is there."""
-    (text,) = until(lambda: texts(fleet, kind), f"health has {kind}")
-    assert kind in [one["Kind"] for one in fleet.ask("GET", "/v1/volume/csi/db1/problems")]
-    gauges = {one["Name"].replace(".", "_"): one["Value"] for one in fleet.ask("GET", "/v1/metrics")["Gauges"]}
-    assert gauges[gauge] == 1
+    """The text of the only problem of this kind, once all three places show it. A node's error may be missing from the
+    report that it sends during its next try."""
+
+    def everywhere():
+        at_volume = [one["Kind"] for one in fleet.ask("GET", "/v1/volume/csi/db1/problems")]
+        gauges = {one["Name"].replace(".", "_"): one["Value"] for one in fleet.ask("GET", "/v1/metrics")["Gauges"]}
+        return kind in at_volume and gauges[gauge] == 1 and texts(fleet, kind)
+
+    (text,) = until(everywhere, f"the volume, the metrics and health have {kind}")
     return text
 
 

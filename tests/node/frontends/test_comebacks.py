@@ -125,14 +125,16 @@ def test_refusals_that_repeat_are_a_problem_until_a_start_succeeds(fleet):
     until(lambda: not problems(), host.text)
 
 
-def test_a_command_says_what_it_waits_for_while_a_server_is_silent(fleet):
-    host = node(fleet)
-    fleet.volume()
-    fleet.servers[0].send(signal.SIGSTOP)
-    with host.popen("mount", "db1", str(host.user / "db")) as waiting:
-        said = waiting.stderr.readline()
-        fleet.servers[0].send(signal.SIGCONT)
-        waiting.communicate()
+def test_a_command_says_what_it_waits_for_while_a_server_is_silent(tmp_path):
+    # After a missed heartbeat, the command would name that instead.
+    with fleet_of(tmp_path, flags=("--min-heartbeat-ttl", "5m")) as fleet:
+        host = node(fleet)
+        fleet.volume()
+        fleet.servers[0].send(signal.SIGSTOP)
+        with host.popen("mount", "db1", str(host.user / "db")) as waiting:
+            said = waiting.stderr.readline()
+            fleet.servers[0].send(signal.SIGCONT)
+            waiting.communicate()
     assert (said.startswith("waits: "), "answered yet" in said, waiting.returncode) == (True, True, 0)
 
 

@@ -82,6 +82,7 @@ def test_holds_share_one_claim_that_outlasts_the_agent_and_ends_after_the_last(f
     assert not first.exists()
     assert quiet(umount(a, second)) == (0, "", "")
     second.rmdir()
+    until(lambda: all(row["DesiredStatus"] == "stop" for row in allocations(fleet, a)), "the servers know of it")
 
     code, _, said = mount(b, b.user / "db")
     assert code == 0, said
@@ -185,6 +186,7 @@ def test_a_try_to_release_that_arrives_late_leaves_the_next_claim_alone(fleet: F
             until(lambda: not fleet.shown("db1")["WriteAllocs"] and not host.target_mounts(), host.text)
             assert mount(host, host.user / "db")[0] == 0
             assert list(fleet.shown("db1")["WriteAllocs"]) == [id]
+            until(lambda: "'published'" in str(fleet.ask("GET", f"/v1/node/{host.id}/volumes")), "it is reported")
             before = fleet.shown("db1")
 
             await late[0]()

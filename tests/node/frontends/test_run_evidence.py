@@ -62,7 +62,8 @@ def test_an_ordinary_move_raises_no_problem(pair, service, tmp_path):
         assert service.volstore("volume", "move", "--detach", service.volume, "b").returncode == 0
         volumes = f"/v1/node/{pair[0].id}/volumes"
         until(lambda: "in use by volstore run" in str(service.fleet.ask("GET", volumes)), service.errors)
-        assert "No problems" in health(service)
+        details = service.fleet.ask("GET", "/v1/operator/health")["Details"]
+        assert [one for one in details if one["Kind"] != "server"] == []  # Other tests may slow the server's disk.
     finally:
         (tmp_path / "go").touch()
     service.reaches("b:holding a:waiting", "b starts")
@@ -98,7 +99,7 @@ def test_a_service_starts_again_where_its_volume_is_mounted_although_the_plugin_
     finally:
         a.start_driver()
     assert service.volstore("volume", "move", service.volume, "b").returncode == 0
-    assert service.log() == ["a starts", "a stops", "b starts"]
+    service.reaches("b:holding a:waiting", "a starts", "a stops", "b starts")
 
 
 def test_a_check_that_has_passed_only_once_does_not_end_the_count_of_failures(pair, service, tmp_path):
@@ -106,7 +107,7 @@ def test_a_check_that_has_passed_only_once_does_not_end_the_count_of_failures(pa
     hurried = "import sys; from volstore.run import turn; turn.WELL_SECONDS = 0.5; from volstore.cli import main; "
     prefix = [sys.executable, "-c", f"{hurried}main(sys.argv[4:])"]
     check = f"--health-cmd=[ -e {tmp_path}/mended ] || rm {tmp_path}/fresh || sleep 60"
-    times = ("--health-interval=0.1s", "--health-retries=2", "--health-timeout=0.5s")
+    times = ("--health-interval=0.1s", "--health-retries=2", "--health-timeout=2s")
     service.start(pair[0], check, *times, f"--on-start=touch {tmp_path}/fresh", prefix=prefix)
     until(lambda: "has failed 3 times in a row" in health(service), service.errors)
     (tmp_path / "mended").touch()

@@ -10,7 +10,6 @@ import subprocess
 import sys
 import time
 
-import msgspec
 import pytest
 
 from tests.csi.driver import Fault
@@ -152,14 +151,14 @@ def test_a_service_that_ends_while_no_server_answers_starts_again_in_place(pair,
 
 def test_a_standby_whose_mount_fails_leaves_its_turn_to_the_next(pair, service):
     a, b = pair
-    a.driver_settings.faults.write_bytes(msgspec.json.encode([Fault(call="NodeStageVolume", kind="fails", times=999)]))
+    service.fleet.faults(Fault(call="NodeStageVolume", kind="fails", times=999))
     try:
         service.start(a)
         service.reaches("a:holding")
         service.start(b)
         until(lambda: "can't be mounted here, so node b gets its turn" in service.errors(), service.errors)
     finally:
-        a.driver_settings.faults.write_text("[]")  # both hosts' drivers read this file
+        service.fleet.faults()  # Both hosts' drivers have these faults.
     service.reaches("b:holding a:waiting", "b starts")
 
 

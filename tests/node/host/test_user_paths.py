@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.driver import Fault
-from tests.csi.fleet import Fleet
+from tests.csi.fleet import Fleet, first_reason
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
 from tests.node.host.test_disks import disk, mount, release
 from tests.node.reconcile.test_leaving import done, told
@@ -372,7 +372,9 @@ def test_an_unmount_gives_the_point_back_after_a_restart_unless_it_was_taken_bac
     host = one_host(fleet)
     path = host.mount()
     with (path / "data").open():
-        assert "is busy" in host.run("unmount", "--wait", "1s", "db1")[2]
+        unmounting = host.popen("unmount", "db1")
+        assert "is busy" in first_reason(unmounting)
+        unmounting.kill()
         if taken_back:
             host.mount()
         host.kill_agent()

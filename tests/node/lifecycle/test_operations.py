@@ -61,8 +61,8 @@ class Stage:
     async def agent(self, calls=8):
         self.plugin = Plugin("p", PluginSettings(str(self.folder / ".csi.sock"), controller_calls=calls), print)
         self.plugin.fingerprint, self.plugin.why_not = await take_fingerprint(self.plugin.driver), ""
-        taken = TakenAttempts(self.folder / ".attempts.json")
-        self.operations = VolumeOperations(self, {"p": self.plugin}.get, None, taken)
+        self.taken = TakenAttempts(self.folder / ".attempts.json")
+        self.operations = VolumeOperations(self, {"p": self.plugin}.get, None, self.taken)
         running = asyncio.create_task(self.operations.run())
         try:
             yield
@@ -146,13 +146,14 @@ async def test_calls_wait_for_a_place_and_one_that_never_got_it_was_not_sent(sta
 async def test_a_call_outlasts_its_first_lease_and_ends_with_its_last(stage):
     stage.go.clear()
     async with stage.agent():
-        await stage.give(operation("v", seconds=1))
+        stage.taken.note(frozenset({("v", 1), ("w", 1), ("late", 1)}))  # A slow sync would use up the short leases.
+        await stage.give(operation("v", seconds=2))
         await stage.renewals.get()
         stage.go.set()
         assert await stage.ends() == {"v": ("OK", False)}
         stage.go.clear()
         stage.lease = RegistryUnavailable()
-        await stage.give(operation("w", seconds=1), operation("late", seconds=0))
+        await stage.give(operation("w", seconds=2), operation("late", seconds=0))
         assert await stage.ends(2) == {"w": ("CANCELLED", True), "late": ("NOT_SENT", False)}
 
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tests.csi.driver import Fault
-from tests.csi.fleet import fleet_of
+from tests.csi.fleet import first_reason, fleet_of
 from tests.csi.world import PLUGIN, needs_root, until
 from volstore.client import Connection, SyncClient
 
@@ -164,7 +164,7 @@ def test_commands_wait_for_a_plugin_that_restarts_and_for_an_unmount_and_tell_of
     code, said = ending(started(fleet, "delete", "db1"))
     assert (code, "Waiting" in said) == (1, False), said
     with (host.user / "db1").open("rb"):  # This holds the unmount up.
-        assert host.run("unmount", "db1", "--wait", "1s")[0] != 0
+        assert "busy" in first_reason(host.popen("unmount", "db1"))
         deleting = started(fleet, "delete", "db1")
         assert "Waiting until the volume has left" in deleting.stdout.readline()
     code, said = ending(deleting)

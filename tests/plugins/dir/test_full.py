@@ -50,7 +50,7 @@ async def test_full_storage_is_freed_by_deletes(tmp_path, kind):
         await folder.delete("service")
         assert folder.names() == []
         sh("sync", "--file-system", point)
-        assert free(point) > 80 * MIB
+        await until(lambda: free(point) > 80 * MIB)  # xfs frees the blocks in the background.
 
 
 async def test_a_delete_works_if_not_even_the_new_name_fits(tmp_path):
@@ -133,9 +133,18 @@ async def test_copies_that_fit_only_alone_dont_run_together(tmp_path):
 
 
 def slow_cp(monkeypatch, pid_file):
-    """Replace cp by a program that writes a MiB every 10 ms for ever."""
-    script = f'echo $$ > {pid_file}; mkdir "$1"; while head -c 1M /dev/zero >> "$1/data"; do sleep 0.01; done; exit 1'
+    """Replace cp by a program that writes for ever: a MiB after each of the plugin's looks at the free space."""
+    looked, check = pid_file.with_name("looked"), room.Room.check
+    script = f"""echo $$ > {pid_file}; mkdir "$1"
+        while head -c 1M /dev/zero >> "$1/data"; do until rm {looked} 2>/dev/null; do sleep 0.01; done; done; exit 1"""
+
+    def noted_check(space):
+        seconds = check(space)
+        looked.touch()
+        return seconds
+
     monkeypatch.setattr(copying, "_CP", ("sh", "-c", script))
+    monkeypatch.setattr(room.Room, "check", noted_check)
 
 
 @pytest.mark.slow

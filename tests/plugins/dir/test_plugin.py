@@ -321,7 +321,10 @@ async def test_a_mounted_block_device_is_copied_with_what_was_written_and_grows(
 
 
 @needs_root
-async def test_a_directory_says_what_it_uses_and_is_abnormal_beyond_its_capacity(csi):
+async def test_a_directory_says_what_it_uses_and_is_abnormal_beyond_its_capacity(csi, monkeypatch):
+    # After a slow walk, the plugin would answer with earlier figures or none.
+    monkeypatch.setattr("volstore.plugins.dir.usage.QUICK_SECONDS", 600)
+    monkeypatch.setattr("volstore.plugins.dir.plugin.STATS_SECONDS", 600)
     await csi.create(capacity_range={"required_bytes": MIB})
     assert await csi.refused("NodeGetVolumeStats", volume_path=str(csi.target)) == "NOT_FOUND"
     await csi("NodePublishVolume")

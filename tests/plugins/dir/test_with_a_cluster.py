@@ -2,7 +2,7 @@
 
 import json
 import os
-import subprocess
+import shutil
 from contextlib import contextmanager
 
 import pytest
@@ -30,19 +30,27 @@ def cluster_on(tmp_path):
         yield fleet, folder, folder / fleet.shown("db")["ExternalID"]
 
 
+def replace_cp(folder, monkeypatch, script):
+    (folder / "cp").write_text(f"#!/bin/sh\n{script}\n")
+    (folder / "cp").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{folder}:{os.environ['PATH']}")
+
+
 def operations(fleet):
     return json.loads(done(fleet, "volume operation list --json"))
 
 
-def test_the_mark_is_shown_wherever_the_copy_is_used(tmp_path):
+def test_the_mark_is_shown_wherever_the_copy_is_used(tmp_path, monkeypatch):
+    # While `log` leads into the volume, a file there changes during each try of a copy.
+    log = tmp_path / "log"
+    replace_cp(tmp_path, monkeypatch, f'echo >> {log}; exec {shutil.which("cp")} "$@"')
     with cluster_on(tmp_path) as (fleet, _, disk):
         assert "nconsistent" not in "".join(volstore(fleet, "volume snapshot create db quiet")[1:])
-        with subprocess.Popen(["sh", "-c", 'while echo >> "$0"; do sleep 0.002; done', disk / "log"]) as service:
-            try:
-                taken = volstore(fleet, "volume snapshot create db busy")
-                cloned = volstore(fleet, "volume create copy --clone db")
-            finally:
-                service.kill()
+        log.unlink()
+        log.symlink_to(disk / "log")
+        taken = volstore(fleet, "volume snapshot create db busy")
+        cloned = volstore(fleet, "volume create copy --clone db")
+        log.unlink()
         assert (taken[0], 'snapshot "busy" is inconsistent' in taken[2]) == (0, True)
         assert (cloned[0], 'volume "copy" is an inconsistent copy' in cloned[2]) == (0, True)
         assert "Inconsistent Copy" in done(fleet, "volume status copy")
@@ -71,9 +79,7 @@ def test_a_copy_that_cant_fit_is_refused_and_nothing_leaks(tmp_path):
 @pytest.mark.parametrize("command", ["snapshot create db stopped", "create stopped --clone db"])
 def test_a_cancelled_copy_stops_and_its_clean_up_copies_nothing(tmp_path, monkeypatch, command):
     started = tmp_path / "started"
-    (tmp_path / "cp").write_text(f'#!/bin/sh\nmkdir "$5"; echo $$ >> {started}; exec sleep 500\n')
-    (tmp_path / "cp").chmod(0o755)
-    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    replace_cp(tmp_path, monkeypatch, f'mkdir "$5"; echo $$ >> {started}; exec sleep 500')
     with cluster_on(tmp_path) as (fleet, folder, _):
         id = done(fleet, f"volume {command} --detach").strip()
         pid = until(lambda: started.exists() and started.read_text(), "the copy has begun", PATIENCE)
