@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.api.attachments.test_node_agents import fleet, put
-from tests.api.test_standbys import READS, join
+from tests.api.attachments.helpers import fleet, put
+from tests.api.helpers import READS, join
 from tests.http.guarded import MANAGEMENT, client, with_token
 from volstore.core.cluster_commands import AdoptLevel
 

@@ -4,28 +4,14 @@ from __future__ import annotations
 
 import asyncio
 
-from tests.api.attachments.test_node_agents import OTHER_SECRET, fleet, put, work
+from tests.api.attachments.helpers import OTHER_SECRET, fleet, put, work
 from tests.api.events.listening import listen
+from tests.api.helpers import JOINING, READS, join, prepare
 from tests.http.guarded import MANAGEMENT, NODE_SECRET, client, waiting, with_token
 
 __all__ = ["fleet"]
 
-SECRETS = {"n1": NODE_SECRET, "n2": OTHER_SECRET}
-JOINING = {"VolumeID": "of-default", "BootID": "boot", "RunID": "run"}
 MOVE = "/v1/volume/csi/of-default/move"
-READS = 'namespace "default" { policy = "read" }'
-
-
-async def prepare(api, id):
-    rules = 'plugin { policy = "write" } namespace "default" { capabilities = ["csi-mount-volume"] }'
-    assert (await put(api, f"/v1/acl/policy/node-{id}", {"Name": f"node-{id}", "Rules": rules}, MANAGEMENT))[0] == 200
-    assert (await put(api, f"/v1/node/{id}/attachments", {"BootID": "boot", "WorkIndex": 1}, SECRETS[id]))[0] == 200
-
-
-async def join(api, *ids):
-    for id in ids:
-        await prepare(api, id)
-        assert (await put(api, f"/v1/node/{id}/standby", JOINING, SECRETS[id]))[0] == 200
 
 
 async def listed(api, query="", secret=MANAGEMENT):

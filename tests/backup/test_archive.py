@@ -16,21 +16,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.backup.archive import BARE_LAYOUT, BackupMeta, BadBackup, digest_header, pack, unpack
-
-STATE = b"some state " * 500
-META = BackupMeta("2-7-1", 7, 2, len(STATE), cluster_id="c", time="2023-11-14T22:13:20Z", build="0.1.0")
-PACKED = pack(META, [STATE[:1000], STATE[1000:]])
-
-
-def archive(entries: dict[str, bytes], kind: bytes = tarfile.REGTYPE) -> bytes:
-    packed = io.BytesIO()
-    with tarfile.open(fileobj=packed, mode="w:gz") as written:
-        for name, data in entries.items():
-            entry = tarfile.TarInfo(name)
-            entry.size, entry.type = len(data), kind
-            written.addfile(entry, io.BytesIO(data))
-    return packed.getvalue()
+from tests.backup.helpers import META, PACKED, STATE, archive
+from volstore.backup.archive import BARE_LAYOUT, BadBackup, digest_header, pack, unpack
 
 
 def entries(packed: bytes = PACKED) -> dict[str, bytes]:

@@ -15,24 +15,13 @@ from pathlib import Path
 import pytest
 from moto import settings
 
-from tests.backup.storage import bucket
+from tests.backup.helpers import address, s3
 from volstore.backup import destinations
 from volstore.backup.destinations import DestinationError, destination_at, located, ours
 
+__all__ = ["address", "s3"]
+
 OLD, NEW = "volstore-20260101-1767225600.snap", "volstore-20260102-1767312000.snap"
-
-
-@pytest.fixture
-def s3(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    with bucket(monkeypatch) as name:
-        yield f"s3://{name}"
-
-
-@pytest.fixture(params=["folder", "bucket"])
-def address(request: pytest.FixtureRequest, tmp_path: Path) -> str:
-    if request.param == "folder":
-        return str(tmp_path)
-    return f"{request.getfixturevalue('s3')}/of/volstore"
 
 
 def test_a_file_that_is_written_is_listed_read_and_removed(address: str) -> None:

@@ -3,35 +3,18 @@
 from __future__ import annotations
 
 import os
-from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
-from tests.backup.test_destinations import address, s3
-from volstore.backup.archive import BackupMeta, pack
-from volstore.backup.destinations import Destination, destination_at, new_name
+from tests.backup.helpers import BEGAN, DAY, OWNER, address, backup, s3, save
+from volstore.backup.destinations import Destination, destination_at
 from volstore.backup.pruning import Owner, prune, survey
 
 __all__ = ["address", "s3"]
 
-DAY = 86_400
-BEGAN = 1_700_000_000
 NOW = 4_000_000_000
 """After the dates that the places give to what a test writes."""
-OWNER = Owner("c1", BEGAN * 10**9, 1000)
-
-
-def backup(day: float, index: int = 5, origin: int = OWNER.origin, cluster: str = "c1") -> bytes:
-    time = f"{datetime.fromtimestamp(BEGAN + day * DAY, UTC):%Y-%m-%dT%H:%M:%SZ}"
-    return pack(BackupMeta("id", index, 1, 1, cluster_id=cluster, time=time, origin=origin), [b"1"])
-
-
-def save(there: Destination, day: float, **meta) -> str:
-    """Save a backup of so many days after the cluster began."""
-    name = new_name(datetime.fromtimestamp(BEGAN + day * DAY, UTC))
-    there.write(name, backup(day, **meta))
-    return name
 
 
 def pruned(there: Destination, days: float = 1, owner: Owner | None = OWNER, written: str = "") -> list[str]:

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from cluster.storage.sealing import Keyring, key_id_of, key_name
 from tests import chance
-from tests.backup.test_archive import META, PACKED, STATE, archive
+from tests.backup.helpers import META, PACKED, STATE, archive
 from volstore.backup import sealed as sealed_backup
 from volstore.backup.archive import BARE_LAYOUT, BackupMeta, BadBackup, pack, unpack
 from volstore.backup.sealed import BLOCK_BYTES, BackupKeys

@@ -33,7 +33,7 @@ import aiohttp
 from tests.bench.processes import peak_mib, reset_peak
 from tests.http.json.hostile_bodies import FULL, SHAPES
 from tests.process.agents import Agent, add_plugin, agents, leader, volume
-from tests.process.test_bodies import AT_ONCE, HOSTILE
+from tests.process.helpers import AT_ONCE, HOSTILE
 
 _LISTERS = 48
 _EVERY = 0.02

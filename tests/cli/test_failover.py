@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.cli.conftest import write
-from tests.cli.volumes.test_apply import block
-from tests.core.attachments.test_attachments import managed
+from tests.cli.volumes.helpers import block
+from tests.core.attachments.helpers import managed
 from tests.saved import SAVED
 from volstore.cli.nodes import fences
 

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.cli.conftest import Cli, write
-from tests.cli.test_own_server import registry
+from tests.cli.own_server import registry
 from tests.core.machine import allocation, node, put_node, put_volumes, volume
 from tests.http.registry import InProcessRegistry
 from volstore.core.claims.allocation_commands import PutAllocations

@@ -3,40 +3,24 @@
 from __future__ import annotations
 
 import json
-import logging
 import os
 import shlex
-from collections.abc import AsyncIterator
 
 import pytest
-import structlog
 import yaml
 from msgspec.structs import replace
 
 from tests.cli.conftest import Cli, write
+from tests.cli.own_server import registry
 from tests.core.machine import volume
 from tests.http.registry import InProcessRegistry
 from volstore.api import history as endpoint
-from volstore.api.routes import api_server
 from volstore.cli import history
 from volstore.core.legacy.fall_backs import RegisterVolumesV2
 from volstore.core.volumes.commands import DeregisterVolume
-from volstore.http.server.settings import HttpSettings
-from volstore.server.sample import sample_nodes, try_next
+from volstore.server.sample import try_next
 
-
-@pytest.fixture
-async def registry(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[InProcessRegistry]:
-    """Serves the sample data of --dev at VOLSTORE_ADDR. Its logs would come out as the command's output."""
-    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
-    registry = InProcessRegistry()
-    for command in sample_nodes():
-        registry.apply(command)
-    server = api_server(registry, HttpSettings(deadline=0.3))
-    monkeypatch.setenv("VOLSTORE_ADDR", await server.start("127.0.0.1", 0))
-    yield registry
-    await server.stop()
-    structlog.reset_defaults()
+__all__ = ["registry"]
 
 
 async def test_a_volume_goes_through_its_life(registry: InProcessRegistry, cli: Cli) -> None:

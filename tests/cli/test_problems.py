@@ -7,7 +7,7 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.test_attachments import managed
+from tests.core.attachments.helpers import managed
 from tests.core.machine import allocation, fingerprint, node, put_node, volume
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import TargetState, VolumeState

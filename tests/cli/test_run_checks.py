@@ -8,6 +8,7 @@ import subprocess
 import pytest
 
 from tests.csi.world import needs_root
+from tests.waiting import eventually
 from volstore.linux.workload import Children
 from volstore.run import checks
 
@@ -38,12 +39,6 @@ async def checked(volume, seconds):
         loop.remove_signal_handler(signal.SIGCHLD)
 
 
-async def until(condition):
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110  # some verdicts come with time alone
-            await asyncio.sleep(0.02)
-
-
 def fill(volume):
     subprocess.run(["dd", "if=/dev/zero", f"of={volume}/filler", "bs=1k"], capture_output=True)
 
@@ -55,7 +50,7 @@ def freeze(volume, option):
 async def test_a_full_disk_works(volume):
     fill(volume)
     async with checked(volume, 60) as (check, _):
-        await until(lambda: check.is_settled)
+        await eventually(lambda: check.is_settled)
         assert check.doubt == ""
 
 
@@ -63,7 +58,7 @@ async def test_a_frozen_disk_hangs_and_the_verdict_is_withdrawn_after_the_thaw(v
     monkeypatch.setattr(checks, "STORAGE_INTERVAL", 0.1)
     freeze(volume, "--freeze")
     async with checked(volume, 0.5) as (check, watching):
-        await until(lambda: check.is_hung)
+        await eventually(lambda: check.is_hung)
         watching.cancel()
         await check.end()
         assert check.doubt == "the storage of v doesn't answer"

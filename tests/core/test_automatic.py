@@ -3,12 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.test_attachments import report
-from tests.core.backups.test_restore import backup_of, restore
+from tests.core.attachments.helpers import report
+from tests.core.backups.helpers import backup_of, restore
 from tests.core.machine import allocation, volume
-from tests.core.test_one_writer import MANY, takes
-from tests.core.test_services import SECOND, problems
-from tests.core.test_standbys import KEY, claim, fleet, join
+from tests.core.standbys import KEY, MANY, SECOND, claim, fleet, join, problems, takes
 from volstore.core.attachments.problems import of_registry
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim

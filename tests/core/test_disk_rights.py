@@ -7,7 +7,7 @@ and with rights in both. A new command that ordinary callers may send fails here
 import pytest
 from msgspec.structs import replace
 
-from tests.core.acl.test_access import do_as, hashed, put_policy, put_token
+from tests.core.acl.access import do_as, hashed, put_policy, put_token
 from tests.core.kept.conftest import DAILY, WITH_BIN, Site
 from tests.core.lifecycle.fleet import wanted
 from tests.core.machine import node

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from hashlib import sha256
-
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.test_attachments import managed, report
+from tests.core.attachments.helpers import report
+from tests.core.failover import KEY, PASSWORD, answer, backup, begin, begun, fence, fleet, holder, problems, restore
 from tests.core.machine import Machine, allocation, node, put_node, volume
 from volstore.api.events.summaries import change_words
 from volstore.api.failover.work import fencing_view
 from volstore.backup.differences import differences
 from volstore.core.attachments.commands import FenceNode, ReportOutcome
-from volstore.core.backups.commands import BeginRestore, ConfirmNodes, NoteRecovery, RestoreBackup, RestorePiece
+from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
@@ -21,7 +20,6 @@ from volstore.core.failover import tables
 from volstore.core.failover.brakes import paused
 from volstore.core.failover.commands import (
     AssignCheckers,
-    BeginFence,
     DeleteFenceDevice,
     PauseFailover,
     ReportCheck,
@@ -29,7 +27,6 @@ from volstore.core.failover.commands import (
     ReviewFence,
     SetFailover,
 )
-from volstore.core.failover.problems import of_failover
 from volstore.core.failover.rules import is_automatic
 from volstore.core.history.changes import undone
 from volstore.core.history.reading import changes_of
@@ -37,73 +34,12 @@ from volstore.core.legacy.fall_backs import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys.commands import JoinQueue
 from volstore.core.volumes.commands import DeregisterVolume
-from volstore.protocol.fence_devices import ATTRIBUTE
 from volstore.server.leader.duties import steps
-
-KEY = ("default", "v")
-PASSWORD = "hunter2; $(x)"
-
-
-def fleet(*, attaches=False, claimed=True):
-    """The automatic volume v is on a, and b waits for it. c has no fence device."""
-    machine = Machine().measured()
-    for id in "abc":
-        told = managed(id, attaches=attaches)
-        machine.done(replace(told, node=replace(told.node, attributes={ATTRIBUTE: "/usr/sbin"})))
-        report(machine, id)
-    machine.register(volume("v", access_mode="single-node-writer"))
-    machine.done(SetFailover(*KEY, "automatic"))
-    machine.done(PutAllocationsAnywhere(tuple(allocation(id, node_id=id) for id in "abc")))
-    for id in "ab":
-        machine.done(PutFenceDevice(id, "fence_ipmilan", {"ip": f"bmc-{id}", "password": PASSWORD}))
-    if claimed:
-        machine.done(ClaimVolume(*KEY, "a", WRITE))
-        machine.done(JoinQueue(*KEY, "b", "boot", "run"))
-        if not attaches:
-            report(machine, "a", "a", staged=True)
-    return machine
-
-
-def begin(machine, executor="b"):
-    return machine.do(BeginFence("a", machine.node("a").modify_index, executor))
-
-
-def begun(machine=None):
-    machine = machine or fleet()
-    machine.done(SetNodeStatus("a", "down"))
-    assert begin(machine).status == 200
-    return machine
-
-
-def fence(machine):
-    return list(machine.state.failover.fences)[-1]
-
-
-def answer(machine, result="off", **more):
-    return machine.do(ReportFence(fence(machine).id, fence(machine).attempt, result, **more))
 
 
 def review(machine):
     machine.do(ReviewFence(fence(machine).id))
     return fence(machine).state
-
-
-def holder(machine):
-    return "".join(machine.volume("v").write_claims)
-
-
-def problems(machine):
-    return " | ".join(f"{one.kind}: {one.text}" for one in of_failover(machine.state))
-
-
-def restore(machine, data, by=RestoreBackup, **how):
-    machine.done(BeginRestore("r", len(data), sha256(data).digest()))
-    machine.done(RestorePiece("r", 1, data))
-    machine.done(by("r", **how))
-
-
-def backup(machine):
-    return b"".join(machine.fsm.capture().chunks())
 
 
 def test_a_confirmed_off_frees_the_volume_and_a_new_empty_boot_lifts_the_fence():

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.test_attachments import managed, report
-from tests.core.attachments.test_sharing import restored
-from tests.core.test_failover import answer, backup, begin, begun, fence, fleet, holder, problems, restore
+from tests.core.attachments.helpers import managed, report
+from tests.core.attachments.sharing import restored
+from tests.core.failover import answer, backup, begin, begun, fence, fleet, holder, problems, restore
 from volstore.api.failover.work import fencing_view
 from volstore.backup.differences import differences
 from volstore.core.attachments.commands import FenceNode

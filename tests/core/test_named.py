@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.core.acl.test_access import COMMANDS
+from tests.core.acl.access import COMMANDS
 from tests.core.machine import volume
 from volstore.core.acl.commands import PutClusterKeys
 from volstore.core.attachments.commands import ReportAttachments

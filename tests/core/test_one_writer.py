@@ -2,29 +2,22 @@
 
 import pytest
 
-from tests.core.attachments.test_attachments import report
-from tests.core.attachments.test_sharing import restored
-from tests.core.backups.test_restore import backup_of
+from tests.core.attachments.helpers import report
+from tests.core.attachments.sharing import restored
+from tests.core.backups.helpers import backup_of
 from tests.core.machine import volume
-from tests.core.test_standbys import KEY, claim, fleet, join, states
+from tests.core.standbys import KEY, MANY, claim, fleet, join, states, takes
 from volstore.core.backups.restored import waits
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.standbys.commands import LeaveQueue
 
-MANY = "multi-node-multi-writer"
-
 
 def adopted(mode=MANY, queued="ab"):
     machine = fleet(mode, queued=queued)
     machine.done(AdoptLevel(10))
     return machine
-
-
-def takes(machine, id):
-    machine.done(claim(id))
-    report(machine, id, id, staged=True)
 
 
 def test_a_second_host_may_read_but_not_write_until_the_queue_ends():

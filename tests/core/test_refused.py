@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.attachments.test_attachments import report
-from tests.core.attachments.test_sharing import restored
+from tests.core.attachments.helpers import report
+from tests.core.attachments.sharing import restored
+from tests.core.failover import KEY, begin, fleet
 from tests.core.machine import drain_node
-from tests.core.test_failover import KEY, begin, fleet
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE

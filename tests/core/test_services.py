@@ -4,58 +4,25 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.attachments.test_attachments import report
-from tests.core.attachments.test_sharing import restored
-from tests.core.backups.test_restore import backup_of
+from tests.core.attachments.helpers import report
+from tests.core.attachments.sharing import restored
+from tests.core.backups.helpers import backup_of
 from tests.core.machine import volume
-from tests.core.test_standbys import KEY, claim, fleet, join, states
-from volstore.core.attachments.problems import of_volume
+from tests.core.standbys import KEY, SECOND, claim, fleet, join, leave, problems, running, service, states, tell
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover import demand
 from volstore.core.failover.commands import SetFailover
-from volstore.core.legacy.fall_backs import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.standbys.commands import JoinQueueWithOthers, LeaveQueue, MoveVolume
-from volstore.core.standbys.services import FORGOTTEN_AFTER, ReportService, pause_left
+from volstore.core.standbys.services import FORGOTTEN_AFTER, pause_left
 from volstore.core.state import State
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.protocol import service_events as events
 
-SECOND = 10**9
-
-
-def tell(machine, node, event, text="", **more):
-    return machine.done(ReportService(*KEY, node, event, text, **more))
-
-
-def running(*, automatic=True, queued="abc"):
-    machine = fleet(queued=queued)
-    for node in "abcd":
-        machine.done(PutFenceDevice(node, "fence_ipmilan", {"ip": node}))
-    machine.done(SetFailover(*KEY, "automatic" if automatic else "manual"))
-    machine.done(claim("a"))
-    report(machine, "a", "a", staged=True)
-    tell(machine, "a", events.WELL)
-    return machine
-
-
-def service(machine):
-    return machine.state.standbys.service(KEY)
-
 
 def looks(machine, node, event):
     tell(machine, node, event, sickness=service(machine).sickness.index)
-
-
-def problems(machine, seconds=0):
-    found = of_volume(machine.state, machine.state.volume(*KEY), machine.state.stamp + seconds * SECOND)
-    return {problem.kind: problem.text for problem in found}
-
-
-def leave(machine, node):
-    machine.done(ReleaseClaim(*KEY, node, 3))
-    report(machine, node)
 
 
 def test_a_fence_needs_a_stuck_holder_and_a_standby_that_reaches_the_storage():

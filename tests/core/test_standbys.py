@@ -6,49 +6,25 @@ import random
 
 import pytest
 
-from tests.core.attachments.test_attachments import managed, report
-from tests.core.attachments.test_sharing import restored
-from tests.core.backups.test_restore import backup_of, restore
-from tests.core.machine import Machine, allocation, drain_node, fingerprint, node, put_managed_node, volume
+from tests.core.attachments.helpers import report
+from tests.core.attachments.sharing import restored
+from tests.core.backups.helpers import backup_of, restore
+from tests.core.machine import Machine, drain_node, fingerprint, node, put_managed_node, volume
+from tests.core.standbys import KEY, NODES, claim, fleet, join, states
 from volstore.backup.differences import differences
 from volstore.core.attachments import problems
 from volstore.core.attachments.commands import FenceNode, ReportOutcome
 from volstore.core.attachments.rows import ASSIGNED
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.history.changes import MOVED
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.standbys import queue
-from volstore.core.standbys.commands import JoinQueue, LeaveQueue, MoveVolume
+from volstore.core.standbys.commands import LeaveQueue, MoveVolume
 from volstore.core.standbys.rows import CALLED, HOLDING, WAITING
 from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.commands import DeregisterVolume
-
-NODES = "abcd"
-KEY = ("default", "v")
-
-
-def fleet(mode="single-node-writer", *, attaches=False, queued="abc"):
-    """Volume v, and nodes with an allocation of their own name."""
-    machine = Machine().measured()
-    for id in NODES:
-        machine.done(managed(id, attaches=attaches))
-        report(machine, id)
-    machine.register(volume("v", access_mode=mode))
-    machine.done(PutAllocationsAnywhere(tuple(allocation(id, node_id=id) for id in NODES)))
-    for id in queued:
-        machine.done(join(id))
-    return machine
-
-
-def join(id, run="run", boot="boot"):
-    return JoinQueue(*KEY, id, boot, run)
-
-
-def claim(id, mode=WRITE):
-    return ClaimVolume(*KEY, id, mode, resume=True)
 
 
 def held(**options):
@@ -56,10 +32,6 @@ def held(**options):
     machine.done(claim("a"))
     report(machine, "a", "a", staged=True)
     return machine
-
-
-def states(machine):
-    return " ".join(f"{row.node_id}:{row.state}" for row in machine.state.standbys.of_volume(*KEY))
 
 
 def test_the_first_is_called_and_the_others_learn_who_holds():

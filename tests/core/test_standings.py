@@ -3,8 +3,7 @@
 import pytest
 
 from tests.core.machine import volume
-from tests.core.test_services import SECOND, claim, leave, problems, running, service, tell
-from tests.core.test_standbys import KEY, states
+from tests.core.standbys import KEY, SECOND, claim, leave, problems, running, service, states, tell
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.attachments.problems import of_registry
 from volstore.core.cluster_commands import AdoptLevel

@@ -4,7 +4,7 @@ import time
 
 import pytest
 
-from tests.core.attachments.test_attachments import fleet, release, report, take
+from tests.core.attachments.helpers import fleet, release, report, take
 from volstore.api.attachments.usage import families
 from volstore.api.events.summaries import change_words
 from volstore.core.attachments.problems import VOLUME_ABNORMAL, of_registry, of_volume

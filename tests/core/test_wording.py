@@ -7,42 +7,16 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.test_attachments import call, end, fleet, given_up, managed, release, report, take, the
-from tests.core.machine import allocation, drain_node, volume
+from tests.core.attachments.helpers import call, fleet, given_up, managed, release, take, the
+from tests.core.machine import drain_node, volume
+from tests.core.wording import claim, holding, shown
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.rows import WRITE
-from volstore.core.legacy.fall_backs import ClaimVolumeV3
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.core.volumes.rows import Topology
 from volstore.core.wording import fence_advice, for_people
 
 ODD_IDS = ["n9", "-off", "--", "$(reboot)", "a'b", "x);"]
-
-
-def shown(machine, command):
-    outcome = machine.do(command)
-    assert outcome.status == 409
-    text = for_people(machine.state, outcome.text, "default")
-    assert for_people(machine.state, text, "default").count("(up)") == text.count("(up)")
-    return text
-
-
-def claim(allocation_id, volume_id="v"):
-    return ClaimVolumeV3("default", volume_id, allocation_id, WRITE)
-
-
-def holding(id="n9", *, attaches=False):
-    """The node `id`, called web-9, has mounted v."""
-    machine, put = fleet(attaches=attaches), managed(id, attaches=attaches)
-    machine.done(replace(put, node=replace(put.node, name="web-9")))
-    machine.done(PutAllocationsAnywhere((allocation("a9", node_id=id),)))
-    assert take(machine, "a9")[0] == 200
-    if attaches:
-        end(machine)
-    report(machine, id, "a9", staged=True)
-    return machine
 
 
 def add_namesake(machine):

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.test_attachments import release
-from tests.core.test_wording import claim, holding, shown
+from tests.core.attachments.helpers import release
+from tests.core.wording import claim, holding, shown
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume

@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.core.attachments.test_attachments import fleet
+from tests.core.attachments.helpers import fleet
 from tests.http.cluster_admin import ONE_NODE
 from tests.http.routes import API
 from volstore.api.attachments import health, storage, usage

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from prometheus_client.core import Metric
 
-from tests.core.attachments.test_attachments import fleet
+from tests.core.attachments.helpers import fleet
 from volstore.api.attachments import health, storage, usage
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.metrics import Figures, families

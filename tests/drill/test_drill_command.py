@@ -7,16 +7,16 @@ import os
 import signal
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
+from tests.drill.helpers import left_of
 from volstore.cli import main
 from volstore.drill.targets import namespaces
-from volstore.drill.targets.cleanup import PREFIX, remove_leftovers
+from volstore.drill.targets.cleanup import remove_leftovers
 
 pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 LIMIT = 110.0
@@ -88,21 +88,6 @@ def begun(tmp_path: Path) -> Iterator[subprocess.Popen[str]]:
         process.kill()
         process.communicate()
         remove_leftovers()
-
-
-def left_of(pid: int) -> list[str]:
-    """Leftovers of the drill that ran as this process: folders, network namespaces, processes, mounts."""
-    name = f"{PREFIX}{pid}-"
-    found = [path.name for path in Path(tempfile.gettempdir()).glob(f"{name}*")]
-    found += [path.name for path in Path("/run/netns").glob(f"{name}*")]
-    for process in Path("/proc").glob("[0-9]*/cmdline"):
-        try:
-            arguments = process.read_bytes().decode(errors="replace")
-        except (FileNotFoundError, ProcessLookupError):
-            continue
-        found += [arguments.replace("\0", " ")] if name in arguments else []
-    mounts = Path("/proc/self/mountinfo")
-    return found + [line for line in (mounts.read_text().splitlines() if mounts.exists() else []) if name in line]
 
 
 def test_a_killed_leader_costs_nothing_but_time_and_a_report_says_so(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.drill.test_drill_command import left_of
+from tests.drill.helpers import left_of
 from volstore.drill.hosts import records
 from volstore.drill.hosts.records import Record
 from volstore.drill.targets import namespaces

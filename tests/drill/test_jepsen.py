@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.drill.checks.test_linearizability import GOOD
+from tests.drill.checks.helpers import GOOD
 from tests.drill.recorded import recorded
 from volstore.drill.checks.history import writes
 from volstore.drill.checks.linearizability import Operation, linearizable, register

@@ -14,8 +14,8 @@ from tests.hosts.backups import FOLDER, PASSWORD, cluster, crawling, erase, serv
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import HUB, until
 from tests.node.backups import servers
+from tests.node.backups.helpers import flip_a_byte, largest
 from tests.node.backups.servers import REST_PORT, REST_SECRETS, S3_PORT, S3_SECRETS
-from tests.node.backups.test_jobs import flip_a_byte, largest
 
 _SQLITE = """\
 import sqlite3

@@ -5,13 +5,9 @@ from __future__ import annotations
 import json
 import os
 
+from tests.hosts.helpers import FENCE, QUIET, WRITER, running, set_up_docker
 from tests.hosts.lab import until
 
-QUIET = "--pull=never --network=none"
-WRITER = (
-    'sh -c \'trap "echo stopped > /data/last-words; exit" TERM;'
-    " while :; do echo $HOSTNAME >> /data/log; sleep 0.2; done'"
-)
 SHUTDOWNS = int(os.environ.get("LAB_SHUTDOWNS", "2"))
 SERVICE = """\
 [Unit]
@@ -31,13 +27,6 @@ ExecStart=/opt/volstore/bin/python -c "from volstore.node.frontends.engines impo
 from volstore.cli import main; main(['node', 'run', '--config', '/etc/volstore/node.toml'])"
 """
 """A node agent that lets an engine wait for 3 s instead of 110."""
-FENCE = """\
-#!/bin/sh
-eval "$(grep -E '^(action|plug)=')"
-[ "$action" = off ] && touch /srv/shared/$plug.off
-[ "$action" = status ] && [ -e /srv/shared/$plug.off ] && exit 2
-exit 0
-"""
 
 
 def node_id(lab, host):
@@ -54,16 +43,6 @@ def shut_down_leaves_nothing(lab, host):
         host.boot()
         journal = host.run("journalctl --no-pager --no-hostname -b -1 -n 120").stdout
         raise AssertionError(f"{journal}\n{left}")
-
-
-def running(host, engine="docker"):
-    return sorted(host.sh(f"{engine} ps --format '{{{{.Names}}}}'").split())
-
-
-def set_up_docker(host, **settings):
-    host.write("/etc/docker/daemon.json", json.dumps(json.loads(host.sh("cat /etc/docker/daemon.json")) | settings))
-    host.sh("systemctl enable docker")
-    host.engine("docker")
 
 
 def test_clean_shutdowns_leave_no_volume_behind_also_with_live_restore(lab):

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import time
 
+from tests.hosts.helpers import FENCE, SERVICE, TIMES
 from tests.hosts.lab import until
-from tests.hosts.test_comebacks import FENCE
-from tests.hosts.test_node_agent_troubles import SERVICE, TIMES
 
 ALWAYS_OFF = '#!/bin/sh\ngrep -q "^action=status" && exit 2\nexit 0\n'
 

@@ -7,7 +7,7 @@ import random
 import subprocess
 import time
 
-from tests.hosts.test_engines import ENGINES, QUIET, kill_agent, lab, until_nothing_is_left
+from tests.hosts.engines import ENGINES, QUIET, kill_agent, lab, until_nothing_is_left
 
 __all__ = ["lab"]
 

@@ -7,10 +7,11 @@ import subprocess
 
 import pytest
 
+from tests.hosts.engines import ENGINES, QUIET, kill_agent, lab, until_nothing_is_left, volumes
 from tests.hosts.lab import until
 
-ENGINES = ("docker", "podman")
-QUIET = "--pull=never --network=none --stop-timeout=0"
+__all__ = ["lab"]
+
 COMPOSE = """\
 version: "3.4"
 services:
@@ -19,18 +20,6 @@ volumes:
   data: {name: orders, driver: volstore, driver_opts: {class: default, size: 1GiB}}
   work: {driver: volstore, driver_opts: {class: scratch}}
 """
-
-
-@pytest.fixture(scope="module")
-def lab(module_lab):
-    module_lab.start_server()
-    for host in module_lab.nodes("alpha", "beta"):
-        for engine in ENGINES:
-            host.engine(engine)
-    classes = {"default": {}, "scratch": {"DeleteOnRemove": True}, "fast": {"Prefix": "fast-"}}
-    for name, fields in classes.items():
-        module_lab.api("PUT", f"/v1/class/{name}", {"Name": name, "PluginID": "dir", **fields})
-    return module_lab
 
 
 @pytest.fixture
@@ -48,21 +37,6 @@ def run(host, engine, volume, script, *flags):
     return (
         host.container(engine, *flags, "-v", f"{volume}:/data", "bb", "sh", "-c", script).stdout or "\n"
     ).splitlines()[-1]
-
-
-def volumes(lab):
-    return {volume["ID"]: volume for volume in lab.api("GET", "/v1/volumes?type=csi")}
-
-
-def until_nothing_is_left(lab, seconds=60):
-    until(lambda: not any(one["CurrentWriters"] for one in volumes(lab).values()), "no claim is left", seconds)
-    for host in lab.hosts:
-        until(lambda host=host: "/var/lib/volstore/csi/" not in host.sh("cat /proc/mounts"), "no mount is left")
-        assert host.sh("for e in docker podman; do $e volume ls -q --filter driver=local; done") == ""
-
-
-def kill_agent(host):
-    host.sh("systemctl kill --kill-whom=main -s KILL volstore-node")
 
 
 def test_data_follows_a_container_to_the_other_host_and_engine(lab, a, b):

@@ -4,9 +4,9 @@ import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.hosts.helpers import as_after_pip, typed
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import until
-from tests.hosts.test_setup import as_after_pip, typed
 from volstore import shipped
 
 PASSWORD = "a-password-that-must-not-lie-around"

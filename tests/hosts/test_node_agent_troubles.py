@@ -7,18 +7,13 @@ import time
 
 import pytest
 
+from tests.hosts.helpers import SERVICE, TIMES
 from tests.hosts.lab import until
 from tests.hosts.switches import power_switch
 from volstore.drill.hosts import fence
 
-TIMES = 'min_heartbeat_ttl = "5s"\nheartbeat_grace = "6s"\n'
 LONGER_THAN_THE_TIME_OUT = 9
 STATE_DIR = "/srv/agent-disk"
-SERVICE = """[Unit]
-After=volstore-node.service
-[Service]
-ExecStart=/opt/volstore/bin/volstore run db /srv/db -- sleep infinity
-"""
 
 
 @pytest.fixture

@@ -3,24 +3,10 @@
 import re
 from concurrent.futures import ThreadPoolExecutor
 
+from tests.hosts.helpers import as_after_pip, typed
 from tests.hosts.lab import until
-from volstore import shipped
 
 _CLASS = """echo 'class "default" { plugin_id = "dir" }' | volstore class apply -"""
-
-
-def typed(host, script):
-    return host.sh(f"unset VOLSTORE_ADDR; {script}")
-
-
-def as_after_pip(host):
-    """Without the package's files and user, and with the program where a server's sandbox hides it."""
-    packaged = " ".join(str(file.path) for file in shipped.files("/lib/systemd/system"))
-    host.sh(
-        f"rm {packaged}; userdel volstore; systemctl daemon-reload;"
-        "mv /opt/volstore /root/venv; sed -i 1s,/opt/volstore,/root/venv, /root/venv/bin/volstore;"
-        "ln -sf /root/venv/bin/volstore /usr/bin/volstore"
-    )
 
 
 def test_four_commands_lead_to_a_container_with_a_volume(lab):

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import json
 
+from tests.hosts.helpers import FENCE, QUIET, TIMES, WRITER, running, set_up_docker
 from tests.hosts.lab import until
-from tests.hosts.test_comebacks import FENCE, QUIET, WRITER, running, set_up_docker
-from tests.hosts.test_node_agent_troubles import TIMES
 
 LIKE_A_QUADLET = f"""\
 [Service]

@@ -5,9 +5,9 @@ import shutil
 import subprocess
 import sys
 
+from tests.hosts.helpers import typed
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import until
-from tests.hosts.test_setup import typed
 from tests.process.builds import LAST_RELEASE
 from tests.releases.trees import check_out
 from volstore import shipped

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.machines.cluster import until
-from tests.machines.test_nfs import check_that_only_the_used_volume_stays
+from tests.machines.helpers import check_that_only_the_used_volume_stays
 
 _SHARE = "[global]\nmap to guest = Bad User\nload printers = no\n[volumes]\npath = /smb\nwritable = yes\n"
 _SHARE += "guest ok = yes\nforce user = root\n"

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from tests.csi.fleet import Fleet, fleet_of
 from tests.csi.world import PLUGIN, needs_root, until
-from tests.node.reconcile.test_leaving import done, told
+from tests.node.reconcile.helpers import done, told
 from volstore.cli.attachments import node_agent
 from volstore.client import Connection, HttpError, SyncClient
 from volstore.server import offline

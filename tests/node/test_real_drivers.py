@@ -12,15 +12,13 @@ from urllib.parse import quote
 import pytest
 from grpclib.server import Server
 
-from tests.replay import REFERENCE
+from tests.node.helpers import EXCHANGES, Family
 from volstore.csi import messages
 from volstore.csi.calls import CODEC, CallFailed, Driver, secrets_in, shown
 from volstore.csi.serving import Answer, Refusal, Served, listen
 from volstore.node.plugins.plugins import take_fingerprint
 from volstore.node.reconcile.operations import _request
 from volstore.protocol.work import Operation
-
-EXCHANGES = [json.loads(line) for line in (REFERENCE / "csi-exchanges.jsonl").read_text().splitlines()]
 
 
 class Recorded:
@@ -61,17 +59,6 @@ async def play(path: Path) -> None:
     driver.close()
     server.close()
     await server.wait_closed()
-
-
-class Family:
-    """Drivers of one name as `take_fingerprint` asks them."""
-
-    def __init__(self, name: str) -> None:
-        self._said = {one["call"]: one for one in reversed(EXCHANGES) if one["driver"].startswith(name)}
-
-    async def call(self, name: str, request: dict[str, Any], *, timeout_seconds: float) -> dict[str, Any]:
-        response: dict[str, Any] = self._said[name]["response"]
-        return response
 
 
 def test_real_drivers_are_understood(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from tests.csi.fleet import SERVER_FLAGS, Fleet
 from tests.csi.world import PLUGIN, contents, needs_root, until
-from tests.process.test_tls import authority, secured
+from tests.process.certificates import authority, secured
 from volstore.client import Connection, HttpError, SyncClient
 
 pytestmark = needs_root

@@ -16,9 +16,9 @@ from contextlib import suppress
 import msgspec
 import pytest
 
-from tests.core.attachments.test_attachments import managed, report
+from tests.core.attachments.helpers import managed, report
+from tests.core.failover import backup, restore
 from tests.core.machine import Machine
-from tests.core.test_failover import backup, restore
 from volstore.api.turns import ticket_views
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery, RestoreBackup

@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from tests.process.agents import Agent, agents, leader, until
-from tests.process.test_removed_token import Client, bootstrapped
+from tests.process.helpers import Client, bootstrapped
 from volstore.cli import main
 from volstore.server.config.keys import create_keys, rotate_keys
 

@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 from tests.bench.certificates import secured_agents
 from tests.process.agents import Agent, add_plugin, agents, free_ports, ready, until
-from tests.process.test_operations import members
+from tests.process.clusters import members
 from volstore.cli.operator.commands import recover
 
 

@@ -16,21 +16,11 @@ import pytest
 
 from tests.http.json.hostile_bodies import FULL, SHAPES
 from tests.process.agents import Agent, add_plugin, agents, leader, volume
+from tests.process.helpers import AT_ONCE, HOSTILE
 
-AT_ONCE = 200
 MOST_MIB = 400
 PACE = 0.02
 """Seconds between two registers of the other client: without a pause they cost more than the attack."""
-HOSTILE = (
-    "900 levels, and a key twice behind",
-    "empty volumes",
-    "small volumes",
-    "volumes with unknown members",
-    "one object of many keys",
-    "a long text of escapes",
-    "quotes",
-    "a key twice in the last",
-)
 
 
 def most_resident_mib(agent: Agent) -> float:

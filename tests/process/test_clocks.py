@@ -15,8 +15,8 @@ import pytest
 
 from tests.process.agents import PLUGIN, Agent, agents, formed, leader, ready, until, volume
 from tests.process.builds import FIRST_RELEASE, release
-from tests.process.test_operations import measured
-from tests.process.test_removed_token import Client, bootstrapped
+from tests.process.clusters import measured
+from tests.process.helpers import Client, bootstrapped
 from volstore.drill.faults import injector
 
 pytestmark = [

@@ -29,7 +29,7 @@ from tests.process.agents import (
     until,
     volume,
 )
-from tests.process.test_operations import calm, cluster, loaded, more, registered
+from tests.process.clusters import calm, cluster, loaded, more, registered
 
 LEADER_KILLS = 4
 TOTAL_KILLS = 5

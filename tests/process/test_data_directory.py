@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from tests.process.agents import Agent, add_plugin, agents, free_ports, get, leader, ready, until, volume
-from tests.process.test_operations import members
+from tests.process.clusters import members
 
 
 async def _write(session: aiohttp.ClientSession, node: Agent, count: int) -> None:

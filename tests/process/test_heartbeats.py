@@ -11,7 +11,7 @@ from typing import Any
 import aiohttp
 
 from tests.process.agents import Agent, agents, formed, get, leader, until
-from tests.process.test_operations import measured
+from tests.process.clusters import measured
 
 QUICK = ("--min-heartbeat-ttl", "300ms", "--heartbeat-grace", "3s")
 REPORT = {"Name": "n", "Status": "ready", "CSINodePlugins": {"p": {"Healthy": True, "Provider": "ebs"}}}

@@ -10,27 +10,12 @@ from unittest import mock
 import pytest
 
 from tests.csi.world import needs_root, until
-from tests.process.test_setup import a_site, node_body, status_of
+from tests.process.sites import a_site, left_on, node_body, remove, restart, status_of
 from volstore.protocol.join_token import parse_join_token
 from volstore.setup.services import Processes, Service
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 PASSWORD = "a-password-that-must-not-lie-around"
-
-
-def restart(site, name, settings=""):
-    with (site.folder / name / "volstore.toml").open("a") as file:
-        file.write(settings)
-    Processes(site.folder / name).stop("volstore")
-    site.done(*site.server(name), on=name)
-
-
-def remove(site, name, *more):
-    return site.run("setup", "remove", "--dir", site.folder / name, *more, on=name)
-
-
-def left_on(site, name):
-    return sorted(str(path.relative_to(site.folder / name)) for path in (site.folder / name).rglob("*"))
 
 
 def guarded_first_server(site):

@@ -9,8 +9,7 @@ from unittest import mock
 import pytest
 
 from tests.csi.world import needs_root, until
-from tests.process.test_leaving import left_on, remove, restart
-from tests.process.test_setup import a_site
+from tests.process.sites import a_site, left_on, remove, restart
 from volstore.linux import mountinfo, syscalls
 from volstore.setup.services import Processes
 

@@ -13,7 +13,7 @@ import aiohttp
 import pytest
 
 from tests.process.agents import add_plugin, agents, digests_agree, formed, volume
-from tests.process.test_tls import authority, context, secured
+from tests.process.certificates import authority, context, secured
 
 LIST = "curl https://localhost:4646/v1/volumes?type=csi&node_id=foo&plugin_id=plugin-id1"
 READ = "curl https://localhost:4646/v1/volume/csi/volume-id1"

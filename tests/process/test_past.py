@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import random
-import subprocess
-import sys
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -13,28 +10,10 @@ import aiohttp
 import pytest
 
 from tests.process.agents import Agent, add_plugin, agents, formed, leader, volume
-from volstore.backup.archive import unpack
+from tests.process.helpers import backup, cli
 from volstore.core.state import State
 
 SNAPSHOTS = ("--snapshot-threshold", "40", "--snapshot-trailing-entries", "5")
-
-
-async def cli(*arguments: str) -> str:
-    """The output of `volstore`, which must succeed."""
-    process = await asyncio.create_subprocess_exec(
-        sys.executable, "-m", "volstore", *arguments, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
-    )
-    out, _ = await process.communicate()
-    assert process.returncode == 0, out
-    return out.decode()
-
-
-async def backup(session: aiohttp.ClientSession, node: Agent, as_of: int | str = "") -> State:
-    query = f"?as_of={as_of}" if as_of else ""
-    async with session.get(f"{node.url}/v1/operator/snapshot{query}") as answer:
-        content = await answer.read()
-        assert answer.status == 200, content
-        return State.restored([unpack(content)[1]])
 
 
 async def moment(session: aiohttp.ClientSession, node: Agent) -> tuple[State, str]:

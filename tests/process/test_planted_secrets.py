@@ -10,7 +10,7 @@ from typing import Any
 import aiohttp
 
 from tests.process.agents import PLUGIN, add_plugin, agents, leader, volume
-from tests.process.test_removed_token import bootstrapped
+from tests.process.helpers import bootstrapped
 from volstore.server.config.keys import create_keys
 
 MARK = "planted-"

@@ -9,37 +9,11 @@ from typing import Any
 
 import aiohttp
 
-from tests.process.agents import PLUGIN, Agent, agents, formed, until, volume
+from tests.process.agents import PLUGIN, Agent, agents, formed, until
+from tests.process.helpers import Client, bootstrapped
 
 REQUESTS = 15
 RULES = 'namespace "default" { policy = "write" } plugin { policy = "read" }'
-
-
-class Client:
-    """Asks with one token."""
-
-    def __init__(self, session: aiohttp.ClientSession, secret: str) -> None:
-        self._session = session
-        self.headers = {"X-Nomad-Token": secret}
-
-    async def do(self, method: str, url: str, body: Any = None) -> tuple[int, str]:
-        async with self._session.request(method, url, json=body, headers=self.headers) as response:
-            return response.status, await response.text()
-
-    async def put(self, url: str, body: Any = None) -> Any:
-        async with self._session.put(url, json=body, headers=self.headers) as response:
-            text = await response.text()
-            assert response.status == 200, text
-            return await response.json() if text else None
-
-    async def register(self, url: str, name: str) -> tuple[int, str]:
-        return await self.do("PUT", f"{url}/v1/volume/csi/{name}", {"Volumes": [volume(name)]})
-
-
-async def bootstrapped(session: aiohttp.ClientSession, url: str) -> Client:
-    async with session.post(f"{url}/v1/acl/bootstrap") as response:
-        assert response.status == 200, await response.text()
-        return Client(session, (await response.json())["SecretID"])
 
 
 async def all_applied(session: aiohttp.ClientSession, client: Client, nodes: list[Agent]) -> None:

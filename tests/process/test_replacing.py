@@ -11,7 +11,7 @@ from pathlib import Path
 import aiohttp
 
 from tests.process.agents import Agent, add_plugin, agents, ready, until, volume
-from tests.process.test_operations import members
+from tests.process.clusters import members
 
 _ENTRIES, _WRITERS = 2500, 20
 _PADDING = "x" * 4000

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests.csi.world import needs_root, until
-from tests.process.test_setup import a_site, status_of
+from tests.process.sites import a_site, status_of
 
 pytestmark = pytest.mark.slow
 

@@ -6,7 +6,7 @@ import stat
 import pytest
 
 from tests.csi.world import needs_root
-from tests.process.test_setup import a_site
+from tests.process.sites import a_site
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("setup-storage"), needs_root]
 

@@ -7,8 +7,7 @@ from unittest import mock
 import pytest
 
 from tests.csi.world import until
-from tests.process.test_leaving import remove, restart
-from tests.process.test_setup import a_site
+from tests.process.sites import a_site, remove, restart
 from volstore.client import HttpError, SyncClient
 from volstore.setup import services
 

@@ -3,51 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
 import aiohttp
 import pytest
 
-from tests.process.agents import Agent, add_plugin, agents, formed, get, ready, until, volume
+from tests.process.agents import Agent, agents, formed, get, ready, until, volume
 from tests.process.builds import FIRST_RELEASE, next_build, release, this_build
-from tests.process.test_operations import calm, joining, loaded, members, more, quiet, registered
+from tests.process.clusters import calm, joining, loaded, members, more, quiet, registered
+from tests.process.upgrades import OFTEN, cluster, started, turned
 from volstore.backup.archive import unpack
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.snapshot import level_of
 
 pytestmark = pytest.mark.xdist_group("builds")  # each process makes builds of its own
-
-OFTEN = ("--snapshot-threshold", "64", "--snapshot-trailing-entries", "16")
-"""Snapshots pass between builds as well as entries."""
-
-
-@asynccontextmanager
-async def cluster(folder: Path, tree: Path, count: int) -> AsyncIterator[tuple[list[Agent], aiohttp.ClientSession]]:
-    """Running nodes of one build, with a leader. Nodes appended to the list end with them."""
-    timeout = aiohttp.ClientTimeout(total=20)
-    with agents(folder, count, *OFTEN) as nodes:
-        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0), timeout=timeout) as session:
-            for node in nodes:
-                node.tree = tree
-                node.start()
-            await formed(session, nodes)
-            await add_plugin(session, nodes[0].url)
-            yield nodes, session
-
-
-async def turned(session: aiohttp.ClientSession, nodes: list[Agent], node: Agent, tree: Path) -> None:
-    """Stop `node`, start it again as another build, and wait until all `nodes` know its level."""
-    assert await asyncio.to_thread(node.stop) == 0
-    await started(session, nodes, node, tree)
-
-
-async def started(session: aiohttp.ClientSession, nodes: list[Agent], node: Agent, tree: Path) -> None:
-    node.tree = tree
-    await asyncio.to_thread(node.start)  # The first start of a build waits for its imports. The writers must go on.
-    await formed(session, nodes)
 
 
 async def joined(session: aiohttp.ClientSession, nodes: list[Agent], tree: Path, name: str) -> Agent:

@@ -8,7 +8,7 @@ from pathlib import Path
 import aiohttp
 
 from tests.process.agents import add_plugin, agents, leader, volume
-from tests.process.test_past import backup, cli
+from tests.process.helpers import backup, cli
 
 SECRET = {"Secrets": {"password": "s3cret"}, "MountOptions": {"FSType": "xfs", "MountFlags": ["user=me"]}}
 CAPABILITIES = [

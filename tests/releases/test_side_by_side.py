@@ -12,8 +12,8 @@ from tests.csi.world import needs_root
 from tests.csi.world import until as wait_until
 from tests.process.agents import PLUGIN, digests_agree, get, until, volume
 from tests.process.builds import FIRST_RELEASE, LAST_RELEASE, release, this_build, with_a_new_fact
-from tests.process.test_operations import calm, loaded, more, quiet, registered
-from tests.process.test_upgrade import cluster, started, turned
+from tests.process.clusters import calm, loaded, more, quiet, registered
+from tests.process.upgrades import cluster, started, turned
 from tests.releases import trees
 from tests.releases.live_node import live_node, shape
 from volstore.core.store.levels import LEVEL

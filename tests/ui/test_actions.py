@@ -9,7 +9,7 @@ from playwright.sync_api import Page, expect
 from tests import chance
 from tests.ui.conftest import put
 from tests.ui.fleet import HOSTILE, allocation, node_id, volumes
-from tests.ui.test_looks import PICTURES, for_everybody
+from tests.ui.looks import PICTURES, for_everybody
 
 FILE = """
 id        = "{id}"

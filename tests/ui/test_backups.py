@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import Page, expect
 
+from tests.ui.helpers import card, host, page, phones, press, submit
 from tests.ui.hosts import Host, send
-from tests.ui.test_lifecycle import card, host, page, phones, press, submit
 
 __all__ = ["host", "page", "phones"]
 pytestmark = pytest.mark.timeout(300)

@@ -12,10 +12,10 @@ from playwright.sync_api import Browser, Locator, Page, Route, expect
 from tests.core.lifecycle.driver import Driver
 from tests.process.agents import agents, formed
 from tests.ui.conftest import run, watched
+from tests.ui.helpers import card, press, submit
 from tests.ui.hosts import GIB, Host, send
+from tests.ui.looks import for_everybody
 from tests.ui.tabs import Tabs
-from tests.ui.test_lifecycle import card, press, submit
-from tests.ui.test_looks import for_everybody
 from volstore.protocol.volume_users import CONTAINER, SERVICE, User
 
 pytestmark = pytest.mark.timeout(300)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from playwright.sync_api import Page, expect
 
+from tests.ui.helpers import card, host, page, phones, press, submit
 from tests.ui.hosts import Host
-from tests.ui.test_lifecycle import card, host, page, phones, press, submit
 from volstore.protocol.plugin_properties import INCONSISTENT
 
 __all__ = ["host", "page", "phones"]

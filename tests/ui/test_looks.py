@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Literal
 
 import pytest
 from playwright.sync_api import Page, expect
 
 from tests.ui.fleet import allocation_id, node_id
+from tests.ui.looks import AXE, PICTURES, violations
 
-AXE = Path(__file__).parent / "node_modules/axe-core/axe.min.js"
-RULES = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"]
 PAGES = {
     "overview": "",
     "volumes": "#/volumes",
@@ -35,7 +33,6 @@ PAGES = {
     "nowhere": "#/nowhere",
     "nothing": "#/volumes?search=nothing-is-called-so",
 }
-PICTURES = Path(__file__).parents[2] / "artifacts" / "console"
 WIDTHS = {1440: 900, 768: 1024, 390: 844}
 SETTLED = """() => {
   for (const one of document.getAnimations()) one.finish()
@@ -50,20 +47,6 @@ def shown(page: Page) -> None:
     expect(page.locator("main h1")).to_be_visible()
     if page.url.endswith("#/events"):
         expect(page.locator(".events")).to_be_visible()
-
-
-def violations(page: Page) -> list[tuple[str, str]]:
-    if not page.evaluate("'axe' in window"):
-        page.evaluate(AXE.read_text())
-    # Describing the elements that pass would take longer than checking them.
-    check = "rules => axe.run(document, {runOnly: rules, resultTypes: ['violations']}).then(found => found.violations)"
-    return [(one["id"], one["nodes"][0]["html"]) for one in page.evaluate(check, RULES)]
-
-
-def for_everybody(page: Page) -> None:
-    """Check what a test has brought onto the page, where axe-core is."""
-    if AXE.exists():
-        assert violations(page) == []
 
 
 def looks(page: Page) -> Iterator[tuple[str, str]]:

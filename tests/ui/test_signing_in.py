@@ -10,11 +10,11 @@ import aiohttp
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.api.login.test_login import CONFIG, OIDC, provider
+from tests.api.login.helpers import CONFIG, OIDC, provider
 from tests.process.agents import agents, leader
 from tests.ui.conftest import run
+from tests.ui.looks import PICTURES, for_everybody
 from tests.ui.tabs import Tabs
-from tests.ui.test_looks import PICTURES, for_everybody
 
 READERS = 'namespace "default" { policy = "read" }\nplugin { policy = "read" }'
 VOLUME = {

@@ -11,9 +11,9 @@ from tests.core.lifecycle.driver import Driver
 from tests.process.agents import agents, formed
 from tests.ui.conftest import run, watched
 from tests.ui.fleet import HOSTILE
+from tests.ui.helpers import card, fits_everybody
 from tests.ui.hosts import GIB, Host, send
 from tests.ui.tabs import Tabs
-from tests.ui.test_lifecycle import card, fits_everybody
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from tests.api.acl.helpers import METHOD
 from tests.core.machine import grant_token
 from tests.http.conftest import SETTINGS, Api, serve, volume
 from tests.http.guarded import MANAGEMENT, NOT_FOUND, VOLUMES, client, make_token, served, with_token
@@ -246,15 +247,6 @@ async def test_with_access_control_off_its_routes_say_so_and_change_nothing() ->
         assert api.registry.state.index == 1
         status, _, token = await api.get("/v1/acl/token/self")
         assert (status, token["AccessorID"], token["Type"]) == (200, "acls-disabled", "management")
-
-
-METHOD = {
-    "Name": "x",
-    "Type": "JWT",
-    "TokenLocality": "local",
-    "MaxTokenTTL": "1h",
-    "Config": {"JWKSURL": "https://id.example.org/keys"},
-}
 
 
 async def test_every_operation_of_access_control_answers_as_documented(api: Api) -> None:

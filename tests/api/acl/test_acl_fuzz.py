@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from tests.http.conftest import SETTINGS
 from tests.http.fuzzer import fuzz
 from tests.http.routes import API
-from tests.http.server.test_fuzz import Served, operations, serving
+from tests.http.server.fuzzing import Served, operations, serving
 
 ACCESS = tuple(route for route in API if route.path.startswith(("/v1/acl/", "/v1/namespace")))
 FEW = settings(

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import pytest
 
+from tests.api.acl.helpers import Behind
 from tests.core.machine import grant_token, put_volumes, volume
 from tests.http.conftest import Api
 from tests.http.guarded import (
@@ -153,22 +154,6 @@ async def test_a_client_that_waits_for_policies_tokens_and_namespaces_is_woken(
     change(api)
     status, headers, _ = await asked
     assert (status, int(headers["X-Nomad-Index"]) > index) == (200, True)
-
-
-class Behind:
-    """A node that lags until a barrier makes it catch up."""
-
-    def __init__(self, api: Api, late: Callable[[], Any]) -> None:
-        registry = api.registry
-        self.late: Callable[[], Any] | None = late
-        self._barrier: Callable[..., Awaitable[Any]] = registry.barrier
-        registry.barrier = self.barrier  # type: ignore[method-assign]  # replaced for one moment
-
-    async def barrier(self, *, stale: bool, **times: float) -> Any:
-        if not stale and self.late is not None:
-            late, self.late = self.late, None
-            late()
-        return await self._barrier(stale=stale, **times)
 
 
 @pytest.mark.parametrize(

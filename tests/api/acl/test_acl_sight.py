@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.api.acl.test_acl import METHOD
+from tests.api.acl.helpers import METHOD
 from tests.http.conftest import Api, stub, volume
 from tests.http.guarded import (
     DENIED,

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.core.attachments.test_attachments import call, end, fleet, release, report, take
+from tests.core.attachments.helpers import call, end, fleet, release, report, take
 from tests.core.machine import Machine, allocation, controller, fingerprint, node, put_managed_node, put_node, volume
 from volstore.api.attachments.health import LOSSES, MOST_SHOWN, WINDOW_SECONDS, Flapping, details, families, problems
 from volstore.core.attachments import problems as troubles

@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.api.attachments import test_node_agents
-from tests.api.attachments.test_node_agents import put, work
+from tests.api.attachments.helpers import fleet, put, work
 from tests.http.conftest import Api
 from tests.http.guarded import MANAGEMENT, client, waiting, with_token
 from volstore.api.claims import endpoints as claims
@@ -18,7 +17,8 @@ from volstore.core.backups.commands import BeginRestore, RestorePiece
 from volstore.core.legacy.fall_backs import RestoreBackupV1
 from volstore.core.state import State
 
-fleet = test_node_agents.fleet
+__all__ = ["fleet"]
+
 VOLUME = "/v1/volume/csi/of-default"
 CLAIM = {"AllocationID": "alloc-default", "Mode": "write", "Path": "/srv/v"}
 RELEASE = {"AllocationID": "alloc-default", "Mode": "release"}

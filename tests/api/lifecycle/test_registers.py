@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.api.lifecycle.agent import ABLE, Agent
-from tests.api.lifecycle.test_routes import WRITES, body, create
+from tests.api.lifecycle.helpers import WRITES, body, create
 from tests.http.guarded import MANAGEMENT, client, with_token
 
 VOLUME = "/v1/volume/csi/v"

@@ -8,22 +8,9 @@ import json
 import pytest
 
 from tests.api.lifecycle.agent import Agent
+from tests.api.lifecycle.helpers import WRITER, WRITES, body, create
 from tests.http.guarded import NODE_SECRET, client
 from tests.process.agents import until
-
-WRITER = {"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}
-WRITES = 'plugin { policy = "read" }\nnamespace "other" { policy = "write" }\n'
-
-
-def body(id="v", **fields):
-    plain = {"ID": id, "Name": id, "PluginID": "p", "RequestedCapabilities": [WRITER], "Secrets": {"key": "hush"}}
-    return {"Volumes": [plain | fields]}
-
-
-async def create(agent, id="v", query="", **fields):
-    status, answer = await agent.admin("PUT", f"/v1/volume/csi/{id}/create?{query}", body(id, **fields))
-    assert status == 200, answer
-    return answer
 
 
 async def test_an_operation_outlives_its_request_and_shows_its_step(agent):

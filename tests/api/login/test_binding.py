@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.core.acl.test_access import put_policy
+from tests.core.acl.access import put_policy
 from tests.core.machine import Machine
 from volstore.api.login.binding import Bound, bind, check_template, known_of, selector, token_name
 from volstore.core.acl.commands import PutAclRole

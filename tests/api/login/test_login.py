@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import json
-import subprocess
-import sys
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
@@ -15,48 +12,17 @@ import requests
 import structlog
 from joserfc import jwk, jwt
 
-from tests.api.acl.test_acl_moments import Behind
+from tests.api.acl.helpers import Behind
+from tests.api.login.helpers import CONFIG, OIDC, REDIRECT, provider
 from tests.http.conftest import Api
 from tests.http.guarded import DENIED, MANAGEMENT, client, served, with_token
-from tests.process.agents import free_ports
 from volstore.core.acl.methods import DeleteBindingRule, PutBindingRule
 from volstore.core.acl.rows import GrantedToken
 from volstore.core.acl.tables import ONE_FAMILY
 
-REDIRECT = "http://localhost:4649/oidc/callback"
-ANN = {"sub": "ann", "email": "ann@example.org", "groups": ["storage", "web"]}
-CONFIG: dict[str, Any] = {
-    "OIDCClientID": "volstore",
-    "OIDCClientSecret": "hush",
-    "OIDCEnablePKCE": True,
-    "OIDCScopes": ["email"],
-    "AllowedRedirectURIs": [REDIRECT],
-    "ClaimMappings": {"email": "email"},
-    "ListClaimMappings": {"groups": "groups"},
-}
-OIDC: dict[str, Any] = {"Name": "sso", "Type": "OIDC", "TokenLocality": "local", "MaxTokenTTL": "1h", "Default": True}
+__all__ = ["provider"]
+
 RULE = {"AuthMethod": "sso", "Selector": "storage in list.groups", "BindType": "policy", "BindName": "p-00000001"}
-
-
-@pytest.fixture(scope="module")
-def provider() -> Iterator[str]:
-    """Its URL."""
-    (port,) = free_ports(1)
-    command = [sys.executable, "-W", "ignore", "-m", "oidc_provider_mock", "-p", str(port)]
-    process = subprocess.Popen([*command, "--user-claims", json.dumps(ANN)], stderr=subprocess.DEVNULL)
-    url = f"http://127.0.0.1:{port}"
-    try:
-        while True:
-            assert process.poll() is None, "the provider didn't start"
-            try:
-                requests.get(f"{url}/.well-known/openid-configuration", timeout=10).raise_for_status()
-                break
-            except requests.ConnectionError:
-                continue
-        yield url
-    finally:
-        process.terminate()
-        process.wait()
 
 
 @pytest.fixture

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.api.attachments.test_node_agents import fleet, put
-from tests.api.operator.test_health import judged, status
-from tests.api.test_standbys import join
+from tests.api.attachments.helpers import fleet, put
+from tests.api.helpers import join
+from tests.api.operator.helpers import judged, status
 from tests.http.guarded import MANAGEMENT
 from volstore.api.attachments.health import Flapping, details
 from volstore.api.operator.causes import causes_of

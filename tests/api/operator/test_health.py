@@ -7,51 +7,9 @@ from typing import Any
 
 import pytest
 
+from tests.api.operator.helpers import NAMES, PEERS, judged, server, status
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
-from volstore.api.operator.health import ClusterHealth, Report, judge
-from volstore.http.server.registry import ServerView
-
-NAMES = ("s1", "s2", "s3")
-
-
-def server(name: str, **changes: Any) -> ServerView:
-    plain = ServerView(name, f"{name}-disk", f"{name}:4647", f"{name}:4646", "0.1.0", name == "s1", True, "alive")
-    return replace(plain, **changes)
-
-
-PEERS = tuple(PeerView(server(name), 9, 0, 0.01) for name in NAMES)
-
-
-def status(name: str, **changes: Any) -> ServerStatus:
-    plain = ServerStatus(
-        name=name,
-        cluster_id="c",
-        version="0.1.0",
-        role="leader" if name == "s1" else "follower",
-        term=2,
-        leader="s1",
-        first_index=1,
-        last_index=9,
-        commit_index=9,
-        applied_index=9,
-        snapshot_index=0,
-        fsm_index=7,
-        digest="aa",
-        last_contact=0.0,
-        last_sync_seconds=0.001,
-        disk_free_bytes=80 << 30,
-        fault="",
-        peers=PEERS,
-    )
-    return replace(plain, **changes)
-
-
-def judged(*servers: ServerStatus | str, asked: int = 0) -> ClusterHealth:
-    """Of these; a name stands for a member that doesn't answer."""
-    reports = [Report(one, None, "no answer") if isinstance(one, str) else Report(one.name, one) for one in servers]
-    first = reports[asked].status
-    assert first is not None
-    return judge(first, reports)
+from volstore.api.operator.health import ClusterHealth
 
 
 def test_a_whole_cluster_is_well_and_may_lose_one() -> None:

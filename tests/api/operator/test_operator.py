@@ -3,76 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from hashlib import sha256
 from typing import Any
 
-import aiohttp
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from cluster.storage.sealing import Keyring, key_id_of, key_name
+from tests.api.operator.helpers import Node, serving
 from tests.core.machine import grant_token, put_node
-from tests.http.cluster_admin import NODE, OneNode, cut_off
-from tests.http.registry import SERVER, InProcessRegistry
-from volstore.api.operator.cluster import metrics_route
+from tests.http.cluster_admin import NODE, cut_off
 from volstore.api.operator.cluster_admin import NewPeer
-from volstore.api.operator.endpoints import operator_routes
-from volstore.api.operator.metrics import Figures, families
-from volstore.api.routes import api_server
 from volstore.backup.archive import digest_header, pack, unpack
 from volstore.backup.sealed import BackupKeys
 from volstore.core.attachments.problems import MOUNT_BROKEN, VOLUME_ABNORMAL, Problem
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.nodes.rows import Node as NodeRow
-from volstore.http.server.registry import ClusterView
-from volstore.http.server.settings import HttpSettings
 
 NEW_PEER = {"Name": "s4", "Address": "127.0.0.1:4677", "Incarnation": "00ff"}
-
-
-class Registry(InProcessRegistry):
-    """`leads`: whose HTTP address the leader has; None: this server leads."""
-
-    leads: str | None = None
-
-    def cluster(self) -> ClusterView:
-        view = super().cluster()
-        if self.leads is None or view.leader is None:
-            return view
-        return replace(view, leader=replace(SERVER, name="server2", http_address=self.leads))
-
-
-@dataclass
-class Node:
-    url: str
-    registry: Registry
-    operations: OneNode
-    session: aiohttp.ClientSession
-
-    async def do(self, method: str, path: str, **options: Any) -> tuple[int, Any]:
-        async with self.session.request(method, self.url + path, **options) as response:
-            if response.content_type == "application/json":
-                return response.status, await response.json()
-            return response.status, await response.text()
-
-
-async def serving(
-    backup_keys: BackupKeys | None = None, *, acl_enabled: bool = False, problems=()
-) -> AsyncIterator[Node]:
-    registry, operations = Registry(), OneNode()
-    figures: list[Figures] = []
-    metrics = metrics_route(lambda: families(operations.status(), registry.state, len(registry.watch), figures[0]))
-    server = api_server(
-        registry,
-        HttpSettings(deadline=0.3, acl_enabled=acl_enabled),
-        (*operator_routes(operations, backup_keys, lambda: problems), metrics),
-    )
-    figures.append(Figures(server.requests))
-    address = await server.start("127.0.0.1", 0)
-    async with aiohttp.ClientSession() as session:
-        yield Node(f"http://{address}", registry, operations, session)
-    await server.stop()
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.api.operator.test_operator import serving
+from tests.api.operator.helpers import serving
 from tests.core.kept.conftest import Site
 from volstore.core.kept.commands import RestoreVolume
 from volstore.core.lifecycle.commands import DeleteVolume

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from tests.core.machine import claim_volume, put_node, put_volumes
 from tests.http.registry import InProcessRegistry
-from tests.http.watch.test_wakeups import BEGINNING, STEPS, VOLUMES, Restore
+from tests.http.watch.changes import BEGINNING, STEPS, VOLUMES, Restore
 from volstore.api.common import filters, paging
 from volstore.api.common.views import encode
 from volstore.api.volumes import lists

@@ -14,7 +14,7 @@ from tests.core.machine import node, put_managed_node
 from tests.http.conftest import Api
 from tests.http.guarded import EVERYWHERE, MANAGEMENT, SEES_PROD, make_token, served, with_token
 from tests.http.registry import InProcessRegistry
-from tests.http.watch.test_wakeups import BEGINNING, STEPS, Restore
+from tests.http.watch.changes import BEGINNING, STEPS, Restore
 from volstore.api.volumes import lists as volume_changes
 from volstore.api.volumes.endpoints import LIST
 from volstore.core.acl.commands import PutAclPolicy

@@ -13,7 +13,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from joserfc import jwk, jwt
 
-from tests.cli.acl.test_acl import RULES, management, registry, shown
+from tests.cli.acl.helpers import RULES, management, registry, shown
 from tests.cli.conftest import Cli, write
 from tests.process.agents import free_ports
 from volstore.client import SyncClient

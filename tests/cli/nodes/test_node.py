@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.cli.conftest import Cli
-from tests.cli.test_own_server import registry
+from tests.cli.own_server import registry
 from tests.core.machine import allocation, claim_volume, node, put_node, put_volumes, volume
 from tests.http.registry import InProcessRegistry
 from tests.process.agents import until

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.cli.conftest import Cli, read, write
-from tests.cli.test_own_server import registry
+from tests.cli.own_server import registry
 from tests.core.machine import node
 from tests.http.registry import InProcessRegistry
 from volstore.core.nodes.commands import ReportNode

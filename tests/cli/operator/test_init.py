@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import stat
 from pathlib import Path
 
 import pytest
 
 from tests.cli.conftest import Cli, read, write
+from tests.cli.operator.helpers import files, mode
 from volstore.server.config.config import AgentConfig, load
 from volstore.tls.certificates import issued_by, names_of, read_certificates
 
@@ -16,14 +16,6 @@ def loaded(file: str) -> AgentConfig:
     config, warnings = load({}, {}, hostname="h", config_file=file)
     assert warnings == []
     return config
-
-
-def files() -> set[str]:
-    return {str(path) for path in Path().rglob("*") if path.is_file()}
-
-
-def mode(name: str) -> int:
-    return stat.S_IMODE(Path(name).stat().st_mode)
 
 
 async def test_nodes_beside_each_other_differ_by_name_and_ports(cli: Cli) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import Cli, Registries, write
+from tests.cli.volumes.helpers import block
 from tests.core.machine import allocation, volume
 from tests.http.registry import InProcessRegistry
 from tests.saved import SAVED
@@ -16,12 +17,6 @@ from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.commands import RegisterVolumesV1
 from volstore.core.legacy.fall_backs import ClaimVolumeV3
 from volstore.core.volumes.rows import Capability, Volume, shown_modes
-
-
-def block(id: str, *more: str, plugin: str = "plugin-id1") -> str:
-    modes = 'capability {\naccess_mode = "single-node-writer"\nattachment_mode = "file-system"\n}'
-    return "\n".join((f'volume "{id}" {{', 'type = "csi"', f'plugin_id = "{plugin}"', modes, *more, "}\n"))
-
 
 SECRET = 'secrets { key = "hidden" }'
 FLAGS = 'mount_options {\nfs_type = "ext4"\nmount_flags = ["password=flag"]\n}'

@@ -5,7 +5,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from tests.cli.test_claims import ALLOCATION, registry  # noqa: F401  # a fixture
+from tests.cli.claims_registry import ALLOCATION, registry  # noqa: F401  # a fixture
 from volstore.cli.attachments import mount
 from volstore.cli.volumes import overview
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.cli.volumes.test_way_back import WRITABLE
+from tests.cli.volumes.helpers import WRITABLE
 from tests.http.conftest import SETTINGS, quiet_log
 
 __all__ = ["quiet_log"]

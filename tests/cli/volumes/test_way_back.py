@@ -5,12 +5,11 @@ import json
 
 import pytest
 
+from tests.cli.volumes.helpers import WRITABLE
 from tests.http.conftest import quiet_log
 from volstore.client import HttpError, KeptVolume, SyncClient
 
 __all__ = ["quiet_log"]
-
-WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}
 
 
 async def history(cluster):

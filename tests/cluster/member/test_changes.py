@@ -5,11 +5,9 @@ from __future__ import annotations
 import pytest
 
 from cluster.api import LogError
-from cluster.raft.engine import Timing
 from tests.cluster.member.group import Members, later, running
+from tests.cluster.member.members import TIMING
 from tests.process.agents import until
-
-TIMING = Timing(0.03, 0.8, 1.2)
 
 
 async def test_a_leader_that_has_stopped_acknowledges_no_change() -> None:

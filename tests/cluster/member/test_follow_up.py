@@ -5,7 +5,7 @@ from __future__ import annotations
 from unittest.mock import patch
 
 from tests.cluster.member.group import Members, running
-from tests.cluster.member.test_changes import TIMING
+from tests.cluster.member.members import TIMING
 from tests.process.agents import until
 
 

@@ -3,184 +3,56 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from hashlib import sha256
 
 import pytest
 
+from tests.core.acl.access import (
+    ANONYMOUS,
+    CALLERS,
+    COMMANDS,
+    DENIED,
+    N1,
+    NOT_FOUND,
+    do_as,
+    hashed,
+    prepared,
+    put_policy,
+    put_token,
+    refusal,
+)
 from tests.core.acl.management import MANAGEMENT_ALONE
-from tests.core.machine import SECOND, Machine, allocation, node, volume
+from tests.core.machine import SECOND, Machine, allocation, volume
 from volstore.core.acl.commands import (
     EXPIRED_REMOVED_AT_ONCE,
     BootstrapAcl,
     DeleteAclPolicy,
-    DeleteAclRole,
     DeleteAclToken,
-    OfferSession,
-    OpenSession,
     PutAclPolicy,
-    PutAclRole,
-    PutAclToken,
-    PutClusterKeys,
-    PutJobPolicy,
 )
-from volstore.core.acl.methods import DeleteAuthMethod, DeleteBindingRule, LogIn, PutAuthMethod, PutBindingRule
 from volstore.core.acl.policy import parse_policy
-from volstore.core.acl.rows import Caller, JobAcl, MethodConfig
+from volstore.core.acl.rows import Caller
 from volstore.core.acl.tables import POLICY, TOKEN
-from volstore.core.attachments.commands import CancelOperation, FenceNode, ReportAttachments, ReportOutcome
-from volstore.core.backups.commands import (
-    AbandonRestore,
-    BeginRestore,
-    ConfirmNodes,
-    NoteRecovery,
-    RestoreBackup,
-    RestorePiece,
-)
-from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocations, PutAllocationsAnywhere
-from volstore.core.claims.commands import (
-    ClaimVolume,
-    DetachVolume,
-    ReleaseClaim,
-    SweepClaims,
-    SweepClaimsOfGoneAllocations,
-)
-from volstore.core.classes.commands import DeleteClass, PutClass, PutGuardedClass, PutPausingClass
-from volstore.core.classes.rows import GuardedClass, PausingClass, VolumeClass
-from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
+from volstore.core.claims.allocation_commands import DeleteAllocation
 from volstore.core.codec import Stamped, encode
 from volstore.core.commands import DECLARATIONS, Command, management_only
-from volstore.core.facts.commands import RegisterWithFacts, SetFacts
-from volstore.core.failover.commands import (
-    AssignCheckers,
-    BeginFence,
-    DeleteFenceDevice,
-    PauseFailover,
-    ReportCheck,
-    ReportFence,
-    ReviewFence,
-    SetFailover,
-)
-from volstore.core.failover.device_commands import DistrustDevice, SetFenceDevice
-from volstore.core.failover.host_commands import AwaitBoot, NoteQuorumBrake, ReportAgent, RequestPowerOff
-from volstore.core.failover.rows import Switch
-from volstore.core.history.commands import BoundHistory
-from volstore.core.history.table import HistoryBounds
-from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
-from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken, PutLimitedJoinToken
-from volstore.core.joining.storage_class import AddStorageClass
-from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, RestoreVolume, RevertVolume
-from volstore.core.kept.making_room import MakeRoom
 from volstore.core.legacy.commands import (
-    AdoptRestore,
     ClaimVolumeV1,
-    CommitRestore,
-    DrainNode,
-    FenceNodeV1,
-    NoteRecoveryV1,
     PutAclTokenV1,
     PutAllocationsV1,
-    PutAllocationsV2,
-    PutManagedNode,
     PutNamespaceV1,
-    PutNode,
     RegisterVolumesV1,
-    ReplaceRegistry,
-    ReplaceState,
-    ReportAttachmentsV1,
-    ReportNodeV1,
-    ReportOutcomeV1,
-    ReportOutcomeV2,
-    ReportOutcomeV3,
 )
 from volstore.core.legacy.fall_backs import (
-    ClaimVolumeV2,
-    ClaimVolumeV3,
-    DeleteVolumeV1,
-    FenceNodeV2,
-    PutFenceDevice,
     RegisterVolumesV2,
     RegisterVolumesV3,
-    ReportOutcomeV4,
-    RestoreBackupV1,
-    RestoreBackupV2,
-    RestoreForeignBackup,
-    UpdateDrainV1,
 )
-from volstore.core.lifecycle.commands import (
-    AnswerQuestion,
-    AskPlugins,
-    CancelVolumeOperation,
-    CreateVolumes,
-    DeleteSnapshot,
-    DeleteVolume,
-    ExpandVolume,
-    ForgetSnapshot,
-    NoteDisk,
-    RegisterAndExpand,
-    RenewLease,
-    ReportCall,
-    ReportExpansion,
-    TakeSnapshots,
-    WantedSnapshot,
-)
-from volstore.core.lifecycle.first_use import CreateAtFirstUse
-from volstore.core.lifecycle.jobs import BeginJob, ReportProgress
-from volstore.core.lifecycle.rows import Question
-from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.core.namespaces.commands import DeleteNamespace
 from volstore.core.nodes.commands import (
     DeleteNode,
-    DeleteNodePool,
-    EndDrain,
-    PutNodePool,
-    ReportNode,
-    SetEligibility,
-    SetNodeStatus,
-    SweepNode,
-    UpdateDrain,
 )
-from volstore.core.nodes.removal import RemoveNode
-from volstore.core.nodes.rows import Drain, NodePool, reported
-from volstore.core.refused.commands import ReportRefusedUses
-from volstore.core.refused.rows import RefusedUse
-from volstore.core.schedules.commands import RunSchedules, SetSchedule
-from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
-from volstore.core.standbys.rows import Standing
-from volstore.core.standbys.services import ReportService
-from volstore.core.standbys.standing import ReportStanding
-from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
-from volstore.core.turns.commands import DrawTicket, ReturnTicket
-from volstore.core.usage.commands import ReportConditions
-from volstore.core.volume_backups import commands as backups
+from volstore.core.store.outcomes import Idempotency, decode_outcome
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import MountOptions
-
-ANONYMOUS = Caller()
-HOST_VOLUME_ID = "11111111-0000-4000-8000-000000000000"
-DENIED, NOT_FOUND = (403, "Permission denied"), (403, "ACL token not found")
-
-
-def hashed(secret: str) -> bytes:
-    return sha256(secret.encode()).digest()
-
-
-def put_policy(machine: Machine, name: str, text: str) -> Outcome:
-    return machine.do(PutAclPolicy(name, "", text, parse_policy(text)))
-
-
-def put_token(machine: Machine, accessor: str, *policies: str, ttl: int = 0) -> Outcome:
-    kind = "client" if policies else "management"
-    command = PutAclTokenV1(accessor, hashed(f"secret of {accessor}"), accessor, kind, policies, ttl=ttl)
-    return machine.do(command)
-
-
-def do_as(machine: Machine, caller: Caller | None, command: Command, *, key: Idempotency | None = None) -> Outcome:
-    machine.clock += SECOND
-    return decode_outcome(machine.fsm.apply(encode(Stamped(machine.clock, command, key, caller))))
-
-
-def refusal(outcome: Outcome) -> tuple[int, str]:
-    return outcome.status, outcome.text
 
 
 @pytest.fixture
@@ -188,246 +60,9 @@ def machine() -> Machine:
     return prepared()
 
 
-def prepared() -> Machine:
-    """A node with a secret, its plugin, a volume, an allocation; policies and tokens named alike."""
-    machine = Machine()
-    machine.done(PutNode(node("n1", secret_hash=hashed("secret of n1"))))
-    machine.done(PutNode(node("n2", secret_hash=hashed("secret of n2"))))
-    machine.done(RegisterVolumesV1("default", (volume("v"),)))
-    machine.done(PutAllocationsV1((allocation("a1"), allocation("a2", node_id="n2"))))
-    for name, text in {
-        "write": 'namespace "default" { policy = "write" } plugin { policy = "read" }',
-        "read": 'namespace "default" { policy = "read" } plugin { policy = "read" }',
-        "nodes": 'node { policy = "write" }',
-        "operate": 'operator { policy = "write" }',
-        "node-n2": 'namespace "lent" { capabilities = ["csi-mount-volume"] }',
-    }.items():
-        assert put_policy(machine, name, text).status == 200
-        assert put_token(machine, name, name).status == 200
-    assert put_token(machine, "manage").status == 200
-    machine.done(PutAclToken("joins", hashed("secret of joins"), kind="client", node_id="new"))
-    for role in ("server", "node"):
-        machine.done(PutJoinToken(f"as {role}", hashed(f"secret of as {role}"), role, 10**6 * SECOND))
-    return machine
-
-
 # Rights to commands.
 
-N1, N2 = Caller(node_secret_hash=hashed("secret of n1")), Caller(node_secret_hash=hashed("secret of n2"))
-CALLERS: dict[str, Caller | None] = {
-    "the cluster": None,
-    "anonymous": ANONYMOUS,
-    "n1": N1,
-    "n2": N2,
-    **{name: Caller(name) for name in ("write", "read", "nodes", "operate", "manage", "joins", "as server", "as node")},
-}
-REPORT = node("n1", secret_hash=hashed("secret of n1"))
 ALWAYS = {"the cluster", "manage"}
-COMMANDS: list[tuple[Command, set[str]]] = [
-    (RegisterVolumesV1("default", (volume("w"),)), {"write"}),
-    (RegisterVolumesV1("other", (volume("w"),)), set()),
-    (RegisterVolumesV2((volume("w"),)), {"write"}),
-    (RegisterVolumes((volume("w"),), keep_secrets=True), {"write"}),
-    (RegisterVolumes((volume("w", namespace="other"),)), set()),
-    (RegisterVolumesV3((volume("w"),)), {"write"}),
-    (RegisterVolumesV3((volume("w", namespace="other"),)), set()),
-    (RegisterVolumesV2((volume("w"), volume("w", namespace="other"))), set()),
-    (RegisterVolumesV2((volume("w", namespace="other"),)), set()),
-    (DeregisterVolume("default", "v"), {"write"}),
-    (CreateVolumes((volume("w"),)), {"write"}),
-    (CreateVolumes((volume("w", namespace="other"),)), set()),
-    (RegisterAndExpand((volume("w"),)), {"write"}),
-    (ExpandVolume("default", "v", 1), {"write"}),
-    (BeginJob("scrub", "default", "v"), {"write"}),
-    (backups.SetUpBackups("default", address="/backups"), set()),
-    (backups.ScheduleBackups("default"), set()),
-    (backups.RemoveBackupTarget("default"), set()),
-    (backups.RunBackups(), set()),
-    (backups.YieldBackup("default", "v"), set()),
-    (backups.BackUpVolume("default", "v"), {"write"}),
-    (backups.CheckBackups("default", "v"), {"write"}),
-    (backups.DeleteBackups("default", "v"), {"write"}),
-    (backups.DeleteBackups("other", "v"), set()),
-    (backups.CreateFromBackup("default", "w", "v"), {"write"}),
-    (backups.CreateFromBackup("other", "w", "v"), set()),
-    (backups.RevertToBackup("default", "v", "v"), {"write"}),
-    (backups.MoveByCopy("default", "v", "n1"), {"write"}),
-    (PutPausingClass(PausingClass(name="c", plugin_id="p")), set()),
-    (DeleteVolumeV1("default", "v"), {"write"}),
-    (DeleteVolumeV1("other", "v"), set()),
-    (TakeSnapshots("default", (WantedSnapshot("v", "s"),)), {"write"}),
-    (DeleteSnapshot("default", "p", "s"), {"write"}),
-    (ForgetSnapshot("default", "p", "s"), {"write"}),
-    (NoteDisk("default", "v", "ext-v", 1, capacity=1), {"write"}),
-    (NoteDisk("default", "v", "ext-v", 1, home="n1"), set()),
-    (CancelVolumeOperation("vop-1-0"), set()),
-    (ReportCall("vop-1-0", 1, "OK"), {"n1", "n2"}),
-    (RenewLease("vop-1-0", 1), {"n1", "n2"}),
-    (ReportProgress("vop-1-0", 1, 1, 2), {"n1", "n2"}),
-    (AnswerQuestion("ask-1-0", "OK"), {"n1", "n2"}),
-    (ReportExpansion("n1", "p", "ext-v", 1), {"n1"}),
-    (AskPlugins((Question(call="ListVolumes", plugin_id="p", node_id="n1", args=b"{}"),)), set()),
-    (ClaimVolumeV1("default", "v", "a1", 0), {"write", "n1"}),
-    (ClaimVolumeV1("default", "v", "a2", 0), {"write", "n2"}),
-    (ClaimVolumeV1("default", "v", "a1", 0, node_id="n2"), {"write"}),
-    (ClaimVolumeV1("default", "v", "vanished", 2, 3, node_id="n1"), {"write", "n1"}),
-    (ClaimVolumeV1("default", "v", "vanished", 2, 3), {"write"}),
-    (ClaimVolumeV2("default", "v", "a1", 0), {"write", "n1"}),
-    (ClaimVolumeV2("default", "v", "a2", 0), {"write", "n2"}),
-    (ClaimVolumeV2("default", "v", "a1", 0, node_id="n2"), {"write"}),
-    (ClaimVolumeV2("other", "v", "a1", 0), {"n1"}),
-    (ClaimVolumeV3("default", "v", "a1", 0), {"write", "n1"}),
-    (ClaimVolumeV3("default", "v", "a1", 0, node_id="n2"), {"write"}),
-    (ClaimVolumeV3("other", "v", "a1", 0), {"n1"}),
-    (ReleaseClaim("default", "v", "vanished", 3, node_id="n1"), {"write", "n1"}),
-    (ReleaseClaim("default", "v", "vanished", 3), {"write"}),
-    (DetachVolume("default", "v", "n1"), {"write", "n1"}),
-    (ReportConditions("n1", ()), {"n1"}),
-    (JoinQueue("other", "v", "n1", "boot", "run"), set()),
-    (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", user="container db"),)), {"n1"}),
-    (ReportRefusedUses("n1", "boot", (RefusedUse("other", "v", awaits_failover=True),)), set()),
-    (CreateAtFirstUse("other", "new", "n1", "fast", clone="v"), set()),
-    (JoinQueueWithOthers("other", "v", "n1", "boot", "run", ("w",)), set()),
-    (ReportService("default", "v", "n1", "well"), {"n1"}),
-    (ReportStanding("default", "v", "n1", "run", Standing()), {"n1"}),
-    (LeaveQueue("default", "v", "n1", "run"), {"n1"}),
-    (DrawTicket("n1", "t", "g", "vg"), set()),
-    (ReturnTicket("n1", "t"), {"n1"}),
-    (MoveVolume("default", "v", "n1"), {"write"}),
-    (PutNode(REPORT), set(CALLERS)),  # the report itself shows the node's secret
-    (PutNode(node("n1")), {"nodes", "n1"}),
-    (PutNode(node("new", secret_hash=hashed("secret of n1"))), {"nodes", "joins"}),
-    (PutManagedNode(node("new", secret_hash=hashed("secret of new"))), {"nodes", "joins"}),
-    (PutNode(node("newer")), {"nodes"}),
-    (ReportNodeV1(reported(REPORT)), set(CALLERS)),
-    (ReportNodeV1(reported(node("n1"))), {"nodes", "n1"}),
-    (ReportNodeV1(reported(node("new", secret_hash=hashed("secret of new")))), {"nodes", "joins"}),
-    (SetNodeStatus("n1", "down"), {"nodes", "n1"}),
-    (DeleteNode("n1"), {"nodes", "n1"}),
-    (DeleteNode("none"), {"nodes"}),
-    (RemoveNode("n1"), set()),
-    (RemoveNode("n1", by_itself=True), {"n1"}),
-    (PutAllocationsV1((allocation("a1"), allocation("a3"))), {"nodes", "n1"}),
-    (PutAllocationsV1((allocation("a1"), allocation("a2", node_id="n2"))), {"nodes"}),
-    (PutAllocationsV1((allocation("a2"),)), {"nodes"}),  # n2's, which n1 would take
-    (PutAllocationsV2((allocation("a1"),)), {"nodes", "n1"}),
-    (PutAllocationsV2((allocation("a1", client_status="complete"),)), {"nodes", "n1"}),
-    (PutAllocationsV2((allocation("a1"), allocation("a3"))), {"nodes"}),  # a3 was never placed
-    (PutAllocationsV2((allocation("a1", namespace="other"),)), {"nodes"}),
-    (PutAllocationsV2((allocation("a1", job_id="another"),)), {"nodes"}),
-    (PutAllocationsV2((allocation("a2"),)), {"nodes"}),
-    (PutAllocationsV2((allocation("a2", node_id="n2"), allocation("a1"))), {"nodes"}),
-    (PutAllocationsV2((allocation("mine", node_id="n2", namespace="lent"),)), {"nodes", "n2"}),  # by n2's policy
-    (PutAllocationsV2((allocation("mine", node_id="n1", namespace="lent"),)), {"nodes"}),
-    (PutAllocationsV2((allocation("mine", node_id="n2", namespace="other"),)), {"nodes"}),
-    (PutAllocations((allocation("a1"),)), {"nodes", "n1"}),
-    (PutAllocationsAnywhere((allocation("a1"),)), {"nodes", "n1"}),
-    (PutAllocations((allocation("a1"), allocation("a3"))), {"nodes"}),
-    (DeleteAllocation("a1"), {"nodes", "n1"}),
-    (DeleteAllocation("none"), {"nodes"}),
-    (BeginRestore("id", 1, b""), {"operate"}),
-    (RestorePiece("id", 1, b""), {"operate"}),
-    (CommitRestore("id"), {"operate"}),
-    (AbandonRestore("id"), {"operate"}),
-    (AdoptRestore("id"), set()),
-    (ReplaceState("id"), set()),
-    (ReplaceRegistry("id"), set()),
-    (RestoreBackupV1("id"), set()),
-    (NoteLeader("s1", 1, ()), set()),
-    (AdoptLevel(9), set()),
-    (BoundHistory(HistoryBounds()), set()),
-    (SweepClaims(()), set()),
-    (SweepClaimsOfGoneAllocations(()), set()),
-    (SweepNode("n1", 0, 0), set()),
-    (AdvanceTime(0, 10**9), set()),
-    (PutManagedNode(node("n1", secret_hash=b"")), {"nodes", "n1"}),
-    (ReportAttachmentsV1("n1", "boot", 1), {"n1"}),
-    (ReportOutcomeV2("op-1-0", 1, "OK"), {"n1", "n2"}),
-    (ReportOutcomeV3("op-1-0", 1, "OK"), {"n1", "n2"}),
-    (ReportOutcomeV1("op-1-0", 1, "OK"), {"n1", "n2"}),  # one that is over; it changes nothing
-    (FenceNodeV1("n1", True), set()),
-    (FenceNodeV2("n1", True), set()),
-    (FenceNode("n1", True), set()),
-    (ReportOutcome("op-1-0", 1, "OK"), {"n1", "n2"}),
-    (ClaimVolume("default", "v", "a1", 0, resume=True), {"write", "n1"}),
-    (ReportAttachments("n1", "boot", 1), {"n1"}),
-    (ReportOutcomeV4("op-1-0", 1, "OK"), {"n1", "n2"}),
-    (ReportNode(reported(node("n1"))), {"nodes", "n1"}),
-    (DrainNode("n1", True), set()),
-    (NoteRecoveryV1(), set()),
-    (NoteRecovery(), set()),
-    (ConfirmNodes(), set()),
-    (RestoreForeignBackup("id"), set()),
-    (RestoreBackupV2("id"), set()),
-    (RestoreBackup("id"), set()),
-    (CancelOperation("op-1-0"), set()),
-    (BootstrapAcl("accessor", b"hash"), set(CALLERS)),
-    (PutAclPolicy("p", "", "", parse_policy("")), set()),
-    (DeleteAclPolicy("write"), set()),
-    (PutAclTokenV1("read", name="x", kind="management"), set()),
-    (DeleteAclToken("write"), set()),
-    (PutNamespaceV1("web"), set()),
-    (UpdateDrainV1("n1", Drain()), {"nodes"}),
-    (UpdateDrain("n1", Drain()), {"nodes"}),
-    (SetEligibility("n1", False), {"nodes"}),
-    (EndDrain("n1"), set()),
-    (PutNodePool(NodePool(name="gpu")), set()),
-    (PutHostVolume(HostVolume(id=HOST_VOLUME_ID, name="h", node_id="n1")), {"write"}),
-    (PutHostVolume(HostVolume(id=HOST_VOLUME_ID, name="h", node_id="n1", registered=True, path="/srv/h")), set()),
-    (DeleteHostVolume(HOST_VOLUME_ID), set()),
-    (ReportHostVolume("n1", HOST_VOLUME_ID), {"n1"}),
-    (DeleteGroupClaim("c"), set()),
-    (DeleteNodePool("gpu"), set()),
-    (PutFenceDevice("n1", "fence_dummy"), set()),
-    (DeleteFenceDevice("n1"), set()),
-    (SetFenceDevice("n1", Switch(program="fence_apc")), set()),
-    (DistrustDevice("n1", 1), set()),
-    (RequestPowerOff("n1"), set()),
-    (NoteQuorumBrake("n1", ""), set()),
-    (AwaitBoot(("n1",)), set()),
-    (ReportAgent("n2", "stopped"), {"n2"}),
-    (AssignCheckers("n1", ("n2",)), set()),
-    (ReportCheck("n2", "n1", 1, "on"), {"n2"}),
-    (BeginFence("n1", 1, "n2"), set()),
-    (ReportFence("fence-1", 1, "off"), {"n1", "n2"}),  # there is no such fence
-    (ReviewFence("fence-1"), set()),
-    (PauseFailover(True), {"operate"}),
-    (SetFailover("default", "v", "automatic"), {"write"}),
-    (SetFailover("other", "v", "automatic"), set()),
-    (PutClass(VolumeClass(name="fast", plugin_id="p")), set()),
-    (PutGuardedClass(GuardedClass(name="fast", plugin_id="p")), set()),
-    (SetFacts("default", "v", {"protected": "true"}), {"write"}),
-    (RegisterWithFacts(CreateVolumes((volume("w"),)), {("default", "w"): {"protected": "true"}}), {"write"}),
-    (DeleteVolume("default", "v"), {"write"}),
-    (RestoreVolume("default", "v"), {"write"}),
-    (RevertVolume("default", "v", "s"), {"write"}),
-    (DeleteKept("default", "v"), {"write"}),
-    (EmptyBin("default", "v"), {"write"}),
-    (ForgetKept("default", "v"), {"write"}),
-    (DeleteClass("fast"), set()),
-    (SetSchedule("default", "v", None), {"write"}),
-    (RunSchedules(), set()),
-    (MakeRoom("default", 0), set()),
-    (DeleteNamespace("default"), set()),
-    (PutJobPolicy("p", "", "", parse_policy(""), JobAcl("default")), set()),
-    (PutAclRole("id", "role", "", ("read",), True), set()),
-    (DeleteAclRole("id"), set()),
-    (PutAclToken("read", kind="management"), set()),
-    (PutNamespace("web"), set()),
-    (PutAuthMethod("m", "JWT", "local", 3600 * 10**9, MethodConfig(), b"key"), set()),
-    (DeleteAuthMethod("m"), set()),
-    (PutBindingRule("id", "", "m", "", "management", "", True), set()),
-    (DeleteBindingRule("id"), set()),
-    (PutClusterKeys((), 1, 0), set()),
-    (LogIn("m", 1, (), "ann", "id", b"hash", "x", management=True), set()),
-    (PutJoinToken("id", b"hash", "node", SECOND), set()),
-    (PutLimitedJoinToken("id", b"hash", "node", SECOND, ("fencing",)), set()),
-    (JoinServer("s4", "id", b"hash"), {"as server"}),
-    (JoinNode("h", "new", b"own", "id", b"hash", *[ParsedPolicy("", parse_policy(""))] * 2), {"as node"}),
-    (AddStorageClass("nfs"), {"as node"}),
-    (OfferSession("read", b"hash"), {"read"}),
-    (OpenSession(b"none", "id", b"hash", 1), set(CALLERS)),
-]
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.core.acl.test_access import hashed, prepared
+from tests.core.acl.access import hashed, prepared
 from tests.core.machine import Machine, grant_token
 from volstore.core.acl.commands import (
     ONE_TIME_LIFE,

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.core.acl.policies import NAMES, rules
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rights import (
     AREAS,
@@ -23,22 +24,7 @@ from volstore.core.acl.rights import (
     most_specific,
 )
 
-NAMES = ("default", "prod", "prod-web", "prod-db", "test")
-GLOBS = ("*", "prod*", "prod-*", "*-web", "p*-w*", "default", "prod", "prod-web", "d*t", "**")
-
 names = st.sampled_from(NAMES)
-rules = st.builds(
-    Rules,
-    namespaces=st.lists(
-        st.builds(
-            NamedRule,
-            name=st.sampled_from(GLOBS),
-            capabilities=st.lists(st.sampled_from(sorted(CAPABILITIES)), max_size=3).map(tuple),
-        ),
-        max_size=4,
-    ).map(tuple),
-    **{area: st.sampled_from(("", *levels)) for area, levels in AREAS.items()},
-)
 
 
 def acl(*texts: str) -> Acl:

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.core.acl.test_access import hashed, put_policy
-from tests.core.acl.test_rights import NAMES, rules
+from tests.core.acl.access import hashed, put_policy
+from tests.core.acl.policies import NAMES, rules
 from tests.core.machine import Machine
 from volstore.core.acl.commands import PutAclPolicy, PutAclRole, PutAclToken, RoleName
 from volstore.core.acl.rights import AREAS, CAPABILITIES, DENY, OPERATOR_CAPABILITIES, Rules

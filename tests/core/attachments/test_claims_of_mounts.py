@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.core.attachments.test_attachments import fleet, release, report, take, the
+from tests.core.attachments.helpers import fleet, release, report, take, the
 from tests.core.machine import Machine, drain_node, volume
 from volstore.core.attachments.rows import ATTACHED
 from volstore.core.claims.commands import ClaimVolume

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.attachments.test_attachments import call, fleet, managed, release, report, row, take, the
+from tests.core.attachments.helpers import call, fleet, managed, release, report, row, take, the
 from tests.core.machine import Machine, volume
 from volstore.api.attachments.endpoints import _attachment
 from volstore.core.attachments.commands import CancelOperation, FenceNode, ReportOutcome

@@ -7,7 +7,7 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.test_attachments import fleet, managed
+from tests.core.attachments.helpers import fleet, managed
 from tests.core.machine import Machine, volume
 from volstore.core.attachments.commands import FenceNode, ReportOutcome
 from volstore.core.attachments.operations import MOST_AT_ONCE, SECOND

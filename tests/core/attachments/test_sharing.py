@@ -3,71 +3,35 @@
 from __future__ import annotations
 
 import random
-from hashlib import sha256
 
 import pytest
-from msgspec.structs import replace
 
-from tests.core.machine import Machine, allocation, fingerprint, node, put_managed_node, put_node, volume
+from tests.core.attachments.sharing import (
+    MANAGED,
+    ONE_WRITER,
+    READERS,
+    SHARED,
+    WRITER,
+    disk,
+    fleet,
+    release,
+    report,
+    restored,
+    use,
+)
+from tests.core.machine import allocation
 from volstore.core.attachments.claiming import listed_refusal
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
 from volstore.core.attachments.tables import Attachments
-from volstore.core.backups.commands import BeginRestore, RestorePiece
 from volstore.core.backups.restored import set_up_waits
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2, RestoreBackupV2
-from volstore.core.namespaces.rows import Namespace
+from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.nodes.rows import NodeInfo
 from volstore.core.store.outcomes import Idempotency
-from volstore.core.volumes.rows import Capability, MountOptions, Volume
-
-MANAGED, PLAIN = ("m1", "m2"), ("n1", "n2")
-READERS = Capability("multi-node-reader-only", "file-system")
-WRITER = Capability("single-node-writer", "file-system")
-ONE_WRITER = Capability("multi-node-single-writer", "file-system")
-SHARED = Capability("multi-node-multi-writer", "file-system")
-
-
-def disk(id: str, *capabilities: Capability, **changes: object) -> Volume:
-    """One of the registered volumes that are the disk "ext"."""
-    plain = volume(id, external_id="ext", access_mode="", attachment_mode="", requested_capabilities=capabilities)
-    return replace(plain, **changes)
-
-
-def fleet(*volumes: Volume) -> Machine:
-    """Nodes m1 and m2 with agents, n1 and n2 without. Allocation web-NODE and db-NODE on each."""
-    machine = Machine().measured()
-    for id in MANAGED:
-        machine.done(put_managed_node(node(id, node_plugins={"p": fingerprint(node_info=NodeInfo(id=id))})))
-    for id in PLAIN:
-        machine.done(put_node(node(id)))
-    machine.state.put_namespace(Namespace(name="other", create_index=1, modify_index=1))
-    machine.done(RegisterVolumesV2(volumes))
-    for job in ("web", "db"):
-        for id in (*MANAGED, *PLAIN):
-            machine.done(PutAllocationsAnywhere((allocation(f"{job}-{id}", node_id=id, job_id=job),)))
-    return machine
-
-
-def use(machine: Machine, id: str, by: str, mode: int = WRITE, access: str = "", path: str = "") -> str:
-    """The refusal's words, "" for a claim that was taken."""
-    outcome = machine.do(ClaimVolumeV3("default", id, by, mode, path=path, access_mode=access))
-    assert outcome.status in (200, 400, 409), outcome
-    return outcome.text
-
-
-def release(machine: Machine, id: str, by: str) -> None:
-    machine.done(ReleaseClaim("default", id, by, 3))
-
-
-def report(machine: Machine, node_id: str, *targets: str, staged: bool = False) -> None:
-    told = tuple(TargetState(target, "published") for target in targets)
-    volumes = (VolumeState("p", "ext", staged, told),) if told or staged else ()
-    machine.done(ReportAttachments(node_id, "boot", machine.state.index, volumes))
+from volstore.core.volumes.rows import Capability, MountOptions
 
 
 @pytest.mark.parametrize("second", ["web-m2", "web-n1"])
@@ -197,13 +161,6 @@ def test_a_volume_stays_registered_while_a_node_has_a_claim_of_it() -> None:
     release(machine, "w", "db-m1")
     report(machine, "m1", "web-m1", staged=True)
     assert listed_refusal(machine.state, machine.volume("w")) is None
-
-
-def restored(machine: Machine, backup: bytes) -> None:
-    """Put a backup on as release 0.3.0 does, so that the registry forgets who has the volumes."""
-    machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
-    machine.done(RestorePiece("r", 1, backup))
-    machine.done(RestoreBackupV2("r"))
 
 
 def test_after_a_backup_was_restored_hosts_say_first_what_they_have() -> None:

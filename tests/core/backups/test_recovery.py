@@ -8,10 +8,10 @@ from random import Random
 
 import pytest
 
-from tests.core.attachments.test_attachments import fleet, row, take
-from tests.core.backups.test_unlisted import FENCE, MOUNT, tell
+from tests.core.attachments.helpers import fleet, row, take
+from tests.core.backups.helpers import FENCE, MOUNT, tell
 from tests.core.machine import SECOND, Machine, fingerprint, node, put_managed_node, volume
-from tests.core.store.test_levels import begin_restore
+from tests.core.store.helpers import begin_restore
 from tests.simulation.machine import RegistryFlavour
 from volstore.core.attachments import problems
 from volstore.core.attachments.commands import ReportAttachments

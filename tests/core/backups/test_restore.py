@@ -8,6 +8,7 @@ from hashlib import sha256
 
 import pytest
 
+from tests.core.backups.helpers import backup_of, restore, stage
 from tests.core.machine import SECOND, Machine, volume
 from volstore.core.backups import upload
 from volstore.core.backups.commands import AbandonRestore, BeginRestore, RestoreBackup, RestorePiece
@@ -15,10 +16,6 @@ from volstore.core.events import Restored
 from volstore.core.fsm import Fsm
 from volstore.core.store.outcomes import Outcome
 from volstore.core.store.snapshot import SnapshotReader
-
-
-def backup_of(machine: Machine) -> bytes:
-    return b"".join(machine.state.capture().chunks())
 
 
 def rows(data: bytes) -> list[bytes]:
@@ -35,19 +32,8 @@ def filled(count: int) -> Machine:
     return machine
 
 
-def stage(machine: Machine, data: bytes, id: str = "r", size: int = 400) -> None:
-    machine.done(BeginRestore(id, len(data), sha256(data).digest()))
-    for number, start in enumerate(range(0, len(data), size), 1):
-        machine.done(RestorePiece(id, number, data[start : start + size]))
-
-
 def staged(machine: Machine) -> bool:
     return machine.state.upload.announced is not None
-
-
-def restore(machine: Machine, data: bytes) -> Outcome:
-    stage(machine, data)
-    return machine.done(RestoreBackup("r"))
 
 
 def test_a_restored_backup_is_the_same_backup_again_row_by_row() -> None:

@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import pytest
 
-from tests.core.attachments.test_attachments import fleet, managed, release, row, take, the
-from tests.core.attachments.test_sharing import restored
+from tests.core.attachments.helpers import fleet, managed, release, row, take, the
+from tests.core.attachments.sharing import restored
+from tests.core.backups.helpers import FENCE, LIFT, MOUNT, tell
 from tests.core.machine import Machine, fingerprint, node, put_managed_node
-from tests.core.store.test_levels import begin_restore
+from tests.core.store.helpers import begin_restore
 from tests.server.leader.sweep import abandoned
-from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.restored import waits
 from volstore.core.backups.unlisted import may_have_more
-from volstore.core.legacy.fall_backs import FenceNodeV2, ReportOutcomeV4, RestoreBackupV1
+from volstore.core.legacy.fall_backs import ReportOutcomeV4, RestoreBackupV1
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
 from volstore.node.reconcile.paths import Paths, VolumeKey
-
-MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")
-FENCE, LIFT = FenceNodeV2("n1", True, force=True), FenceNodeV2("n1", False)
 
 
 def after_a_restore(*, attaches: bool = False) -> Machine:
@@ -27,10 +24,6 @@ def after_a_restore(*, attaches: bool = False) -> Machine:
     restored(machine, b"".join(machine.fsm.capture().chunks()))
     tell(machine, "n2")
     return machine
-
-
-def tell(machine: Machine, node_id: str, *mounts: UnexpectedMount) -> None:
-    machine.done(ReportAttachments(node_id, "boot", machine.state.index, (), mounts))
 
 
 def answer(machine: Machine, code: str) -> tuple[str, str, str]:

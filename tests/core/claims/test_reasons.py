@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.test_sharing import (
+from tests.core.attachments.sharing import (
     ONE_WRITER,
     READERS,
     SHARED,

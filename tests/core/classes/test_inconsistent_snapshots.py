@@ -5,8 +5,8 @@ import random
 import pytest
 from msgspec.structs import replace
 
+from tests.core.classes.helpers import minutes, schedule, taken
 from tests.core.classes.storage import Storage
-from tests.core.classes.test_schedules import minutes, schedule, taken
 from volstore.core.attachments.problems import of_registry, of_volume
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.lifecycle.commands import ReportCall, TakeSnapshots, WantedSnapshot

@@ -5,11 +5,11 @@ from itertools import pairwise
 
 import pytest
 
-from tests.core.backups.test_restore import backup_of, restore
+from tests.core.backups.helpers import backup_of, restore
+from tests.core.classes.helpers import minutes, schedule, taken
 from tests.core.classes.storage import Storage, create
-from tests.core.machine import SECOND, fingerprint, volume
+from tests.core.machine import fingerprint, volume
 from volstore.core.attachments.problems import of_registry, of_volume
-from volstore.core.classes.rows import Schedule
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.legacy.fall_backs import DeleteVolumeV1
 from volstore.core.lifecycle.commands import DeleteSnapshot, TakeSnapshots, WantedSnapshot
@@ -19,10 +19,6 @@ from volstore.core.schedules.rows import OFF
 from volstore.core.schedules.running import NEWEST_KEPT
 
 
-def minutes(every, keep):
-    return Schedule(every * 60 * SECOND, keep * 60 * SECOND)
-
-
 @pytest.fixture
 def storage():
     made = Storage()
@@ -30,15 +26,6 @@ def storage():
     made.create("db")
     made.began = made.state.log_time
     return made
-
-
-def schedule(storage, wanted, id="db"):
-    storage.done(SetSchedule("default", id, wanted))
-
-
-def taken(storage, id="db"):
-    """The minutes at which the scheduled snapshots that exist were taken."""
-    return [(one.taken_at - storage.began) // SECOND // 60 for one in storage.snapshots(id) if one.scheduled]
 
 
 def problems(storage):

@@ -2,29 +2,15 @@
 
 import pytest
 
-from tests.core.acl.test_access import DENIED, NOT_FOUND, do_as, hashed, prepared, refusal
-from tests.core.machine import SECOND, node
+from tests.core.acl.access import DENIED, NOT_FOUND, do_as, hashed, prepared, refusal
+from tests.core.joining.helpers import AS_NODE, AS_SERVER, OK, join, report
+from tests.core.machine import SECOND
 from volstore.core.acl.commands import DeleteAclToken, OfferSession, PutAclPolicy
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import Caller
-from volstore.core.joining.commands import JoinNode, JoinServer, ParsedPolicy, PutJoinToken
-from volstore.core.nodes.commands import DeleteNode, ReportNode
-from volstore.core.nodes.rows import reported
+from volstore.core.joining.commands import JoinServer, PutJoinToken
+from volstore.core.nodes.commands import DeleteNode
 from volstore.core.state import State
-
-AS_NODE, AS_SERVER = Caller("as node"), Caller("as server")
-OWN, READER = (
-    ParsedPolicy(text, parse_policy(text)) for text in ('plugin { policy = "write" }', 'node { policy = "read" }')
-)
-OK = (200, "")
-
-
-def join(name="h1", id="new-id", own="own secret", secret="token"):
-    return JoinNode(name, id, hashed(own), f"accessor of {name}", hashed(secret), OWN, READER)
-
-
-def report(id="new-id"):
-    return ReportNode(reported(node(id, secret_hash=hashed("own secret"))))
 
 
 @pytest.fixture

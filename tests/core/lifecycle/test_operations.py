@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.lifecycle.fleet import Fleet, wanted
+from tests.core.lifecycle.helpers import CREATE, DELETE, SNAPSHOT, problems, refusal
 from volstore.api.lifecycle.work import assigned
 from volstore.core.attachments.commands import ReportAttachments
-from volstore.core.attachments.problems import of_registry
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.classes.commands import PutClass
@@ -33,22 +33,10 @@ from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Topology, TopologyRequest, Volume
 
-CREATE, DELETE = CreateVolumes((wanted(),)), DeleteVolumeV1("default", "v")
-SNAPSHOT = TakeSnapshots("default", (WantedSnapshot("v", "s"),))
-
 
 @pytest.fixture
 def fleet():
     return Fleet()
-
-
-def refusal(outcome):
-    assert outcome.status >= 400, outcome
-    return outcome.text
-
-
-def problems(fleet):
-    return [one.kind for one in of_registry(fleet.state, fleet.clock)]
 
 
 # Creating.

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.lifecycle.fleet import Fleet, wanted
-from tests.core.lifecycle.test_operations import CREATE, DELETE, SNAPSHOT, problems, refusal
+from tests.core.lifecycle.helpers import CREATE, DELETE, SNAPSHOT, problems, refusal
 from tests.core.machine import SECOND
 from volstore.core.classes.commands import PutClass, PutGuardedClass
 from volstore.core.classes.rows import GuardedClass, Schedule, VolumeClass

@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.core.acl.test_access import DENIED, NOT_FOUND, do_as, hashed, prepared, refusal
-from tests.core.joining.test_commands import AS_NODE, OK, join, report
+from tests.core.acl.access import DENIED, NOT_FOUND, do_as, hashed, prepared, refusal
+from tests.core.failover import begun, fleet
+from tests.core.joining.helpers import AS_NODE, OK, join, report
 from tests.core.machine import SECOND
-from tests.core.test_failover import begun, fleet
 from volstore.api.failover.work import fencing_view
 from volstore.core.acl.commands import PutAclPolicy
 from volstore.core.acl.policy import parse_policy

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from copy import copy
-from hashlib import sha256
 
 import msgspec
 import pytest
 
 from tests.core.legacy.machine import Machine, machine_with_plugin
 from tests.core.machine import allocation, controller, fingerprint, node, volume
-from tests.core.store.test_snapshot import filled
+from tests.core.store.filled import filled
+from tests.core.store.helpers import begin_restore
 from volstore.core.acl.commands import (
     BootstrapAcl,
     OfferSession,
@@ -24,7 +24,7 @@ from volstore.core.acl.commands import (
 from volstore.core.acl.methods import PutAuthMethod, PutBindingRule
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import JobAcl, MethodConfig
-from volstore.core.backups.commands import BeginRestore, RestorePiece
+from volstore.core.backups.commands import RestorePiece
 from volstore.core.claims.allocation_commands import PutAllocations
 from volstore.core.claims.commands import ClaimKey, ReleaseClaim, SweepClaimsOfGoneAllocations
 from volstore.core.cluster_commands import AdoptLevel, NoteLeader
@@ -249,13 +249,6 @@ def of_level_four() -> Machine:
     machine.done(FenceNodeV1("m2", True, "off", force=True))
     machine.done(ReplaceState("r"))
     return machine
-
-
-def begin_restore(machine: Machine) -> None:
-    """Send a backup of this machine as "r"."""
-    backup = b"".join(machine.fsm.capture().chunks())
-    machine.done(BeginRestore("r", len(backup), sha256(backup).digest()))
-    machine.done(RestorePiece("r", 1, backup))
 
 
 def test_a_row_that_earlier_levels_bring_about_keeps_its_bytes() -> None:

@@ -8,10 +8,9 @@ import msgspec
 import pytest
 
 from tests.core.answers import node_instances
-from tests.core.machine import SECOND, Machine, claim, machine_with_plugin, put_volumes, volume
-from volstore.core.claims.rows import Allocation
+from tests.core.machine import SECOND, Machine, machine_with_plugin, put_volumes, volume
+from tests.core.store.filled import filled
 from volstore.core.fsm import Fsm
-from volstore.core.nodes.commands import DeleteNode
 from volstore.core.state import State
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import Idempotency
@@ -21,17 +20,6 @@ from volstore.core.volumes.commands import DeregisterVolume
 
 def full_machine() -> Machine:
     return filled(machine_with_plugin(), put_volumes)
-
-
-def filled(machine: Machine, registering) -> Machine:
-    """The machine with a row in every table."""
-    machine.report("n2")
-    machine.do(registering("default", (volume("a"), volume("b", secrets={"k": "v"}))), key=Idempotency("", "k", b"h"))
-    machine.claim("a", claim("alloc1", "n1"), claim("alloc2", "n2", 1))
-    machine.state.put_allocation(Allocation(id="alloc1", stub={"ID": "alloc1", "TaskStates": {"t": {"Failed": False}}}))
-    machine.done(DeregisterVolume("default", "b"))
-    machine.done(DeleteNode("n2"))
-    return machine
 
 
 def snapshot(machine: Machine) -> bytes:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from tests.core.attachments.test_attachments import managed, report
+from tests.core.attachments.helpers import managed, report
+from tests.core.failover import backup, restore
 from tests.core.machine import Machine
-from tests.core.test_failover import backup, restore
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.attachments.problems import of_registry
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery

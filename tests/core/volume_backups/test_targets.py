@@ -4,7 +4,7 @@ from copy import deepcopy
 
 import pytest
 
-from tests.core.acl.test_access import put_policy, put_token
+from tests.core.acl.access import put_policy, put_token
 from tests.core.lifecycle.fleet import wanted
 from tests.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
 from volstore.api.lifecycle.work import assigned

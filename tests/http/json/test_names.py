@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.http.server.test_every_route import ALL_OPERATIONS, BODIES
+from tests.http.server.bodies import ALL_OPERATIONS, BODIES
 from volstore.api.claims.allocation_body import MANY
 from volstore.api.claims.endpoints import REQUEST
 from volstore.api.nodes.body import REPORT

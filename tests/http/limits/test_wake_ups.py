@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from tests.http.conftest import Api
-from tests.http.watch.test_blocking import LIST, READ, waiting
+from tests.http.watch.helpers import LIST, READ, waiting
 from tests.process.agents import until
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.http.limits import rate

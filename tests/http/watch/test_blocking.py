@@ -4,26 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import resource
-from typing import Any
 
 import pytest
 
 from tests.http.conftest import Api
+from tests.http.watch.helpers import LIST, READ, waiting
 from tests.process.agents import until
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
-
-READ = "/v1/volume/csi/v"
-LIST = "/v1/volumes?type=csi"
-
-
-async def waiting(api: Api, path: str, *, count: int = 1) -> asyncio.Task[Any]:
-    """The request of `path`, once it waits."""
-    before = len(api.registry.watch)
-    separator = "&" if "?" in path else "?"
-    task = asyncio.create_task(api.get(f"{path}{separator}index={api.registry.state.index}&wait=1m"))
-    await until(lambda: len(api.registry.watch) == before + count or task.done())
-    assert not task.done(), task.result()
-    return task
 
 
 async def test_a_removed_volume_wakes_its_reader_with_404_and_the_new_index(api: Api) -> None:

@@ -14,30 +14,12 @@ import pytest
 
 from tests.csi.world import needs_root, until
 from tests.node.backups.conftest import FOLDER, PASSWORD, on_small_disk
+from tests.node.backups.helpers import flip_a_byte, largest, refusal
 from volstore.node.backups import listing, process, program, target, top_directory
-from volstore.node.lifecycle.jobs import JobFailed
 from volstore.node.moments.access import Yielded
 from volstore.protocol.backup_jobs import Catalogue, Check, Found, Prune, Report, Save, Setup, Source
 
 pytestmark = pytest.mark.slow
-
-
-def refusal(do, *arguments, **fields):
-    with pytest.raises(JobFailed) as failure:
-        do(*arguments, **fields)
-    assert PASSWORD not in str(failure.value)
-    return f"{failure.value.code}: {failure.value}"
-
-
-def largest(folder):
-    return max((path for path in folder.rglob("*") if path.is_file()), key=lambda path: path.stat().st_size)
-
-
-def flip_a_byte(file):
-    content = bytearray(file.read_bytes())
-    content[len(content) // 2] ^= 1
-    file.chmod(0o600)
-    file.write_bytes(content)
 
 
 def files_of(folder):

@@ -11,8 +11,8 @@ import pytest
 from tests.csi.world import needs_root, until
 from tests.node.backups import servers
 from tests.node.backups.conftest import FOLDER, PASSWORD, Node, on_small_disk
+from tests.node.backups.helpers import flip_a_byte, largest, refusal
 from tests.node.backups.servers import REST_PORT, REST_SECRETS, S3_PORT, S3_SECRETS
-from tests.node.backups.test_jobs import flip_a_byte, largest, refusal
 from volstore.node.backups import process, repository, restic, target
 from volstore.protocol.backup_jobs import Check, Prune, Report, Setup
 

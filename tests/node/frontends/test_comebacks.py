@@ -13,7 +13,7 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.fleet import fleet_of
 from tests.csi.world import needs_root, until
-from tests.node.frontends.test_engines import Engine, listed, node, put_class, start_agent
+from tests.node.frontends.engines import Engine, listed, node, put_class, start_agent
 from tests.node.frontends.test_holds import mount
 from volstore.node.holds.hold_claims import LINGER_SECONDS
 

@@ -14,7 +14,7 @@ import pytest
 
 from tests.csi.fleet import Fleet, Host
 from tests.csi.world import needs_root, until
-from tests.node.frontends.test_requests import allocations, steps
+from tests.node.frontends.helpers import allocations, steps
 from tests.node.test_fleet import nothing_left, one_host, two_hosts
 from volstore.linux import syscalls
 from volstore.node.frontends.claiming import Claiming, OwnAllocations, WantedMount

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import socket
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -11,31 +10,18 @@ from typing import Any
 import pytest
 
 from tests.csi.driver import SECRET, Fault
-from tests.csi.fleet import Fleet, Host, first_reason
+from tests.csi.fleet import Fleet, first_reason
 from tests.csi.world import PLUGIN, needs_root, until
+from tests.node.frontends.helpers import allocations, steps
 from tests.node.test_fleet import nothing_left, one_host, two_hosts
 
 pytestmark = needs_root
-
-
-def steps(host: Host, **request: Any) -> list[str]:
-    """The texts of the agent's lines."""
-    with socket.socket(socket.AF_UNIX) as client:
-        client.settimeout(100)
-        client.connect(str(host.socket))
-        client.sendall(json.dumps(request).encode() + b"\n")
-        with client.makefile() as lines:
-            return [said.get("Text") or said.get("Failed") or "" for said in map(json.loads, lines)]
 
 
 def register(fleet: Fleet, id: str, *modes: str, **fields: Any) -> None:
     capabilities = [{"AccessMode": mode, "AttachmentMode": "file-system"} for mode in modes or ["single-node-writer"]]
     body = {"ID": id, "PluginID": PLUGIN, "RequestedCapabilities": capabilities, "Secrets": {"password": SECRET}}
     assert fleet.ask("PUT", f"/v1/volume/csi/{id}", {"Volumes": [{"Name": id, **body, **fields}]})
-
-
-def allocations(fleet: Fleet, host: Host) -> list[dict[str, Any]]:
-    return list(fleet.ask("GET", f"/v1/node/{host.id}/allocations"))
 
 
 def test_a_repeated_mount_that_fails_keeps_the_earlier_claim(fleet: Fleet) -> None:

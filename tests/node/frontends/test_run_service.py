@@ -14,8 +14,8 @@ import pytest
 
 from tests.csi.driver import Fault
 from tests.csi.world import PLUGIN, needs_root, until
-from tests.node.frontends.test_requests import steps
-from tests.node.frontends.test_run import pair, service  # noqa: F401  # fixtures
+from tests.node.frontends.helpers import steps
+from tests.node.frontends.runs import pair, service  # noqa: F401  # fixtures
 from tests.process.builds import release
 from volstore.node.holds.hold_users import process
 

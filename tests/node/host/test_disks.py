@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import socket
 import subprocess
 from collections.abc import Iterator
@@ -15,7 +14,8 @@ from msgspec.structs import replace
 
 from tests.csi.driver import Fault
 from tests.csi.world import PLUGIN, World, attachment, claim, loops_below, needs_root, until
-from tests.node.reconcile.test_leaving import running
+from tests.node.host.helpers import disk, mount, release
+from tests.node.reconcile.helpers import running
 from volstore.linux import block_devices, syscalls
 from volstore.linux.mountinfo import MountTable
 from volstore.node.host import disks
@@ -23,31 +23,6 @@ from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.record_store import RecordStore
 
 pytestmark = needs_root
-
-
-def disk(world: World, kind: str = "ext4") -> str:
-    """A volume that the driver mounts as a file system of its own. Its name is no other test's."""
-    if shutil.which(f"mkfs.{kind}") is None:
-        pytest.skip(f"there is no mkfs.{kind}")
-    image = world.volume(world.root.name).with_suffix(".disk")
-    with image.open("wb") as file:
-        file.truncate({"ext4": 4, "xfs": 300, "btrfs": 120}[kind] << 20)
-    subprocess.run([f"mkfs.{kind}", "-q", image], check=True, capture_output=True)
-    return world.root.name
-
-
-def mount(world: World, name: str) -> Path:
-    world.start_driver()
-    world.start_agent()
-    world.want(attachment(claim(path=str(world.user / "db")), external_id=name))
-    world.published()
-    (world.user / "db/data").write_text("precious")
-    return world.user / "db"
-
-
-def release(world: World, name: str, *, force: bool = False) -> None:
-    released = claim(path=str(world.user / "db"), released=True, force=force)
-    world.want(attachment(released, external_id=name, state="leaving"))
 
 
 def held(world: World, words: str) -> None:

@@ -18,7 +18,7 @@ import pytest
 
 from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, needs_root, remove_tree, until
-from tests.node.reconcile.test_leaving import _MAPS, container, mounted, release, running
+from tests.node.reconcile.helpers import MAPS, container, mounted, release, running
 from volstore.linux import mountinfo, namespaces, syscalls
 from volstore.node.host import users
 
@@ -97,7 +97,7 @@ def test_a_mere_copy_without_a_process_loses_the_volume(world: World) -> None:
 def test_a_writer_in_a_lazily_unmounted_path_holds_the_volume(world: World, script: str) -> None:
     world.volume()
     path = mounted(world)
-    with running("sh", "-ec", f"{script.format(path=path)}; echo; exec cat", sys.executable, _MAPS) as pid:
+    with running("sh", "-ec", f"{script.format(path=path)}; echo; exec cat", sys.executable, MAPS) as pid:
         os.kill(world.agent_pid, signal.SIGSTOP)  # It would mount the path again at once.
         syscalls.unmount(str(path), detach=True)
         remove_tree(path)  # This ends the mount's copies in the namespaces of other tests.
@@ -174,7 +174,7 @@ def test_a_driver_is_not_asked_to_unmount_a_target_in_use(world: World, script: 
     world.faults(Fault(call="NodeUnpublishVolume", kind="unmounts_lazily"))
     mounted(world)
     script = script.format(target=world.target())
-    with running("sh", "-ec", f"{script}; echo; exec cat", sys.executable, _MAPS) as pid:
+    with running("sh", "-ec", f"{script}; echo; exec cat", sys.executable, MAPS) as pid:
         assert f"[{pid}]" in refusal(world)
         assert world.calls("NodeUnpublishVolume") == []
     goes(world)

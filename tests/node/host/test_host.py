@@ -14,7 +14,7 @@ from unittest import mock
 import pytest
 
 from tests.csi.world import World, attachment, claim, needs_root, until
-from tests.node.reconcile.test_leaving import share
+from tests.node.reconcile.helpers import share
 from volstore.linux import mountinfo, syscalls
 from volstore.linux.children import ask_child, in_child
 from volstore.node import daemon

@@ -10,7 +10,7 @@ import pytest
 
 from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, loops_below, needs_root, until
-from tests.node.reconcile.test_leaving import running
+from tests.node.reconcile.helpers import running
 
 pytestmark = [needs_root, pytest.mark.slow]
 

@@ -17,8 +17,8 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.fleet import Fleet, first_reason
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
-from tests.node.host.test_disks import disk, mount, release
-from tests.node.reconcile.test_leaving import done, told
+from tests.node.host.helpers import disk, mount, release
+from tests.node.reconcile.helpers import done, told
 from tests.node.test_fleet import one_host
 from volstore.linux import mountinfo, syscalls
 from volstore.node.host.host import Host

@@ -8,6 +8,7 @@ import sys
 import pytest
 
 from tests.node.moments.conftest import until
+from tests.waiting import eventually
 from volstore.linux import cgroups, pause_notes
 from volstore.node.moments.writers import Writers
 
@@ -23,12 +24,6 @@ async def main(node_id, notes, cgroup, seconds):
 
 asyncio.run(main(*sys.argv[1:]))
 """
-
-
-async def eventually(condition):
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
 
 
 def echoes(process):

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from tests.csi.world import needs_root
-from tests.node.moments.test_pause import eventually
 from tests.plugins.dir.small import sh
+from tests.waiting import eventually
 from volstore.csi.calls import CallFailed
 from volstore.node.moments import snapshots
 from volstore.node.moments.snapshots import NoSnapshot, Snapshots

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from tests.node.test_real_drivers import Family
+from tests.node.helpers import Family
 from volstore.csi.calls import CallFailed
 from volstore.node.plugins.plugins import Plugin
 from volstore.node.settings import PluginSettings

@@ -2,59 +2,22 @@
 
 from __future__ import annotations
 
-import contextlib
-import json
 import os
-import socket
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from tests.csi.driver import Fault
-from tests.csi.fleet import Host, fleet_of
+from tests.csi.fleet import fleet_of
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, remove_sealed, until
+from tests.node.reconcile.helpers import MAPS, container, done, mounted, release, running, share, told
 from tests.node.test_adoption import _snapshot, rebuild
 from volstore.linux import mountinfo, syscalls
 from volstore.protocol.work import Revoked
 
 pytestmark = needs_root
-_MAPS = """
-import mmap, os, sys
-mapped = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 0)
-os.closerange(3, 99)
-print(flush=True)
-sys.stdin.read()
-"""
-
-
-def mounted(world: World, disk: str = "db1") -> Path:
-    world.start_driver()
-    world.start_agent()
-    path = world.user / "db"
-    world.want(attachment(claim(path=str(path)), external_id=disk))
-    world.published()
-    return path
-
-
-def release(world: World, *, force: bool = False) -> None:
-    world.want(attachment(claim(path=str(world.user / "db"), released=True, force=force), state="leaving"))
-
-
-@contextlib.contextmanager
-def running(*arguments: str) -> Iterator[int]:
-    """A process that has printed a line, and ends with its input."""
-    with subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
-        assert process.stdout is not None
-        assert process.stdout.readline() == b"\n"
-        yield process.pid
-
-
-def container(script: str) -> contextlib.AbstractContextManager[int]:
-    return running("unshare", "-m", "--propagation", "slave", "sh", "-ec", f"{script}; echo; exec cat")
 
 
 @pytest.mark.parametrize(
@@ -112,13 +75,6 @@ def test_a_copy_of_the_hosts_mounts_and_a_read_only_bind_hold_nothing(world: Wor
         world.gone()
 
 
-def share(directory: Path) -> None:
-    """Let mounts in it propagate, as systemd does for `/`."""
-    syscalls.bind(str(directory), str(directory))
-    syscalls.make_private(str(directory))
-    syscalls.make_shared(str(directory))
-
-
 @pytest.mark.parametrize("script", ["true", "mount --rbind {user} {inside}"], ids=["a service", "a view of the host"])
 def test_a_namespace_from_before_the_agent_holds_nothing_that_it_got_by_propagation(world: World, script: str) -> None:
     """Under systemd, `/` is shared, and logind has such a namespace. It gets users' paths, but no targets."""
@@ -171,7 +127,7 @@ def test_a_private_copy_that_cannot_be_unmounted_holds_the_volume(world: World, 
 
 def test_force_sees_a_writer_without_an_open_file(world: World) -> None:
     world.volume()
-    with running(sys.executable, "-ISc", _MAPS, str(mounted(world) / "data")) as pid:
+    with running(sys.executable, "-ISc", MAPS, str(mounted(world) / "data")) as pid:
         release(world, force=True)
         until(lambda: world.error() or world.state("a1") == "gone", "it was tried")
         assert f"[{pid}] would go on writing" in world.error()
@@ -227,21 +183,6 @@ def test_a_revoked_volume_is_reported_while_it_is_mounted_even_if_its_record_was
     syscalls.unmount(str(path))
     until(lambda: world.calls("NodeUnstageVolume"), world.error)
     assert world.calls("NodeUnpublishVolume")
-
-
-def told(host: Host, **request: Any) -> Iterator[dict[str, Any]]:
-    """The agent's answers to a command, without a process for it."""
-    with socket.socket(socket.AF_UNIX) as line:
-        until(lambda: line.connect_ex(str(host.socket)) == 0, host.text)
-        line.sendall(json.dumps({"Wait": 60, **request}).encode() + b"\n")
-        with line.makefile() as answers:
-            yield from map(json.loads, answers)
-
-
-def done(host: Host, **request: Any) -> Any:
-    *_, last = told(host, **request)
-    assert "Done" in last, last
-    return last["Done"]
 
 
 def test_force_and_fences_free_a_volume_however_it_is_stuck(tmp_path: Path) -> None:

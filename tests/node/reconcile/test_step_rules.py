@@ -8,7 +8,7 @@ from types import ModuleType
 
 import pytest
 
-from tests.node.reconcile import test_steps
+from tests.node.reconcile import unreliable
 from volstore.node.reconcile import steps, transitions
 
 MODULES = {"steps": steps, "transitions": transitions}
@@ -69,12 +69,12 @@ def _without(rule: str) -> ModuleType:
 def test_a_missing_rule_is_found(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     module = _without(rule)
     for name in ("next_step", "begin", "bound", "finish", "loaded", "rebuilt"):
-        if hasattr(module, name) and getattr(test_steps, name).__module__ == module.__name__:
-            monkeypatch.setattr(test_steps, name, getattr(module, name))
+        if hasattr(module, name) and getattr(unreliable, name).__module__ == module.__name__:
+            monkeypatch.setattr(unreliable, name, getattr(module, name))
     with pytest.raises((AssertionError, KeyError, IndexError)):
         _run_all()
 
 
 def _run_all() -> None:
-    for seed in range(test_steps.SEEDS):
-        test_steps.run(Random(seed), events=60)
+    for seed in range(unreliable.SEEDS):
+        unreliable.run(Random(seed), events=60)

@@ -3,28 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.server.config.helpers import configured
 from volstore.common.text import host_and_port
-from volstore.server.config.config import AgentConfig, ConfigError, Server, load
+from volstore.server.config.config import ConfigError, Server, load
 from volstore.server.config.settings import SETTINGS, TABLE
-
-
-def configured(
-    *, file: str = "", environ: Mapping[str, str] | None = None, dev: bool = False, fresh: bool = False, **flags: Any
-) -> AgentConfig:
-    """A configuration with a data directory, unless one is given."""
-    path = None
-    if file:
-        Path("volstore.toml").write_text(file, encoding="utf-8")
-        path = "volstore.toml"
-    surroundings = {"VOLSTORE_DATA_DIR": "data"} | dict(environ or {})
-    config, _ = load(flags, surroundings, hostname="host1", config_file=path, dev=dev, fresh=fresh)
-    return config
 
 
 def test_defaults_suit_a_node_alone() -> None:

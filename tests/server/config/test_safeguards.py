@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from tests.server.config.test_config import configured
+from tests.server.config.helpers import configured
 from volstore.api.operator.safeguards import differences
 from volstore.formats.toml import toml
 from volstore.server.config.safeguards import HANDED_ON, NOT_HANDED_ON, SET_BY_SETUP, handover

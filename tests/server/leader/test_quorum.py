@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.core.test_failover import fleet
+from tests.core.failover import fleet
 from volstore.http.server.registry import ServerView
 from volstore.server.leader.quorum import machine_of, quorum_brake
 

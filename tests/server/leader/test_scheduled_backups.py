@@ -13,8 +13,8 @@ import pytest
 import structlog
 from structlog.testing import capture_logs
 
+from tests.backup.helpers import OWNER, backup, save
 from tests.backup.storage import bucket
-from tests.backup.test_pruning import OWNER, backup, save
 from tests.process.agents import until
 from volstore.backup.destinations import destination_at
 from volstore.server.leader import scheduled_backups

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import msgspec
 
-from tests.core.attachments.test_attachments import managed
+from tests.core.attachments.helpers import managed
 from tests.core.machine import allocation
 from tests.simulation.failover.servers import SETTINGS, Server
 from tests.simulation.loop import NodeLoop

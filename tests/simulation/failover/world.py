@@ -9,7 +9,7 @@ from hashlib import sha256
 
 import structlog
 
-from tests.core.attachments.test_attachments import managed
+from tests.core.attachments.helpers import managed
 from tests.core.machine import Machine, volume
 from tests.simulation.failover.hosts import FAILS, HANGS, IDLE, LATE, WORKS, Host
 from tests.simulation.failover.rules import Rules

@@ -1,0 +1,34 @@
+"""Helpers that the tests of restores of the registry share."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from tests.core.machine import Machine
+from volstore.core.attachments.commands import ReportAttachments
+from volstore.core.attachments.rows import UnexpectedMount
+from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
+from volstore.core.legacy.fall_backs import FenceNodeV2
+from volstore.core.store.outcomes import Outcome
+
+MOUNT = UnexpectedMount("/x", "p", "ext-v", "a1")
+FENCE, LIFT = FenceNodeV2("n1", True, force=True), FenceNodeV2("n1", False)
+
+
+def backup_of(machine: Machine) -> bytes:
+    return b"".join(machine.state.capture().chunks())
+
+
+def stage(machine: Machine, data: bytes, id: str = "r", size: int = 400) -> None:
+    machine.done(BeginRestore(id, len(data), sha256(data).digest()))
+    for number, start in enumerate(range(0, len(data), size), 1):
+        machine.done(RestorePiece(id, number, data[start : start + size]))
+
+
+def restore(machine: Machine, data: bytes) -> Outcome:
+    stage(machine, data)
+    return machine.done(RestoreBackup("r"))
+
+
+def tell(machine: Machine, node_id: str, *mounts: UnexpectedMount) -> None:
+    machine.done(ReportAttachments(node_id, "boot", machine.state.index, (), mounts))

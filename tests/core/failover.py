@@ -1,0 +1,80 @@
+"""Builds a state with fence devices, and takes a fence through its steps."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from msgspec.structs import replace
+
+from tests.core.attachments.helpers import managed, report
+from tests.core.machine import Machine, allocation, volume
+from volstore.core.backups.commands import BeginRestore, RestoreBackup, RestorePiece
+from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.core.claims.commands import ClaimVolume
+from volstore.core.claims.rows import WRITE
+from volstore.core.failover.commands import BeginFence, ReportFence, SetFailover
+from volstore.core.failover.problems import of_failover
+from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.standbys.commands import JoinQueue
+from volstore.protocol.fence_devices import ATTRIBUTE
+
+KEY = ("default", "v")
+PASSWORD = "hunter2; $(x)"
+
+
+def fleet(*, attaches=False, claimed=True):
+    """The automatic volume v is on a, and b waits for it. c has no fence device."""
+    machine = Machine().measured()
+    for id in "abc":
+        told = managed(id, attaches=attaches)
+        machine.done(replace(told, node=replace(told.node, attributes={ATTRIBUTE: "/usr/sbin"})))
+        report(machine, id)
+    machine.register(volume("v", access_mode="single-node-writer"))
+    machine.done(SetFailover(*KEY, "automatic"))
+    machine.done(PutAllocationsAnywhere(tuple(allocation(id, node_id=id) for id in "abc")))
+    for id in "ab":
+        machine.done(PutFenceDevice(id, "fence_ipmilan", {"ip": f"bmc-{id}", "password": PASSWORD}))
+    if claimed:
+        machine.done(ClaimVolume(*KEY, "a", WRITE))
+        machine.done(JoinQueue(*KEY, "b", "boot", "run"))
+        if not attaches:
+            report(machine, "a", "a", staged=True)
+    return machine
+
+
+def begin(machine, executor="b"):
+    return machine.do(BeginFence("a", machine.node("a").modify_index, executor))
+
+
+def begun(machine=None):
+    machine = machine or fleet()
+    machine.done(SetNodeStatus("a", "down"))
+    assert begin(machine).status == 200
+    return machine
+
+
+def fence(machine):
+    return list(machine.state.failover.fences)[-1]
+
+
+def answer(machine, result="off", **more):
+    return machine.do(ReportFence(fence(machine).id, fence(machine).attempt, result, **more))
+
+
+def holder(machine):
+    return "".join(machine.volume("v").write_claims)
+
+
+def problems(machine):
+    return " | ".join(f"{one.kind}: {one.text}" for one in of_failover(machine.state))
+
+
+def restore(machine, data, by=RestoreBackup, **how):
+    machine.done(BeginRestore("r", len(data), sha256(data).digest()))
+    machine.done(RestorePiece("r", 1, data))
+    machine.done(by("r", **how))
+
+
+def backup(machine):
+    return b"".join(machine.fsm.capture().chunks())

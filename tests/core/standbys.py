@@ -1,0 +1,79 @@
+"""Builds queues of standbys, and reports about their services."""
+
+from __future__ import annotations
+
+from tests.core.attachments.helpers import managed, report
+from tests.core.machine import Machine, allocation, volume
+from volstore.core.attachments.problems import of_volume
+from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
+from volstore.core.claims.rows import WRITE
+from volstore.core.failover.commands import SetFailover
+from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.standbys.commands import JoinQueue
+from volstore.core.standbys.services import ReportService
+from volstore.protocol import service_events as events
+
+NODES = "abcd"
+KEY = ("default", "v")
+MANY = "multi-node-multi-writer"
+SECOND = 10**9
+
+
+def fleet(mode="single-node-writer", *, attaches=False, queued="abc"):
+    """Volume v, and nodes with an allocation of their own name."""
+    machine = Machine().measured()
+    for id in NODES:
+        machine.done(managed(id, attaches=attaches))
+        report(machine, id)
+    machine.register(volume("v", access_mode=mode))
+    machine.done(PutAllocationsAnywhere(tuple(allocation(id, node_id=id) for id in NODES)))
+    for id in queued:
+        machine.done(join(id))
+    return machine
+
+
+def join(id, run="run", boot="boot"):
+    return JoinQueue(*KEY, id, boot, run)
+
+
+def claim(id, mode=WRITE):
+    return ClaimVolume(*KEY, id, mode, resume=True)
+
+
+def states(machine):
+    return " ".join(f"{row.node_id}:{row.state}" for row in machine.state.standbys.of_volume(*KEY))
+
+
+def takes(machine, id):
+    machine.done(claim(id))
+    report(machine, id, id, staged=True)
+
+
+def tell(machine, node, event, text="", **more):
+    return machine.done(ReportService(*KEY, node, event, text, **more))
+
+
+def running(*, automatic=True, queued="abc"):
+    machine = fleet(queued=queued)
+    for node in "abcd":
+        machine.done(PutFenceDevice(node, "fence_ipmilan", {"ip": node}))
+    machine.done(SetFailover(*KEY, "automatic" if automatic else "manual"))
+    machine.done(claim("a"))
+    report(machine, "a", "a", staged=True)
+    tell(machine, "a", events.WELL)
+    return machine
+
+
+def service(machine):
+    return machine.state.standbys.service(KEY)
+
+
+def problems(machine, seconds=0):
+    found = of_volume(machine.state, machine.state.volume(*KEY), machine.state.stamp + seconds * SECOND)
+    return {problem.kind: problem.text for problem in found}
+
+
+def leave(machine, node):
+    machine.done(ReleaseClaim(*KEY, node, 3))
+    report(machine, node)

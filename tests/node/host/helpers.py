@@ -1,0 +1,36 @@
+"""Helpers that the tests of disks on a host share."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.csi.world import World, attachment, claim
+
+
+def disk(world: World, kind: str = "ext4") -> str:
+    """A volume that the driver mounts as a file system of its own. Its name is no other test's."""
+    if shutil.which(f"mkfs.{kind}") is None:
+        pytest.skip(f"there is no mkfs.{kind}")
+    image = world.volume(world.root.name).with_suffix(".disk")
+    with image.open("wb") as file:
+        file.truncate({"ext4": 4, "xfs": 300, "btrfs": 120}[kind] << 20)
+    subprocess.run([f"mkfs.{kind}", "-q", image], check=True, capture_output=True)
+    return world.root.name
+
+
+def mount(world: World, name: str) -> Path:
+    world.start_driver()
+    world.start_agent()
+    world.want(attachment(claim(path=str(world.user / "db")), external_id=name))
+    world.published()
+    (world.user / "db/data").write_text("precious")
+    return world.user / "db"
+
+
+def release(world: World, name: str, *, force: bool = False) -> None:
+    released = claim(path=str(world.user / "db"), released=True, force=force)
+    world.want(attachment(released, external_id=name, state="leaving"))
