@@ -61,7 +61,7 @@ async def test_the_strongest_match_comes_first(api: Api) -> None:
 
 async def test_of_many_the_first_are_told_and_that_there_are_more(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(catalog, "BLOCK", 4)
-    monkeypatch.setattr(catalog, "TURN_SECONDS", 0)
+    monkeypatch.setattr(catalog, "SLICE_SECONDS", 0)
     await api.report_node()
     await api.register(*(f"volume-{number:02}" for number in range(30)))
     _, _, found = await api.do("PUT", "/v1/search/fuzzy", json={"Text": "-1", "Context": "volumes"})
@@ -72,7 +72,7 @@ async def test_of_many_the_first_are_told_and_that_there_are_more(api: Api, monk
 
 async def test_volumes_may_come_and_go_while_it_looks(api: Api, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(catalog, "BLOCK", 2)
-    monkeypatch.setattr(catalog, "TURN_SECONDS", 0)
+    monkeypatch.setattr(catalog, "SLICE_SECONDS", 0)
     await api.report_node()
     await api.register(*(f"volume-{number:02}" for number in range(30)))
     state, rest = api.registry.state, next_slice
@@ -110,7 +110,7 @@ async def test_allocations_are_read_a_few_in_each_turn_and_the_first_are_shown(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(search, "AT_ONCE", 4)
-    monkeypatch.setattr(catalog, "TURN_SECONDS", 0)
+    monkeypatch.setattr(catalog, "SLICE_SECONDS", 0)
     await api.report_node()
     ids = [f"alloc-{number:02}" for number in range(60)]
     await api.allocate(*ids[1::2], *ids[::2])

@@ -15,7 +15,7 @@ from msgspec import Struct
 from volstore.api.common.resource import Resource, Right, Search
 from volstore.api.common.views import View, encode
 from volstore.api.resources import RESOURCES
-from volstore.api.volumes.catalog import Turn, VolumeCatalog, searched_text
+from volstore.api.volumes.catalog import TimeSlice, VolumeCatalog, searched_text
 from volstore.core.acl.callers import READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.state import State
@@ -231,10 +231,10 @@ class FuzzySearch(http.AtOnce):
 
     async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         acl, index = self.caller.rights(state).acl, max(state.index, 1)
-        matches, truncations, turn = {}, {}, Turn()
+        matches, truncations, time_slice = {}, {}, TimeSlice()
         for name in self.kinds:
             kind = CONTEXTS[name]
-            found = await (self._volumes if name == "volumes" else self._matching)(kind, state, acl, turn)
+            found = await (self._volumes if name == "volumes" else self._matching)(kind, state, acl, time_slice)
             if found:
                 matches[name] = [FoundView(*kind.found(row)) for row in self._strongest_first(kind, found[:MOST])]
             truncations[name] = len(found) > MOST
@@ -278,24 +278,24 @@ class FuzzySearch(http.AtOnce):
 
         return chosen
 
-    async def _matching(self, kind: Context, state: State, acl: Acl, turn: Turn) -> list[Any]:
+    async def _matching(self, kind: Context, state: State, acl: Acl, time_slice: TimeSlice) -> list[Any]:
         """Find the first matches. One more is returned than is shown, which tells that the list was cut."""
         if not kind.right.one_of and not kind.right.somewhere(state, acl, http.EVERY):
             return []
         rows, chosen, found = list(kind.rows(state)), self._chooser(kind, acl), list[Any]()
         while rows:
-            await turn.share()
+            await time_slice.share()
             found = sorted(found + chosen(rows[-AT_ONCE:]), key=kind.order)[: MOST + 1]
             del rows[-AT_ONCE:]
         return found
 
-    async def _volumes(self, kind: Context, state: State, acl: Acl, turn: Turn) -> list[Any]:
+    async def _volumes(self, kind: Context, state: State, acl: Acl, time_slice: TimeSlice) -> list[Any]:
         """Find the first matching volumes. If there are more than can be shown, some of those are returned too, which
         tells that the list was cut."""
         wanted, chosen, found = self.text.lower(), self._chooser(kind, acl), []
-        async with self.catalog.blocks(state, turn) as blocks:
+        async with self.catalog.blocks(state, time_slice) as blocks:
             for block in blocks:
-                await turn.share()
+                await time_slice.share()
                 found += chosen(list(compress(block.rows, [wanted in text for text in block.column(searched_text)])))
                 if len(found) > MOST:
                     break

@@ -25,6 +25,7 @@ import volstore.core.facts.commands
 import volstore.core.failover.commands
 import volstore.core.failover.device_commands
 import volstore.core.failover.host_commands
+import volstore.core.group_locks.commands
 import volstore.core.history.commands
 import volstore.core.host_volumes.commands
 import volstore.core.joining.commands
@@ -44,7 +45,6 @@ import volstore.core.schedules.commands
 import volstore.core.standbys.commands
 import volstore.core.standbys.services
 import volstore.core.standbys.standing
-import volstore.core.turns.commands
 import volstore.core.usage.commands
 import volstore.core.volume_backups.commands
 import volstore.core.volumes.commands  # noqa: F401

@@ -15,6 +15,7 @@ from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.codec import Stamped
 from volstore.core.commands import DECLARATIONS, level_of, may
 from volstore.core.events import Event
+from volstore.core.group_locks import granting
 from volstore.core.kept import bin, keeping, older_disks
 from volstore.core.nodes.commands import end_drains
 from volstore.core.rules import Refusal, Result
@@ -25,7 +26,6 @@ from volstore.core.store import levels
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import CAPACITY, Idempotency, Outcome, encode_outcome
 from volstore.core.store.snapshot import Captured
-from volstore.core.turns import granting
 from volstore.core.volume_backups import schedules as backup_schedules
 
 

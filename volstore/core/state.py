@@ -22,6 +22,7 @@ from volstore.core.classes.rows import CLASS, GuardedClass, PausingClass, Volume
 from volstore.core.events import Event, PluginChanged, Restored, VolumeChanged
 from volstore.core.facts.rows import VOLUME_FACTS, VolumeFacts
 from volstore.core.failover.tables import Failover
+from volstore.core.group_locks.rows import Ticket
 from volstore.core.history.recorder import Recorder
 from volstore.core.host_volumes.tables import HostVolumes
 from volstore.core.kept.rows import Deletions, HeldName, KeptVolumes
@@ -38,7 +39,6 @@ from volstore.core.store.outcomes import Outcomes
 from volstore.core.store.rows import Rows
 from volstore.core.store.tables import Framed, Stored, Table, grown
 from volstore.core.store.tombstones import NAMESPACE, PLUGIN, Tombstones
-from volstore.core.turns.rows import Ticket
 from volstore.core.volume_backups.rows import VolumeBackups
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume

@@ -54,7 +54,7 @@ from volstore.http.json.reader import (
     Outline,
     as_utf8,
     at_once,
-    in_one_turn,
+    is_read_at_once,
     outline,
     read_json,
     weight_at_most,

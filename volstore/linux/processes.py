@@ -25,7 +25,7 @@ T = TypeVar("T")
 MOST_NAMED = 5
 GATHER_SECONDS = 0.1
 """After a search that several callers shared, the next search waits so many seconds for more callers to join it."""
-_LINKS_A_TURN = 256
+_LINKS_AT_ONCE = 256
 _NAME = attrgetter("name")
 _CREDENTIALS = struct.Struct("3i")
 _SHARED_WRITABLE = re.compile(rb"^(\w+)-(\w+) .w.s ", re.MULTILINE)
@@ -174,7 +174,7 @@ async def open_files() -> OpenFiles:
         except OSError:  # The process has ended meanwhile.
             continue
         for count, handle in enumerate(links):
-            if count % _LINKS_A_TURN == 0:
+            if count % _LINKS_AT_ONCE == 0:
                 await asyncio.sleep(0)
             if (name := link(handle)).startswith("/"):
                 found.append(OpenFile(name, handle, process, syscalls.file_facts(handle)))

@@ -39,6 +39,7 @@ from volstore.node.frontends.mounting import Mounting, Unmounts
 from volstore.node.frontends.standbys import LocalStandbys
 from volstore.node.frontends.used_names import UsedNames
 from volstore.node.goodbye import Goodbye
+from volstore.node.group_locks import GroupLocks
 from volstore.node.holds.hold_names import HoldNames
 from volstore.node.holds.hold_paths import HoldPaths
 from volstore.node.holds.hold_store import HoldStore
@@ -70,7 +71,6 @@ from volstore.node.refresh import Refresh
 from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
 from volstore.node.settings import NodeSettings
-from volstore.node.turns import GroupTurns
 from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.protocol.tickets import ticket_directory
 
@@ -161,7 +161,7 @@ async def _parts(node: _Node) -> list[Part]:
     )
     expansions = Expansions(reconciler, registry.expansion)
     usages = Usages(reconciler, host.table, registry.usage)
-    turns = GroupTurns(registry, node_id, ticket_directory(settings.socket))
+    group_locks = GroupLocks(registry, node_id, ticket_directory(settings.socket))
     host_volume_plugins = HostVolumePlugins(settings.host_volumes_dir, settings.host_volume_plugin_dir, node_id)
     host_volumes = HostVolumeWork(registry, host_volume_plugins, changed.set)
     await host_volumes.fingerprint()
@@ -195,11 +195,12 @@ async def _parts(node: _Node) -> list[Part]:
         engines = VolumePlugin(node.engine_socket, registry, names, holds, refused, used_names)
     status = partial(_status, node, registration, reconciler, host_volumes, engines)
 
-    # The parts get the node's work in this order. `fencing` is first, so that no other part delays a fence. `turns`
-    # must precede `reconciler`, because the servers must hear of a turn in use before they get a report on that work.
+    # The parts get the node's work in this order. `fencing` is first, so that no other part delays a fence.
+    # `group_locks` must precede `reconciler`, because the servers must hear of a lock in use before they get a report
+    # on that work.
     parts: list[Part] = [
         fencing,
-        turns,
+        group_locks,
         operations,
         host_volumes,
         reconciler,
@@ -218,7 +219,9 @@ async def _parts(node: _Node) -> list[Part]:
         standbys,
         access,
         restic,
-        Control(settings.socket, mounting, holds, standbys, stopping, refused, turns, usages.shown, status, _ready),
+        Control(
+            settings.socket, mounting, holds, standbys, stopping, refused, group_locks, usages.shown, status, _ready
+        ),
     ]
     if engines is not None:
         parts.append(engines)

@@ -56,6 +56,8 @@ DISK_KEPT = "disk-kept"
 """409: no empty disk is made for this name, because an earlier volume of that name has left a disk, or may have."""
 HAS_SNAPSHOTS = "has-snapshots"
 """409: the plugin may destroy the volume's snapshots with its disk."""
+VOLUME_EXISTS = "volume-exists"
+"""409: a volume has this ID, and the register, create or restore can't change that volume."""
 UNKNOWN_FIELD = "unknown-field"
 """400: the body has a field that the server doesn't know. No server sends this code: it is derived from the text."""
 

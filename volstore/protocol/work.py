@@ -214,7 +214,7 @@ class Switch(Message, frozen=True, kw_only=True):
 
 
 class Ticket(Message, frozen=True, kw_only=True):
-    """This node's request for the turn to change a shared volume group. `obstacle` says why it isn't granted yet."""
+    """This node's request for the lock of a shared volume group. `obstacle` says why it isn't granted yet."""
 
     granted: bool = False
     id: str

@@ -23,12 +23,20 @@ async def at_once() -> None:
 
 
 def stream_of(
-    api: Api, *topics: str, turn: Callable[[], Awaitable[None]] = at_once, crowd: bool = False
+    api: Api, *topics: str, wait_for_slice: Callable[[], Awaitable[None]] = at_once, crowd: bool = False
 ) -> closing[EventStream]:
     registry, asked = api.registry, Topics(topics, "*")
     return closing(
         EventStream(
-            registry.events, lambda: registry.state, ANYBODY, asked, 0, turn, lambda: crowd, caught_up, framed=False
+            registry.events,
+            lambda: registry.state,
+            ANYBODY,
+            asked,
+            0,
+            wait_for_slice,
+            lambda: crowd,
+            caught_up,
+            framed=False,
         )
     )
 
@@ -107,7 +115,7 @@ async def test_a_new_stream_goes_on_if_a_full_buffer_moves_while_it_waits_for_it
     async def after_a_write() -> None:
         indexes.append(await api.register(f"v{len(indexes)}"))
 
-    with stream_of(api, turn=after_a_write) as stream:
+    with stream_of(api, wait_for_slice=after_a_write) as stream:
         assert await stream.read() == b"{}\n"
         missed, *lines = map(json.loads, (await stream.read()).splitlines())
     assert missed["Missed"] == {"From": indexes[0], "To": indexes[0]}
@@ -128,7 +136,7 @@ async def test_a_stream_that_has_told_events_leaves_no_gap_when_the_buffer_overt
         for id in writes:
             await api.register(id)
 
-    with stream_of(api, turn=after_the_writes) as stream:
+    with stream_of(api, wait_for_slice=after_the_writes) as stream:
         assert await stream.read() == b"{}\n"
         assert json.loads(await stream.read())["Index"] == indexes[0]
         writes += ["a", "b"]
@@ -145,7 +153,7 @@ async def test_a_stream_that_lags_behind_new_changes_takes_turns(api: Api, monke
         await asyncio.sleep(0)
 
     await api.register("first")
-    with stream_of(api, "CSIVolume:first", "CSIVolume:mine", turn=counted) as stream:
+    with stream_of(api, "CSIVolume:first", "CSIVolume:mine", wait_for_slice=counted) as stream:
         await told_until(stream, "first")
         for number in range(8):
             await api.register(f"other-{number}")
@@ -171,7 +179,7 @@ async def test_a_stream_that_has_caught_up_leaves_no_gap_though_it_has_told_noth
         for number in range(3):
             await api.register(f"v{number}")
 
-    with stream_of(api, "CSIVolume:v0", turn=after_writes, crowd=True) as stream:
+    with stream_of(api, "CSIVolume:v0", wait_for_slice=after_writes, crowd=True) as stream:
         assert await stream.read() == b"{}\n"
         await api.report_node()
         assert await stream.read() == b""

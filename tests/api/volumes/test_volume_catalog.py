@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from volstore.api.volumes import catalog as volume_catalog
-from volstore.api.volumes.catalog import Turn, VolumeCatalog, searched_text
+from volstore.api.volumes.catalog import TimeSlice, VolumeCatalog, searched_text
 from volstore.api.volumes.search import SORTS, Wanted, matching
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
@@ -20,7 +20,7 @@ from volstore.http.limits.scheduler import Scheduler
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(volume_catalog, "BLOCK", 2)
     monkeypatch.setattr(volume_catalog, "MOST_CHANGES", 8)
-    monkeypatch.setattr(volume_catalog, "TURN_SECONDS", 0)
+    monkeypatch.setattr(volume_catalog, "SLICE_SECONDS", 0)
 
 
 def change(state: State, draw: Random, count: int) -> State:
@@ -36,9 +36,9 @@ def change(state: State, draw: Random, count: int) -> State:
 
 
 async def search(catalog: VolumeCatalog, state: State, wanted: Wanted) -> tuple[list[Volume], int]:
-    async with catalog.blocks(state, Turn()) as blocks:
+    async with catalog.blocks(state, TimeSlice()) as blocks:
         assert all(0 < len(block.rows) < 4 for block in blocks)
-        page, counts = await matching(blocks, {}, wanted, frozenset("xz"), Turn())
+        page, counts = await matching(blocks, {}, wanted, frozenset("xz"), TimeSlice())
     return page, counts.total()
 
 
@@ -82,7 +82,7 @@ async def test_only_changed_volumes_are_read_again() -> None:
     new = Volume(id=old.id, namespace=old.namespace, name="new")
     for expected in list(state.volumes(VolumeQuery())), [new]:
         read.clear()
-        async with catalog.blocks(state, Turn()) as blocks:
+        async with catalog.blocks(state, TimeSlice()) as blocks:
             for block in blocks:
                 block.column(read.append)
         assert read == expected
@@ -100,7 +100,7 @@ async def test_an_unused_catalog_is_dropped_and_built_again(monkeypatch: pytest.
     monkeypatch.setattr(volume_catalog, "IDLE_SECONDS", 0)
     catalog, state, wanted = VolumeCatalog(), change(State(), Random(1), 40), Wanted(VolumeQuery())
     for left in 3, 0:  # a search may come while it is being dropped
-        async with catalog.blocks(state, Turn()) as blocks:
+        async with catalog.blocks(state, TimeSlice()) as blocks:
             assert len(blocks) > left
         while len(blocks) > left:  # noqa: ASYNC110, it must look after each turn
             await asyncio.sleep(0)

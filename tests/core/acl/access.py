@@ -57,6 +57,7 @@ from volstore.core.failover.commands import (
 from volstore.core.failover.device_commands import DistrustDevice, SetFenceDevice
 from volstore.core.failover.host_commands import AwaitBoot, NoteQuorumBrake, ReportAgent, RequestPowerOff
 from volstore.core.failover.rows import Switch
+from volstore.core.group_locks.commands import DrawTicket, ReturnTicket
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds
 from volstore.core.host_volumes.commands import DeleteGroupClaim, DeleteHostVolume, PutHostVolume, ReportHostVolume
@@ -143,7 +144,6 @@ from volstore.core.standbys.rows import Standing
 from volstore.core.standbys.services import ReportService
 from volstore.core.standbys.standing import ReportStanding
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
-from volstore.core.turns.commands import DrawTicket, ReturnTicket
 from volstore.core.usage.commands import ReportConditions
 from volstore.core.volume_backups import commands as backups
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes

@@ -53,7 +53,7 @@ async def _crowd(*, holding_back: bool, patch: pytest.MonkeyPatch) -> tuple[int,
             for one in crowd:
                 one.sendall(hello[:-1])
             await until(lambda: len(sizes) == 2 * CLIENTS)  # one step at the start, and one for these bytes
-            patched.setattr(handshakes, "HANDSHAKES_IN_A_TURN", 0.0005)
+            patched.setattr(handshakes, "HANDSHAKES_IN_A_PASS", 0.0005)
         for one in crowd:
             one.sendall(hello[-1:] if holding_back else hello)
             one.setblocking(False)

@@ -68,7 +68,7 @@ BREACHES = {
     "a fence is lifted without a new boot": ("lifted early", _returning(fencing, "_is_clean", True)),
     "manual volumes count": ("no automatic volume", _returning(rules, "is_automatic", True)),
     "nobody needs to wait": ("no standby", _returning(demand, "wants_volume", True)),
-    "several at a time": ("two at a time", _returning(fencing, "others_turn", "")),
+    "several at a time": ("two at a time", _returning(fencing, "other_fence_in_the_way", "")),
     "no brake": ("many are silent", _returning(planning.FencePlanner, "_is_braked", False), _NO_BRAKE),
     "only hosts that are down count as silent": ("many are silent", _ALL_ARE_HEARD, _NONE_IS_OVERDUE),
     "the pause is ignored": ("paused", _returning(fencing, "paused", "")),

@@ -17,11 +17,11 @@ from volstore.api.attachments import views
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
 from volstore.api.failover.work import fencing_view, secrets_in
+from volstore.api.group_locks import ticket_views
 from volstore.api.lifecycle import work as lifecycle
 from volstore.api.lifecycle.operations import OperationView, named_view
 from volstore.api.lifecycle.work import some_node
 from volstore.api.standbys import service_work
-from volstore.api.turns import ticket_views
 from volstore.api.volumes.watch import work_of
 from volstore.core.acl.callers import Rights
 from volstore.core.attachments import rows as attachment_rows

@@ -72,7 +72,7 @@ async def _until_attached(call: http.Call, command: claim_commands.ClaimVolume) 
         end = min(until, loop.time() + LOOK_SECONDS) if why else until
         await registry.watch.wait(work_of(row.node_id), end, sources=caller.sources(registry.state))
         if call.is_in_a_crowd():
-            await call.turn()
+            await call.wait_for_slice()
         if caller.restricted and not may(registry.state, caller.rights(registry.state), command):
             raise http.permission_denied()
 

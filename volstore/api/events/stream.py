@@ -64,7 +64,7 @@ class EventStream:
         caller: http.HttpCaller,
         topics: Topics,
         start: int,
-        turn: Callable[[], Awaitable[None]],
+        wait_for_slice: Callable[[], Awaitable[None]],
         is_in_a_crowd: Callable[[], bool],
         catch_up: Callable[[], Awaitable[None]],
         *,
@@ -79,7 +79,7 @@ class EventStream:
         self._framed = framed
         self._stale = stale
         self._next = buffer.place_of(start)
-        self._wait_for_slice = turn
+        self._wait_for_slice = wait_for_slice
         self._is_in_a_crowd = is_in_a_crowd
         self._news = buffer.end
         """Entries before this place are old, and are sent only when the scheduler gives the caller a slice.
@@ -284,7 +284,7 @@ def _open(call: http.Call) -> http.Reply:
         call.caller,
         _topics(call),
         _start(call),
-        call.turn,
+        call.wait_for_slice,
         call.is_in_a_crowd,
         catch_up,
         framed=framed,

@@ -82,7 +82,7 @@ async def _ready_to_verify(call: http.Call) -> None:
     costly.
     """
     if call.is_in_a_crowd():
-        await call.turn()
+        await call.wait_for_slice()
 
 
 async def _login(call: http.Call) -> http.Reply:

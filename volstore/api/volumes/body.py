@@ -194,7 +194,7 @@ REGISTER = RegisterSchema()
 def read_volumes(body: bytes) -> tuple[Volume, ...]:
     """Read the volumes in the body of a register, and check only their form. Raises InvalidBody. The error for a
     missing definition begins like Nomad's, because clients look for those words."""
-    typed = _typed.read(body) if http.in_one_turn(body) and not _HAS_EMPTY_LIST(body) else None
+    typed = _typed.read(body) if http.is_read_at_once(body) and not _HAS_EMPTY_LIST(body) else None
     if typed is not None and not (any(volume.access_mode for volume in typed) and _HAS_EMPTY_FIELD(body)):
         return typed
     try:

@@ -30,12 +30,12 @@ BLOCK = 500
 MOST_CHANGES = 20_000
 """If so many volumes change between two searches, the catalog is built anew."""
 IDLE_SECONDS = 600.0
-TURN_SECONDS = 0.002
+SLICE_SECONDS = 0.002
 
 _key: Callable[[Volume], Key] = attrgetter("namespace", "id")
 
 
-class Turn:
+class TimeSlice:
     """A search's slice of time on the event loop.
 
     It is measured by the clock and not in blocks, because a block takes thirty times as long when it is read for the
@@ -46,8 +46,8 @@ class Turn:
         self._begun = time.perf_counter()
 
     async def share(self) -> None:
-        """Let other tasks run if this search has worked for TURN_SECONDS."""
-        if time.perf_counter() - self._begun >= TURN_SECONDS:
+        """Let other tasks run if this search has worked for SLICE_SECONDS."""
+        if time.perf_counter() - self._begun >= SLICE_SECONDS:
             await http.next_slice()
             self._begun = time.perf_counter()
 
@@ -104,7 +104,7 @@ class VolumeCatalog:
         self._built = False
 
     @asynccontextmanager
-    async def blocks(self, state: State, turn: Turn) -> AsyncIterator[list[Block]]:
+    async def blocks(self, state: State, time_slice: TimeSlice) -> AsyncIterator[list[Block]]:
         """Provide all volumes as they were at one moment during the call. No block is empty, and no block changes
         within the context.
 
@@ -118,33 +118,33 @@ class VolumeCatalog:
             if self._idle is not None:
                 self._idle.cancel()
             try:
-                await self._catch_up(state, turn)
+                await self._catch_up(state, time_slice)
                 yield self._blocks
             finally:
                 self._idle = asyncio.get_running_loop().call_later(IDLE_SECONDS, self._drop)
 
-    async def _catch_up(self, state: State, turn: Turn) -> None:
+    async def _catch_up(self, state: State, time_slice: TimeSlice) -> None:
         if not state.notes_volumes_in(self._changed):
             self._changed, self._taken, self._built = ChangedRows(0), {}, False
             # The blocks are freed singly, because freeing all texts at once would hold up the event loop.
             while self._blocks:
                 self._blocks.pop()
-                await turn.share()
+                await time_slice.share()
             self._changed = state.note_volumes(MOST_CHANGES)
         while not self._built:
             after = _key(self._blocks[-1].rows[-1]) if self._blocks else None
             rows = list(islice(state.volumes(VolumeQuery(), after), BLOCK))
             self._blocks += in_blocks(rows)
             self._built = len(rows) < BLOCK
-            await turn.share()
-        await self._copy_taken(turn)  # First copy the changes that a cancelled search has left.
+            await time_slice.share()
+        await self._copy_taken(time_slice)  # First copy the changes that a cancelled search has left.
         self._taken, self._changed.rows = self._changed.rows, {}
-        await self._copy_taken(turn)
+        await self._copy_taken(time_slice)
 
-    async def _copy_taken(self, turn: Turn) -> None:
+    async def _copy_taken(self, time_slice: TimeSlice) -> None:
         while self._taken:
             self._put(*self._taken.popitem())
-            await turn.share()
+            await time_slice.share()
 
     def _put(self, key: Key, volume: Volume | None) -> None:
         blocks = self._blocks

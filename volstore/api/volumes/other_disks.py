@@ -23,7 +23,7 @@ from volstore.core.rules import quoted
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume
 from volstore.http import toolkit as http
-from volstore.protocol.refusals import DISK_KEPT, NO_VOLUME
+from volstore.protocol.refusals import DISK_KEPT, NO_VOLUME, VOLUME_EXISTS
 
 _NAMED = 5
 """A text names at most this many disks, and an answer warns of at most this many volumes."""
@@ -62,9 +62,9 @@ def telling_of_other_disks(call: http.Call, volumes: Sequence[Volume]) -> Iterat
     before = call.service.registry.state.index
     try:
         yield
-    except ApiError as error:
-        if isinstance(error, http.Refused) and "external ID cannot be updated" in error.text:
-            error.text += next(filter(None, (_former_disk(call, given) for given in volumes[:_LOOKED_AT])), "")
+    except http.Refused as refused:
+        if refused.reason == VOLUME_EXISTS:
+            refused.text += next(filter(None, (_former_disk(call, given) for given in volumes[:_LOOKED_AT])), "")
         raise
     state = call.service.registry.state
     if state.kept.rows or state.classes.rows:

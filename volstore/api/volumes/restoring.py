@@ -36,6 +36,7 @@ from volstore.core.volumes.commands import (
 )
 from volstore.core.volumes.rows import Volume, dates, given_empty, is_top_level, registered_modes
 from volstore.http import toolkit as http
+from volstore.protocol.refusals import VOLUME_EXISTS
 from volstore.protocol.volume_facts import FAILOVER, SCHEDULE
 
 EXTERNAL_ID = http.Parameter("external_id", "Which disk is meant, if several have had the volume's ID.")
@@ -106,7 +107,7 @@ async def _from_the_state(call: http.Call, command: RestoreVolume, kept: KeptVol
     try:
         done = await http.commit(http.further(call), replace(command, external_id=kept.volume.external_id))
     except http.Refused as refused:
-        if refused.text.startswith("volume exists") and not command.new_id:
+        if refused.reason == VOLUME_EXISTS and not command.new_id:
             refused.text += (
                 f". To get it in place of the registered one, first run {advice('volume deregister', kept.volume)}"
             )
@@ -170,7 +171,9 @@ def _deleted(id: str) -> ApiError:
 
 
 def _exists(id: str) -> ApiError:
-    return ApiError(409, f"volume exists: {id} is registered, and a restore never changes a registered volume")
+    return ApiError(
+        409, f"volume exists: {id} is registered, and a restore never changes a registered volume", VOLUME_EXISTS
+    )
 
 
 async def _last_row(

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from volstore.api.common.schemas import NODE_ID, PLUGIN_ID
 from volstore.api.common.views import View, encode
-from volstore.api.volumes.catalog import Block, Turn, VolumeCatalog, in_blocks, searched_text
+from volstore.api.volumes.catalog import Block, TimeSlice, VolumeCatalog, in_blocks, searched_text
 from volstore.api.volumes.lists import Page, rows_of_one_moment
 from volstore.api.volumes.overview import OverviewView, class_of, overview_of, usage_of, why_stuck
 from volstore.core.nodes.rows import Plugin, shows_controller
@@ -94,7 +94,7 @@ async def matching(
     plugins: Mapping[str, Plugin],
     wanted: Wanted,
     namespaces: frozenset[str] | None,
-    turn: Turn,
+    time_slice: TimeSlice,
     passes: Callable[[Volume], bool] | None = None,
 ) -> tuple[list[Volume], Counter[int]]:
     """Return the wanted page, and the number of matching volumes for each combination of states.
@@ -121,7 +121,7 @@ async def matching(
     counts: Counter[int] = Counter()
     best = _Best(wanted)
     for block in reversed(blocks) if best.backwards else blocks:
-        await turn.share()
+        await time_slice.share()
         first, last = block.rows[0].namespace, block.rows[-1].namespace
         if namespaces is not None and first == last and first not in namespaces:
             continue
@@ -279,11 +279,11 @@ class FindVolumes:
             # only list.
             if readable is not None:
                 visible = tuple(name for name in readable if visible is None or name in visible)
-        turn = Turn()
-        async with await self._candidates(state, turn) as blocks:
+        time_slice = TimeSlice()
+        async with await self._candidates(state, time_slice) as blocks:
             plugins = state.plugin_rows()
             page, counts = await matching(
-                blocks, plugins, wanted, None if visible is None else frozenset(visible), turn, passes
+                blocks, plugins, wanted, None if visible is None else frozenset(visible), time_slice, passes
             )
         names = acl.allows_area("node", "read")
         volumes = []
@@ -294,7 +294,7 @@ class FindVolumes:
                 holders = [HolderView(id, row.name if names and (row := state.node(id)) else "") for id in nodes]
                 overview = overview_of(state, self._board, self._stored, volume)
             volumes.append(_found(volume, plugins.get(volume.plugin_id), holders, overview))
-            await turn.share()
+            await time_slice.share()
 
         found = FoundVolumesView(
             counts=CountsView(
@@ -317,7 +317,7 @@ class FindVolumes:
             return (usage := usage_of(state, self._board, volume)) is not None and usage.nearly_full
         return wanted.trouble != STUCK or bool(why_stuck(state, volume))
 
-    async def _candidates(self, state: State, turn: Turn) -> AbstractAsyncContextManager[list[Block]]:
+    async def _candidates(self, state: State, time_slice: TimeSlice) -> AbstractAsyncContextManager[list[Block]]:
         """Return the volumes to search. If an allocation or a node is wanted, the tables' indexes give its volumes.
         Otherwise these are all volumes."""
         query, allocation_id = self._wanted.query, self._wanted.allocation_id
@@ -326,7 +326,7 @@ class FindVolumes:
         if query.node_id:
             volumes, _, _ = await rows_of_one_moment(state, Page(query))
             return nullcontext(in_blocks(volumes))
-        return self._catalog.blocks(state, turn)
+        return self._catalog.blocks(state, time_slice)
 
 
 def _having(counts: Counter[int], states: int) -> int:

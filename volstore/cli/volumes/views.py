@@ -57,6 +57,7 @@ def find_volume(client: SyncClient, volume_id: str, *, list_matches: bool) -> An
                     raise
                 gone = error.text
     matches = list_volumes(client, type="csi", prefix=volume_id)
+    # The server's text is shown if it says what became of the volume. Released servers give that answer no code.
     if not matches and ("deregistered" in gone or "deleted" in gone):
         raise output.NotFound(f'"{volume_id}": {gone}')
     exact = [item for item in matches if item["ID"] == volume_id]

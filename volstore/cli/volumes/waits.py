@@ -18,7 +18,8 @@ _LEAVING = re.compile(
     r"|(unmounting it|gets it detached)[^(;]*(;|$)"
 )
 """The servers' refusals say this of a volume that is leaving its node. If the node has reported an error, the error
-follows in brackets, and waiting is unlikely to help."""
+follows in brackets, and waiting is unlikely to help. A code can't replace this pattern, because released servers send
+none with a refused delete or revert."""
 
 T = TypeVar("T")
 

@@ -24,6 +24,7 @@ from volstore.core.attachments.rows import (
 from volstore.core.backups.restored import silence, unchecked, waits
 from volstore.core.claims.holders import claims_of
 from volstore.core.facts.values import advice
+from volstore.core.group_locks.problems import of_group_locks
 from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.core.lifecycle import problems as of_operations
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
@@ -34,7 +35,6 @@ from volstore.core.standbys import automatic
 from volstore.core.standbys.problems import is_being_stopped, of_service, of_services
 from volstore.core.standbys.rows import WAITING
 from volstore.core.state import State
-from volstore.core.turns.problems import of_turns
 from volstore.core.volume_backups import problems as of_backups
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
@@ -94,7 +94,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     yield from (Problem(*found) for found in of_inconsistent_schedules(state, state.schedules))
     yield from (Problem(*found) for found in of_backups.of_all(state, now))
     yield from _of_hosts(state)
-    yield from (Problem(*found) for found in of_turns(state, now))
+    yield from (Problem(*found) for found in of_group_locks(state, now))
     for key in state.standbys.queues():
         yield from of_queue(state, key)
     yield from (Problem(*found) for found in of_services(state, now))

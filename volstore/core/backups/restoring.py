@@ -16,12 +16,12 @@ from volstore.core.backups.access import RestoredAccess
 from volstore.core.events import Restored
 from volstore.core.failover.hosts import keep_at_restore
 from volstore.core.failover.rows import FailoverPause
+from volstore.core.group_locks.granting import cancel_refusal
 from volstore.core.kept import after_restore, keeping, older_disks, safeguards
 from volstore.core.kept.rows import DROPPED
 from volstore.core.lifecycle import lives, operations, outcomes, restoring
 from volstore.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, NEVER, QUEUED
 from volstore.core.state import State
-from volstore.core.turns.granting import cancel_refusal
 
 
 def knows_the_world(state: State) -> bool:

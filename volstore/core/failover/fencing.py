@@ -92,7 +92,7 @@ def end_request(state: State, node_id: str, why: str) -> None:
 
 def obstacle(state: State, node_id: str) -> str:
     """Return why no attempt may begin for this node, as far as the state can tell, or "" if one may."""
-    return own_obstacle(state, node_id) or others_turn(state, node_id)
+    return own_obstacle(state, node_id) or other_fence_in_the_way(state, node_id)
 
 
 def own_obstacle(state: State, node_id: str) -> str:
@@ -132,7 +132,7 @@ def is_spared(state: State, node_id: str) -> bool:
     return state.failover.notes_of(node_id).agent in (rows.STOPPED, rows.BROKEN)
 
 
-def others_turn(state: State, node_id: str) -> str:
+def other_fence_in_the_way(state: State, node_id: str) -> str:
     """Return which other node's fence must finish its attempt first, or "". Only one host is switched off at a time."""
     for fence in state.failover.present():
         if fence.node_id != node_id and fence.under_way and fence.open_until:

@@ -25,6 +25,7 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.commands import merge_form_refusal, modes_and_capabilities
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.refusals import VOLUME_EXISTS
 
 # Kept volumes.
 
@@ -148,7 +149,7 @@ def _place_refusal(state: State, row: KeptVolume, volume: Volume) -> Refusal | N
     if state.volume(volume.namespace, volume.id) or state.lifecycle.creating(volume.namespace, volume.id):
         beside = advice("volume restore --as NEW-ID", row.volume)
         text = f"volume exists: {volume.id} is registered, and a restore never changes a registered volume"
-        return Refusal(409, f"{text}; to get the former one beside it, run {beside}")
+        return Refusal(409, f"{text}; to get the former one beside it, run {beside}", VOLUME_EXISTS)
     if (other := _taker(state, row)) is not None:
         which = f"volume {other.id}" if other.namespace == volume.namespace else "a volume of another namespace"
         return Refusal(409, f"the disk of volume {row.volume.id} is that of {which} now")

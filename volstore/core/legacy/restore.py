@@ -10,6 +10,7 @@ from volstore.core.backups import recovery, unlisted
 from volstore.core.backups.commands import RestoreBackup, uploaded
 from volstore.core.backups.inheriting import is_better_known
 from volstore.core.failover.hosts import keep_at_restore
+from volstore.core.group_locks.granting import tickets_of
 from volstore.core.kept import older_disks
 from volstore.core.legacy import after_restore
 from volstore.core.lifecycle import operations
@@ -19,7 +20,6 @@ from volstore.core.nodes.commands import carry_over
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.core.turns.granting import tickets_of
 
 
 def replace_state(

@@ -21,6 +21,7 @@ from volstore.core.acl.callers import MOUNT, Rights, is_node_of_all
 from volstore.core.classes.use import node_may_delete
 from volstore.core.commands import DECLARATIONS, Command, Declaration, in_namespace, management_only
 from volstore.core.facts.values import advice
+from volstore.core.group_locks.granting import cancel_refusal
 from volstore.core.history.changes import REQUEST
 from volstore.core.kept import bin, taken_names
 from volstore.core.kept.rows import DELETED
@@ -43,7 +44,6 @@ from volstore.core.rules import Refusal, Result, operations_begun, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.frozen import Frozen
-from volstore.core.turns.granting import cancel_refusal
 from volstore.core.volumes.commands import RegisterVolumes, Registration
 from volstore.core.volumes.rows import Key, Volume
 

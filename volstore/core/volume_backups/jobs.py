@@ -1,4 +1,4 @@
-"""What all jobs of backups share: the choice of their node, their turns, and the reading of their reports.
+"""What all jobs of backups share: the choice of their node, their order, and the reading of their reports.
 
 A job's `parameters` name its repository as `folder`. Only the work of its node has the target's secrets.
 """
@@ -139,7 +139,7 @@ def no_node_refusal(state: State, job: VolumeOperation) -> Refusal | None:
     return None if choice.choose(state, job) else Refusal(409, f"this needs {choice.words}, and there is none")
 
 
-def turn_of(state: State, job: VolumeOperation) -> str:
+def other_job_in_the_way(state: State, job: VolumeOperation) -> str:
     """Say for which other job this job must wait. A node runs one restic at a time, and so does a repository."""
     folder = job.parameters.get("folder")
     for other in state.lifecycle.running_jobs() if folder else ():
@@ -156,7 +156,7 @@ def declare(
     succeeded: Callable[[State, VolumeOperation, Result], None],
     *,
     runs_on: NodeChoice = ANY_NODE,
-    waits_for: Callable[[State, VolumeOperation], str] = turn_of,
+    waits_for: Callable[[State, VolumeOperation], str] = other_job_in_the_way,
 ) -> None:
     """Declare a kind of job whose node reports a `result`."""
     decode = msgspec.json.Decoder(result).decode

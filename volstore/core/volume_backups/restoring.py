@@ -68,7 +68,7 @@ def _waits_for(state: State, job: lifecycle_rows.VolumeOperation) -> str:
         return f"operation {job.partner}, which backs the volume up"
     if not job.external_id:
         return f"the new disk of the temporary volume {job.parameters['mount']}"
-    return jobs.turn_of(state, job)
+    return jobs.other_job_in_the_way(state, job)
 
 
 def _written(state: State, job: lifecycle_rows.VolumeOperation, report: Report) -> None:

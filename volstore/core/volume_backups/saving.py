@@ -105,7 +105,7 @@ def _waits_for(state: State, job: VolumeOperation) -> str:
     volume = state.volume(job.namespace, job.volume_id)
     if volume is not None and _is_awaited(state, volume):
         return "the volume's service to start"
-    return jobs.turn_of(state, job)
+    return jobs.other_job_in_the_way(state, job)
 
 
 jobs.declare(

@@ -39,6 +39,7 @@ from volstore.core.store.frozen import NOTHING
 from volstore.core.store.interning import remembering
 from volstore.core.volumes import rows as volume_rows
 from volstore.protocol import refusals
+from volstore.protocol.refusals import VOLUME_EXISTS
 
 RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "requested_topologies")
 """A register may change these fields only if the volume is unused and is given with top-level modes."""
@@ -437,7 +438,7 @@ def _change_refusal(state: State, existing: volume_rows.Volume, given: volume_ro
     if not against:
         return None
     text = f"volume exists: {existing.id}: cannot be updated so: unable to update volume: {', '.join(against)}"
-    return Refusal(409, f"{text}: claimed by {holders(state, existing)}" if existing.in_use else text)
+    return Refusal(409, f"{text}: claimed by {holders(state, existing)}" if existing.in_use else text, VOLUME_EXISTS)
 
 
 def _identity(existing: volume_rows.Volume, given: volume_rows.Volume) -> list[str]:

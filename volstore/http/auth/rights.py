@@ -106,8 +106,11 @@ def sees_namespace(acl: Acl, name: str) -> bool:
     return acl.management or bool(acl.capabilities(name) - {"deny"})
 
 
-async def prepare_rights(caller: HttpCaller, state: Callable[[], State], turn: Callable[[], Awaitable[None]]) -> None:
-    """Match the caller's rules against all namespaces in advance, in slices. `turn` waits for the caller's next slice.
+async def prepare_rights(
+    caller: HttpCaller, state: Callable[[], State], wait_for_slice: Callable[[], Awaitable[None]]
+) -> None:
+    """Match the caller's rules against all namespaces in advance, in slices. `wait_for_slice` waits for the caller's
+    next slice.
 
     A check of rights can't yield to the event loop. With many rules and namespaces, an unprepared check would block the
     loop for longer than followers wait for their leader.
@@ -119,11 +122,11 @@ async def prepare_rights(caller: HttpCaller, state: Callable[[], State], turn: C
             return  # The real check will refuse the caller.
         if acl.is_prepared(state().namespace_count()):
             return
-        await turn()
+        await wait_for_slice()
         if acl.is_prepared(state().namespace_count()):  # Another request has prepared the rights meanwhile.
             continue
         steps, end = acl.prepare([row.name for row in state().namespaces()]), time.perf_counter() + SLICE
         for _ in steps:
             if time.perf_counter() >= end:
-                await turn()
+                await wait_for_slice()
                 end = time.perf_counter() + SLICE

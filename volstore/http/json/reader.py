@@ -255,14 +255,14 @@ def read_json(body: bytes, schema: Schema[T]) -> T:
         raise _invalid_body(error) from None
 
 
-def in_one_turn(body: bytes) -> bool:
+def is_read_at_once(body: bytes) -> bool:
     """Whether the body is certainly small enough for `read_json`."""
     return len(body) <= _SURELY_LIGHT or (len(body) <= PIECE_BYTES and weight_at_most(body) <= PIECE_WEIGHT)
 
 
 def is_small_batch(body: bytes, schema: Batch[Any]) -> bool:
     """Whether the body is certainly small enough for `read_json`, and has no more members than one command takes."""
-    return in_one_turn(body) and (len(body) <= _SURELY_LIGHT or body.count(b"{") <= schema.most)
+    return is_read_at_once(body) and (len(body) <= _SURELY_LIGHT or body.count(b"{") <= schema.most)
 
 
 def read_batch(body: bytes, schema: Batch[T], cuts: list[int] | None = None) -> Generator[None, None, tuple[T, ...]]:
@@ -378,7 +378,7 @@ def _read_quickly(body: bytes) -> object:
     """Read JSON with msgspec, in a quarter of the time. Raises _NotQuickly for repeated keys, which msgspec accepts,
     and for numbers beyond 64 bits, which it rounds. Both are rare.
     """
-    if not in_one_turn(body):
+    if not is_read_at_once(body):
         raise _NotQuickly
     try:
         value = _quick_decoder.decode(body)

@@ -280,16 +280,16 @@ class Outgoing(Capacity):
     """Limits the large answers that are being sent to `most` bytes.
 
     Beyond that, the client with the most bytes loses the connection that has been receiving longest. So slow clients
-    are tolerated while the memory lasts. `turn` waits until the scheduler lets a client be sent another piece, so that
-    hundreds of long lists don't block the event loop.
+    are tolerated while the memory lasts. `wait_for_slice` waits until the scheduler lets a client be sent another
+    piece, so that hundreds of long lists don't block the event loop.
     """
 
-    def __init__(self, turn: Callable[[str], Awaitable[None]], most: int = table.UNSENT_BYTES) -> None:
+    def __init__(self, wait_for_slice: Callable[[str], Awaitable[None]], most: int = table.UNSENT_BYTES) -> None:
         super().__init__()
         self.most = most
         self.closed = 0
         """The number of connections that were closed at the limit."""
-        self._wait_for_slice = turn
+        self._wait_for_slice = wait_for_slice
         self._unsent: dict[int, _Unsent] = {}
         """The answers by the `id` of their content. The answer that a client began to receive last comes last."""
 

@@ -12,7 +12,7 @@ import ssl
 import time
 from typing import ClassVar
 
-from volstore.http.limits.table import HANDSHAKES_IN_A_TURN
+from volstore.http.limits.table import HANDSHAKES_IN_A_PASS
 
 
 def bounded(context: ssl.SSLContext) -> ssl.SSLContext:
@@ -28,7 +28,7 @@ class _Bounded(ssl.SSLObject):
 
     def do_handshake(self) -> None:
         asyncio.get_running_loop().call_soon(self.spent.clear)
-        if sum(self.spent) >= HANDSHAKES_IN_A_TURN:
+        if sum(self.spent) >= HANDSHAKES_IN_A_PASS:
             raise ssl.SSLError("too many handshakes at once")
         began = time.thread_time()
         try:

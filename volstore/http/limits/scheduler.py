@@ -5,8 +5,8 @@ write would wait for all of those ten times. So costly work waits here. It runs 
 measured time, in which callers alternate. Between two rounds there is a *rest*, in which no costly work runs. Light
 requests don't wait until they have used up their part of a pass. Health checks never wait.
 
-A request awaits `Call.turn` before costly work. Long work runs within `Call.in_slices`, and awaits `next_slice` between
-its pieces.
+A request awaits `Call.wait_for_slice` before costly work. Long work runs within `Call.in_slices`, and awaits
+`next_slice` between its pieces.
 """
 
 from __future__ import annotations

@@ -115,5 +115,5 @@ HANDSHAKE_SECONDS = 0.0015
 
 # The cap on TLS handshakes.
 
-HANDSHAKES_IN_A_TURN = 0.05
+HANDSHAKES_IN_A_PASS = 0.05
 """The most processor time for handshakes in one pass of the event loop. Further handshakes fail."""

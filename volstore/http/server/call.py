@@ -98,7 +98,7 @@ class Call(msgspec.Struct, frozen=True, gc=False):
         """Wait until this server's state has every write that was acknowledged so far. Raises NoLeader."""
         return self.service.registry.barrier(stale=False, deadline=_now() + self.service.settings.deadline)
 
-    def turn(self) -> Awaitable[None]:
+    def wait_for_slice(self) -> Awaitable[None]:
         """Wait until the scheduler gives the caller a slice of the event loop's time. Call this before costly work."""
         return self.service.scheduler.work.wait(self.caller.name(self.service.registry.state))
 

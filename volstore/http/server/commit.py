@@ -219,7 +219,7 @@ def _key(call: Call) -> Idempotency | None:
 async def _authorize(call: Call, command: Command) -> None:
     """Check the rights in this server's state. If that refuses, check again after a barrier, because the token may just
     have been made through another server. The rights are checked once more when the command is applied."""
-    rights_prepared = partial(prepare_rights, call.caller, lambda: call.service.registry.state, call.turn)
+    rights_prepared = partial(prepare_rights, call.caller, lambda: call.service.registry.state, call.wait_for_slice)
     await rights_prepared()
     try:
         _check_rights(call, command)

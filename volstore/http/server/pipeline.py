@@ -59,7 +59,7 @@ class Pipeline:
             case Local():
                 await self._authorize_here(call, endpoint)
                 if endpoint.is_costly:
-                    await call.turn()
+                    await call.wait_for_slice()
                 return endpoint.reply(call)
             case Streaming():
                 await self._authorize_here(call, endpoint)
@@ -130,7 +130,7 @@ class Pipeline:
         """Pass the barrier, and then check the rights on the current state."""
         contact = await self._barrier(call)
         if endpoint.is_costly or (call.caller.restricted and call.is_in_a_crowd()):
-            await call.turn()
+            await call.wait_for_slice()
         if not call.caller.restricted:
             return contact
         await _prepare_rights(call)
@@ -152,7 +152,7 @@ class Pipeline:
         if call.query.index > call.service.registry.state.index or not await _is_in_step(call):
             return False
         if endpoint.is_costly or call.is_in_a_crowd():
-            await call.turn()
+            await call.wait_for_slice()
         await _prepare_rights(call)
         try:
             authorize(call, endpoint, call.service.registry.state)
@@ -187,7 +187,7 @@ class Pipeline:
             is_news = loop.time() < until and await _is_in_step(call)
             contact = await self._barrier(call, began if is_news else math.inf)
             if endpoint.is_costly or call.is_in_a_crowd():
-                await call.turn()
+                await call.wait_for_slice()
         return contact
 
     async def _authorize_here(self, call: Call, endpoint: Endpoint) -> None:
@@ -243,7 +243,7 @@ async def _is_in_step(call: Call) -> bool:
 
 
 def _prepare_rights(call: Call) -> Awaitable[None]:
-    return prepare_rights(call.caller, lambda: call.service.registry.state, call.turn)
+    return prepare_rights(call.caller, lambda: call.service.registry.state, call.wait_for_slice)
 
 
 def _takes_any_age(call: Call) -> bool:

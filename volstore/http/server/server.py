@@ -313,7 +313,7 @@ class HttpServer:
                 or len(raw_query) > LIGHT_QUERY
                 or (restricted and _waits_first(call, endpoint, path))
             ):
-                await call.turn()
+                await call.wait_for_slice()
             reply = await self._pipeline.run(endpoint, call)
         finally:
             if share is not None:

@@ -24,6 +24,7 @@ from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.standbys import LocalStandbys
+from volstore.node.group_locks import GroupLocks
 from volstore.node.holds import hold_users
 from volstore.node.holds.hold_names import user_of_process
 from volstore.node.holds.hold_starters import mount_unit_of
@@ -31,7 +32,6 @@ from volstore.node.holds.hold_store import FSTAB, RUN, HoldKey
 from volstore.node.holds.holds import Holds
 from volstore.node.holds.refused import SYSTEMD, RefusalKeeper, Use
 from volstore.node.holds.stopping import Stopping
-from volstore.node.turns import GroupTurns
 from volstore.node.work import is_hold
 from volstore.protocol.work import READ
 
@@ -59,7 +59,7 @@ class Control:
         standbys: LocalStandbys,
         stopping: Stopping,
         refused: RefusalKeeper,
-        turns: GroupTurns,
+        group_locks: GroupLocks,
         usage: Callable[[str, str], dict[str, Any]],
         status: Callable[[], dict[str, Any]],
         ready: Callable[[], None],
@@ -71,7 +71,7 @@ class Control:
         self._mounting = mounting
         self._holds = holds
         self._status = status
-        self._turns = turns
+        self._group_locks = group_locks
         self._usage = usage
         self._ready = ready
 
@@ -154,7 +154,7 @@ class Control:
                 )
                 await self._tell(updates, reader, writer, asked)
             case "turn":
-                updates = self._turns.take(str(asked["Ticket"]), str(asked["Group"]), str(asked["GroupName"]))
+                updates = self._group_locks.take(str(asked["Ticket"]), str(asked["Group"]), str(asked["GroupName"]))
                 await self._tell(updates, reader, writer)
             case "adopt":
                 await self._tell(self._mounting.adopt(), reader, writer)

@@ -25,7 +25,7 @@ from volstore.linux.processes import OpenFile, named
 from volstore.node.reconcile.paths import NAMELESS, Paths, VolumeKey
 from volstore.node.reconcile.record import inside
 
-_LINKS_A_TURN = 256
+_LINKS_AT_ONCE = 256
 _NO_SUCH_FILE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
 
 log = structlog.get_logger()
@@ -287,7 +287,7 @@ async def _uses_unseen(
     reading counts too. The names and inodes that turn out to lie outside the volume are added to `others`.
     """
     for count, file in enumerate(files, 1):
-        if count % _LINKS_A_TURN == 0:
+        if count % _LINKS_AT_ONCE == 0:
             await asyncio.sleep(0)
         name, found = file.name, file.facts
         if found is None or (name, found.inode) in others or stat.S_ISCHR(found.mode):

@@ -22,8 +22,8 @@ from volstore.linux.lock_files import locked
 from volstore.plugins.lvm import declaration, devices
 from volstore.plugins.lvm.changes import Changes
 from volstore.plugins.lvm.group import POOL, Group
+from volstore.plugins.lvm.group_lock import group_lock
 from volstore.plugins.lvm.reading import Reader
-from volstore.plugins.lvm.turn import turn
 
 WAIT_SECONDS = 45.0
 """A call that can't begin within this time is answered with ABORTED and the reason. Its caller repeats it."""
@@ -121,7 +121,7 @@ class Storage:
             if why := await self._touch():
                 raise Refusal("UNAVAILABLE", why)
             (group := await self._read()).check_whole()
-            return await held.enter_async_context(turn(self._node_socket, group, self._waits))
+            return await held.enter_async_context(group_lock(self._node_socket, group, self._waits))
 
         async def change(lock: int) -> T:
             self._waits("")

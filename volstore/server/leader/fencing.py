@@ -121,7 +121,7 @@ class FencePlanner:
             if why or (not _is_requested(state, node.id) and self._may_be_innocent(state, node.id, log_now)):
                 continue
             if executors := self._executors(state, node.id):
-                if fencing.others_turn(state, node.id):
+                if fencing.other_fence_in_the_way(state, node.id):
                     # Another host's fence is next. Begin nothing, not even a repeat of that other fence, because a
                     # program that hangs would otherwise block this fence for ever.
                     return

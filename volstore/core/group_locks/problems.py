@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from volstore.core.group_locks import granting
+from volstore.core.group_locks.rows import Ticket
 from volstore.core.state import State
-from volstore.core.turns import granting
-from volstore.core.turns.rows import Ticket
 from volstore.core.wording import fence_advice, for_people, node_name
 
-TURN_STUCK = "turn-stuck"
+LOCK_STUCK = "turn-stuck"
 LONG_MINUTES = 2
 """After this many minutes, a group's lock is reported as stuck.
 
@@ -27,11 +27,11 @@ def obstacle(state: State, ticket: Ticket) -> str:
     return for_people(state, granting.unknown_holder(state))
 
 
-def of_turns(state: State, now: int) -> Iterator[tuple[str, str, str]]:
+def of_group_locks(state: State, now: int) -> Iterator[tuple[str, str, str]]:
     """Yield the kind, the text and the node of each problem. `now` is a date, in nanoseconds since 1970."""
     for ticket in state.tickets:
         if ticket.granted and (text := _why_stuck(state, ticket, now)):
-            yield TURN_STUCK, text, ticket.node_id
+            yield LOCK_STUCK, text, ticket.node_id
 
 
 def _why_stuck(state: State, ticket: Ticket, now: int) -> str:

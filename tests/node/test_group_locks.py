@@ -19,14 +19,14 @@ import pytest
 from tests.core.attachments.helpers import managed, report
 from tests.core.failover import backup, restore
 from tests.core.machine import Machine
-from volstore.api.turns import ticket_views
+from volstore.api.group_locks import ticket_views
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery, RestoreBackup
+from volstore.core.group_locks import granting
+from volstore.core.group_locks.commands import DrawTicket, ReturnTicket
 from volstore.core.legacy.fall_backs import RestoreBackupV2
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
-from volstore.core.turns import granting
-from volstore.core.turns.commands import DrawTicket, ReturnTicket
-from volstore.node import turns
+from volstore.node import group_locks
 from volstore.node.frontends.claiming import RequestFailed
 from volstore.node.registry import Refused
 from volstore.node.work import RegistryUnavailable
@@ -83,7 +83,7 @@ class Host:
 
     def start_agent(self):
         self.kill_agent()
-        self.agent = turns.GroupTurns(self, self.name, self.directory)
+        self.agent = group_locks.GroupLocks(self, self.name, self.directory)
         self.tasks = [self.world.start(self, work) for work in (self._follow_work(), self.agent.run())]
 
     def kill_agent(self):
@@ -237,7 +237,7 @@ class World:
 async def simulate(seed, tmp_path, monkeypatch):
     (directory := tmp_path / str(seed)).mkdir()
     world = World(seed, directory)
-    monkeypatch.setattr(turns, "wait_for", lambda *_: world.owners[asyncio.current_task()].tick())
+    monkeypatch.setattr(group_locks, "wait_for", lambda *_: world.owners[asyncio.current_task()].tick())
     monkeypatch.setattr(os, "fsync", lambda descriptor: None)
     try:
         await world.run()
@@ -248,7 +248,7 @@ async def simulate(seed, tmp_path, monkeypatch):
     assert not [error for error in ended if isinstance(error, Exception)]
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("TURN_SEEDS", "8"))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("LOCK_SEEDS", "8"))))
 async def test_one_host_at_a_time_has_the_turn_and_each_gets_it_in_the_end(seed, tmp_path, monkeypatch):
     await simulate(seed, tmp_path, monkeypatch)
 
@@ -261,7 +261,7 @@ MISTAKES = {
     "silence hands the turn on": (granting, "is_fenced", lambda state, node_id: not granting.may_wait(state, node_id)),
     "a restore forgets the holder": (granting, "keep", lambda before, after: granting.follow(after)),
     "a recovery waits for nobody": (granting, "unknown_holder", lambda state: ""),
-    "a node agent keeps its turn secret": (turns.GroupTurns, "_tell_of_unlisted_turns", _tell_nothing),
+    "a node agent keeps its turn secret": (group_locks.GroupLocks, "_tell_of_unlisted_tickets", _tell_nothing),
 }
 
 

@@ -11,11 +11,11 @@ from msgspec import Struct
 
 from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.lifecycle.work import some_node
+from volstore.core.group_locks.commands import DrawTicket, ReturnTicket
+from volstore.core.group_locks.granting import tickets_of
+from volstore.core.group_locks.problems import obstacle
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.core.turns.commands import DrawTicket, ReturnTicket
-from volstore.core.turns.granting import tickets_of
-from volstore.core.turns.problems import obstacle
 from volstore.http import toolkit as http
 from volstore.protocol import work
 

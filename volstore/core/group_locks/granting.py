@@ -8,10 +8,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.backups.restored import silence, unchecked
+from volstore.core.group_locks.rows import Ticket
 from volstore.core.lifecycle.rows import DELETE
 from volstore.core.rules import Refusal
 from volstore.core.state import State
-from volstore.core.turns.rows import Ticket
 
 
 def tickets_of(state: State, node_id: str) -> list[Ticket]:

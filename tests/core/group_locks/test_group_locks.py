@@ -1,4 +1,4 @@
-"""The turn to change a shared volume group, step by step. tests/node/test_turns.py draws the races."""
+"""The turn to change a shared volume group, step by step. tests/node/test_group_locks.py draws the races."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from tests.core.machine import Machine
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.attachments.problems import of_registry
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
+from volstore.core.group_locks.commands import MOST_ON_NODE, DrawTicket, ReturnTicket
+from volstore.core.group_locks.problems import LOCK_STUCK, obstacle
 from volstore.core.lifecycle import operations
 from volstore.core.lifecycle.commands import CancelVolumeOperation
 from volstore.core.lifecycle.rows import DELETE, DELETE_VOLUME, VolumeOperation
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
-from volstore.core.turns.commands import MOST_ON_NODE, DrawTicket, ReturnTicket
-from volstore.core.turns.problems import TURN_STUCK, obstacle
 from volstore.core.volumes.rows import Topology
 
 MINUTE = 60 * 10**9
@@ -45,7 +45,7 @@ def holders(machine):
 
 def stuck(machine, minutes=0):
     problems = of_registry(machine.state, machine.clock + minutes * MINUTE)
-    return " ".join(problem.text for problem in problems if problem.kind == TURN_STUCK)
+    return " ".join(problem.text for problem in problems if problem.kind == LOCK_STUCK)
 
 
 def test_tickets_are_granted_in_order_and_groups_do_not_wait_for_each_other():

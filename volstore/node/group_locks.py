@@ -52,7 +52,7 @@ class _Drawing(msgspec.Struct, frozen=True, rename={"id": "ID", "group": "Group"
     group_name: str
 
 
-class GroupTurns:
+class GroupLocks:
     """Follows the tickets in the node's work. Their lock files are in `directory`."""
 
     def __init__(self, registry: Requests, node_id: str, directory: Path) -> None:
@@ -69,9 +69,9 @@ class GroupTurns:
             self._listed = listed
             self._news.set()
             self._news = asyncio.Event()
-        await self._tell_of_unlisted_turns()
+        await self._tell_of_unlisted_tickets()
 
-    async def _tell_of_unlisted_turns(self) -> None:
+    async def _tell_of_unlisted_tickets(self) -> None:
         """Tell the servers of each granted ticket that a plugin here is using and that they don't list. Raises
         RegistryUnavailable.
 

@@ -1,7 +1,7 @@
 """Gets a shared volume group's lock for the plugin. Messages call that lock the host's "turn".
 
-volstore/node/turns.py has the node agent's side. The plugin asks for the lock itself, so no caller of its socket can
-make it change the group without the lock.
+volstore/node/group_locks.py has the node agent's side. The plugin asks for the lock itself, so no caller of its socket
+can make it change the group without the lock.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _REDIAL_SECONDS = 0.5
 
 
 @asynccontextmanager
-async def turn(node_socket: Path, group: Group, waits: Callable[[str], None]) -> AsyncIterator[int]:
+async def group_lock(node_socket: Path, group: Group, waits: Callable[[str], None]) -> AsyncIterator[int]:
     """Wait for the group's lock, and yield the descriptor of the ticket's file, which each program must inherit.
 
     The host holds the lock until this block and all those programs have ended. `waits` is told each reason for waiting.

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from volstore.core.acl.callers import Rights, is_node_of_all, may_control
 from volstore.core.commands import Command, Declaration
+from volstore.core.group_locks import granting
+from volstore.core.group_locks.rows import Ticket
 from volstore.core.history.changes import REQUEST
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
-from volstore.core.turns import granting
-from volstore.core.turns.rows import Ticket
 
 MOST_ON_NODE = 64
 """How many tickets a node may have. A plugin draws one ticket at a time, so this is far more than a host needs."""
