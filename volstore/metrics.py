@@ -17,7 +17,8 @@ __all__ = ["CONTENT_TYPE_LATEST", "Family", "Figures", "as_json", "as_text", "fa
 
 @dataclass(frozen=True, slots=True)
 class Family:
-    """All series of one name, which lacks its `volstore_`. `kind`: gauge or counter. A series is labels and a value."""
+    """All series of one metric. `name` lacks the prefix `volstore_`, and `kind` is gauge or counter. Each series is a
+    pair of its labels and its value."""
 
     name: str
     kind: str

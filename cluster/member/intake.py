@@ -529,8 +529,8 @@ class Intake:
         return False
 
     def make_entry(self) -> None:
-        """Make an entry of the queue; call this when it is `due`. One entry is in flight at a time. Later proposals go
-        into the next."""
+        """Pack the waiting proposals into one entry of the log. Call this when the queue is `due`. Only one entry is in
+        flight at a time, so later proposals go into the next entry."""
         host, proposals = self._host, self.proposals
         settled, below = self._state.settled, proposals.below()
         items: list[Item] = []

@@ -75,7 +75,8 @@ def _may_save(call: http.Call, state: State, rights: Rights) -> bool:
 
 
 class ReachView(View):
-    """The earliest moment of which a server can save a backup. Without a time: since the cluster began."""
+    """The earliest moment of which a server can save a backup. If the server can go back to the beginning of the
+    cluster, `FromTime` is the beginning of 1970."""
 
     from_index: int
     from_time: str
@@ -93,7 +94,7 @@ class RemovedView(View):
 
 
 class DifferenceView(View):
-    """`Change` is added, removed, changed, claimed or released."""
+    """One object that a restore would change. `Change` is added, removed, changed, claimed or released."""
 
     change: str
     detail: str
@@ -104,9 +105,9 @@ class DifferenceView(View):
 class PreviewView(View):
     """What a restore would do now: how many objects it adds, how many it changes, and which ones it removes.
 
-    `Differences` has the first 1,000 of each kind and change. `Unrestored` says of at most as many volumes why they
-    won't be as in the backup. `EndsOwnToken`: the caller's token is among those that are removed. `Pauses`: nothing is
-    destroyed unasked until failover is resumed.
+    `Differences` lists the first 1,000 objects of each kind and change. `Unrestored` says for up to 1,000 volumes why
+    they won't be as in the backup. `EndsOwnToken` says that the restore removes the caller's token. `Pauses` says that
+    after the restore nothing is destroyed automatically, until an operator resumes failover.
     """
 
     added: int
@@ -335,7 +336,8 @@ async def _admitted(call: http.Call, admin: ClusterAdmin, keys: BackupKeys) -> t
 
 
 def _refuse_harm(present: Iterable[bytes], data: bytes, command: Restoring) -> None:
-    """Check the restore of an earlier release, which the servers use during an upgrade. Raises ApiError 409."""
+    """Raise ApiError 409 if the restore would do harm. During an upgrade the servers restore by an earlier release's
+    rules, which lack some safeguards."""
     if what := harm(tried(list(present), data, command, time.time_ns())):
         raise ApiError(
             409, f"until all servers are upgraded, this restore would {what}: finish the upgrade, then repeat"

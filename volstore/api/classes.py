@@ -28,14 +28,14 @@ from volstore.http import toolkit as http
 
 
 class ScheduleView(View):
-    """Durations in Go's notation."""
+    """How often snapshots are taken, and for how long they are kept. Both are durations in Go's notation."""
 
     every: str
     keep: str
 
 
 class ClassMountOptionsView(View):
-    """Mount flags are hidden, as they may hold credentials."""
+    """The mount options of a class. The flags are hidden, because they may hold credentials."""
 
     fs_type: str
     mount_flags: list[str]
@@ -51,8 +51,8 @@ class ClassTopologiesView(View):
 
 
 class ClassView(View):
-    """Sizes are bytes, 0 for none. Of its secrets, only the keys are shown. `KeepDeleted` is a duration in Go's
-    notation, empty for a class without a bin."""
+    """A class of volumes. Sizes are in bytes, and are 0 if they aren't set. Only the keys of the secrets are shown.
+    `KeepDeleted` is a duration in Go's notation, and is empty for a class without a bin."""
 
     backup_pause: str
     capabilities: list[CapabilityView]
@@ -226,8 +226,8 @@ async def _put(call: http.Call) -> http.Reply:
 
 
 class ClassPlanView(View):
-    """`Old`: the class as it is, or null. `New`: as it would be. `HiddenChanges`: which of Secrets and MountFlags would
-    change, whose values no read shows."""
+    """What a write would do to a class. `Old` is the class as it is, or null, and `New` is the class as it would be. No
+    read shows the values of Secrets and MountFlags, so `HiddenChanges` names those of the two that would change."""
 
     hidden_changes: list[str]
     new: ClassView

@@ -43,7 +43,7 @@ MOST_CHANGES = 5_000
 
 
 class WhoView(View):
-    """`AccessorID` and `Name` of a token, or `NodeID` of a node that showed its secret."""
+    """Who made a change. A token has `AccessorID` and `Name`, and a node that showed its secret has `NodeID`."""
 
     accessor_id: str
     name: str
@@ -51,7 +51,8 @@ class WhoView(View):
 
 
 class FieldView(View):
-    """Both values are null if they aren't stored: for secrets, and for very large changes."""
+    """A changed field, with its old and its new value. Both are null for a secret and for a very large change, because
+    the history doesn't store those."""
 
     name: str
     new: Any

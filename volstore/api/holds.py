@@ -119,9 +119,13 @@ CREATE_AT_FIRST_USE = http.Write(
 
 
 class SummaryView(View):
-    """`Holders`: the names of the nodes that claim the volume. If the volume doesn't exist, `DeletedIndex` is the index
-    at which it was deleted, also into the bin; it is 0 if the volume has gone in another way, or is unknown.
-    `HolderIsLost`: the volume is automatic, and a node that has it is down, so a claim would start a failover."""
+    """What a node agent must know about a volume before it claims it.
+
+    `Holders` has the names of the nodes that claim the volume. `HolderIsLost` says that the volume's failover is
+    automatic and a node that has it is down, so a claim would start a failover. If the volume doesn't exist,
+    `DeletedIndex` is the index at which it was deleted, for good or into the bin. That index is 0 if the volume has
+    gone in another way, or is unknown.
+    """
 
     capacity_bytes: int
     class_: str

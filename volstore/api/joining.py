@@ -83,7 +83,7 @@ class AuthorityView(View):
 
 
 class JoinTokenView(View):
-    """`Token` is what `volstore setup` takes. It is in this answer and in no other."""
+    """A new join token. `Token` is what `volstore setup` takes, and no other answer shows it."""
 
     accessor_id: str
     expiration_time: str
@@ -104,7 +104,8 @@ class Handover(View):
 
 
 class JoinedServerView(View):
-    """`AuthorityKey` is empty if it is kept offline. `Servers` are HOST:PORT."""
+    """What a joining server gets. `AuthorityKey` is empty if that key is kept offline. Each of `Servers` is
+    HOST:PORT."""
 
     authority_key: str
     handover: Handover
@@ -113,15 +114,15 @@ class JoinedServerView(View):
 
 
 class JoinedNodeView(View):
-    """`Certificate` is empty if the authority's key is kept offline."""
+    """What a joining node gets. `Certificate` is empty if the authority's key is kept offline."""
 
     certificate: str
     servers: list[str]
 
 
 class RefreshView(View):
-    """`Certificate` is empty unless a new one was due. `Fault`: why there is none although it is. `AskAgain` is in
-    seconds."""
+    """The present servers, and a new `Certificate` if one was due. If it was due and couldn't be made, `Fault` says
+    why. The caller should ask again after `AskAgain` seconds."""
 
     ask_again: float
     certificate: str

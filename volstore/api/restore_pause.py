@@ -13,7 +13,8 @@ _MOST_LISTED = 1000
 
 
 class AtStakeView(View):
-    """`Kind` is disk or snapshot. `Name` is the disk's external ID, or the snapshot's name."""
+    """Something that would be destroyed after the pause. `Kind` is disk or snapshot. `Name` is the disk's external ID,
+    or the snapshot's name."""
 
     kind: str
     name: str
@@ -23,8 +24,12 @@ class AtStakeView(View):
 
 
 class PausedDeletesView(View):
-    """`Reason`: why nothing is destroyed unasked; "" if there is no such pause. `Count` disks and snapshots would be
-    destroyed after the pause. `Listed` has the first 1,000 of those in the namespaces that the caller may list."""
+    """The pause during which nothing is destroyed automatically. `Reason` says why there is such a pause, and is empty
+    if there is none.
+
+    `Count` is the number of disks and snapshots that would be destroyed after the pause. `Listed` has the first 1,000
+    of those that are in namespaces which the caller may list.
+    """
 
     count: int
     listed: list[AtStakeView]

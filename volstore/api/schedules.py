@@ -23,9 +23,12 @@ _READS = Right((*http.READ_VOLUME, WRITE_VOLUME))
 
 
 class VolumeScheduleView(View):
-    """`Every` and `Keep` are durations in Go's notation, empty if no snapshots are taken. `Class`: the class whose
-    schedule it is; empty for the volume's own. `LastTime`: when the last good snapshot was done, in nanoseconds since
-    1970. `Problem` is empty while all is well."""
+    """The schedule of a volume's snapshots. `Every` and `Keep` are durations in Go's notation, and are empty if no
+    snapshots are taken.
+
+    `Class` names the class that has the schedule, and is empty if the schedule is the volume's own. `LastTime` is when
+    the last good snapshot was done, in nanoseconds since 1970. `Problem` is empty while all is well.
+    """
 
     class_: str
     every: str

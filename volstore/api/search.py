@@ -27,7 +27,8 @@ from volstore.http import toolkit as http
 
 
 class SearchView(View):
-    """IDs with the prefix, by kind of object (null: none). `Truncations` says which kinds have more."""
+    """The IDs that begin with the prefix, by kind of object. A kind without a match has null. `Truncations` says which
+    kinds have more matches than are listed."""
 
     index: int
     known_leader: bool
@@ -187,7 +188,8 @@ SEARCH = http.Read(
 
 
 class FoundView(View):
-    """`Scope` locates the object: its namespace, and its ID if `ID` is its name."""
+    """One match. `Scope` locates the object: it has the object's namespace, and also its ID if the field `ID` holds a
+    name."""
 
     id: str
     scope: list[str] | None

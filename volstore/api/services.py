@@ -29,9 +29,11 @@ from volstore.protocol.volume_users import users_in_words
 
 
 class ServiceView(View):
-    """`VolumeID` is the service's first volume, which names its queue. `State`: running, starting, failing, down or
-    stopped. `Holder` names the service on its present host, as in "service postgresql"; "" if that isn't known.
-    `Standbys` is the queue, with the holder."""
+    """A service that `volstore run` runs. `VolumeID` is its first volume, which names its queue.
+
+    `State` is running, starting, failing, down or stopped. `Holder` names the service on its present host, as in
+    "service postgresql", and is empty if that isn't known. `Standbys` is the queue, including the holder.
+    """
 
     failover: str
     holder: str

@@ -39,10 +39,15 @@ _MISSING_NODE = "missing node ID"
 
 
 class StandbyView(View):
-    """A `volstore run` on one node. `State`: waiting, called (it is its turn) or holding, since `Since` (nanoseconds
-    since 1970). `Obstacle`: why it couldn't take the volume now, or empty. `HolderID`: another node that has the
-    volume, or empty. `Unready`: why the holder's service doesn't work, as while it starts, or empty. The lowest `Place`
-    is first."""
+    """A `volstore run` on one node. The standby with the lowest `Place` is first in the queue.
+
+    - `State` is waiting, called (its turn has come) or holding. `Since` is when that began, in nanoseconds since 1970.
+    - `Obstacle` says why this node couldn't take the volume now.
+    - `HolderID` is another node that has the volume.
+    - `Unready` says why the holder's service doesn't work, for example because it is starting.
+
+    Each of the last three is empty if it doesn't apply.
+    """
 
     create_index: int
     holder_id: str

@@ -356,8 +356,11 @@ class State:
         return self._volumes.moved_since(namespace, id, index)
 
     def volumes_moved_since(self, query: VolumeQuery, index: int, *, plugins: bool = True) -> bool:
-        """The cost depends on the number of plugins and on recent changes, not on the list's length (recent.py).
-        `plugins`: whether changes of the volumes' plugins count."""
+        """Whether the list of volumes for this query may have changed after `index`. With `plugins`, changes of the
+        volumes' plugins count too.
+
+        The cost depends on the number of plugins and on the recent changes, and not on the list's length (recent.py).
+        """
         return self._volumes.list_moved_since(query, index, plugins)
 
     def plugin_moved_since(self, id: str, index: int) -> bool:
@@ -400,8 +403,10 @@ class State:
         return self._events[count:]
 
     def put_volume(self, volume: Volume, changed: Collection[str] | None = None, *, noted: bool = False) -> None:
-        """Add or replace; its `touch_index` must be the present index. `changed`: the only allocations whose claims
-        differ; None: any may. `noted`: `volume_left` was already called for the nodes that it left.
+        """Add or replace a volume, whose `touch_index` must be the present index.
+
+        `changed` lists the only allocations whose claims differ. If it is None, any claim may differ. `noted` says that
+        `volume_left` was already called for the nodes that the volume has left.
         """
         old = self._volumes.put(volume, self.index, changed, noted=noted)
         self.recorder.volume(self, old, volume, changed)
@@ -444,9 +449,8 @@ class State:
         return self._volumes.draining
 
     def put_node(self, node: Node, *, heard: bool = True) -> None:
-        """Add or replace; its `modify_index` must be the present index. `plugins.py` updates its plugins' rows.
-        `heard`: as in NodeChanged.
-        """
+        """Add or replace a node, whose `modify_index` must be the present index. `plugins.py` updates the rows of its
+        plugins. `heard` is false if an operator has made the change, which is then no sign of life."""
         old = self.node_rows.store(node, heard=heard)
         self.access.follow_node(old, node)
 
@@ -555,8 +559,8 @@ class State:
         return state
 
     def put_on(self, backup: State, *, foreign: bool) -> None:
-        """Replace this state by `backup`, at an index above both of theirs, and wake all blocking queries.
-        `foreign`: it is another cluster's, so our history and our log time say nothing about it."""
+        """Replace this state by `backup`, at an index above those of both, and wake all blocking queries. `foreign`
+        says that the backup is another cluster's, so this state's history and log time say nothing about it."""
         if foreign or self.index < backup.index:  # otherwise this state has all of the backup, and later changes
             self.recorder.table = backup.recorder.table
             self.recorder.follow_bounds()

@@ -75,8 +75,12 @@ class AclRoleView(View):
 
 
 class AclTokenView(View, kw_only=True):
-    """A token. `SecretID` is in the answer to the request that made the token. Other answers have it only with
-    acl_readable_secrets. `NodeID`: it may register this node; `Parent`: it is a session of that token."""
+    """A token. `SecretID` is in the answer to the request that made the token. Other answers have it only if the
+    servers have the setting acl_readable_secrets.
+
+    `NodeID` names the node that the token may register. If the token is a session, `Parent` names the token that opened
+    it.
+    """
 
     accessor_id: str
     create_index: int

@@ -27,7 +27,7 @@ class RuleView(View):
 
 
 class NeedView(View):
-    """A further right, and the requests that need it."""
+    """A further right that some requests need. `Purpose` says which requests those are."""
 
     allowed: bool
     capability: str

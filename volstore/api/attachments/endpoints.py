@@ -568,8 +568,12 @@ MOST = 100
 
 
 class OperationsView(View):
-    """The 100 that failed most often, of `Total`. `NodeNames`: those of their nodes, by ID. `VolumeOperations`: the
-    first 100 leaked and unfinished operations on volumes."""
+    """The pending attaches, detaches and fences. `Total` counts them all. `Operations` lists the fences, and the 100
+    other operations that have failed most often.
+
+    `NodeNames` has the names of their nodes, by ID. `VolumeOperations` lists the first 100 operations on volumes that
+    have leaked or are unfinished.
+    """
 
     node_names: dict[str, str]
     operations: list[views.CallStatusView]

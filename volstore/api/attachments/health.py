@@ -64,8 +64,8 @@ LOSSES = 3
 MOST_SHOWN = 20
 """`operator health` lists at most so many problems of each kind."""
 WARNINGS = (VOLUME_ABNORMAL, STORAGE_NEARLY_FULL, STORAGE_UNMEASURED, SNAPSHOTS_INCONSISTENT)
-"""These kinds don't fail the check of health. A driver's opinion of a mount may be wrong, and that of the driver
-hostpath always is."""
+"""Problems of these kinds are only warnings, and don't fail the check of health. An abnormal volume is among them
+because a driver may be wrong about a mount, as the driver hostpath always is."""
 _MOST = 10_000
 """At most so many instances of plugins are remembered. Beyond that, the instance that was lost longest ago is
 forgotten."""
@@ -144,7 +144,8 @@ def storage_details(state: State, board: StorageBoard, acl: Acl) -> list[Problem
 
 
 def _limited(found: Iterable[Problem]) -> list[Problem]:
-    """The limit applies to each kind separately, so that many problems of one kind don't hide those of another."""
+    """Return at most MOST_SHOWN problems of each kind, so that many problems of one kind don't hide those of
+    another."""
     counts, shown = Counter[str](), []
     for problem in found:
         counts[problem.kind] += 1
@@ -213,7 +214,8 @@ MOST = 20
 
 
 class ProblemView(View):
-    """`Text` is for people, `Kind` for programs. The IDs name what it is about; those that don't apply are empty."""
+    """One problem. `Text` describes it for people, and `Kind` is a code for programs. The IDs name what the problem is
+    about, and are empty where they don't apply."""
 
     kind: str
     namespace: str

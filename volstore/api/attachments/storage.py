@@ -43,7 +43,8 @@ _Items = dict[str, Annotated[list[_Count | None], Meta(min_length=2, max_length=
 
 
 class LimitBody(View, forbid_unknown_fields=True):
-    """`Kind`: space, inodes, pool-metadata or group-metadata. `Cure` says how to enlarge it."""
+    """One thing that a storage can run out of. `Kind` is space, inodes, pool-metadata or group-metadata. `Cure` tells
+    an operator how to get more of it."""
 
     kind: _Name
     used: _Count
@@ -52,8 +53,11 @@ class LimitBody(View, forbid_unknown_fields=True):
 
 
 class ContentsBody(View, forbid_unknown_fields=True):
-    """The bytes (null until measured) and inodes of each disk and snapshot. `ListedAfter` is the `Index` of an answer
-    that came before the list was begun; 0 if the list is incomplete."""
+    """The disks and snapshots in a storage, each with its bytes and inodes. The bytes are null until they are measured.
+
+    `ListedAfter` is the `Index` of an answer that the node got before it began the list. It is 0 if the list is
+    incomplete.
+    """
 
     disks: _Items
     snapshots: _Items
@@ -61,7 +65,8 @@ class ContentsBody(View, forbid_unknown_fields=True):
 
 
 class ReportBody(View, forbid_unknown_fields=True):
-    """`SharedID` is the same on all nodes that share the storage. `Error` says why the plugin gave no report."""
+    """A node's report about one plugin's storage. `SharedID` is the same on all nodes that share the storage. `Error`
+    says why the plugin gave no report."""
 
     plugin_id: _Name
     name: _Name = ""
@@ -73,7 +78,8 @@ class ReportBody(View, forbid_unknown_fields=True):
 
 
 class ReportTakenView(View):
-    """`WantsContents`: this node shall list the storage's contents in its next report."""
+    """The answer to a report about storage. `WantsContents` asks the node to list the storage's contents in its next
+    report."""
 
     index: int
     wants_contents: bool
@@ -126,7 +132,8 @@ REPORT = http.Admin(
 
 
 class LimitView(View):
-    """`Kind`: space, inodes, pool-metadata or group-metadata. Inodes are a count, and the others are in bytes."""
+    """One thing that a storage can run out of. `Kind` is space, inodes, pool-metadata or group-metadata. Inodes are a
+    count, and the others are in bytes."""
 
     available: int
     kind: str
@@ -135,7 +142,8 @@ class LimitView(View):
 
 
 class TakenView(View):
-    """`Bytes` lacks those disks or snapshots that are still `Unmeasured`. Shared blocks count for each user."""
+    """The space that `Count` disks or snapshots take. `Unmeasured` of them aren't measured yet, and are missing from
+    `Bytes`. A block that several of them share is counted for each."""
 
     bytes: int
     count: int
@@ -143,9 +151,12 @@ class TakenView(View):
 
 
 class StorageView(View):
-    """`Bin`, `Kept`, `Snapshots` and `Volumes` count the asked namespaces that the token may read. `NodeID` and
-    `NodeName` are "" for shared storage. `Stale` says why the figures of `MeasureTime` (nanoseconds since 1970) aren't
-    current; "" if they are. `NearlyFull`: 80% of a limit is used now. `HasFault`: health names a fault."""
+    """One storage of a plugin. `NodeID` and `NodeName` are empty if several nodes share it.
+
+    `Bin`, `Kept`, `Snapshots` and `Volumes` count only the requested namespaces that the token may read. The figures
+    are from `MeasureTime`, in nanoseconds since 1970. `Stale` says why they aren't current, and is empty if they are.
+    `NearlyFull` says that 80% of a limit is used now. `HasFault` says that health reports a fault of this storage.
+    """
 
     bin: TakenView
     has_fault: bool
@@ -233,7 +244,8 @@ LIST = http.Read(
 
 
 def families(board: StorageBoard, state: State, *, named: bool) -> Iterator[Metric]:
-    """Yield the metrics of storage. Only if storages may be `named`, each that has current figures gets its series."""
+    """Yield the metrics of storage. If storages may be `named`, each storage with current figures gets its own
+    series."""
     found = storages(board, state, time.monotonic())
     counts = Counter(problem.kind for problem in of_storages(state, found, lambda namespace: False))
     full = sum(map(_is_nearly_full, found))

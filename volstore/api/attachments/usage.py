@@ -47,7 +47,8 @@ class MeasuresBody(View, forbid_unknown_fields=True):
 
 
 class MeasuredView(View):
-    """`ConditionsDiffer`: send the same body to the node's conditions, too."""
+    """The answer to a report of usage. `ConditionsDiffer` says that the servers have other conditions for these
+    volumes, so the node must send the same body to `PUT /v1/node/{id}/conditions` too."""
 
     conditions_differ: bool
 
@@ -118,8 +119,8 @@ class _Figures(View, kw_only=True, forbid_unknown_fields=True):
 
 
 class UsageView(_Figures):
-    """As `NodeID` measured it at `MeasureTime` (nanoseconds since 1970). `NearlyFull`: 90% of its bytes or inodes are
-    used. Of a block device only `TotalBytes` is known."""
+    """How full a volume is, as the node `NodeID` measured it at `MeasureTime`, in nanoseconds since 1970. `NearlyFull`
+    says that 90% of its bytes or inodes are used. Of a block device, only `TotalBytes` is known."""
 
     id: str
     measure_time: int
@@ -134,14 +135,16 @@ class ConditionView(View):
 
 
 class VolumeUsageView(View):
-    """`Usage` is null unless the volume is mounted and measured. `Abnormal`: the nodes whose plugins say that it is."""
+    """A volume's usage and condition. `Usage` is null unless the volume is mounted and measured. `Abnormal` lists the
+    nodes whose plugins find the volume abnormal."""
 
     abnormal: list[ConditionView]
     usage: UsageView | None
 
 
 class TotalUsageView(View):
-    """Sums over the `Measured` volumes, each disk once. `Fullest` has 20 of them at most."""
+    """The summed usage of the measured volumes, whose number is `Measured`. A disk counts once, even if several volumes
+    name it. `Fullest` lists at most 20 volumes."""
 
     fullest: list[UsageView]
     measured: int

@@ -12,7 +12,7 @@ from volstore.protocol.messages import Count, Message, StrictBody
 
 
 class ReportedView(Message, frozen=True, kw_only=True):
-    """`Index`: of the state with which the report was compared."""
+    """The answer to a node's report. `Index` is the index of the state with which the report was compared."""
 
     index: int
 
@@ -22,14 +22,14 @@ class LeaseBody(StrictBody, frozen=True, kw_only=True):
 
 
 class LeaseView(Message, frozen=True, kw_only=True):
-    """`LeaseNs` counts from when the request was sent."""
+    """The answer to the renewal of a lease. The node must count `LeaseNs` from the moment when it sent its request."""
 
     index: int
     lease_ns: int
 
 
 class HostVolumeBody(StrictBody, frozen=True, kw_only=True):
-    """A node agent's result for a host volume: made at `Path`, removed, or failed."""
+    """A node agent reports that it has made a host volume at `Path`, has `Removed` it, or has failed with `Error`."""
 
     id: str = msgspec.field(name="ID")
     path: str = ""
@@ -68,7 +68,7 @@ class AttachmentStatusView(Message, frozen=True, kw_only=True):
 
 
 class CallStatusView(Message, frozen=True, kw_only=True):
-    """A pending controller call. `Executor`: the node of the present or last attempt."""
+    """A pending call to a plugin's controller. `Executor` is the node of the present or last attempt."""
 
     attempt: int
     code: str

@@ -56,8 +56,9 @@ class EventView(View):
 
 
 class MissedView(View, kw_only=True):
-    """A range of indexes whose events this server doesn't have, both ends included. `UnknownIndex`: the client has
-    seen this index, but the cluster has never had it. So the client's data are another cluster's, or lost."""
+    """A range of indexes whose events this server doesn't have, both ends included. `UnknownIndex` is an index that the
+    client claims to have seen, but that the cluster has never had. The client's data then stem from another cluster, or
+    from changes that were lost."""
 
     from_: int = field(name="From")
     to: int

@@ -50,7 +50,8 @@ def _date(nanoseconds: int) -> str | None:
 
 
 class CheckView(View):
-    """The last `status` that a node ran. `Result`: on, off or failed; "" before the first."""
+    """One node's last check of a fence device, by the action `status`. `Result` is on, off or failed, and is empty
+    before the first check."""
 
     error: str
     node_id: str
@@ -71,8 +72,11 @@ class SwitchView(View):
 
 
 class FenceDeviceView(View):
-    """The options' values are secrets. `Program` and `OptionNames` are those of the first of `Devices`. `Problem`: why
-    it wouldn't work; "" if nothing speaks against it. `Usable`: false if it is known to be wrong or no proof."""
+    """The fence devices of a host. Only the names of their options are shown, because the values are secrets.
+
+    `Program` and `OptionNames` repeat those of the first of `Devices`. `Problem` says why a fence might fail, and is
+    empty if no reason is known. `Usable` is false if the device is known to be wrong, or if its "off" is no proof.
+    """
 
     checks: list[CheckView]
     create_index: int
@@ -256,9 +260,12 @@ EVENT_TYPES = {
 
 
 class FenceView(View):
-    """An automatic fence. `State`: running, waiting (for its next attempt), off, lifted or cancelled. `Executor`: the
-    node of the last attempt. `Error`: why the last failed attempt brought no proof. `Ending`: why it ended.
-    `Cause`: why it began. `PowerOn`: how switching the host on again went, if its device does that."""
+    """An automatic fence. `State` is running, waiting (for the next attempt), off, lifted or cancelled.
+
+    `Cause` says why the fence began, and `Ending` why it ended. `Executor` is the node of the last attempt, and `Error`
+    says why the last failed attempt brought no proof. If the device switches the host on again, `PowerOn` says how that
+    went.
+    """
 
     attempt: int
     begun_at: str | None
@@ -395,7 +402,8 @@ REPORT_OUTCOME = http.Write(
 
 
 class FailoverView(View):
-    """`Reason`: why it is paused. `Brake`: why no host is fenced although it isn't; "" if nothing holds."""
+    """Whether automatic failover may act. If it is `Paused`, `Reason` says why. `Brake` says why no host would be
+    fenced although failover isn't paused, and is empty if nothing is in the way."""
 
     brake: str
     paused: bool
@@ -444,7 +452,8 @@ PAUSE = http.Write(
 
 
 class VolumeFailoverView(View):
-    """`Failover`: what holds for the volume, automatic or manual. `Own`: its own setting; "" if its class decides."""
+    """A volume's failover. `Failover` is the setting in force, which is automatic or manual. `Own` is the volume's own
+    setting, and is empty if its class decides."""
 
     failover: str
     id: str

@@ -26,8 +26,8 @@ class PowerOffBody(StrictBody, frozen=True, kw_only=True):
 
 
 class PowerOffView(View):
-    """`Requested`: the request is still being worked on. `Failure`: why the last one ended without a proof; "" if it
-    didn't. `Fence`: the node's last fence."""
+    """How a request to switch a host off stands. `Requested` says that the servers are still working on it. If the last
+    request ended without a proof, `Failure` says why. `Fence` is the node's last fence."""
 
     failure: str
     fence: FenceView | None
@@ -35,7 +35,7 @@ class PowerOffView(View):
 
 
 class AgentStateBody(StrictBody, frozen=True, kw_only=True):
-    """`State`: running, stopped, shut-down, broken or stalled."""
+    """A node agent reports its own `State`, which is running, stopped, shut-down, broken or stalled."""
 
     state: str
     problem: str = ""

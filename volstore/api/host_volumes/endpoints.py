@@ -77,7 +77,7 @@ class HostVolumeItem(View):
 
 
 class HostVolumeView(View, kw_only=True):
-    """A single host volume. `Error`: why its node failed to make, change or remove it."""
+    """A single host volume. `Error` says why its node has failed to make, change or remove it."""
 
     allocations: list[dict[str, Any]] | UnsetType = UNSET
     capacity_bytes: int

@@ -249,7 +249,7 @@ def outcome_command(id: str, body: reports.Outcome) -> Command | None:
 
 
 class RenewalBody(LeaseBody, frozen=True, kw_only=True):
-    """A job may say how many of its bytes are done."""
+    """A node renews the lease of an attempt. For a job, it may also say how many of the job's bytes are done."""
 
     done_bytes: Count = 0
     total_bytes: Count = 0

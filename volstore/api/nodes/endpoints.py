@@ -564,7 +564,7 @@ _MOST_NAMED = 10
 
 
 class NodeRemovedView(View):
-    """`Warnings` are sentences for people."""
+    """The answer to the removal of a node. `Warnings` are sentences for people."""
 
     warnings: list[str]
 

@@ -32,7 +32,8 @@ _id = attrgetter("id")
 
 
 class PluginItem(View):
-    """A plugin in a list. `Schedulable`: its volumes can be claimed. That needs a controller only if it attaches."""
+    """A plugin in a list. `Schedulable` says that its volumes can be claimed, for which a plugin needs a controller
+    only if it attaches disks."""
 
     controller_required: bool
     controllers_expected: int

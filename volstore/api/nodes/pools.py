@@ -27,7 +27,7 @@ from volstore.http import toolkit as http
 
 
 class NodePoolView(View):
-    """`NodeIdentityTTL` is a duration of Go's, "" for none."""
+    """A node pool. `NodeIdentityTTL` is a duration in Go's notation, and is empty if it isn't set."""
 
     create_index: int
     description: str

@@ -64,7 +64,8 @@ class FingerprintView(View, kw_only=True):
 
 
 class DrainStrategyView(View):
-    """`Deadline` is in nanoseconds: 0 none, below 0 at once."""
+    """How a node is drained. `Deadline` is in nanoseconds. 0 means that there is no deadline, and a negative number
+    means at once."""
 
     deadline: int
     force_deadline: str
@@ -90,8 +91,8 @@ class SeenVolumeView(View):
 
 
 class NodeStorageView(View):
-    """`Volumes`: the number of CSI volumes that are claimed on a node. `Plugins`: by ID, whether all of a plugin's
-    instances there are healthy."""
+    """A node's storage in brief. `Volumes` is the number of CSI volumes that are claimed on the node. `Plugins` says
+    for each plugin's ID whether all its instances on the node are healthy."""
 
     fenced: bool
     host_volumes: int
@@ -163,7 +164,8 @@ class NodeView(View):
 
 
 class NodeMetaView(View):
-    """Nomad's `Dynamic` entries are set over HTTP. Here a node reports all of its own."""
+    """A node's metadata. In Nomad, the `Dynamic` entries are those that were set over HTTP. Here a node reports all its
+    entries itself."""
 
     dynamic: dict[str, str]
     meta: dict[str, str]
@@ -171,7 +173,8 @@ class NodeMetaView(View):
 
 
 class NodeReportedView(View):
-    """The answer to a node's report. `HeartbeatTTL` is in nanoseconds; 0: heartbeats are not expected (it is down)."""
+    """The answer to a node's report. The next heartbeat is due within `HeartbeatTTL` nanoseconds. That is 0 if the
+    servers expect no heartbeats, because the node is down."""
 
     heartbeat_ttl: int
     index: int

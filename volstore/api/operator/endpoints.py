@@ -33,7 +33,8 @@ _DAY = 24 * 3600
 
 
 class BoundsView(View):
-    """`Changes` of one volume, for `Days` since its last one, and `Total` changes in all."""
+    """How much history is kept: at most `Changes` for one volume, for `Days` after that volume's last change, and at
+    most `Total` changes for all volumes together."""
 
     changes: int
     days: int
@@ -493,8 +494,8 @@ def _server_health(call: http.Call, status: ServerStatus, peer: PeerView) -> dic
 
 
 class Compacted(View):
-    """`Index`: the log index of the new snapshot. `FirstLogIndex`: where the log on the disk begins. `Stayed`: the data
-    of earlier moments that `forget_past` couldn't remove yet."""
+    """The result of compacting the log. `Index` is the log index of the new snapshot, and the log on the disk now
+    begins at `FirstLogIndex`. `Stayed` lists the data of earlier moments that `forget_past` couldn't remove yet."""
 
     first_log_index: int
     index: int

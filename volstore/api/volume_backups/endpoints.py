@@ -104,7 +104,8 @@ READ_SCHEDULE = http.Read(
 
 
 class BackupBegunView(BegunView):
-    """`Warnings` is empty unless the backup to restore may not be what the user expects."""
+    """The answer to a request that has begun a job. `Warnings` is empty, unless the backup to restore may not be the
+    one that the user expects."""
 
     warnings: str
 

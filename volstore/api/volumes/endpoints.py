@@ -425,8 +425,8 @@ LONGEST = 32 * 1024
 
 
 class ParsedView(View):
-    """The volumes in the form of a register's body. `Warnings` are sentences. `KeepSecrets`: register them with
-    keep_secrets=true."""
+    """The volumes of a file, in the form of a register's body. `Warnings` are sentences for people. If `KeepSecrets` is
+    true, register the volumes with keep_secrets=true."""
 
     keep_secrets: bool
     volumes: list[dict[str, Any]]

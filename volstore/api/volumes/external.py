@@ -27,7 +27,8 @@ from volstore.http import toolkit as http
 
 
 class ExternalVolumeView(View):
-    """`PublishedExternalNodeIDs`: the plugin's own IDs of the nodes that use it."""
+    """A disk as its plugin lists it. `PublishedExternalNodeIDs` are the plugin's own IDs of the nodes that use the
+    disk."""
 
     capacity_bytes: int
     clone_id: str

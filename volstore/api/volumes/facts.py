@@ -75,7 +75,8 @@ def with_facts(prepare: http.Prepare[Any], facts: FactsByVolume) -> http.Prepare
 
 
 class FactsView(View):
-    """`Facts`: those that the volume has itself. `Protected` and `KeepDeleted` hold for it now, be it by its class."""
+    """A volume's facts. `Facts` has those that are set on the volume itself. `Protected` and `KeepDeleted` are the
+    values in force, which may come from the volume's class."""
 
     facts: Mapping[str, str | bool]
     id: str
@@ -85,7 +86,8 @@ class FactsView(View):
 
 
 class FactsChangedView(View):
-    """`Facts` lacks failover, the schedule, and what describes the disk."""
+    """A volume's facts in an event. `Facts` leaves out the failover, the schedule, and the facts that describe the
+    disk."""
 
     facts: Mapping[str, str | bool]
     id: str

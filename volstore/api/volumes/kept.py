@@ -44,11 +44,15 @@ _READS = Right((*http.READ_VOLUME, WRITE_VOLUME))
 
 
 class KeptVolumeView(View):
-    """A volume that isn't registered, and whose disk still exists. `Why`: deregistered, dropped (by the restore of a
-    backup), deleted or reverted; the last two are `InBin`. `Time`: when it left, and `DestroyTime`: when its time in
-    the bin ends, both in nanoseconds since 1970, and 0 if there is none. `Error`: why its disk wasn't destroyed at the
-    last try. `OperationID`: the operation that destroys its disk now. `Damaged`: a delete of its disk was begun, so
-    files may be missing. `UsedBytes`: the space that its disk takes, or null if its plugin doesn't say."""
+    """A volume that isn't registered, and whose disk still exists.
+
+    - `Why` is deregistered, dropped (by the restore of a backup), deleted or reverted. The last two are `InBin`.
+    - `Time` is when the volume left the registry, and `DestroyTime` is when its time in the bin ends. Both are in
+      nanoseconds since 1970, and are 0 if there is no such time.
+    - `OperationID` is the operation that is destroying the disk, and `Error` says why the last try didn't destroy it.
+    - `Damaged` says that a delete of the disk was begun, so files may be missing.
+    - `UsedBytes` is the space that the disk takes, or null if its plugin doesn't say.
+    """
 
     capacity: int
     class_: str

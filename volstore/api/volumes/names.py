@@ -28,8 +28,12 @@ list."""
 
 
 class NamesView(View):
-    """`Added` and `Removed`: the changes after `index`. If `Whole`, `Added` has all IDs instead. `Creating`: all
-    volumes that are being created, with their classes; these end no wait."""
+    """The IDs of the volumes that were `Added` and `Removed` after the request's index. If `Whole` is true, `Added` has
+    all IDs instead.
+
+    `Creating` has all volumes that are being created, each with its class. A change of these doesn't end a blocking
+    query.
+    """
 
     added: list[str]
     creating: dict[str, str]

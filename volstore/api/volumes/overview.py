@@ -45,7 +45,8 @@ meaning. A plugin may declare another key."""
 
 
 class UseView(View):
-    """As the node measured it last. `Percent` is that of the bytes or of the inodes, whichever is higher."""
+    """How full a volume is, as its node last measured it. `Percent` is the used share of the bytes or of the inodes,
+    whichever is higher."""
 
     nearly_full: bool
     percent: int
@@ -54,7 +55,8 @@ class UseView(View):
 
 
 class LastSnapshotView(View):
-    """`CreateTime` is in nanoseconds since 1970; 0 if the driver has given no date."""
+    """A volume's newest snapshot. `CreateTime` is in nanoseconds since 1970, and is 0 if the driver has given no
+    date."""
 
     create_time: int
     inconsistent: bool
@@ -62,11 +64,16 @@ class LastSnapshotView(View):
 
 
 class OverviewView(View):
-    """`Holder` says in words who has the volume; "" if nobody has. `LocalTo` names the node whose own storage holds the
-    disk; "" if the disk isn't tied to one. `Size` is in bytes; 0 if unknown. `Stuck` says why the volume can't leave a
-    node; "" if it can. `TakenBytes` is what the disk takes of its storage, mounted or not; null if its plugin doesn't
-    say. `Use` is null unless the volume is mounted and measured. `Inconsistent` says that the disk began as a copy
-    during which files changed."""
+    """A volume at a glance.
+
+    - `Holder` says in words who has the volume, and is empty if nobody has it.
+    - `LocalTo` names the node whose own storage holds the disk, and is empty if the disk isn't tied to a node.
+    - `Size` is in bytes, and is 0 if it is unknown.
+    - `Stuck` says why the volume can't leave a node, and is empty if it can.
+    - `TakenBytes` is the space that the disk takes, mounted or not. It is null if the plugin doesn't say.
+    - `Use` is null unless the volume is mounted and measured.
+    - `Inconsistent` says that the disk began as a copy during which files changed.
+    """
 
     class_: str
     holder: str
@@ -83,7 +90,8 @@ class OverviewView(View):
 
 
 class UserView(View):
-    """`Kind`: container, service, fstab, mount or unknown. `Name` and `Path` are "" if it has none that is known."""
+    """One user of a volume on a host. `Kind` is container, service, fstab, mount or unknown. `Name` and `Path` are
+    empty if they aren't known."""
 
     kind: str
     name: str
@@ -91,8 +99,9 @@ class UserView(View):
 
 
 class ClaimHolderView(View):
-    """Who is behind one claim. `Leaving`: the claim is released, but its node may still have the volume. `Users` is
-    empty for the allocation of a scheduler. `Words`: "container pg on db-a"."""
+    """Who is behind one claim. `Words` says that for people, as in "container pg on db-a". `Users` is empty for the
+    allocation of a scheduler. `Leaving` says that the claim is released, but that its node may still have the
+    volume."""
 
     allocation_id: str
     leaving: bool
@@ -104,7 +113,7 @@ class ClaimHolderView(View):
 
 
 class VolumeOverviewView(View):
-    """`Holders` has 200 entries at most, writers first."""
+    """One volume at a glance, with those who hold it. `Holders` lists at most 200 claims, the writers first."""
 
     holders: list[ClaimHolderView]
     overview: OverviewView

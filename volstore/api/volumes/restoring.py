@@ -44,7 +44,7 @@ _EXISTS = 412
 
 
 class RestoredVolumeView(View):
-    """The volume is as it was at `FromIndex`, without its claims."""
+    """The answer to the restore of a volume. The volume is defined as it was at `FromIndex`, and has no claims."""
 
     from_index: int
     id: str

@@ -202,8 +202,11 @@ class HolderView(View):
 
 
 class FoundVolumeView(View):
-    """`HeldOn`: the nodes with claims, null like `Overview` for callers that may only list. `AccessModes`: the modes in
-    which it may be used. `Capacity`: the provider's if `CapacityKnown`, otherwise the requested minimum.
+    """A volume that a search has found.
+
+    `HeldOn` lists the nodes that have claims. It is null, as is `Overview`, for a caller that may only list volumes.
+    `AccessModes` are the modes in which the volume may be used. `Capacity` is the driver's figure if `CapacityKnown` is
+    true, and otherwise the requested minimum.
     """
 
     access_mode: str
@@ -243,7 +246,7 @@ class CountsView(View):
 
 
 class FoundVolumesView(View):
-    """`Total`: the number of all results; `Volumes`: the page."""
+    """The results of a search. `Total` counts them all, and `Volumes` has those of this page."""
 
     counts: CountsView
     total: int

@@ -41,7 +41,8 @@ class ClaimView(View):
 
 
 class MountOptionsView(View):
-    """In plain reads, the flags show as `[REDACTED]`: they may contain credentials."""
+    """A volume's mount options. Ordinary reads show `[REDACTED]` for the flags, because they may contain
+    credentials."""
 
     fs_type: str
     mount_flags: list[str] | None
@@ -131,7 +132,8 @@ class ClaimedVolumeView(VolumeView):
 
 
 class VolumeAttachmentView(View):
-    """A volume on a node with a node agent. `OperationID`: the pending controller call, or empty."""
+    """A volume on a node that has a node agent. `OperationID` is the pending call to the plugin's controller, and is
+    empty if there is none."""
 
     node_id: str
     operation_id: str

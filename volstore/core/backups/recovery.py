@@ -20,7 +20,8 @@ from volstore.core.state import State
 from volstore.core.store import levels
 
 LEAP = 10**9
-"""More indexes than the lost part of a log can have had."""
+"""A recovery raises the index by at least this much. That is more than the lost part of the log can have used, so no
+index is used twice."""
 
 
 def note(state: State, *, leaps: bool) -> None:

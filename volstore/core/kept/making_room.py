@@ -87,7 +87,7 @@ def _make_room(state: State, command: MakeRoom) -> None:
 
 
 def _hold_name(state: State, volume: Volume) -> None:
-    """A name that a registered volume has taken by now needs no row."""
+    """Keep the dropped volume's name from getting an empty disk, unless a registered volume has that name by now."""
     if state.volume(volume.namespace, volume.id) is None:
         row = HeldName(
             namespace=volume.namespace,

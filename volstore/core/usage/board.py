@@ -53,7 +53,8 @@ def _share(used: int, available: int, total: int) -> float:
 
 
 class Measured(NamedTuple, Generic[V]):
-    """`at`: on this server's clock. `number` counts the changes of its board."""
+    """A node's last measurement. `at` is its time on this server's clock, and `number` is how many changes the board
+    had had by then."""
 
     usage: V
     at: float

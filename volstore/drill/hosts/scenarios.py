@@ -8,10 +8,10 @@ from typing import NamedTuple
 class HostScenario(NamedTuple):
     """One drill of hosts.
 
-    - `leads`: the service's host also runs the leader.
-    - `survives`: only the host's network is cut, so the service keeps writing until the host is fenced.
-    - `outage`: the limit for the seconds from the fault to the first record on another host.
-    - `loses_storage`: only the host's storage dies, and the servers still hear from the host.
+    - `leads` says that the service's host also runs the leader.
+    - `survives` says that only the host's network is cut, so the service keeps writing until the host is fenced.
+    - `outage` is the most seconds that may pass from the fault to the first record on another host.
+    - `loses_storage` says that only the host's storage dies, and that the servers still hear from the host.
     """
 
     name: str

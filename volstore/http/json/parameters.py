@@ -192,7 +192,7 @@ _DURATION = {"type": "string", "pattern": r"^(0|([0-9]+(\.[0-9]*)?(ns|us|ms|s|m|
 
 
 class Parameter(Struct, frozen=True):
-    """A query parameter, as the OpenAPI document describes it. `required`: the endpoint needs it."""
+    """A query parameter, as the OpenAPI document describes it. `required` says that the endpoint needs it."""
 
     name: str
     describe: str
