@@ -82,13 +82,16 @@ class ServiceContainers:
         self._unfrozen: set[Container] = set()
         """The containers that this user may not freeze, so that the warning is given once."""
         self._daemon: tuple[int, int] | None = None
-        """Docker's daemon at the time when the first container was found."""
+        """The Docker daemon that has started the first container."""
         self.were_seen = False
 
     def find(self) -> list[Running]:
         found = [each for each in containers.using(*self._places) if not each.is_in(self._cgroup)]
-        if found and not self.were_seen:
-            self._daemon, self.were_seen = containers.docker_daemon(), True
+        if not self.were_seen:
+            # The daemon may have stopped since it started the container, so the one of the last search comes first.
+            if not found or self._daemon is None:
+                self._daemon = containers.docker_daemon()
+            self.were_seen = bool(found)
         return found
 
     async def watch(self, found: Callable[[], Awaitable[None]]) -> None:
