@@ -135,7 +135,7 @@ async def health_limit(container: Container) -> float:
     """
     if container.engine == DOCKER and not _docker_runs():
         return math.inf
-    config, state = (await _inspected(container.engine, _HEALTH_FACTS, [container.id], seconds=5))[0]
+    config, state = (await _inspected(container.engine, _HEALTH_FACTS, [container.id]))[0]
     check, labels = config.get("Healthcheck") or {}, config.get("Labels") or {}
     is_acted_on = config.get("HealthcheckOnFailureAction", "none") != "none" or labels.keys() & _HEALERS
     if not is_acted_on or check.get("Test") == ["NONE"] or not check.get("Test"):
