@@ -20,6 +20,7 @@ for trap in /run/traps/*; do
     case "$*" in *"$words"*) rm "$trap" ;; *) continue ;; esac
     case $action in
         crawl) exec /opt/restic/restic --limit-upload=20 --limit-download=20 "$@" ;;
+        hang) exec sleep 900 ;;
         kill) /opt/restic/restic "$@"; kill -9 $PPID; exit 1 ;;
     esac
 done
@@ -55,7 +56,7 @@ def erase(lab):
 
 
 def trap(host, action, words):
-    """The next restic whose arguments have these words crawls, or kills the node agent when it has done its work."""
+    """The next restic whose arguments have these words crawls, hangs, or kills the node agent after its work."""
     host.sh(f'mkdir -p /run/traps; echo "{action} {words}" > /run/traps/$RANDOM$RANDOM')
 
 

@@ -17,7 +17,7 @@ from tests.hosts.lab import until
 from tests.plugins.dir import bank
 
 _PASSWORD = "the password of the lab's target"
-IS_PAUSING = "ls -d /sys/fs/cgroup/volstore-pause-*-guard >/dev/null 2>&1"
+IS_PAUSING = "grep -qs . /sys/fs/cgroup/volstore-pause-*-guard/cgroup.procs"
 # A pass over a volume waits for as long as the script /run/stop-if succeeds.
 _RESTIC = """#!/bin/sh
 case "$1 $(pwd)" in "backup /var/lib/volstore/csi/"*)

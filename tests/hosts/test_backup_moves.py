@@ -6,23 +6,24 @@ import json
 
 import pytest
 
-from tests.hosts.backups import FOLDER, cluster, setup_command, write_secrets
+from tests.hosts.backups import FOLDER, cluster, setup_command, trap, write_secrets
 from tests.hosts.lab import until
 
 
 def make_storage_local(lab, hosts):
-    for host in hosts:
+    """One host after the other, because the servers don't list a plugin that no node has."""
+
+    def with_topology():
+        nodes = lab.api("GET", "/v1/plugin/csi/dir")["Nodes"].values()
+        return sum(node["Healthy"] and bool(node["NodeInfo"]["AccessibleTopology"]) for node in nodes)
+
+    for count, host in enumerate(hosts, 1):
         host.sh(f"""
             mkdir /srv/local
             sed -i 's|plugin dir .*|plugin dir /srv/local --node-id {host.name}|' /etc/systemd/system/csi-dir.service
             systemctl daemon-reload; systemctl restart csi-dir volstore-node
         """)
-
-    def have_topologies():
-        nodes = lab.api("GET", "/v1/plugin/csi/dir")["Nodes"].values()
-        return sum(node["Healthy"] and bool(node["NodeInfo"]["AccessibleTopology"]) for node in nodes) == len(hosts)
-
-    until(have_topologies, "each host has a storage of its own", 180)
+        until(lambda count=count: with_topology() == count, f"{host.name} has a storage of its own", 180)
 
 
 @pytest.mark.timeout(900)
@@ -52,6 +53,10 @@ def test_a_local_volume_moves_by_a_copy_and_is_saved_by_its_schedule(lab):
     until(lambda: first["ID"] not in {backup["ID"] for backup in listed()}, "the schedule has pruned a backup", 300)
     assert {backup["Folder"] for backup in listed()} == {first["Folder"]}
 
-    # A delete doesn't wait for the schedule, and the backups outlast their volume.
+    # A delete doesn't wait for a scheduled backup, and the backups outlast their volume. The schedule is slowed down
+    # first, because a further backup that began in the middle of the request would get the delete refused.
+    trap(b, "hang", "--tag=data")
+    until(lambda: not b.sh("ls /run/traps"), "a scheduled backup hangs", 180)
+    a.sh("volstore volume backup schedule db1 --reset")
     a.sh("volstore volume delete --yes db1; volstore volume create db1 --from-backup db1 --node a", 600)
     assert a.sh("volstore run db1 /srv/db -- cat /srv/db/file 2>/dev/null") == "rows\n"

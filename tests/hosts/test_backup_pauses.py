@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import time
+from pathlib import Path
 
 import pytest
 
@@ -43,9 +45,14 @@ def is_writing(backups, volume):
     until(lambda: newest() > before, "the database writes")
 
 
+def cgroups_named(host, word):
+    """`rglob` would fail if a cgroup is removed during the search."""
+    return [Path(folder) for folder, _, _ in os.walk(host.cgroup) if word in Path(folder).name]
+
+
 def frozen(host):
-    """The processes that a backup has frozen on this host."""
-    cgroups = [one for one in host.cgroup.rglob("volstore-pause-*") if not one.name.endswith("-guard")]
+    """The cgroups that a backup has frozen on this host. A writer stops only when its system call has returned."""
+    cgroups = [one for one in cgroups_named(host, "volstore-pause-") if not one.name.endswith("-guard")]
     return [one for one in cgroups if "populated 1\nfrozen 1" in (one / "cgroup.events").read_text()]
 
 
@@ -66,7 +73,7 @@ def test_a_container_is_paused_and_one_that_the_user_has_paused_stays_so(backups
     is_writing(backups, engine)
     assert a.sh(f"{engine} inspect -f '{{{{.State.Status}}}}' bank idle").split() == ["running", "paused"]
     idle = a.sh(f"{engine} inspect -f '{{{{.Id}}}}' idle").strip()
-    (cgroup,) = [one for one in a.cgroup.rglob(f"*{idle}*") if "conmon" not in one.name]
+    (cgroup,) = [one for one in cgroups_named(a, idle) if "conmon" not in one.name]
     assert "frozen 1" in (cgroup / "cgroup.events").read_text()
     a.sh(f"{engine} unpause idle; {engine} kill bank idle; {engine} rm -f bank idle")
 
@@ -106,7 +113,7 @@ def test_a_service_is_paused_without_a_failover_and_moves_in_the_middle_of_a_pau
 
     backups.allow_pause("web", 60)
     with backups.stopped("web", IS_PAUSING) as (_, making):
-        assert len(frozen(a)) == 2
+        until(lambda: len(frozen(a)) == 2, "the command and its container are frozen")
         time.sleep(1)  # Several health checks are due in this time.
     assert making.result() == ""
     assert backups.is_sound("web")
@@ -133,12 +140,12 @@ def test_a_service_on_a_mount_of_fstab_is_paused_and_thawed_without_the_node_age
 
     backups.allow_pause("fs", 60)
     with backups.stopped("fs", IS_PAUSING) as (_, making):
-        assert frozen(a)
+        until(lambda: frozen(a), "the service is frozen")
         a.sh("systemctl kill -s KILL volstore-node")
         is_writing(backups, "fs")
     assert making.result() == ""
     assert backups.is_sound("fs")
-    until(lambda: not list(a.cgroup.rglob("volstore-pause-*")), "nothing of the pause is left")
+    until(lambda: not cgroups_named(a, "volstore-pause-"), "nothing of the pause is left")
     a.sh("systemctl stop bank; umount /srv/fs")
 
 

@@ -29,6 +29,9 @@ def test_a_healthy_host_keeps_its_power_and_its_volume(lab):
     def health():
         return b.run("volstore operator health").stdout
 
+    def checks(name):
+        return [check["Result"] for check in lab.api("GET", f"/v1/node/{ids[name]}/fence-device")["Checks"]]
+
     def processes_of_the_node_agent():
         return a.run("cat /sys/fs/cgroup/system.slice/volstore-node.service/cgroup.procs 2>/dev/null").stdout.split()
 
@@ -53,7 +56,7 @@ def test_a_healthy_host_keeps_its_power_and_its_volume(lab):
 
     # The host is cut off just after a wrong device's first check.
     set_device("a", "fence_wrong")
-    until(lambda: '"result": "off"' in b.journal("volstore-node"), "the device was checked")
+    until(lambda: checks("a") == ["off"], "the server has the device's check")
     time.sleep(1)
     a.link(False)
     until(lambda: "isn't fenced, and its services wait: its fence device isn't used" in health(), "health says why")

@@ -90,6 +90,10 @@ class Service:
     def says(self, text):
         until(lambda: text in self.host.journal(self.name), f"volstore run says {text}")
 
+    def is_detached(self):
+        status = f"systemctl show -P StatusText {self.name}"
+        until(lambda: "its containers go on" in self.host.sh(status), "the command has ended")
+
     def kill(self):
         self.host.sh(f"systemctl kill --kill-whom=main -s KILL {self.name}")
 
@@ -118,12 +122,14 @@ def test_a_container_that_a_script_has_detached_is_the_service(host, service, en
     assert service.log() == ["starts", "stops"]
 
     service.start(f"{engine} start {service.name}")
+    service.is_detached()
     service.kill()
     service.has_left()
     assert host.run(f"{engine} start {service.name}").returncode
     assert service.log() == ["starts", "stops", "starts"]
 
     service.start("/root/start" if engine == "podman" else f"docker start {service.name}")
+    service.is_detached()
     host.sh(f"{engine} stop {service.name}")
     until(lambda: host.run(f"systemctl is-active {service.name}").returncode, "the run ends with its container")
     host.sh(
@@ -178,7 +184,7 @@ def test_other_users_of_the_volume_and_of_the_host_are_left_alone(host, service)
         service.kill()
         until(lambda: host.run(f"test -L {service.path}").returncode == 0, "the path is blocked")
         assert service.is_silent()
-        assert set(host.sh("docker ps --format '{{.Names}}'").split()) == set(others)
+        until(lambda: set(host.sh("docker ps --format '{{.Names}}'").split()) == set(others), "only the others run")
     finally:
         host.sh(f"docker rm -f {' '.join(others)}")
     service.has_left()
@@ -194,6 +200,7 @@ def test_monitors_do_not_keep_a_service_from_starting_again_where_its_volume_is_
     try:
         service.kill()
         until(lambda: "is busy" in host.sh("volstore mounts"), "the volume can't leave")
+        until(lambda: not host.sh(f"docker ps -aqf name={service.name}"), "the container's name is free")
         service.start(service.container("docker", "--rm"))
 
         # A container that writes through a copy may be the service itself.
@@ -243,5 +250,5 @@ def test_a_container_is_frozen_after_a_pause_and_killed_after_a_fence(host, serv
     lab.volstore("node", "fence", "--force", "a")
     host.freeze(False)
     service.has_left()
-    assert host.sh("docker ps -q") == ""
+    until(lambda: not host.sh("docker ps -q"), "Docker has noticed the container's end")
     assert service.log() == ["starts"]
