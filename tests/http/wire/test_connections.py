@@ -253,6 +253,8 @@ async def test_a_client_that_takes_nothing_of_a_large_answer_is_dropped(strict: 
 async def test_refusals_and_connections_are_figures(strict: Api) -> None:
     for request in (b"GET /" + b"x" * 1000 + b" HTTP/1.1\r\nHost: x\r\n\r\n", b"nonsense\r\n\r\n", b"GET / HTT"):
         await all_of(await connect(strict), request)
+    await until(lambda: strict.server.admission.connections == 0)
+    strict.server.use(replace(SETTINGS, max_connections=6, max_connections_per_client=3))  # with the usual times
     open_now = [await connect(strict) for _ in range(3)]
     for one in open_now:
         await answer(one, GET)
@@ -282,7 +284,7 @@ def contexts(authority: trustme.CA) -> tuple[ssl.SSLContext, ssl.SSLContext]:
 
 async def test_https_serves_turns_away_and_takes_new_certificates_without_dropping_connections() -> None:
     registry = InProcessRegistry(10)
-    served = api_server(registry, HttpSettings(head_deadline=0.3, max_connections_per_client=2))
+    served = api_server(registry, HttpSettings(max_connections_per_client=2))
     old, new = trustme.CA(), trustme.CA()
     server, client = contexts(old)
     host, port = (await served.start("127.0.0.1", 0, server)).split(":")
@@ -296,8 +298,6 @@ async def test_https_serves_turns_away_and_takes_new_certificates_without_droppi
     said = await all_of(plain, GET)
     assert said.startswith(b"HTTP/1.1 400 Bad Request")
     assert b"Client sent an HTTP request to an HTTPS server" in said
-    silent = await asyncio.open_connection(host, int(port))
-    assert await all_of(silent) == b""  # past the time for a handshake
     await until(lambda: served.admission.connections == 1)
 
     other_server, other_client = contexts(new)
@@ -311,6 +311,14 @@ async def test_https_serves_turns_away_and_takes_new_certificates_without_droppi
     with pytest.raises((ssl.SSLError, ConnectionError)):
         await secured(other_client)
     close(first, second)
+    await served.stop()
+
+
+async def test_a_connection_is_closed_after_the_time_for_a_handshake() -> None:
+    served = api_server(InProcessRegistry(10), HttpSettings(head_deadline=0.3))
+    host, port = (await served.start("127.0.0.1", 0, contexts(trustme.CA())[0])).split(":")
+    assert await all_of(await asyncio.open_connection(host, int(port))) == b""
+    await until(lambda: served.admission.connections == 0)
     await served.stop()
 
 
