@@ -10,7 +10,7 @@ import pytest
 
 from cluster.api import NoLeader
 from cluster.log import ReplicatedLog
-from tests.cluster.member.group import Members, later
+from tests.cluster.member.group import STEADY, Members, later
 from tests.process.agents import until
 
 
@@ -18,7 +18,7 @@ class Answering(Members):
     """Members whose users answer with their own name, once they have refused `refusals` times."""
 
     def __init__(self) -> None:
-        super().__init__(["s1", "s2", "s3"])
+        super().__init__(["s1", "s2", "s3"], timing=STEADY)
         self.asked: list[tuple[str, bytes]] = []
         self.refusals = 0
 
