@@ -81,6 +81,15 @@ def test_only_a_last_pass_that_kept_its_volume_is_good_and_a_prune_removes_the_o
     node.must_restore(report.made.id)
 
 
+def test_a_prune_spares_a_listed_backup_whose_record_it_does_not_see(node, monkeypatch):
+    monkeypatch.setattr(listing, "LEFTOVER_AGE", timedelta(0))
+    (record,) = (file for file in (node.repository / "snapshots").iterdir() if file.name != node.first.id)
+    hidden = record.rename(node.folder / "hidden")
+    assert node.do(Prune, folder=FOLDER, known=(node.first.id,), forget=()) == Report(gone=(node.first.id,))
+    hidden.rename(record)
+    node.must_restore(node.first.id)
+
+
 def failing_once(node, monkeypatch, words, complaint, code):
     """The first restic with these words does its work, and then fails. Returns the file that lists all calls."""
     calls, wrapper = node.folder / "calls", node.folder / "bin/restic"

@@ -141,7 +141,7 @@ async def _prune(job: Job, target: Target, prune: Prune) -> Report:
     repository, listing = await target.open(prune.folder)
     await repository.unlock()
     try:
-        listing = await _forget(target, repository, listing, set(prune.forget))
+        listing = await _forget(target, repository, listing, prune)
     except ResticFailed as error:
         # If backups have gone and their data hasn't, they must stay marked, so that their delete is repeated.
         if not error.is_full or not (listing := await repository.look_again()).good.keys() >= set(prune.forget):
@@ -151,13 +151,13 @@ async def _prune(job: Job, target: Target, prune: Prune) -> Report:
     return _report(prune, listing)
 
 
-async def _forget(target: Target, repository: Repository, listing: Listing, ids: set[str]) -> Listing:
+async def _forget(target: Target, repository: Repository, listing: Listing, prune: Prune) -> Listing:
     try:
-        return await repository.forget(listing, ids)
+        return await repository.forget(listing, prune.forget, prune.known)
     except ResticFailed as error:
         if not (error.is_full and await reserve.release(target.place)):
             raise
-    return await repository.forget(await repository.look_again(), ids)
+    return await repository.forget(await repository.look_again(), prune.forget, prune.known)
 
 
 async def _check(job: Job, target: Target, check: Check) -> Report:

@@ -182,11 +182,16 @@ class Repository:
                 log.warning("nfs_acls_not_restored", reason=str(error))
         await restore(_NO_NFS_ACLS)
 
-    async def forget(self, before: Listing, ids: Collection[str]) -> Listing:
+    async def forget(self, before: Listing, ids: Collection[str], listed: Collection[str]) -> Listing:
         """Remove the good backups that have these IDs and the leftovers of failed runs, free their space, and return
-        what is left. An append-only target removes nothing."""
+        what is left. An append-only target removes nothing.
+
+        `listed` are the backups that the servers know. If one that shall stay is missing, a cache on the way to the
+        target may be hiding it. Its data would count as unused, so no space is freed until the next call.
+        """
         doomed = [one for id in ids if id in before.good for one in (before.records[id], id)]
-        doomed += before.leftovers(datetime.now(UTC))
+        sees_all = before.good.keys() >= set(listed) - set(ids)
+        doomed += before.leftovers(datetime.now(UTC)) if sees_all else ()
         after = before
         if doomed:
             try:
@@ -198,6 +203,8 @@ class Repository:
             after = await self.look_again()
             if after.snapshots.keys() >= set(doomed):
                 return after
+        if not sees_all:
+            return after
         try:
             await self._run("prune")
         except ResticFailed as error:
