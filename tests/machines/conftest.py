@@ -1,4 +1,4 @@
-"""One lab and one cluster for all scenarios, because a boot is costly.
+"""The scenarios of a file share one lab and one cluster, because a boot is costly.
 
 So a scenario gives its volumes, classes and paths names of its own, and leaves its guests with their cables plugged
 in and not paused. It may leave a guest switched off: the next scenario that asks for that guest boots it.
@@ -26,7 +26,13 @@ def guest_image():
     os.umask(before)
 
 
-@pytest.fixture(scope="session")
+def _scope_of_cluster(fixture_name, config):
+    """Each file gets a new cluster, because a guest loses its iSCSI disks at a boot. The plugins of those disks would
+    keep the cluster unhealthy, and the guest busy, in all later files. CI's two short scenarios boot no guest twice."""
+    return "session" if config.option.markexpr == "short_scenario" else "module"
+
+
+@pytest.fixture(scope=_scope_of_cluster)
 def cluster(guest_image):
     with Lab(guest_image) as lab:
         yield Cluster(lab)
@@ -47,9 +53,11 @@ def pytest_collection_modifyitems(items):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item):
-    """A failure shows the end of the server's log, and of each guest's journal."""
+    """A failure shows the end of the server's log, and of each guest's journal. Its traceback is also printed at once,
+    because pytest's own report comes only at the end of the run, which takes more than an hour."""
     report = yield
     if report.failed:
+        print(f"\n{report.longreprtext}", flush=True)  # noqa: T201
         for cluster in (value for value in getattr(item, "funcargs", {}).values() if isinstance(value, Cluster)):
             report.sections.append(("log of s1", (cluster.folder / "volstore.log").read_text()[-4000:]))
             for guest in cluster.lab.machines:
