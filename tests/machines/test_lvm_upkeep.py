@@ -10,11 +10,11 @@ from tests.machines.cluster import until
 from tests.machines.lab import at_once
 
 # Stops the next lvrename when it has committed the new metadata to one of the group's two disks. Without asynchronous
-# I/O, LVM writes to each disk three times: the text, the header that announces it, and the header that commits it.
+# I/O, LVM writes the text to both disks, then the header that announces it, and then the header that commits it.
 HALTING_LVM = """#!/bin/sh
 if [ "$1" = lvrename ]; then
   settings="$3 global/use_aio=0"; shift 3
-  exec strace -o /run/stopped -P {disk} -e trace=write -e inject=write:signal=STOP:when=3 \\
+  exec strace -o /run/stopped -P {} -P {} -e trace=write -e inject=write:signal=STOP:when=5 \\
     /usr/sbin/lvm lvrename --config "$settings" "$@"
 fi
 exec /usr/sbin/lvm "$@"
@@ -23,7 +23,7 @@ exec /usr/sbin/lvm "$@"
 
 @pytest.fixture
 def hosts(cluster):
-    return lvm.shared_hosts(cluster)
+    return at_once(partial(cluster.guest, "a"), partial(cluster.guest, "b"))
 
 
 def new_disk(cluster, hosts, name):
@@ -52,7 +52,7 @@ def test_a_group_outlasts_pvresize_pvmove_and_a_power_cut_between_the_commits_to
     until(lambda: "`pvmove` on another host" in "".join(lvm.problems(cluster, "storage-fault")), "health says so")
     b.sh("volstore unmount u1")
 
-    a.write("/usr/local/sbin/lvm", HALTING_LVM.format(disk=a.sh(f"realpath {old}").strip()), "755")
+    a.write("/usr/local/sbin/lvm", HALTING_LVM.format(*a.sh(f"realpath {old} {new}").split()), "755")
     a.sh(f"rm -f /run/stopped; ({lvm.calling('care', [lvm.create_call('cut')])}) >/dev/null &")
     until(lambda: a.run("grep -q 'stopped by SIGSTOP' /run/stopped").returncode == 0, "lvrename has stopped")
     a.sh("rm /usr/local/sbin/lvm; sync -f /usr/local/sbin")
@@ -61,13 +61,13 @@ def test_a_group_outlasts_pvresize_pvmove_and_a_power_cut_between_the_commits_to
     assert b.sh("volstore mount u1 /srv/u1 >/dev/null 2>&1; cat /srv/u1/f") == "first\nsecond\n"
     b.sh("volstore unmount u1")
     a.boot()
-    lvm.create_directly(b, "care", ["cut", "after"])
-    assert [name.split("_")[2] for name in lvm.logical_volumes(b, "care")] == ["after", "cut", "u1"]
+    made = lvm.create_directly(b, "care", ["cut", "after"])
+    assert set(lvm.logical_volumes(b, "care")) == {*made, cluster.api("GET", "/v1/volume/csi/u1")["ExternalID"]}
     assert "WARNING" not in b.sh("vgs care")
 
 
-def test_a_volume_on_a_multipath_disk_outlasts_the_loss_of_a_path(cluster, hosts):
-    b = hosts[1]
+def test_a_volume_on_a_multipath_disk_outlasts_the_loss_of_a_path(cluster):
+    b = cluster.guest("b")
     disk = new_disk(cluster, [b], "paths")
     b.sh(f"vgcreate paths {disk}")
     cluster.node("b", "--lvm paths --shared")
@@ -85,7 +85,7 @@ def test_a_volume_on_a_multipath_disk_outlasts_the_loss_of_a_path(cluster, hosts
         assert b.sh("cat /srv/u2/f") == "first\nsecond\n"
         b.sh("volstore unmount u2")
     finally:
-        b.sh("systemctl stop multipathd.socket multipathd; multipath -F; multipath -W; rm /etc/multipath.conf")
+        b.sh("systemctl stop volstore-lvm@paths multipathd.socket multipathd; multipath -F; rm /etc/multipath.conf")
 
 
 def test_health_names_a_cure_that_works_when_the_metadata_of_a_thin_pool_is_full(cluster):
