@@ -125,8 +125,8 @@ def back_up_postgresql(cluster, a, volume):
         cluster.sh(f"volstore volume backup schedule {volume} --pause 60s")
     back_up_until_good(cluster, volume)
     after = database.transfers()
-    until(lambda: database.transfers() > after, "the client goes on writing")
-    assert client.poll() is None
+    until(lambda: client.poll() is not None or database.transfers() > after, "the client goes on writing")
+    assert client.poll() is None, "the client has lost its connection"
     a.sh(f"systemctl stop {volume}")
     return committed
 
