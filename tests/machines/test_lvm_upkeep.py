@@ -13,9 +13,7 @@ from tests.machines.lab import at_once
 # I/O, LVM writes the text to both disks, then the header that announces it, and then the header that commits it.
 HALTING_LVM = """#!/bin/sh
 if [ "$1" = lvrename ]; then
-  settings="$3 global/use_aio=0"; shift 3
-  exec strace -o /run/stopped -P {} -P {} -e trace=write -e inject=write:signal=STOP:when=5 \\
-    /usr/sbin/lvm lvrename --config "$settings" "$@"
+  exec strace -o /run/stopped -P {} -P {} -e trace=write -e inject=write:signal=STOP:when=5 /usr/sbin/lvm "$@"
 fi
 exec /usr/sbin/lvm "$@"
 """
@@ -52,9 +50,11 @@ def test_a_group_outlasts_pvresize_pvmove_and_a_power_cut_between_the_commits_to
     until(lambda: "`pvmove` on another host" in "".join(lvm.problems(cluster, "storage-fault")), "health says so")
     b.sh("volstore unmount u1")
 
+    a.sh("echo 'global { use_aio = 0 }' >>/etc/lvm/lvmlocal.conf")  # LVM ignores this setting in --config.
     a.write("/usr/local/sbin/lvm", HALTING_LVM.format(*a.sh(f"realpath {old} {new}").split()), "755")
     a.sh(f"rm -f /run/stopped; ({lvm.calling('care', [lvm.create_call('cut')])}) >/dev/null &")
-    until(lambda: a.run("grep -q 'stopped by SIGSTOP' /run/stopped").returncode == 0, "lvrename has stopped")
+    said = until(lambda: a.run("grep -s -e 'stopped by' -e exited /run/stopped").stdout, "lvrename has stopped")
+    assert "stopped by SIGSTOP" in said
     a.sh("rm /usr/local/sbin/lvm; sync -f /usr/local/sbin")
     a.power_cut()
     assert "Inconsistent metadata" in b.sh("vgs care")
