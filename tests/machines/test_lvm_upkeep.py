@@ -42,7 +42,14 @@ def test_a_group_outlasts_pvresize_pvmove_and_a_power_cut_between_the_commits_to
     cluster.sh("volstore volume create u1 --class lvm-care --size 32MiB")
     b.sh("volstore mount u1 /srv/u1; echo first >/srv/u1/f; sync")
     a.sh(f"pvresize {old}")
-    cluster.sh("volstore volume expand u1 --size 96MiB")
+
+    def start_the_holders_plugin():
+        until(lambda: "96.00m" in a.sh("lvs care"), "the logical volume has grown")
+        b.sh("systemctl start volstore-lvm@care")
+
+    # The manual has the plugins stopped for pvresize. A grow waits for a plugin that isn't back yet.
+    b.sh("systemctl stop volstore-lvm@care")
+    at_once(partial(cluster.sh, "volstore volume expand u1 --size 96MiB"), start_the_holders_plugin)
     assert lvm.mebibytes(b, "/srv/u1") > 70
 
     b.sh(f"vgextend --metadatasize 16m care {new}; {moving(old, new)}; echo second >>/srv/u1/f; sync")
@@ -109,3 +116,20 @@ def test_health_names_a_cure_that_works_when_the_metadata_of_a_thin_pool_is_full
     )
     b.sh("volstore unmount u3")
     cluster.sh("volstore volume snapshot create u3 u3-tuesday")
+
+
+def test_health_names_a_command_that_frees_a_thin_pool_which_the_bin_fills(cluster):
+    b = cluster.guest("b")
+    b.sh(f"pvcreate -y --setphysicalvolumesize 100m {lvm.DISK}1; vgcreate --physicalextentsize 1m binned {lvm.DISK}1")
+    cluster.node("b", "--lvm binned")
+    cluster.sh("volstore volume create u4 --class lvm-binned --size 84MiB")
+    b.sh("volstore mount u4 /srv/u4; head -c 70M /dev/zero >/srv/u4/f; volstore unmount u4")
+    cluster.sh("volstore volume delete u4")
+
+    def warnings():
+        texts = [*lvm.problems(cluster, "storage-nearly-full"), *lvm.problems(cluster, "storage-full")]
+        return "".join(text for text in texts if "lvm-binned" in text)
+
+    cluster.sh(until(lambda: re.search("The bin holds [^`]*`(.*?)`", warnings()), "health names the bin")[1])
+    assert lvm.logical_volumes(b, "binned") == ["volstore-pool"]
+    until(lambda: not warnings(), "the pool has room again")
