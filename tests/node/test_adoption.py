@@ -2,51 +2,18 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 import shutil
 import signal
 import socket
-from urllib.parse import urlsplit
 
 import pytest
 
 from tests.csi.fleet import Fleet
 from tests.csi.world import needs_root, until
+from tests.node.helpers import ask_snapshot_route, rebuild
 
 pytestmark = needs_root
-
-
-def _snapshot(fleet: Fleet, method: str, body: bytes | None = None, query: str = "") -> bytes:
-    at = urlsplit(fleet.servers[0].url)
-    connection = http.client.HTTPConnection(at.hostname or "", at.port, timeout=60)
-    try:
-        connection.request(method, f"/v1/operator/snapshot{query}", body)
-        answer = connection.getresponse()
-        found = answer.read()
-        assert answer.status == 200, found
-        return found
-    finally:
-        connection.close()
-
-
-def rebuild(fleet: Fleet, backup: bytes) -> None:
-    """Lose the cluster, and restore the backup into a new one. A restore into the same cluster forgets no holder."""
-    (server,) = fleet.servers
-    server.kill()
-    shutil.rmtree(server.folder / server.name)
-    fleet.serve()
-
-    def restores() -> bool:
-        try:
-            _snapshot(fleet, "PUT", backup, "?hosts_checked=true")
-        except AssertionError as refusal:
-            if "hasn't said yet what it has" not in str(refusal):
-                raise
-            return False
-        return True
-
-    until(restores, "the backup is restored")
 
 
 def test_a_mount_of_another_disk_than_its_name_has_is_not_adopted(fleet: Fleet) -> None:
@@ -54,7 +21,7 @@ def test_a_mount_of_another_disk_than_its_name_has_is_not_adopted(fleet: Fleet) 
     host.start()
     host.ready()
     fleet.volume("db1")
-    backup = _snapshot(fleet, "GET")
+    backup = ask_snapshot_route(fleet, "GET")
     fleet.ask("DELETE", "/v1/volume/csi/db1")
     (fleet.volume("newer") / "data").write_text("NEW")
     fleet.ask("DELETE", "/v1/volume/csi/newer")
@@ -71,7 +38,7 @@ def test_adopt_does_not_trust_the_work_from_before_a_restore(fleet: Fleet) -> No
     host = fleet.host("h1")
     host.start()
     host.ready()
-    backup = _snapshot(fleet, "GET")
+    backup = ask_snapshot_route(fleet, "GET")
     fleet.volume("db1")
     path = host.mount()
     (server,) = fleet.servers
@@ -96,7 +63,7 @@ def test_a_volume_that_a_restored_registry_does_not_list_stays_mounted_and_is_ad
         host.ready()
     fleet.volume("db1")
     fleet.volume("db2")
-    backup = _snapshot(fleet, "GET")
+    backup = ask_snapshot_route(fleet, "GET")
     path = one.mount(volume="db1")
     one.mount(volume="db2")
     rebuild(fleet, backup)

@@ -10,36 +10,11 @@ from pathlib import Path
 import pytest
 
 from tests.csi.driver import SECRET, Fault
-from tests.csi.fleet import Fleet, Host, first_reason, fleet_of
+from tests.csi.fleet import Fleet, first_reason, fleet_of
 from tests.csi.world import PLUGIN, contents, needs_root, remove_sealed, until
+from tests.node.helpers import nothing_left, one_host, two_hosts
 
 pytestmark = needs_root
-
-
-def two_hosts(fleet: Fleet) -> tuple[Host, Host]:
-    one, two = fleet.host("h1"), fleet.host("h2")
-    for host in (one, two):
-        host.start()
-    one.ready()
-    fleet.volume()
-    return one, two.ready()
-
-
-def one_host(fleet: Fleet) -> Host:
-    host = fleet.host("h1")
-    host.start()
-    host.ready()
-    fleet.volume()
-    return host
-
-
-def nothing_left(*hosts: Host, doubts: bool = False) -> None:
-    """`doubts`: a call failed or was cut off, so the agent remembers for some time that it may be carried out late."""
-    for host in hosts:
-        until(
-            lambda host=host: [one for one in host.leftovers() if not doubts or not one.endswith(".json")] == [],  # type: ignore[misc]
-            lambda host=host: f"{host.leftovers()} {host.text()}",  # type: ignore[misc]
-        )
 
 
 def test_a_volume_goes_from_host_to_host(fleet: Fleet) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.csi.driver import Fault
 from tests.csi.world import needs_root, until
-from tests.node.test_fleet import one_host, two_hosts
+from tests.node.helpers import one_host, two_hosts
 from volstore.linux import syscalls
 
 pytestmark = needs_root

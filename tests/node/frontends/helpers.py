@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+from pathlib import Path
 from typing import Any
 
 from tests.csi.fleet import Fleet, Host
@@ -21,3 +22,18 @@ def steps(host: Host, **request: Any) -> list[str]:
 
 def allocations(fleet: Fleet, host: Host) -> list[dict[str, Any]]:
     return list(fleet.ask("GET", f"/v1/node/{host.id}/allocations"))
+
+
+def run_hold(host: Host, do: str = "hold", id: str = "one", **fields: Any) -> str:
+    """The last text of the answer. The hold belongs to this process."""
+    said = steps(host, **{"Do": do, "Kind": "run", "ID": id, "Volume": "db1", "Wait": 60} | fields)
+    return next(text for text in reversed(said) if text)
+
+
+def mount(host: Host, path: Path, options: str = "defaults") -> tuple[int, str, str]:
+    path.mkdir(exist_ok=True)
+    return host.run("node", "mount-helper", "db1", str(path), "-n", "-o", options)
+
+
+def umount(host: Host, path: Path) -> tuple[int, str, str]:
+    return host.run("node", "umount-helper", str(path), "-n")

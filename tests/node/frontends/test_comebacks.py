@@ -14,7 +14,7 @@ from tests.csi.driver import Fault
 from tests.csi.fleet import fleet_of
 from tests.csi.world import needs_root, until
 from tests.node.frontends.engines import Engine, listed, node, put_class, start_agent
-from tests.node.frontends.test_holds import mount
+from tests.node.frontends.helpers import mount
 from volstore.node.holds.hold_claims import LINGER_SECONDS
 
 pytestmark = needs_root

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 import pytest
 
 from tests.csi.world import needs_root, until
-from tests.node.frontends.test_holds import mount, run_hold, umount
-from tests.node.test_fleet import one_host
+from tests.node.frontends.helpers import mount, run_hold, umount
+from tests.node.helpers import one_host
 from volstore.node.holds import hold_names, hold_starters, hold_stop
 from volstore.node.holds.hold_store import Hold, HoldKey
 from volstore.protocol.volume_users import HOLD_SUFFIX, User

@@ -14,8 +14,8 @@ import pytest
 
 from tests.csi.fleet import Fleet, Host
 from tests.csi.world import needs_root, until
-from tests.node.frontends.helpers import allocations, steps
-from tests.node.test_fleet import nothing_left, one_host, two_hosts
+from tests.node.frontends.helpers import allocations, mount, run_hold, umount
+from tests.node.helpers import nothing_left, one_host, two_hosts
 from volstore.linux import syscalls
 from volstore.node.frontends.claiming import Claiming, OwnAllocations, WantedMount
 from volstore.node.host.state_dir import load_identity
@@ -23,21 +23,6 @@ from volstore.node.registry import Registry
 from volstore.node.work import RegistryUnavailable
 
 pytestmark = needs_root
-
-
-def run_hold(host: Host, do: str = "hold", id: str = "one", **fields: Any) -> str:
-    """The last text of the answer. The hold belongs to this process."""
-    said = steps(host, **{"Do": do, "Kind": "run", "ID": id, "Volume": "db1", "Wait": 60} | fields)
-    return next(text for text in reversed(said) if text)
-
-
-def mount(host: Host, path: Path, options: str = "defaults") -> tuple[int, str, str]:
-    path.mkdir(exist_ok=True)
-    return host.run("node", "mount-helper", "db1", str(path), "-n", "-o", options)
-
-
-def umount(host: Host, path: Path) -> tuple[int, str, str]:
-    return host.run("node", "umount-helper", str(path), "-n")
 
 
 def quiet(result: tuple[int, str, str]) -> tuple[int, str, str]:

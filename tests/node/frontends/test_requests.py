@@ -13,7 +13,7 @@ from tests.csi.driver import SECRET, Fault
 from tests.csi.fleet import Fleet, first_reason
 from tests.csi.world import PLUGIN, needs_root, until
 from tests.node.frontends.helpers import allocations, steps
-from tests.node.test_fleet import nothing_left, one_host, two_hosts
+from tests.node.helpers import nothing_left, one_host, two_hosts
 
 pytestmark = needs_root
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tests.csi.fleet import Fleet
 from tests.csi.world import needs_root
-from tests.node.test_fleet import nothing_left, one_host
+from tests.node.helpers import nothing_left, one_host
 from volstore.node.host.device_links import DeviceLinks
 from volstore.node.reconcile.paths import Paths
 from volstore.node.reconcile.record import Record, Target

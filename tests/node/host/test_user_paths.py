@@ -17,9 +17,9 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.fleet import Fleet, first_reason
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
+from tests.node.helpers import one_host
 from tests.node.host.helpers import disk, mount, release
 from tests.node.reconcile.helpers import done, told
-from tests.node.test_fleet import one_host
 from volstore.linux import mountinfo, syscalls
 from volstore.node.host.host import Host
 from volstore.protocol.work import Attachment, Revoked

@@ -12,8 +12,8 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.fleet import fleet_of
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, remove_sealed, until
+from tests.node.helpers import _snapshot, rebuild
 from tests.node.reconcile.helpers import MAPS, container, done, mounted, release, running, share, told
-from tests.node.test_adoption import _snapshot, rebuild
 from volstore.linux import mountinfo, syscalls
 from volstore.protocol.work import Revoked
 

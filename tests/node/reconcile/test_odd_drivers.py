@@ -11,7 +11,7 @@ import pytest
 from tests.csi.driver import SECRET, Fault
 from tests.csi.fleet import Fleet
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, until
-from tests.node.test_fleet import one_host
+from tests.node.helpers import one_host
 from volstore.api.nodes.body import FINGERPRINT
 from volstore.csi.calls import CallFailed
 from volstore.http.server.settings import HttpSettings

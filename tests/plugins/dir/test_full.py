@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.plugins.dir.small import KINDS, MIB, MOUNT, Folder, file_system, fill, free, refusal_of, sh
+from tests.waiting import eventually
 from volstore.linux import trees
 from volstore.linux.proc_stat import life_of
 from volstore.plugins.dir import copying, room
@@ -19,12 +20,6 @@ from volstore.protocol.plugin_properties import ONLY_FIND
 
 FIND = {"parameters": {ONLY_FIND: "true"}}
 WITHOUT_REFLINKS = [("ext4",), ("xfs", "-m", "reflink=0")]
-
-
-async def until(condition):
-    async with asyncio.timeout(120):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
 
 
 def write(file, size):
@@ -50,7 +45,7 @@ async def test_full_storage_is_freed_by_deletes(tmp_path, kind):
         await folder.delete("service")
         assert folder.names() == []
         sh("sync", "--file-system", point)
-        await until(lambda: free(point) > 80 * MIB)  # xfs frees the blocks in the background.
+        await eventually(lambda: free(point) > 80 * MIB)  # xfs frees the blocks in the background.
 
 
 async def test_a_delete_works_if_not_even_the_new_name_fits(tmp_path):
@@ -165,7 +160,7 @@ async def test_a_cancelled_copy_stops_and_its_clean_up_copies_nothing(tmp_path, 
     folder, pid = Folder(tmp_path / "root"), tmp_path / "pid"
     slow_cp(monkeypatch, pid)
     copy = asyncio.create_task(getattr(folder, kind)())
-    await until(lambda: list(folder.root.glob(".partial-*/*/**/data")))
+    await eventually(lambda: list(folder.root.glob(".partial-*/*/**/data")))
     copy.cancel()
     await asyncio.gather(copy, return_exceptions=True)
     assert life_of(int(pid.read_text())) is None
@@ -190,10 +185,10 @@ calls = plugin.DirPlugin(pathlib.Path("{folder.root}"), "h1").answers()
 asyncio.run(calls["CreateSnapshot"]({{"name": "s", "source_volume_id": "v"}}))"""
     with await asyncio.to_thread(subprocess.Popen, [sys.executable, "-c", code]) as plugin:
         try:
-            await until(pid.exists)
+            await eventually(pid.exists)
         finally:
             plugin.send_signal(signal.SIGKILL)
-    await until(lambda: life_of(int(pid.read_text())) is None)
+    await eventually(lambda: life_of(int(pid.read_text())) is None)
     assert folder.names() == [".partial-.snapshot-s", "v"]
     assert (await refusal_of(folder.snapshot(**FIND))).code == "NOT_FOUND"
     assert folder.names() == ["v"]

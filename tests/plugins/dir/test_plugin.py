@@ -9,13 +9,12 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import needs_root
+from tests.plugins.dir.helpers import BLOCK, MOUNT, WRITER
 from volstore.csi.serving import Refusal
 from volstore.linux import mountinfo, syscalls
 from volstore.plugins.dir import loop_devices
 from volstore.plugins.dir.plugin import TOPOLOGY_KEY, DirPlugin
 
-WRITER = {"mode": "SINGLE_NODE_WRITER"}
-MOUNT, BLOCK = {"mount": {}, "access_mode": WRITER}, {"block": {}, "access_mode": WRITER}
 MIB = 1 << 20
 
 

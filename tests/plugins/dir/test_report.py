@@ -9,7 +9,7 @@ import time
 import pytest
 
 from tests.plugins.dir.small import MIB, MOUNT, Folder, file_system, free, refusal_of, sh
-from tests.plugins.dir.test_full import until
+from tests.waiting import eventually
 from volstore.common.units import MAX_INT64
 from volstore.csi.storage_report import from_wire
 from volstore.linux import trees
@@ -76,7 +76,7 @@ async def test_slow_walks_take_two_threads_delay_nothing_and_keep_their_results(
     try:
         answers = await asyncio.gather(*(stats(folder, name) for name in names))
         assert answers == [{"volume_condition": {}}] * len(names)
-        await until(lambda: len(walks) == len(names) + 1)  # Each was found to be large, and one is being walked.
+        await eventually(lambda: len(walks) == len(names) + 1)  # Each was found to be large, and one is being walked.
         assert (await folder.calls["Probe"]({}))["ready"]
         await folder.calls["NodeStageVolume"](
             {"volume_id": "v", "staging_target_path": "/s", "volume_capability": MOUNT}

@@ -10,7 +10,7 @@ import threading
 import pytest
 
 from tests.csi.world import needs_root
-from tests.plugins.dir.test_plugin import BLOCK, MOUNT
+from tests.plugins.dir.helpers import BLOCK, MOUNT
 from volstore.csi.serving import Refusal
 from volstore.plugins.dir import copying, files, identity, local_folder, nfs, plugin, shared_folder
 from volstore.plugins.dir.plugin import FOLDER_KEY, DirPlugin
