@@ -60,7 +60,8 @@ def test_the_job_runs_is_cancelled_and_gives_way_to_an_unmount(tmp_path):
     recipe = (ROOT / "CONTRIBUTING.md").read_text().partition("## Add a job on a node")[2].partition("\n## ")[0]
     steps = _STEP.findall(recipe)
     assert len(steps) == recipe.count("```python") == 4
-    shutil.copytree(ROOT / "volstore", tmp_path / "volstore")
+    # Files of bytecode that another process is writing would vanish during the copy.
+    shutil.copytree(ROOT / "volstore", tmp_path / "volstore", ignore=shutil.ignore_patterns("*.pyc.*"))
     for file, code in steps:
         with (tmp_path / file).open("a") as source:
             source.write(f"\n{code.replace('OPEN_LEVEL', str(LEVEL))}")
