@@ -2,6 +2,7 @@
 
 import os
 import re
+import socket
 import subprocess
 import sys
 import threading
@@ -56,13 +57,23 @@ class LiveNode:
         if self.token:
             (self.folder / "token").write_text(self.token)
             agent += f" --token-file {self.folder}/token"
-        with (self.folder / "log").open("a") as log:
-            for line in (f"plugin dir {self.folder}/volumes --socket {self.folder}/csi.sock", agent):
-                command, variables = [sys.executable, "-m", "volstore", *line.split()], trees.environment(tree)
-                self.processes.append(subprocess.Popen(command, cwd=self.folder, env=variables, stdout=log, stderr=log))
+        # A node agent that misses its plugin registers without it. After a restart, that could happen when the wait
+        # below has already taken the last node agent's registration for this one's.
+        self._start_process(tree, f"plugin dir {self.folder}/volumes --socket {self.folder}/csi.sock")
+        until(self._plugin_listens, "the plugin listens", 180)
+        self._start_process(tree, agent)
         until(lambda: self.run(tree, f"mounts {self.socket}").returncode == 0, "the agent serves", 180)
         schedulable = "plugin status -t {{.NodesHealthy}} dir"
         until(lambda: self.run(tree, schedulable).stdout.strip() == "1", "the plugin is healthy", 180)
+
+    def _start_process(self, tree, line):
+        command, variables = [sys.executable, "-m", "volstore", *line.split()], trees.environment(tree)
+        with (self.folder / "log").open("a") as log:
+            self.processes.append(subprocess.Popen(command, cwd=self.folder, env=variables, stdout=log, stderr=log))
+
+    def _plugin_listens(self):
+        with socket.socket(socket.AF_UNIX) as connection:
+            return connection.connect_ex(f"{self.folder}/csi.sock") == 0
 
     def stop(self):
         while self.processes:

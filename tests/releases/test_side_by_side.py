@@ -136,6 +136,12 @@ def scripted(node, tree, commit):
     return {line: (done.returncode, *shape(done.stdout)) for line, done in ended.items()}
 
 
+def wait_until_measured(node, tree):
+    """The node agent has the figures first. The server that the command line asks may get them seconds later."""
+    wait_until(lambda: "Inodes" in node.done(tree, f"mounts {node.socket}"), "the volume is measured", 180)
+    wait_until(lambda: "Measured" in node.done(tree, "volume status live"), "the server has the figures", 180)
+
+
 @contextmanager
 def a_live_mount(servers, commit):
     """A volume stays mounted and is written while the block upgrades the servers, and then its node is upgraded."""
@@ -144,13 +150,13 @@ def a_live_mount(servers, commit):
         node.start(old)
         node.mount(old)
         if commit != BEFORE_MEASURING:
-            wait_until(lambda: "Inodes" in node.done(old, f"mounts {node.socket}"), "the volume is measured", 180)
+            wait_until_measured(node, old)
         before = scripted(node, old, commit)
         with node.writing():
             yield
             node.start(new)
         if commit != BEFORE_MEASURING:
-            wait_until(lambda: "Inodes" in node.done(new, f"mounts {node.socket}"), "the volume is measured", 180)
+            wait_until_measured(node, new)
         for line, (code, columns, names) in scripted(node, new, commit).items():
             old_code, old_columns, old_names = before[line]
             assert (code, columns[: len(old_columns)], old_names - names) == (old_code, old_columns, set()), line
