@@ -95,7 +95,8 @@ def outputs(session: Sequence[Step], address: str, folder: Path, under: Sequence
         timeout=540,
         check=False,
     )
-    return ran.stdout.decode().replace(port, PORT).split("\0")[:-1]
+    # The port's digits may also be a part of an identifier or of a size.
+    return re.sub(rf"\b{port}\b", PORT, ran.stdout.decode()).split("\0")[:-1]
 
 
 def main() -> None:

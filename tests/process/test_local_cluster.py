@@ -32,6 +32,14 @@ volstore mount db1 db
 """
 
 
+def first_of_free_ports() -> int:
+    """The first of as many ports in a row as the cluster spans, so that no other test gets one of them."""
+    while True:
+        ports = free_ports(22)
+        if ports[-1] == ports[0] + 21:
+            return ports[0]
+
+
 def taken(first: int) -> list[int]:
     found = []
     for port in (first + step for step in (0, 1, 10, 11, 20, 21)):
@@ -44,7 +52,7 @@ def taken(first: int) -> list[int]:
 
 @pytest.mark.usefixtures("clean_surroundings")
 def test_three_nodes_take_the_printed_commands_until_an_interrupt(tmp_path: Path) -> None:
-    port = next(one for one in free_ports(10) if not taken(one))
+    port = first_of_free_ports()
     folder = tmp_path / "c"
     command = [sys.executable, str(SCRIPT), f"--dir={folder}", f"--port={port}"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as running:
@@ -68,7 +76,7 @@ def test_three_nodes_take_the_printed_commands_until_an_interrupt(tmp_path: Path
 @needs_root
 @pytest.mark.usefixtures("clean_surroundings")
 def test_the_secured_rehearsal_has_a_node_and_leaves_nothing_running_or_mounted() -> None:
-    port = next(one for one in free_ports(10) if not taken(one))
+    port = first_of_free_ports()
     with tempfile.TemporaryDirectory() as short:  # for the paths of sockets
         command = [sys.executable, str(SCRIPT), f"--dir={short}/c", f"--port={port}", "--secure"]
         with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as running:

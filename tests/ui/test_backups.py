@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 from playwright.sync_api import Page, expect
 
@@ -14,7 +16,8 @@ pytestmark = pytest.mark.timeout(300)
 
 def test_a_backup_is_shown_and_restored(page: Page, host: Host) -> None:
     host.create("db", "fast")
-    send(host.url, "volumes/backups/target?detach=true", {"Target": "/backups"})
+    far_from_now = time.strftime("%H:%M", time.gmtime(time.time() + 12 * 3600))  # No scheduled backup comes between.
+    send(host.url, "volumes/backups/target?detach=true", {"Target": "/backups", "At": far_from_now})
     host.answer()
     host.restic.busy.add("db")
     send(host.url, "volume/csi/db/backup?detach=true")
