@@ -29,6 +29,7 @@ STORE_TEXT = {
     "JoinServer": "A join token for servers gives a management token anyway.",
     "NoteDisk": "It replaces the one row of a registered volume's disk.",
     "PauseFailover": "There is one reason, cut to LONGEST_REASON.",
+    "RecallPair": "It replaces the pair of a replicated disk, whose texts are limited.",
     "ReportAgent": "A node has one problem, cut to LONGEST_ERROR.",
     "ReportAttachments": "It replaces the node's last report, with at most LONGEST_UNEXPECTED unexpected mounts.",
     "ReportCall": ONE_RESULT,
@@ -49,6 +50,7 @@ STORE_TEXT = {
 STORE_NO_TEXT = {
     "AbandonRestore",
     "AddStorageClass",
+    "AskAboutCopy",
     "BootstrapAcl",
     "CancelVolumeOperation",
     "CheckBackups",

@@ -227,9 +227,10 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
         WORLD,
         Compared("setting", lambda state: (state.recorder.table.bounds,), lambda row: "history"),
     ),
-    # The rows of a disk and of a history both outlast their volume.
+    # The rows of a disk, of its copies and of a history all outlast their volume.
     OfCluster("disks", WORLD),
     OfCluster("history", WORLD),
+    OfCluster("replicas", WORLD),
     # The remaining tables are the cluster's own bookkeeping, which no user sets.
     OfCluster("acl-keys", WORLD),
     OfCluster("acl-one-time", WORLD),

@@ -41,6 +41,7 @@ import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
 import volstore.core.nodes.removal
 import volstore.core.refused.commands
+import volstore.core.replicas.commands
 import volstore.core.schedules.commands
 import volstore.core.standbys.commands
 import volstore.core.standbys.services

@@ -138,6 +138,7 @@ from volstore.core.nodes.removal import RemoveNode
 from volstore.core.nodes.rows import Drain, NodePool, reported
 from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse
+from volstore.core.replicas import commands as replicas
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
 from volstore.core.standbys.rows import Standing
@@ -147,6 +148,7 @@ from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
 from volstore.core.usage.commands import ReportConditions
 from volstore.core.volume_backups import commands as backups
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
+from volstore.protocol.replicas import Copy, Pair
 
 ANONYMOUS = Caller()
 HOST_VOLUME_ID = "11111111-0000-4000-8000-000000000000"
@@ -281,6 +283,12 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (LeaveQueue("default", "v", "n1", "run"), {"n1"}),
     (DrawTicket("n1", "t", "g", "vg"), set()),
     (ReturnTicket("n1", "t"), {"n1"}),
+    (replicas.AskAboutCopy("p", "ext-v", "n1", "copy", 1, "alone"), {"n1"}),
+    (replicas.RecallPair("p", "ext-v", "n1", 1, Pair((Copy("1", "n1", "", ""), Copy("2", "n2", "", "")))), {"n1"}),
+    (replicas.ReplicateDisk("p", "ext-v", (replicas.Place("n1", "vg", "here"),) * 2, 7700, 0, "s", 1), set()),
+    (replicas.ForgetCopies("p", "ext-v"), set()),
+    (replicas.ReplaceCopy("p", "ext-v", "n1", replicas.Place("n2", "vg", "there")), set()),
+    (replicas.UseCopy("p", "ext-v", "n1", 1), set()),
     (MoveVolume("default", "v", "n1"), {"write"}),
     (PutNode(REPORT), set(CALLERS)),  # the report itself shows the node's secret
     (PutNode(node("n1")), {"nodes", "n1"}),

@@ -10,7 +10,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.attachments import operations
-from volstore.core.attachments.rows import DETACHING, Host, RevokedVolume
+from volstore.core.attachments.rows import DETACHING, Attachment, Host, RevokedVolume
 from volstore.core.claims.changes import ClaimChanges
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
@@ -43,7 +43,28 @@ def fence(state: State, node_id: str, *, on: bool, reason: str, force: bool) -> 
             f"node {host.id} is ready, its agent is heard: a fence says that the host is off. Drain it, or repeat with "
             "force if you know that nothing on it writes any more",
         )
-    rows = state.attachments.on_node(host.id)
+    notes = _take_away(state, host, state.attachments.on_node(host.id))
+    state.attachments.put_host(
+        replace(
+            state.attachments.hosts.rows[host.id],
+            fenced=True,
+            reason=reason[:LONGEST_REASON],
+            revoked=(*host.revoked, *notes),
+            work_index=state.index,
+        )
+    )
+    return None
+
+
+def revoke(state: State, row: Attachment) -> None:
+    """Take one disk from its node, as a fence takes them all. The caller must know that the node can't write to it."""
+    notes = _take_away(state, state.attachments.hosts.rows[row.node_id], [row])
+    host = state.attachments.hosts.rows[row.node_id]
+    state.attachments.put_host(replace(host, revoked=(*host.revoked, *notes), work_index=state.index))
+
+
+def _take_away(state: State, host: Host, rows: list[Attachment]) -> tuple[RevokedVolume, ...]:
+    """End the claims of these attachments without the host's report. Return what the host's `revoked` must gain."""
     known = {(note.plugin_id, note.external_id) for note in host.revoked}
     notes = tuple(
         RevokedVolume(row.plugin_id, row.external_id, state.index)
@@ -58,16 +79,7 @@ def fence(state: State, node_id: str, *, on: bool, reason: str, force: bool) -> 
         since = row.since if row.state == DETACHING else state.index
         operations.settle(state, replace(row, claims=(), staged=False, state=DETACHING, fenced=True, since=since))
     changes.put()
-    state.attachments.put_host(
-        replace(
-            state.attachments.hosts.rows[host.id],
-            fenced=True,
-            reason=reason[:LONGEST_REASON],
-            revoked=(*host.revoked, *notes),
-            work_index=state.index,
-        )
-    )
-    return None
+    return notes
 
 
 def _lift(state: State, host: Host) -> Refusal | None:

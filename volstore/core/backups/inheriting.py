@@ -23,6 +23,7 @@ from volstore.core.lifecycle.rows import LEAKED, OPERATION_PREFIX, Disk, FullDis
 from volstore.core.nodes.commands import carry_over, report_node
 from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin, reported
+from volstore.core.replicas import doubt as replicas
 from volstore.core.state import State
 from volstore.core.store.tombstones import NODE
 from volstore.core.volume_backups import targets
@@ -42,6 +43,7 @@ def inherit(state: State, backup: Backup) -> None:
     new_hosts = _nodes(state, theirs, removed)
     volumes = _volumes(state, backup)
     _disks(state, backup)
+    replicas.inherit(state, theirs, backup.gone)
     _snapshots(state, backup)
     _leaks(state, theirs)
     _holders(state, backup, volumes, new_hosts)

@@ -61,11 +61,11 @@ def mount_refusal(state: State, volume: Volume, node_id: str) -> str:
     """Return why the volume may not come to this node, or "" if it may.
 
     An automatic volume could never fail over from a node without a fence device. A node that already has the volume
-    keeps it.
+    keeps it, and a replicated volume fails over without a fence device.
     """
     if node_id in state.failover.devices.rows or not is_automatic(state, volume):
         return ""
-    if node_id in state.claimed_nodes(volume):
+    if node_id in state.claimed_nodes(volume) or (volume.plugin_id, volume.external_id) in state.replicas.rows:
         return ""
     return (
         f"unschedulable: volume {volume.id} has automatic failover, and node {node_id} has no fence device: "

@@ -1,0 +1,192 @@
+"""The commands about replicated disks, step by step. tests/simulation/replicas/ searches their races."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.attachments.helpers import report
+from tests.core.machine import volume
+from tests.core.replicas.cluster import (
+    DISK,
+    KEY,
+    REPLICATE,
+    ask,
+    held,
+    hosts,
+    pair,
+    place,
+    refusal,
+    replicated,
+    request,
+    shown,
+)
+from volstore.core.attachments.commands import FenceNode
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
+from volstore.core.claims.rows import WRITE
+from volstore.core.commands import level_of
+from volstore.core.failover.commands import PauseFailover, SetFailover
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.replicas.commands import OUTDATED, ForgetCopies, Place, ReplaceCopy, UseCopy
+from volstore.core.replicas.demand import orders_for
+from volstore.core.replicas.requests import RULES
+from volstore.protocol import replicas
+from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, PROMOTE, RESYNC, TAKE_OVER
+
+
+def wanted(machine):
+    row = machine.state.replicas.get(DISK)
+    return "".join(node for node in "ab" if orders_for(machine.state, row, node).wanted)
+
+
+def test_every_request_has_a_rule():
+    words = {value for name, value in vars(replicas).items() if name.isupper()}
+    assert words - RULES.keys() == {replicas.CURRENT, replicas.UNPROVEN, replicas.BEHIND}
+
+
+def test_a_registry_without_replicated_disks_has_no_such_table():
+    machine = hosts()
+    assert "replicas" not in machine.state.counts()
+    assert level_of(REPLICATE) == 11
+    machine.done(REPLICATE)
+    assert (machine.state.counts()["replicas"], shown(machine)) == (1, "a:unproven b:unproven")
+    assert machine.restored().fsm.digest() == machine.fsm.digest()
+    assert "xyzzy" not in repr((REPLICATE, machine.state.replicas.get(DISK)))
+    machine.done(ForgetCopies(*DISK))
+    assert "replicas" not in machine.state.counts()
+
+
+@pytest.mark.parametrize(
+    ("change", "text"),
+    [
+        ({"external_id": "ext-v"}, "already exist"),
+        ({"places": (place("a"), place("a"))}, "different nodes"),
+        ({"places": (place("a"), place("nobody"))}, "node nobody is none"),
+        ({"places": (place("a"), Place("c", "", "here"))}, "needs a pool"),
+        ({"port": 7700}, "node a uses port 7700 for ext-v"),
+        ({"minor": 0}, "node a uses device number 0 for ext-v"),
+        ({"port": 65536}, "needs a port"),
+        ({"secret": ""}, "a secret"),
+    ],
+)
+def test_a_bad_new_disk_is_refused(change, text):
+    machine, second = replicated(), replace(REPLICATE, external_id="ext-w", port=7701, minor=1)
+    assert text in refusal(machine, replace(second, **change))
+    machine.done(second)
+
+
+def test_a_request_counts_once_and_only_from_the_host_of_its_copy():
+    machine = replicated()
+    command, index = request(machine, "a", LET_GO), machine.state.index
+    assert "is no request" in refusal(machine, replace(command, request="dance"))
+    assert "isn't replicated" in refusal(machine, replace(command, external_id="other"))
+    assert "no copy on node c" in refusal(machine, replace(command, node_id="c"))
+    assert "was replaced" in refusal(machine, replace(command, node_id="b"))
+    machine.done(command)
+    assert machine.do(command).status == OUTDATED
+    assert [machine.state.attachments.host(node).work_index > index for node in "abc"] == [True, True, False]
+
+
+def test_a_move_needs_a_claim_and_the_old_owners_word():
+    machine = held(standby=False)
+    machine.done(ReleaseClaim(*KEY, "a", 0))
+    report(machine, "a")
+    assert wanted(machine) == ""
+    machine.done(ClaimVolume(*KEY, "b", WRITE))
+    assert "the other copy is the owner" in refusal(machine, request(machine, "b", PROMOTE))
+    assert "isn't due" in refusal(machine, request(machine, "b", TAKE_OVER))
+    ask(machine, "a", LET_GO)
+    assert "isn't due" in refusal(machine, request(machine, "a", PROMOTE))
+    ask(machine, "b", PROMOTE)
+    assert shown(machine) == "a:current b:current*"
+    assert "in use" in refusal(machine, ForgetCopies(*DISK))
+
+
+def test_a_takeover_revokes_one_disk_and_calls_the_standby():
+    machine = held()
+    machine.register(volume("w"))
+    machine.done(ClaimVolume("default", "w", "a", WRITE))
+    assert "isn't due" in refusal(machine, request(machine, "b", TAKE_OVER))
+    machine.done(SetNodeStatus("a", "down"))
+    ask(machine, "b", TAKE_OVER)
+    host = machine.state.attachments.host("a")
+    assert (shown(machine), wanted(machine)) == ("a:unproven b:current*", "b")
+    assert (host.fenced, [note.external_id for note in host.revoked]) == (False, ["ext-v"])
+    assert [row.external_id for row in machine.state.attachments.on_node("a")] == ["ext-w"]
+    assert machine.state.standbys.get(*KEY, "b").state == "called"
+    machine.done(ClaimVolume(*KEY, "b", WRITE))
+
+    assert "isn't the owner" in refusal(machine, request(machine, "a", ALONE))
+    assert pair(machine).ousted == pair(machine).copies[0].id
+    ask(machine, "b", PARTED)
+    ask(machine, "a", LET_GO, DETACHED)
+    report(machine, "a")
+    assert pair(machine).ousted == ""
+    assert "needs a resync" in refusal(machine, request(machine, "a", IN_STEP))
+    ask(machine, "b", RESYNC)
+    assert "must say so first" in refusal(machine, request(machine, "b", IN_STEP))
+    ask(machine, "a", IN_STEP)
+    assert shown(machine) == "a:unproven b:current*"
+    ask(machine, "b", IN_STEP)
+    assert (shown(machine), machine.state.attachments.host("a").revoked) == ("a:current b:current*", ())
+
+
+@pytest.mark.parametrize("hindrance", ["no standby", "manual", "paused"])
+def test_a_host_that_is_down_keeps_its_volume_until_a_fence_if_nothing_may_take_it(hindrance):
+    machine = held(standby=hindrance != "no standby")
+    if hindrance != "no standby":
+        machine.done(SetFailover(*KEY, "manual") if hindrance == "manual" else PauseFailover(True))
+    machine.done(SetNodeStatus("a", "down"))
+    assert "isn't due" in refusal(machine, request(machine, "b", TAKE_OVER))
+    machine.done(FenceNode("a", True))
+    ask(machine, "b", TAKE_OVER)
+    assert wanted(machine) == "b"
+
+
+def test_an_unused_copy_goes_on_alone_when_its_peer_is_down_and_then_outlasts_a_boot():
+    machine = replicated()
+    machine.done(SetNodeStatus("b", "down"))
+    ask(machine, "a", TAKE_OVER, PARTED)
+    assert "a" not in wanted(machine)
+    ask(machine, "a", LET_GO, DETACHED)
+    assert shown(machine) == "a:current b:behind"
+    assert "must not overwrite" in refusal(machine, request(machine, "b", RESYNC))
+
+
+def test_two_copies_that_have_both_started_anew_wait_for_each_other():
+    machine = held()
+    for node in "ab":
+        ask(machine, node, LET_GO, DETACHED)
+    for node in "ab":
+        assert "isn't current" in refusal(machine, request(machine, node, TAKE_OVER))
+    ask(machine, "a", RESYNC, PROMOTE)
+    assert shown(machine) == "a:current* b:unproven"
+
+
+def test_only_a_copy_that_is_behind_is_replaced():
+    machine, command = held(), ReplaceCopy(*DISK, "b", place("c"))
+    for name in (ALONE, PARTED):
+        assert "may have writes" in refusal(machine, command)
+        ask(machine, "a", name)
+    assert "may have writes" in refusal(machine, ReplaceCopy(*DISK, "a", place("c")))
+    assert "different nodes" in refusal(machine, ReplaceCopy(*DISK, "b", place("a")))
+    old = request(machine, "b", LET_GO)
+    machine.done(command)
+    assert shown(machine) == "a:current* c:behind"
+    machine.done(ReplaceCopy(*DISK, "c", place("b")))
+    assert "was replaced" in refusal(machine, replace(old, epoch=pair(machine).epoch))
+
+
+def test_an_older_copy_is_used_only_in_the_epoch_that_was_shown_and_after_a_fence_of_the_owner():
+    machine = held()
+    early = UseCopy(*DISK, "b", pair(machine).epoch)
+    ask(machine, "a", ALONE, PARTED)
+    assert machine.do(early).status == OUTDATED
+    before, command = pair(machine), UseCopy(*DISK, "b", pair(machine).epoch)
+    machine.done(SetNodeStatus("a", "down"))
+    assert "volstore node fence a" in refusal(machine, command)
+    machine.done(FenceNode("a", True))
+    machine.done(command)
+    kept, new = pair(machine).sides("b")
+    assert (shown(machine), pair(machine).chosen) == ("b:current a:behind", kept.id)
+    assert new.id not in [copy.id for copy in before.copies]
+    ask(machine, "b", TAKE_OVER, RESYNC)
+    assert pair(machine).chosen == ""

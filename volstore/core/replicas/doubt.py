@@ -1,0 +1,47 @@
+"""What a restore of the registry and a recovery of the servers do to replicated disks.
+
+A restore of the cluster's own backup leaves these rows alone. But after a recovery, or in a cluster that knows a disk
+only from a backup, the row may name an owner that was ousted since. Such a row is *in doubt*, and accepts no request.
+
+A host stores each pair on its own disk before it acts on it. So the newer of the two hosts' pairs has every decision
+that had any effect, and the row takes that pair once both hosts have sent theirs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from volstore.core.replicas.rows import ReplicatedDisk
+from volstore.core.state import State
+from volstore.protocol.replicas import Pair
+
+
+def doubted_since(state: State, row: ReplicatedDisk) -> int:
+    """Return the index of the restore or recovery that has put the row in doubt, or 0 if it isn't in doubt."""
+    return state.unbroken_since if row.trusted_at < state.unbroken_since else 0
+
+
+def recalled_by(state: State, row: ReplicatedDisk) -> tuple[str, ...]:
+    return row.recalled_by if row.recalled_at == state.unbroken_since else ()
+
+
+def silent_nodes(state: State, row: ReplicatedDisk) -> list[str]:
+    """Return the nodes for which a row in doubt still waits."""
+    return [copy.node_id for copy in row.pair.copies if copy.node_id not in recalled_by(state, row)]
+
+
+def with_recalled(state: State, row: ReplicatedDisk, node_id: str, stored: Pair) -> ReplicatedDisk:
+    """Return the row after a host has sent its pair. If that pair has a copy on another node, the row waits for that
+    node too."""
+    pair = stored if stored.epoch > row.pair.epoch else row.pair
+    nodes = tuple(sorted({*recalled_by(state, row), node_id}))
+    return replace(row, pair=pair, recalled_at=state.unbroken_since, recalled_by=nodes)
+
+
+def inherit(state: State, backup: State, gone: Collection[tuple[str, str]]) -> None:
+    """Add the rows that only another cluster's backup has, except those of the deleted disks `gone`."""
+    for row in backup.replicas:
+        if row.key not in gone and state.replicas.get(row.key) is None:
+            state.replicas.put(replace(row, trusted_at=0, recalled_at=0, recalled_by=()))
