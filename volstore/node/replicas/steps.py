@@ -1,0 +1,175 @@
+"""Decides a host's next step for one of its copies, from the servers' orders and a look at DRBD. No I/O.
+
+The caller repeats one round: read the orders, store their pair on disk, look at DRBD, and take the step. If the step is
+a request and the log accepts it, the next round has that request as `granted`, and the orders of the answer. A grant
+counts for that one round. Nothing else is remembered, so the node agent may be killed at any moment.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import NamedTuple
+
+from volstore.node.replicas import drbd
+from volstore.node.replicas.drbd import DISKLESS, UP_TO_DATE, Seen
+from volstore.protocol import replicas
+from volstore.protocol.replicas import BEHIND, CURRENT, Orders
+
+
+class Ask(NamedTuple):
+    """Send this request to the log, with the epoch of the orders."""
+
+    request: str
+
+
+class Do(Enum):
+    """The steps that aren't requests."""
+
+    WAIT = "wait until the orders or DRBD's state change"
+    SERVE = "let users mount the volume, and wait"
+    RECALL = "send the stored pair to the servers"
+    ATTACH = "make the device and attach its disk, without connecting"
+    CONNECT = "connect"
+    DISCONNECT = "disconnect --force"
+    PROMOTE = "primary"
+    PROMOTE_BY_FORCE = "primary --force"
+    DEMOTE = "unmount, then secondary"
+    AGREE = "let the waiting handler agree"
+    REFUSE = "let the waiting handler refuse"
+    KILL = "send SIGKILL to every user of the mount"
+    DETACH = "detach --force"
+    RESUME = "resume-io"
+    DOWN = "disconnect --force, unmount, then down"
+    NEED_RESET = "stay frozen, and report that the host needs a reset"
+
+
+Step = Ask | Do
+
+
+def next_step(orders: Orders, seen: Seen, granted: str = "") -> Step:
+    if orders.doubted_since:
+        return Do.WAIT if orders.recalled else Do.RECALL
+    if seen.primary and _must_give_up(orders, seen):
+        return _give_up(seen)
+    if seen.handler == drbd.BEFORE_RESYNC:
+        return _before_resync(orders, granted)
+    return _as_primary(orders, seen, granted) if seen.primary else _as_secondary(orders, seen, granted)
+
+
+def agrees(handler: str, granted: str) -> bool:
+    """Whether a handler may succeed in a round with this grant. DRBD also runs `fence-peer` in the middle of a
+    promotion, and the caller must then answer by this function at once."""
+    if handler == drbd.FENCE_PEER:
+        return granted in (replicas.ALONE, replicas.TAKE_OVER)
+    return granted == replicas.RESYNC
+
+
+def _before_resync(orders: Orders, granted: str) -> Step:
+    own, other = orders.pair.sides(orders.node_id)
+    if agrees(drbd.BEFORE_RESYNC, granted):
+        return Do.AGREE
+    if own.state == BEHIND:
+        return Do.REFUSE
+    return Do.WAIT if orders.pair.owner == other.id else Ask(replicas.RESYNC)
+
+
+def _must_give_up(orders: Orders, seen: Seen) -> bool:
+    """A primary whose disk has failed serves from the other copy while that is current and connected. It gives up when
+    its own disk works again, so that it is never the target of a resync while it has users."""
+    own, other = orders.pair.sides(orders.node_id)
+    if orders.pair.owner != own.id:
+        return True
+    return seen.disk != UP_TO_DATE and (seen.disk_works or seen.peer_disk != UP_TO_DATE or other.state != CURRENT)
+
+
+def _give_up(seen: Seen) -> Step:
+    """Thawing reports success for the writes that reached the local disk, so nobody may be left to hear that."""
+    if seen.users:
+        return Do.KILL
+    if seen.connection != drbd.STANDALONE:
+        return Do.DISCONNECT
+    if seen.kernel_uses:
+        return Do.NEED_RESET
+    if seen.disk != DISKLESS:
+        return Do.DETACH
+    return Do.RESUME if seen.frozen else Do.DOWN
+
+
+def _as_primary(orders: Orders, seen: Seen, granted: str) -> Step:
+    if seen.frozen:
+        if not agrees(drbd.FENCE_PEER, granted):
+            return Ask(replicas.ALONE)
+        return Do.AGREE if seen.handler else Do.RESUME  # `drbdadm` ends a handler that has waited for too long.
+    if seen.disk == DISKLESS and _hides_failed_disk(orders):
+        return Ask(replicas.DETACHED)
+    if (step := _keep_in_touch(orders, seen)) is not None:
+        return step
+    if orders.wanted:
+        return Do.SERVE
+    return Do.WAIT if seen.users or seen.kernel_uses else Do.DEMOTE
+
+
+def _hides_failed_disk(orders: Orders) -> bool:
+    """Whether the log would call this copy unproven if it knew that its disk is detached."""
+    own, other = orders.pair.sides(orders.node_id)
+    return own.state == CURRENT and other.state != BEHIND
+
+
+def _as_secondary(orders: Orders, seen: Seen, granted: str) -> Step:
+    own, _ = orders.pair.sides(orders.node_id)
+    if seen.disk == DISKLESS and seen.connection != drbd.DOWN:
+        return Do.DOWN
+    if _may_promote(orders, seen) and (step := _towards_primary(orders, seen, granted)) is not None:
+        return step
+    if own.id in (orders.pair.owner, orders.pair.ousted):
+        return Ask(replicas.LET_GO)
+    if seen.connection == drbd.DOWN:
+        return _start(orders, seen, granted)
+    return _keep_in_touch(orders, seen) or Do.WAIT
+
+
+def _start(orders: Orders, seen: Seen, granted: str) -> Step:
+    """The log must hear of a detached disk before DRBD attaches it, because DRBD may call an old disk `UpToDate`."""
+    if not seen.disk_works:
+        return Ask(replicas.DETACHED) if _hides_failed_disk(orders) else Do.WAIT
+    return Do.ATTACH if granted == replicas.DETACHED else Ask(replicas.DETACHED)
+
+
+def _may_promote(orders: Orders, seen: Seen) -> bool:
+    own, _ = orders.pair.sides(orders.node_id)
+    is_chosen = orders.pair.chosen == own.id and seen.disk in (drbd.CONSISTENT, drbd.OUTDATED)
+    return own.state == CURRENT and (seen.disk == UP_TO_DATE or is_chosen)
+
+
+def _towards_primary(orders: Orders, seen: Seen, granted: str) -> Step | None:
+    """A takeover disconnects before it looks and asks, so that no connection can thaw the old owner."""
+    _, other = orders.pair.sides(orders.node_id)
+    if granted in (replicas.PROMOTE, replicas.TAKE_OVER):
+        return Do.PROMOTE if seen.disk == UP_TO_DATE else Do.PROMOTE_BY_FORCE
+    if not orders.wanted:
+        return None
+    if seen.connected:  # An owner that has only lost the servers keeps the volume.
+        return None if orders.pair.owner == other.id else Ask(replicas.PROMOTE)
+    return Ask(replicas.TAKE_OVER) if seen.connection == drbd.STANDALONE else Do.DISCONNECT
+
+
+def _keep_in_touch(orders: Orders, seen: Seen) -> Step | None:
+    """Tell the log when the copies have parted or are in step, and connect them again."""
+    pair = orders.pair
+    own, other = pair.sides(orders.node_id)
+    if _has_parted(seen) and own.state == CURRENT and other.state != BEHIND and pair.owner != other.id:
+        return Ask(replicas.PARTED)
+    if seen.connection == drbd.STANDALONE and pair.ousted != other.id:  # A connection could thaw an ousted primary.
+        return Do.CONNECT
+    in_step = (seen.connection, seen.disk, seen.peer_disk) == (drbd.CONNECTED, UP_TO_DATE, UP_TO_DATE)
+    states = own.state, other.state
+    is_news = states != (CURRENT, CURRENT) and BEHIND not in states
+    is_my_turn = pair.witness == other.id or (not pair.witness and pair.owner != own.id)
+    return Ask(replicas.IN_STEP) if in_step and is_news and is_my_turn else None
+
+
+def _has_parted(seen: Seen) -> bool:
+    """Whether DRBD has recorded this copy as the newer, so that the copies can't meet again without a resync."""
+    if seen.connected or seen.disk != UP_TO_DATE:
+        return False
+    return seen.peer_disk in (drbd.OUTDATED, drbd.INCONSISTENT) or (seen.primary and not seen.frozen)
