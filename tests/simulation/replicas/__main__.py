@@ -1,0 +1,25 @@
+"""Searches to a chosen bound: python -m tests.simulation.replicas --faults 4"""
+
+import argparse
+import sys
+import time
+
+from tests.simulation.replicas.search import Counterexample, search
+from tests.simulation.replicas.world import Model
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--faults", type=int, default=3, help="how many faults may happen")
+    parser.add_argument("--slow-rounds", action="store_true", help="also interrupt the rounds that have no grant")
+    options = parser.parse_args()
+    try:
+        result = search(Model(slow_rounds=options.slow_rounds), options.faults)
+    except Counterexample as found:
+        sys.exit(str(found))
+    seconds = time.process_time()
+    sys.stdout.write(f"All promises hold in {result.states} states ({seconds:.0f} s of processor time).\n")
+
+
+if __name__ == "__main__":
+    main()

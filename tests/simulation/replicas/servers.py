@@ -1,0 +1,111 @@
+"""The real state machine, as a function from a small description of the registry to the next such description.
+
+A whole state is too large to copy for each step of the search. So there is one real state for each arrangement of
+claims, standbys and heartbeats. A call puts the row into the state that fits, and applies a real command to it.
+"""
+
+from functools import cache
+from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tests.core.replicas.cluster import DISK, KEY, replicated
+from volstore.core import fsm
+from volstore.core.backups.commands import NoteRecovery
+from volstore.core.claims.commands import ClaimVolume
+from volstore.core.claims.rows import WRITE
+from volstore.core.codec import Stamped
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.replicas import demand, doubt
+from volstore.core.replicas.commands import AskAboutCopy, RecallPair
+from volstore.core.standbys.commands import JoinQueue
+from volstore.protocol.replicas import Pair
+
+NODES = "ab"
+EPOCH = 10
+"""The present epoch always gets this number, so that the search is finite. All earlier epochs get the number below."""
+
+
+class Log(Struct, frozen=True, cache_hash=True):
+    pair: Pair
+    holder: str
+    """The node that has a claim, or ""."""
+    stored: tuple = ()
+    """While the row is in doubt, the pairs that the two hosts have stored."""
+    recalled_by: tuple = ()
+
+
+class Pressure(NamedTuple):
+    """What urges the sender to take the volume. It can change at any moment."""
+
+    standby: bool = False
+    other_is_down: bool = False
+
+
+CALM = Pressure()
+PRESSURES = {False: (CALM, Pressure(standby=True))}
+PRESSURES[True] = (*PRESSURES[False], Pressure(other_is_down=True), Pressure(standby=True, other_is_down=True))
+"""The possible pressures, by whether the servers may call a host down."""
+
+
+class Servers:
+    def __init__(self):
+        self._states = {}
+        self._fresh = replicated()
+        self._row = self._fresh.state.replicas.get(DISK)
+        self.orders, self.ask, self.recall = cache(self._orders), cache(self._ask), cache(self._recall)
+
+    def first_log(self):
+        """Both copies are current, and a has the volume."""
+        return Log(replace(self._row.pair, epoch=EPOCH, owner=self._row.pair.copies[0].id), "a")
+
+    def _state(self, log, node, pressure):
+        key = log.holder, bool(log.stored), node, pressure
+        state = self._states.get(key)
+        if state is None or _holder(state) != log.holder:  # A command has revoked the claim.
+            state = self._states[key] = self._arranged(*key)
+        row = replace(self._row, pair=log.pair, recalled_at=state.unbroken_since, recalled_by=log.recalled_by)
+        state.replicas.put(row)
+        state.take_events()
+        return state
+
+    def _arranged(self, holder, recovered, node, pressure):
+        machine = self._fresh.restored()
+        if holder:
+            machine.done(ClaimVolume(*KEY, holder, WRITE))
+        if pressure.standby and node != holder:
+            machine.done(JoinQueue(*KEY, node, "boot", "run"))
+        if pressure.other_is_down:
+            machine.done(SetNodeStatus(NODES.replace(node, ""), "down"))
+        if recovered:
+            machine.done(NoteRecovery())
+        return machine.state
+
+    def _orders(self, log, node, pressure):
+        state = self._state(log, node, pressure)
+        orders = demand.orders_for(state, state.replicas.get(DISK), node)
+        return replace(orders, doubted_since=min(1, orders.doubted_since))
+
+    def _ask(self, log, node, pressure, request, epoch):
+        """Return the status, and the log afterwards, in which the epoch has its real number."""
+        command = AskAboutCopy(*DISK, node, log.pair.sides(node)[0].id, epoch, request)
+        status, after = _apply(self._state(log, node, pressure), log, command)
+        # The standby gets the claim that its request has revoked.
+        return status, replace(after, holder=node) if after.holder != log.holder else after
+
+    def _recall(self, log, node):
+        state = self._state(log, node, CALM)
+        return _apply(state, log, RecallPair(*DISK, node, state.unbroken_since, log.stored[NODES.index(node)]))
+
+
+def _holder(state):
+    return "".join(row.node_id for row in state.attachments.of_volume(*DISK))
+
+
+def _apply(state, log, command):
+    status = fsm.apply(state, Stamped(state.stamp, command)).status
+    row = state.replicas.get(DISK)
+    if doubt.doubted_since(state, row):
+        return status, Log(row.pair, _holder(state), log.stored, row.recalled_by)
+    return status, Log(row.pair, _holder(state))
