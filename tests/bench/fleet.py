@@ -12,6 +12,9 @@ creates and two snapshots a second.
 After a third of the run 100 hosts are drained at once. After two thirds the leader is killed and started again.
 Latencies leave out the time from a second before the kill until it is ready again. A wake-up counts from the moment at
 which its claim was sent.
+
+The machine doesn't carry the load if a request is refused, a node is marked down, or one claim in a hundred takes more
+than a second. The bench then fails, and says what happened on the servers.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -37,13 +41,15 @@ from tests.bench.model_agents import ModelAgent, create, register, snapshot
 from tests.bench.open_loop import LOST, Client, Refused, percentiles
 from tests.bench.options import Options
 from tests.bench.processes import processor_seconds, resident_mib
-from tests.bench.report import Row, short
+from tests.bench.report import Row, short, table
 from tests.core.lifecycle.driver import Driver
-from tests.process.agents import PLUGIN, Agent, digests_agree, leader, ready, until
+from tests.process.agents import PLUGIN, Agent, digests_agree, get, leader, ready, until
 from volstore.node.lifecycle.usage import ROUND_SECONDS
 
 _CONTROLLERS = 3
 _UPDATE_SECONDS = 300
+_SLOWEST_CLAIMS_MS = 1000
+_LOG_LINES = 40
 _OTHER_KINDS = (
     *("wake-ups", "heartbeats", "lists", "plugin updates", "drains"),
     *("creates", "snapshots", "usage reports", "standbys"),
@@ -91,6 +97,8 @@ class Fleet:
         """When each change was sent that its volume's watcher hasn't seen yet."""
         self._processor: dict[str, float] = {}
         self._outage = (0.0, 0.0)
+        self._longest = {"event_loop_delay_seconds": 0.0, "raft_sync_seconds": 0.0}
+        """By metric: the longest time that any server has measured since its start."""
 
     def _scaled(self, number: float) -> int:
         return max(1, round(number * self._scale))
@@ -142,10 +150,11 @@ class Fleet:
                 index = work["Index"]
                 await agent.execute(work)
             except Refused as refused:
-                self._client.refusals[f"node agents: {refused}"] += 1
+                self._client.refused("node agents", refused)
 
     async def _load(self, seconds: float) -> dict[str, Any]:
-        at_rate = self._client.at_rate
+        at_rate, first_term = self._client.at_rate, await self._read_metrics(self._nodes)
+        began_at = time.strftime("%H:%M:%S UTC", time.gmtime())
         self._processor = {node.name: -processor_seconds(_pid(node)) for node in self._nodes}
         start, own = time.monotonic(), time.process_time()
         memory, *_ = await asyncio.gather(
@@ -163,6 +172,8 @@ class Fleet:
         took, (killed, back) = time.monotonic() - start, self._outage
         used = {node.name: self._processor[node.name] + processor_seconds(_pid(node)) for node in self._nodes}
         used["generator"] = time.process_time() - own
+        terms = await self._read_metrics(self._nodes) - first_term
+        heard = [start, *self._client.successes["heartbeats"], start + seconds]
         return {
             **{
                 kind: percentiles([latency for due, latency in found if not killed - 1 <= due <= back])
@@ -170,9 +181,29 @@ class Fleet:
             },
             "percent of a core": {name: round(100 * spent / took) for name, spent in used.items()},
             "MiB of the largest node, by tenths of the run": memory,
-            "refusals": self._client.refusals.total(),
-            "most frequent refusals": dict(self._client.refusals.most_common(5)),
+            "new terms": terms,
+            "longest": self._longest,
+            "seconds without a heartbeat": max(later - earlier for earlier, later in pairwise(sorted(heard))),
+            "nodes marked down": sum(node.output().count("node_missed_heartbeat") for node in self._nodes),
+            "refusals": [
+                f"{len(times)} times from second {times[0] - start:.1f} to {times[-1] - start:.1f}: {text}"
+                for text, times in self._client.refusals.items()
+            ],
+            "course": f"The load began at {began_at}. The leader was killed at second {killed - start:.1f}, "
+            f"and was ready again at second {back - start:.1f}.",
+            "logs": {node.name: node.output().splitlines()[-_LOG_LINES:] for node in self._nodes},
         }
+
+    async def _read_metrics(self, nodes: list[Agent]) -> int:
+        """Note the longest stall and the longest sync of these servers, and return their highest Raft term."""
+        terms = []
+        for node in nodes:
+            _, metrics = await get(self._session, f"{node.url}/v1/metrics")
+            named = {one["Name"].replace(".", "_"): one for one in (*metrics["Gauges"], *metrics["Samples"])}
+            terms.append(int(named["volstore_raft_term"]["Value"]))
+            for name, longest in self._longest.items():
+                self._longest[name] = max(longest, named[f"volstore_{name}"]["Max"])
+        return max(terms)
 
     async def _memory(self, seconds: float) -> list[int]:
         found = []
@@ -186,6 +217,7 @@ class Fleet:
         await self._client.at_rate("drains", self._scaled(100), 0, self._drain)
         await asyncio.sleep(seconds / 3)
         victim = await leader(self._session, self._nodes)
+        await self._read_metrics([victim])  # They are lost with its process.
         self._processor[victim.name] += processor_seconds(_pid(victim))
         self._client.addresses.remove(victim.http)
         killed = time.monotonic()
@@ -245,7 +277,7 @@ class Fleet:
             try:
                 index, body = await self._client.ask(request("GET", f"{path}?index={index}"))
             except Refused as refused:
-                self._client.refusals[f"blocking queries: {refused}"] += 1
+                self._client.refused("blocking queries", refused)
                 continue
             if number in self._unseen and (holder in body) == (number in self._claimed):
                 self._client.note("wake-ups", self._unseen.pop(number))
@@ -269,16 +301,34 @@ async def run(seconds: float, scale: float) -> dict[str, Any]:
             return await Fleet(nodes, session, scale).run(seconds)
 
 
+def preface(options: Options) -> str:
+    flags = f"--scale {options.scale:g} --fleet-seconds {options.fleet_seconds}"
+    return f"This is {options.scale:.0%} of the full load (`{flags}`)."
+
+
 def rows(options: Options) -> Iterator[Row]:
     found = uvloop.run(run(options.fleet_seconds, options.scale))
-    if found["refusals"]:
-        raise RuntimeError(f"{found['refusals']} requests were refused: {found['most frequent refusals']}")
+    figures = list(_rows(found, options))
+    if found["refusals"] or found["nodes marked down"] or found["claims"]["p99_ms"] > _SLOWEST_CLAIMS_MS:
+        lines = ["This machine didn't carry the load.", found["course"], *found["refusals"]]
+        lines += [f"{found['nodes marked down']} nodes were marked down.", "", table(figures, "")]
+        for name, log in found["logs"].items():
+            lines += [f"The end of the log of {name}:", *log, ""]
+        raise RuntimeError("\n".join(lines))
+    yield from figures
+
+
+def _rows(found: dict[str, Any], options: Options) -> Iterator[Row]:
     for share in ("p50", "p99", "p99.9"):
         yield Row(f"claims, {share}", found["claims"][f"{share}_ms"], " ms")
     for kind in _OTHER_KINDS:
         if (figures := found[kind])["count"]:
             note = f"p50 {short(figures['p50_ms'])} ms"
             yield Row(f"{kind}, p99", figures["p99_ms"], " ms", note=note)
+    terms = f"changes of Raft's term: {found['new terms']}"
+    yield Row("longest time without any heartbeat", found["seconds without a heartbeat"], " s", note=terms)
+    stall, sync = (1000 * seconds for seconds in found["longest"].values())
+    yield Row("longest stall of a server", stall, " ms", note=f"longest sync {short(sync)} ms")
     *cores, generator = found["percent of a core"].values()
     yield Row("processor use of the busiest server", max(cores), "% of a core", note=f"the clients use {generator}%")
     memory = found["MiB of the largest node, by tenths of the run"]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
 from itertools import count
 
@@ -31,7 +31,10 @@ class Client:
         self.addresses = addresses
         self.latencies: defaultdict[str, list[tuple[float, float]]] = defaultdict(list)
         """By kind: when each request was due, by `time.monotonic`, and the seconds until its answer."""
-        self.refusals: Counter[str] = Counter()
+        self.refusals: defaultdict[str, list[float]] = defaultdict(list)
+        """By kind and text: when each refusal came."""
+        self.successes: defaultdict[str, list[float]] = defaultdict(list)
+        """By kind: when each request of `at_rate` succeeded."""
         self._idle: defaultdict[str, list[Streams]] = defaultdict(list)
         self._turns = count()
 
@@ -66,6 +69,9 @@ class Client:
     def note(self, kind: str, due: float) -> None:
         self.latencies[kind].append((due, time.monotonic() - due))
 
+    def refused(self, kind: str, refusal: Refused) -> None:
+        self.refusals[f"{kind}: {refusal}"].append(time.monotonic())
+
     async def at_rate(self, kind: str, times: int, seconds: float, work: Callable[[int], Awaitable[object]]) -> None:
         """Start `work(0)` to `work(times - 1)` evenly within `seconds`, and wait for them."""
         room = asyncio.Semaphore(_MOST_IN_FLIGHT)
@@ -75,7 +81,9 @@ class Client:
                 async with room:
                     await work(number)
             except Refused as refused:
-                self.refusals[f"{kind}: {refused}"] += 1
+                self.refused(kind, refused)
+            else:
+                self.successes[kind].append(time.monotonic())
             self.note(kind, due)
 
         start = time.monotonic()
