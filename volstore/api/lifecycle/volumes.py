@@ -22,7 +22,7 @@ from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes.body import REGISTER, listed
 from volstore.api.volumes.endpoints import MISSING_ID, caller_rights, may_register, placed
 from volstore.api.volumes.facts import FactsByVolume, with_facts
-from volstore.api.volumes.other_disks import telling_of_other_disks
+from volstore.api.volumes.other_disks import TellingOfOtherDisks
 from volstore.api.volumes.snapshot_survival import snapshots_survive
 from volstore.api.volumes.views import Sees, VolumeView, nobody, volume_view, weight_of_claims, without_claims
 from volstore.core.acl.callers import Rights, sees_allocation
@@ -132,7 +132,7 @@ def _create_command(call: http.Call) -> tuple[CreateVolumes, FactsByVolume]:
 
 async def _create(call: http.Call) -> http.Reply:
     waiting, (command, facts) = Waiting(call), _create_command(call)
-    with telling_of_other_disks(call, command.volumes):
+    with TellingOfOtherDisks(call, command.volumes):
         done = await http.commit(call, command, with_facts(_before_create, facts))
     keys = [(volume.namespace, volume.id) for volume in command.volumes]
     return await finished(call, waiting, operations_in(done.outcome), keys)

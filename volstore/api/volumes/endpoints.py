@@ -23,7 +23,7 @@ from volstore.api.volumes import views
 from volstore.api.volumes.body import REGISTER, WithMore, read_volumes
 from volstore.api.volumes.facts import FactsByVolume, with_facts
 from volstore.api.volumes.lists import VOLUME, ChangesView, Page, VolumeLists
-from volstore.api.volumes.other_disks import telling_of_other_disks
+from volstore.api.volumes.other_disks import TellingOfOtherDisks
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights, sees_allocation
 from volstore.core.attachments.claiming import listed_refusal
@@ -153,7 +153,7 @@ def _read(call: http.Call) -> http.Query:
 
 async def _register(call: http.Call) -> http.Reply:
     command, facts = _put_volumes(call)
-    with telling_of_other_disks(call, command.volumes):
+    with TellingOfOtherDisks(call, command.volumes):
         return await _register_volumes(call, command, facts)
 
 

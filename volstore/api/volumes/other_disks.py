@@ -55,21 +55,27 @@ def how_to_change_disks(volume: Volume) -> str:
     )
 
 
-@contextmanager
-def telling_of_other_disks(call: http.Call, volumes: Sequence[Volume]) -> Iterator[None]:
-    """Wrap a register or a create of these volumes. If it names or copies an outdated disk, its refusal or a warning
-    says which disk has the present data."""
-    before = call.service.registry.state.index
-    try:
-        yield
-    except http.Refused as refused:
-        if refused.reason == VOLUME_EXISTS:
-            refused.text += next(filter(None, (_former_disk(call, given) for given in volumes[:_LOOKED_AT])), "")
-        raise
-    state = call.service.registry.state
-    if state.kept.rows or state.classes.rows:
-        warnings = (text for given in volumes[:_LOOKED_AT] for text in _warnings(call, given, before))
-        call.remarks.extend(islice(warnings, _NAMED))
+class TellingOfOtherDisks:
+    """Wraps a register or a create of these volumes. If the request names or copies an outdated disk, its refusal or a
+    warning says which disk has the present data.
+
+    This is a class because every register uses it, and `contextmanager` would add more than 1% to a register's cost.
+    """
+
+    def __init__(self, call: http.Call, volumes: Sequence[Volume]) -> None:
+        self._call, self._volumes = call, volumes
+
+    def __enter__(self) -> None:
+        self._before = self._call.service.registry.state.index
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        call, volumes, state = self._call, self._volumes[:_LOOKED_AT], self._call.service.registry.state
+        if error is None:
+            if state.kept.rows or state.classes.rows:
+                warnings = (text for given in volumes for text in _warnings(call, given, self._before))
+                call.remarks.extend(islice(warnings, _NAMED))
+        elif isinstance(error, http.Refused) and error.reason == VOLUME_EXISTS:
+            error.text += next(filter(None, (_former_disk(call, given) for given in volumes)), "")
 
 
 @contextmanager
