@@ -322,6 +322,8 @@ class FollowUp:
         self._reads.lost()
         self._reads.repeat()
         self._questions.lost()
+        # Don't leave this to the next tick, because a starved follower forgets its leader at each tick.
+        self._questions.repeat()
 
 
 # The member itself.

@@ -81,6 +81,18 @@ async def test_a_question_waits_for_the_next_leader(three: Answering) -> None:
     assert not answer.startswith(leader.encode())
 
 
+async def test_a_waiting_question_is_sent_as_soon_as_the_leader_is_known_again(three: Answering) -> None:
+    """A starved follower forgets its leader at each tick, so the question must not wait for a tick."""
+    leader = (await three.led()).options.name
+    follower = next(log for name, log in three.logs.items() if name != leader)
+    await until(lambda: follower.status().leader)
+    local = follower._local
+    assert local._timer is not None
+    local._timer.cancel()
+    local.step(local.engine.raft.forget_leader)
+    assert (await follower.ask_leader(b"x", later(60))).endswith(b" heard x")
+
+
 async def test_without_a_leader_a_question_ends_at_its_deadline(three: Answering) -> None:
     leader = (await three.led()).options.name
     await three.stop(*[name for name in three.logs if name != leader])
