@@ -11,7 +11,7 @@ import pytest
 
 from tests.core.machine import allocation, claim_volume, node, put_node, put_volumes, volume
 from tests.http.registry import InProcessRegistry
-from tests.process.agents import until
+from tests.process.agents import START_LIMIT, until
 from volstore.core.claims.allocation_commands import DeleteAllocation, PutAllocationsAnywhere
 from volstore.core.cluster_commands import AdvanceTime, NoteLeader
 from volstore.core.commands import Command
@@ -20,7 +20,7 @@ from volstore.core.store.errors import ApiError, NoLeader
 from volstore.core.store.outcomes import Idempotency, Outcome
 from volstore.server.leader import duties as leading
 from volstore.server.leader.duties import Leading, hear
-from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings
+from volstore.server.leader.heartbeats import LATE_CHECK, Heartbeats, HeartbeatSettings
 
 
 class Submitting(InProcessRegistry):
@@ -62,11 +62,15 @@ class Leader:
 
     async def wait_out(self, seconds: float) -> None:
         """Let time pass as a running leader sees it: look after look."""
-        for _ in range(math.ceil(seconds / 4)):
-            self.pass_(4.0)
-            looked = self.heartbeats._looked
-            # Bound by a default, which mypy gives no type.
-            await until(lambda looked=looked: self.heartbeats._looked != looked)  # type: ignore[misc]
+        for _ in range(math.ceil(seconds / LATE_CHECK)):
+            await self.look_after(LATE_CHECK)
+
+    async def look_after(self, seconds: float) -> None:
+        """Let time pass at once, and wait for the leader's next look at its timers."""
+        self.pass_(seconds)
+        async with asyncio.timeout(START_LIMIT):
+            while self.heartbeats._looked[0] != self.now:  # noqa: ASYNC110  `until` would sleep ten times as long
+                await asyncio.sleep(0.001)
 
     def status(self, id: str) -> str:
         found = self.registry.state.node(id)
@@ -211,6 +215,24 @@ async def test_a_leader_that_was_paused_gives_everybody_time(leader: Leader) -> 
     await leader.wait_out(200)
     assert leader.status("n1") == "ready"
     assert not leader.registry.commands
+
+
+@pytest.mark.parametrize("stall", [0.75, 2.0, 4.5])
+async def test_a_leader_that_stalls_again_and_again_calls_nobody_down(leader: Leader, stall: float) -> None:
+    """No single stall is long enough for a pause, but no heartbeat gets through between them."""
+    await leader.hear("n1")
+    for _ in range(math.ceil(40 / stall)):
+        await leader.look_after(stall)
+    assert leader.heartbeats.waits_for("n1")
+    assert not leader.registry.commands
+
+
+async def test_stalls_that_are_far_apart_do_not_keep_a_silent_node_ready(leader: Leader) -> None:
+    await leader.hear("n1")
+    for _ in range(4):
+        await leader.look_after(4.0)
+        await leader.wait_out(5)
+    await until(lambda: leader.status("n1") == "down")
 
 
 async def test_an_id_that_is_no_text_is_unknown(leader: Leader) -> None:

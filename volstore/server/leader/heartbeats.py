@@ -23,6 +23,10 @@ from volstore.core.state import State
 
 TICK = 0.25
 """The timers are checked at this interval, in seconds. It is also the span of time that one bucket of timers covers."""
+LATE_CHECK = 2 * TICK
+"""If two checks of the timers are further apart than this, the leader has stalled between them."""
+STALLS_TOGETHER = 5.0
+"""Stalls that follow each other closely count as a pause only if they add up to more than so many seconds."""
 FAILOVER_PATIENCE = 300.0
 """A new leader waits at least so many seconds for the first heartbeat of a node that may be slow to find it, such as a
 node without a node agent."""
@@ -135,6 +139,8 @@ class Heartbeats:
         self._buckets: dict[int, list[str]] = {}
         self._next_bucket = 0
         self._looked = (0.0, 0.0)
+        self._stalled = 0.0
+        """The seconds of recent stalls, less the seconds for which the leader has worked normally since."""
 
     def waits_for(self, node_id: str) -> bool:
         return node_id in self._deadlines
@@ -156,7 +162,7 @@ class Heartbeats:
         self._buckets.clear()
         now = self._clock()
         self._next_bucket = math.floor(now / TICK)
-        self._looked = now, self._asleep_too()
+        self._looked, self._stalled = (now, self._asleep_too()), 0.0
         for node in nodes:
             ttl, grace, patience = self.settings.timing(self._state(), node.id, node_count, self._longest)
             if node.id in suspects:
@@ -213,7 +219,7 @@ class Heartbeats:
     def silent(self) -> list[str]:
         """Return the nodes that have timed out since the last call, and remove their timers."""
         now = self._clock()
-        self._looked = now, self._asleep_too()
+        self._looked, self._stalled = (now, self._asleep_too()), self._stalled_until(now)
         found = []
         last = math.floor(now / TICK)
         for bucket in self._due_buckets(last):
@@ -231,13 +237,20 @@ class Heartbeats:
 
     @property
     def was_paused(self) -> bool:
-        """Whether this process has stood still for so long since the last check that it may have missed heartbeats.
+        """Whether this process has stood still for so long that it may have missed heartbeats.
 
-        Both clocks are compared, because `clock` doesn't run while the machine is suspended.
+        Both clocks are compared, because `clock` doesn't run while the machine is suspended. Many short stalls count
+        too: a node agent gives up before a starved server has finished the TLS handshake, so no heartbeat arrives.
         """
         at, asleep_too = self._looked
-        limit = max(1.0, self.settings.grace / 2)
-        return self._clock() - at > limit or self._asleep_too() - asleep_too > limit
+        now, limit = self._clock(), max(1.0, self.settings.grace / 2)
+        if now - at > limit or self._asleep_too() - asleep_too > limit:
+            return True
+        return self._stalled_until(now) > max(limit, STALLS_TOGETHER)
+
+    def _stalled_until(self, now: float) -> float:
+        since_check = now - self._looked[0]
+        return self._stalled + since_check if since_check > LATE_CHECK else max(0.0, self._stalled - since_check)
 
     def _due_buckets(self, last: int) -> Iterator[int]:
         first, self._next_bucket = self._next_bucket, last + 1
