@@ -12,7 +12,7 @@ import trustme
 import uvloop
 
 from tests.http.registry import InProcessRegistry
-from tests.http.wire.test_connections import GET, answer, close, contexts
+from tests.http.wire.helpers import GET, answer, close, contexts
 from tests.process.agents import until
 from volstore.api.routes import api_server
 from volstore.http.limits import handshakes

@@ -14,15 +14,13 @@ import trustme
 from tests.http.cluster_admin import ONE_NODE
 from tests.http.conftest import SETTINGS, Api, serve
 from tests.http.registry import InProcessRegistry
+from tests.http.wire.helpers import GET, Connected, all_of, answer, close, connect, contexts
 from tests.process.agents import until
 from volstore.api.operator.metrics import Figures, as_text, families
 from volstore.api.routes import api_server
 from volstore.http.limits.capacity import Admission, Ticket, TurnedAway
 from volstore.http.limits.table import CLIENT_CONNECTIONS
 from volstore.http.server.settings import HttpSettings
-
-GET = b"GET /v1/regions HTTP/1.1\r\nHost: x\r\n\r\n"
-Connected = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 @pytest.fixture
@@ -48,36 +46,6 @@ async def small() -> AsyncIterator[Api]:
     """A server for few connections. It has the usual times, so that a slow machine loses no idle connection."""
     async for served in serve(replace(SETTINGS, max_connections=6, max_connections_per_client=3)):
         yield served
-
-
-async def connect(api: Api, local: str = "127.0.0.1") -> Connected:
-    host, port = api.url.removeprefix("http://").split(":")
-    return await asyncio.open_connection(host, int(port), local_addr=(local, 0))
-
-
-async def answer(connected: Connected, request: bytes) -> bytes:
-    """One answer that keeps the connection open."""
-    reader, writer = connected
-    writer.write(request)
-    async with asyncio.timeout(20):
-        head = await reader.readuntil(b"\r\n\r\n")
-        length = int(head.lower().partition(b"content-length: ")[2].partition(b"\r\n")[0])
-        return head + await reader.readexactly(length)
-
-
-async def all_of(connected: Connected, request: bytes = b"") -> bytes:
-    """All bytes until the server closes the connection."""
-    reader, writer = connected
-    writer.write(request)
-    async with asyncio.timeout(20):
-        received = await reader.read()
-    writer.close()
-    return received
-
-
-def close(*connections: Connected) -> None:
-    for _, writer in connections:
-        writer.transport.abort()
 
 
 async def test_one_more_connection_of_a_client_is_429_and_the_others_are_served(small: Api) -> None:
@@ -273,13 +241,6 @@ async def test_pipelined_requests_are_answered_in_their_order(api: Api) -> None:
     received = await all_of(await connect(api), GET * 50 + last)
     assert received.count(b"HTTP/1.1 200 OK") == 51
     assert received.count(b'["global"]') == 50
-
-
-def contexts(authority: trustme.CA) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    authority.issue_cert("127.0.0.1").configure_cert(server)
-    authority.configure_trust(client)
-    return server, client
 
 
 async def test_https_serves_turns_away_and_takes_new_certificates_without_dropping_connections() -> None:

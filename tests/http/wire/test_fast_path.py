@@ -13,7 +13,7 @@ import pytest
 
 from tests.http.conftest import SETTINGS, Api, serve, volume
 from tests.http.mutations import Aiohttp, differences
-from tests.http.wire.test_connections import all_of, answer, connect
+from tests.http.wire.helpers import all_of, answer, connect
 from tests.process.agents import until
 from volstore.http.wire import fast_path
 from volstore.http.wire.answers import Answer, encode_head
