@@ -35,7 +35,9 @@ MISTAKES = {
     "a report that comes late isn't believed": Mistake(
         reports.check_report, "command.work_index < host.reported_index", "False", "", 27
     ),
-    "an outcome counts once": Mistake(calls.check_outcome, "call.state == QUEUED and call.confirmed", "False", "", 14),
+    "an outcome counts once": Mistake(
+        calls.check_outcome, "call.state == rows.QUEUED and call.confirmed", "False", "", 14
+    ),
     "an agent that was killed says so of its calls": Mistake(
         operations.Operations.disown, "in operations:", "in ():", "", 29
     ),
@@ -43,7 +45,7 @@ MISTAKES = {
         calls.settle, "and not row.staged", "", "no detach before the node is done", 6
     ),
     "a call is another's once its lease is over": Mistake(
-        calls.follow_time, "passed(state.log_time)", "passed(NEVER - 1)", "one controller's call for a disk", 0
+        calls.follow_time, "passed(state.log_time)", "passed(rows.NEVER - 1)", "one controller's call for a disk", 0
     ),
     "a detach after an uncertain attach is confirmed": Mistake(
         calls._succeed, "row.doubt and not call.confirmed", "False", "", 0
