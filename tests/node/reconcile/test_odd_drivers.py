@@ -79,8 +79,11 @@ def test_a_secret_of_an_earlier_call_is_blanked_out(world: World, call: str) -> 
 @needs_root
 def test_a_failed_mount_says_that_its_call_may_still_come(fleet: Fleet) -> None:
     host = one_host(fleet)
-    # The second try's error is final, and ends the wait.
-    fleet.faults(*(Fault(call="NodeStageVolume", kind="fails", code=code) for code in ("CANCELLED", "NOT_FOUND")))
+    # The second try's error is final, and ends the wait. It repeats, because new work may bring a further try first.
+    fleet.faults(
+        Fault(call="NodeStageVolume", kind="fails", code="CANCELLED"),
+        Fault(call="NodeStageVolume", kind="fails", code="NOT_FOUND", times=1000),
+    )
     last = host.run("mount", "db1", str(host.user / "db1"))[2].splitlines()[-1]
     assert last.endswith((observe.COMING, "volstore mounts shows how far that is")), last
 
