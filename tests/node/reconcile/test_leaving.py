@@ -12,7 +12,7 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.fleet import fleet_of
 from tests.csi.world import PLUGIN, World, attachment, claim, needs_root, remove_sealed, until
-from tests.node.helpers import _snapshot, rebuild
+from tests.node.helpers import ask_snapshot_route, rebuild
 from tests.node.reconcile.helpers import MAPS, container, done, mounted, release, running, share, told
 from volstore.linux import mountinfo, syscalls
 from volstore.protocol.work import Revoked
@@ -192,7 +192,7 @@ def test_force_and_fences_free_a_volume_however_it_is_stuck(tmp_path: Path) -> N
         two.start()
         fleet.volume()
         until(lambda: fleet.ask("GET", f"/v1/plugin/csi/{PLUGIN}")["NodesHealthy"] == 2, two.text)
-        backup = _snapshot(fleet, "GET")
+        backup = ask_snapshot_route(fleet, "GET")
         *_, last = told(one, Do="mount", Volume="db1", AccessMode="multi-node-multi-writer", Wait=1)
         assert "Failed" in last
 
