@@ -61,6 +61,7 @@ def test_options_of_other_drills_are_refused():
     assert (running.returncode, "makes its own three hosts" in errors) == (2, True)
 
 
+@pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 def test_a_host_that_writes_on_is_turned_off_before_the_next_begins(tmp_path):
     """The outage isn't judged here: the machine may be busy."""
     if why := namespaces.missing():
