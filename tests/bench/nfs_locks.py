@@ -1,6 +1,6 @@
 """How long SQLite waits for the locks of a holder that has lost its power, on qemu guests with the kernel's NFS server.
 
-`python -m tests.bench.nfs_locks` needs what `make test-machines` needs, and takes about ten minutes. The guests mount
+`python -m tests.bench.nfs_locks` needs what `make test-machines` needs, and takes about five minutes. The guests mount
 the export as the plugin does, without a node agent, so the figures show the NFS server's delay alone.
 """
 
@@ -13,7 +13,7 @@ from tests.machines import image
 from tests.machines.cluster import EXPORT, Cluster, until
 from tests.machines.lab import Lab, at_once
 
-PATIENCE = 200
+PATIENCE = 150
 MOUNTS = {"v4": "Nfsvers=4.2", "v3": "Nfsvers=3", "v3-nolock": "Nfsvers=3\nLock=False"}
 """The lines in /etc/nfsmount.conf for each mount."""
 _WRITE = """
@@ -42,12 +42,12 @@ def serve(nas, guests):
 
 
 def mount(guest):
-    sections = (f'[ MountPoint "/run/volstore-exports/{name}" ]\n{lines}\n' for name, lines in MOUNTS.items())
-    guest.write("/etc/nfsmount.conf", "".join(sections))
     guest.write("/root/write.py", _WRITE)
     guest.sh("systemctl start rpcbind.socket rpc-statd")  # NFS 3 needs these for its locks.
-    for name in MOUNTS:
+    for name, lines in MOUNTS.items():
         point = f"/run/volstore-exports/{name}"
+        # If several sections of this kind set one option, mount.nfs heeds only the last of them.
+        guest.write("/etc/nfsmount.conf", f'[ MountPoint "{point}" ]\n{lines}\n')
         guest.sh(f"mkdir -p {point}; mount.nfs nas:{EXPORT}-{name} {point} -o hard,retry=0")
         options = guest.sh(f"findmnt -no OPTIONS {point}")
         assert f"vers={name[1]}" in options, f"{point} has another version than was asked for: {options}"
