@@ -5,6 +5,7 @@ from collections import defaultdict
 
 import pytest
 
+from tests.process.builds import LAST_RELEASE
 from tests.releases import surface, trees
 
 RECORDED = {one: json.loads((trees.RECORDS / one / "surface.json").read_text()) for one in trees.RELEASES}
@@ -45,6 +46,17 @@ def test_all_that_a_release_offered_is_there(release, part, offered):
     found = surface.breaks(RECORDED[release][part], offered[part], part)
     found = [text for text in found if not text.startswith(EXCUSED.get(release, ()))]
     assert not found, "\n".join(sorted(found))
+
+
+def test_the_schemas_of_the_openapi_document_keep_their_names(tmp_path):
+    def fields(tree, name):
+        with trees.server(tree, tmp_path / name) as server:
+            schemas = server.ask("GET", "/v1/openapi.json")[1]["components"]["schemas"]
+        return {f"{name}.{field}" for name, schema in schemas.items() for field in schema.get("properties", ())}
+
+    released = fields(trees.check_out(LAST_RELEASE, tmp_path / "tree", "volstore", "cluster"), "released")
+    assert "WorkView.Attachments" in released
+    assert released - fields(trees.HERE, "present") == set()
 
 
 def function(*parameters):

@@ -141,7 +141,7 @@ class LimitView(View):
     used: int
 
 
-class TakenView(View):
+class SpaceTakenView(View):
     """The space that `Count` disks or snapshots take. `Unmeasured` of them aren't measured yet, and are missing from
     `Bytes`. A block that several of them share is counted for each."""
 
@@ -158,9 +158,9 @@ class StorageView(View):
     `NearlyFull` says that 80% of a limit is used now. `HasFault` says that health reports a fault of this storage.
     """
 
-    bin: TakenView
+    bin: SpaceTakenView
     has_fault: bool
-    kept: TakenView
+    kept: SpaceTakenView
     limits: list[LimitView]
     measure_time: int
     name: str
@@ -168,9 +168,9 @@ class StorageView(View):
     node_id: str
     node_name: str
     plugin_id: str
-    snapshots: TakenView
+    snapshots: SpaceTakenView
     stale: str
-    volumes: TakenView
+    volumes: SpaceTakenView
 
 
 def _is_nearly_full(storage: Storage) -> bool:
@@ -188,9 +188,9 @@ def _why_stale(state: State, storage: Storage) -> str:
 
 
 def _view(state: State, storage: Storage, found: list[Taker]) -> StorageView:
-    def taken(use: str) -> TakenView:
+    def taken(use: str) -> SpaceTakenView:
         some = [taker for taker in found if taker.use == use]
-        return TakenView(bytes_of(some), len(some), sum(taker.bytes is None for taker in some))
+        return SpaceTakenView(bytes_of(some), len(some), sum(taker.bytes is None for taker in some))
 
     def percent(limit: Limit) -> int:
         return limit.used * 100 // (limit.used + limit.available or 1)

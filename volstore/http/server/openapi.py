@@ -36,6 +36,26 @@ _FRESHNESS = {
     "X-Nomad-KnownLeader": ("string", "Whether this server knows a leader"),
     "X-Nomad-LastContact": ("integer", "Milliseconds since this server heard from the leader"),
 }
+_RELEASED_NAMES = {
+    "Operation": "AssignedView",
+    "FenceAttempt": "AttemptView",
+    "FenceDevice": "DeviceWorkView",
+    "Fencing": "FencingView",
+    "Attachment": "HostAttachmentView",
+    "Claim": "HostClaimView",
+    "HostVolume": "HostVolumeWorkView",
+    "Revoked": "RevokedView",
+    "Root": "RootView",
+    "Service": "ServiceWorkView",
+    "Sickness": "SicknessWorkView",
+    "Standby": "StandbyWorkView",
+    "Switch": "SwitchWorkView",
+    "Ticket": "TicketView",
+    "Unexpected": "UnexpectedBody",
+    "Work": "WorkView",
+}
+"""A schema has the name of its class. Releases had other names for these schemas, and a program may look those up, so
+the document has both names."""
 
 
 def document_route(version: str, served: tuple[Route, ...]) -> Route:
@@ -72,6 +92,7 @@ def document(routes: tuple[Route, ...], version: str) -> dict[str, Any]:
     """The whole document as plain data."""
     answers = [endpoint.answer for _, _, endpoint in _operations(routes) if endpoint.answer is not None]
     schemas, components = msgspec.json.schema_components(answers, ref_template="#/components/schemas/{name}")
+    components |= {released: components[name] for name, released in _RELEASED_NAMES.items() if name in components}
     schema_of = dict(zip([repr(answer) for answer in answers], schemas, strict=True))
     paths: dict[str, Any] = {}
     for route, method, endpoint in _operations(routes):
