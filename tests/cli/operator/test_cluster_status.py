@@ -61,14 +61,19 @@ async def test_the_oldest_backup_is_the_last_one_of_the_volume_that_was_saved_lo
     assert re.fullmatch(r"Oldest backup = \w+ ago \(the last one of w\)", lines[-2])
 
 
-async def test_a_dead_host_comes_first_with_its_effects_and_its_service(registries, monkeypatch, cli):
+@pytest.fixture
+async def url(registries, monkeypatch):
+    """The address of a server whose health has the problems of volumes and nodes."""
     with_problems = partial(operator_routes, more_problems=lambda: details(registry.state, Flapping()))
     monkeypatch.setattr("tests.cli.conftest.operator_routes", with_problems)
     registry, url = await registries()
     registry.apply(AdoptLevel(LEVEL))
     monkeypatch.setenv("VOLSTORE_ADDR", url)
     monkeypatch.setattr(overview, "on_terminal", lambda: True)
+    return url
 
+
+async def test_a_dead_host_comes_first_with_its_effects_and_its_service(url, cli):
     def build() -> None:
         alive, dead = Host(url, 1, "db-a", "san", Driver()), Host(url, 2, "db-b", "san")
         send(url, "class/plain", {"PluginID": "san", "DefaultSize": GIB})
@@ -89,6 +94,25 @@ async def test_a_dead_host_comes_first_with_its_effects_and_its_service(registri
     assert "* warning: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
     assert lines[lines.index("Host Server Node Volumes") + 1] == "db-b - down 1"
     assert lines[lines.index("Service on volume State Host Standbys") + 1] == "orders down db-b db-a"
+
+
+async def test_a_full_volume_is_a_warning_unless_its_plugin_warns_of_it_already(url, cli):
+    def build() -> None:
+        host = Host(url, 1, "db-a", "san", Driver())
+        send(url, "class/plain", {"PluginID": "san", "DefaultSize": GIB})
+        for number, id in enumerate(("half", "full", "outgrown")):
+            host.create(id, "plain")
+            host.mount(id, 100 + number, User(CONTAINER, id))
+        host.measure("half", 0.5)
+        host.measure("full", 0.99)
+        host.measure("outgrown", 1.0, "it holds more than its capacity")
+
+    await asyncio.to_thread(build)
+    assert (await shown(cli))[:3] == [
+        "No problems, 2 warnings:",
+        "* warning: volume outgrown is abnormal on node db-a (up), says its plugin: it holds more than its capacity",
+        "* warning: volume full is at least 90% full: delete files, or see volstore volume expand --help",
+    ]
 
 
 async def test_a_token_that_may_not_read_health_is_never_told_that_all_is_well(fleet, cli, monkeypatch):

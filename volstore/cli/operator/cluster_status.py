@@ -20,6 +20,8 @@ _NOT_OFFERED = (403, 404, 405)
 _MOST_ROWS = 12
 """A table has at most so many rows. Those that need attention come first."""
 _MOST_EFFECTS = 4
+_MOST_NAMED = 3
+_ABNORMAL = "volume-abnormal"
 _NODE_ID = re.compile(r"\([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}, (up|down)\)")
 """The servers' texts give the ID and the state of a node after its name."""
 _SAME_ADVICE = re.compile(r": start that host again, or, if that host is off for good: .*")
@@ -31,7 +33,7 @@ Row = dict[str, Any]
 def show_cluster(client: SyncClient, servers: dict[str, str]) -> None:
     """`servers` has the state of each server in one word, by the server's name."""
     health = _offered(client, "health", "/v1/operator/health")
-    _show_problems(health)
+    _show_problems(health, _offered(client, "usage", "/v1/volumes/usage", namespace="*"))
     _show_hosts(servers, _offered(client, "nodes", "/v1/nodes", storage="true") or [])
     show_storage(client)
     _show_services(_offered(client, "services", "/v1/volumes/services", namespace="*") or [])
@@ -55,13 +57,32 @@ def _counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def _show_problems(health: Row | None) -> None:
+def _of_full_volumes(usage: Row | None, details: Sequence[Row]) -> list[str]:
+    """Word the warning about full volumes, for which health has no problem. As in the console, a volume that its plugin
+    calls abnormal has a warning already, and isn't counted again."""
+    if usage is None:
+        return []
+    abnormal = {(problem["Namespace"], problem["VolumeID"]) for problem in details if problem["Kind"] == _ABNORMAL}
+    full = [(volume["Namespace"], volume["ID"]) for volume in usage["Fullest"] if volume["NearlyFull"]]
+    names = [_name(*key) for key in full if key not in abnormal]
+    count = usage["NearlyFull"] - (len(full) - len(names))
+    if not count:
+        return []
+    some = ", ".join(names[:_MOST_NAMED]) + (", …" if count > _MOST_NAMED else "")
+    subject = f"volume {some} is" if count == 1 else f"{count} volumes ({some}) are"
+    return [f"{subject} at least 90% full: delete files, or see volstore volume expand --help"]
+
+
+def _show_problems(health: Row | None, usage: Row | None) -> None:
     if health is None:
         echo("Problems aren't shown, because your token may not read the cluster's health.")
         return
     warnings = set(health.get("Warnings", ()))
     # An older server doesn't group the problems by their causes.
     causes = health.get("Causes") or [{"Text": text, "Effects": ()} for text in (*health["Problems"], *warnings)]
+    for text in _of_full_volumes(usage, health.get("Details", ())):
+        warnings.add(text)
+        causes.append({"Text": text, "Effects": ()})
     warned = sum(cause["Text"] in warnings for cause in causes)
     verdict = _counted(len(causes) - warned, "problem") if len(causes) > warned else "No problems"
     echo(verdict + (f", {_counted(warned, 'warning')}" if warned else "") + (":" if causes else "."))
@@ -115,7 +136,11 @@ def _show_services(services: list[Row]) -> None:
 
 
 def _label(row: Row) -> str:
-    return str(row["VolumeID"]) if row["Namespace"] == "default" else f"{row['Namespace']}/{row['VolumeID']}"
+    return _name(row["Namespace"], row["VolumeID"])
+
+
+def _name(namespace: str, volume_id: str) -> str:
+    return volume_id if namespace == "default" else f"{namespace}/{volume_id}"
 
 
 def _volume_backups(client: SyncClient) -> list[tuple[str, str]]:
