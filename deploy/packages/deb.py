@@ -31,6 +31,8 @@ _DOCUMENTS = (
     "CHANGELOG.md",
     "LICENSE",
     "docs",
+    "deploy/drivers.md",
+    "deploy/init.md",
     "deploy/prometheus",
     "deploy/proxy",
 )

@@ -26,7 +26,7 @@ WALKED = [
     ("deploy/init", "Add and replace a server by hand"),
 ]
 if os.environ.get("WHOLE_GUIDE"):  # `make try-guide`: each start of a server costs seconds of the processor
-    WALKED[2:2] = [("docs/cluster", "Restart all servers"), ("docs/recovery", "A lost disk")]
+    WALKED[2:2] = [("docs/cluster", "Restart all servers"), ("deploy/init", "A lost disk")]
 _BLOCK = re.compile(r"^```(sh)?\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "-- done\n"
 _HOME = "/home/you"

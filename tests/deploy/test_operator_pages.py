@@ -75,7 +75,11 @@ def test_wrong_commands_and_options_are_found() -> None:
     assert unknown_in(["operator", "health", "--watch", "--wach"]) == ["--wach"]
 
 
-def test_the_table_of_alerts_has_each_one_with_its_severity() -> None:
+def test_each_alert_explains_itself() -> None:
+    """The manual lists no alerts, and promises these fields instead."""
     (group,) = yaml.safe_load((ROOT / "deploy/prometheus/rules.yaml").read_text())["groups"]
-    listed = dict(re.findall(r"^\| `(Volstore\w+)` \| (\w+) \|", text_of("monitoring"), re.MULTILINE))
-    assert listed == {rule["alert"]: rule["labels"]["severity"] for rule in group["rules"]}
+    for rule in group["rules"]:
+        assert rule["labels"]["severity"] in ("warning", "critical"), rule["alert"]
+        assert rule["annotations"]["summary"], rule["alert"]
+        assert rule["annotations"]["action"], rule["alert"]
+    assert set(re.findall(r"`(Volstore\w+)`", text_of("monitoring"))) <= {rule["alert"] for rule in group["rules"]}

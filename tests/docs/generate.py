@@ -1,4 +1,4 @@
-"""Writes the manual's pages of settings and metrics from the code: `make docs`."""
+"""Writes the manual's page of settings and its table of metrics from the code: `make docs`."""
 
 from __future__ import annotations
 
@@ -24,6 +24,7 @@ from volstore.server.config.settings import SETTINGS
 
 DOCS = Path(__file__).parents[2] / "docs"
 _MARK = "<!-- Written by `make docs` from the code. Change the code's texts, not this file. -->"
+_MARK_OF_THE_REST = "<!-- `make docs` writes the rest of this file from the code. Change the code's texts instead. -->"
 
 _SETTINGS = """\
 # Settings
@@ -50,24 +51,14 @@ These are the settings of `volstore node run`. The key `state_dir` is also the f
 volumes stay mounted.
 """
 
-_METRICS = """\
-# Metrics
-
-Each server serves these metrics at `/v1/metrics?format=prometheus`. [Monitoring](monitoring.md#metrics-and-alerts) has
-the alerts. Counters and histograms begin at the server's start. Every server reports the metrics of nodes, mounts and
-plugins for the whole cluster, so take their maximum and not their sum. Some metrics appear only once they apply: with
-TLS, after a backup, or with the first node agent. The servers replicate each change as an *entry* in the Raft log, and
-an *index* is the number of an entry.
-"""
-
 
 def pages() -> dict[str, str]:
     """The text of each page, by the name of its file."""
-    parts = {
-        "settings.md": (_SETTINGS, _SERVER, _settings(SETTINGS), _NODE_AGENT, _settings(NODE_SETTINGS)),
-        "metrics.md": (_METRICS, _table(("metric", "type", "labels", "meaning"), map(_metric_row, _metrics()))),
-    }
-    return {name: "\n".join((f"{_MARK}\n", *texts)) for name, texts in parts.items()}
+    settings = (f"{_MARK}\n", _SETTINGS, _SERVER, _settings(SETTINGS), _NODE_AGENT, _settings(NODE_SETTINGS))
+    by_hand, mark, _ = (DOCS / "monitoring.md").read_text(encoding="utf-8").partition(_MARK_OF_THE_REST)
+    assert mark, "monitoring.md has lost the line after which the metrics are listed"
+    metrics = _table(("metric", "type", "labels", "meaning"), map(_metric_row, _metrics()))
+    return {"settings.md": "\n".join(settings), "monitoring.md": f"{by_hand}{mark}\n\n{metrics}"}
 
 
 def _table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

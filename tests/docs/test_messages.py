@@ -9,7 +9,8 @@ ROOT = Path(__file__).parents[2]
 OF_OTHER_PROGRAMS = {
     *("context deadline exceeded", "reading contents of volume", "no such file or directory"),  # podman
     *("no volume plugin with name", "cannot access plugin"),  # podman
-    *("error looking up volume plugin", 'plugin "volstore" not found'),  # Docker
+    *("error looking up volume plugin", 'plugin "volstore" not found', "volume name must be unique"),  # Docker
+    "Refusing activation of partial LV",  # LVM
     *("Operation not permitted", "Stale file handle", "Input/output error", "No space left on device"),  # the kernel
 }
 _BETWEEN_LINES_OF_A_STRING = re.compile(r'"\s*\n\s*f?"')

@@ -74,7 +74,7 @@ _GAUGES = (
     (MOUNT_BROKEN, "host_mounts_broken", "Mounted volumes whose file systems don't work"),
     (MOUNT_MISSING, "host_mounts_missing", "Volumes that a running node has claimed but not mounted"),
     (START_REFUSED, "host_starts_refused", "Containers and mounts that can't start, as their volumes are refused"),
-    (NODE_DOWN, "host_down_with_volumes", "Nodes that are down, keep volumes and aren't fenced"),
+    (NODE_DOWN, "host_down_with_volumes", "Nodes that are down, still have volumes and aren't fenced"),
     (HOST_VOLUME_UNAVAILABLE, "host_volumes_unavailable", "Host volumes that their nodes have lost"),
     (VOLUME_ABNORMAL, "volumes_abnormal", "Mounted volumes in which their plugins report a fault"),
     (PLUGIN_UNHEALTHY, "plugins_unhealthy", "Plugins without a healthy node instance or needed controller"),
@@ -180,7 +180,7 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
     yield gauge("volume_backups_doubtful", "Volumes whose last backup failed, is empty or is inconsistent", doubtful)
     down = counts[SERVICE_DOWN] + counts[STANDBYS_BLOCKED]
     yield gauge("services_down", "Services of volstore run that should run and don't", down)
-    yield gauge("services_failing", "Services of volstore run that keep failing", counts[SERVICE_FAILING])
+    yield gauge("services_failing", "Services of volstore run that fail repeatedly", counts[SERVICE_FAILING])
     yield gauge("services_without_standby", "Volumes with automatic failover and no usable standby", counts[NO_STANDBY])
     by_state = dict.fromkeys(STATES, 0)
     for row in attachments.rows:

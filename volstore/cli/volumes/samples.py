@@ -1,7 +1,7 @@
 """The example files that `volume init` writes. A server in --dev mode accepts them unchanged."""
 
 SAMPLE_HCL = """\
-# A volume for `volstore volume register` (and `nomad volume register`).
+# A volume for `volstore volume apply` (and `nomad volume register`).
 type = "csi"
 
 # The name for volstore and for jobs, unique in its namespace.

@@ -309,7 +309,7 @@ SETTINGS: tuple[Setting, ...] = (
         "acl_bootstrap_hash",
         "SHA256",
         sha256,
-        "The SHA-256 hash of the first management token's secret. It keeps a stranger from creating that token before "
+        "The SHA-256 hash of the first management token's secret. It stops a stranger from creating that token before "
         "you do.",
         "none",
         True,
