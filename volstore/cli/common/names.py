@@ -20,7 +20,7 @@ class FirstScreen(NamedTuple):
 FIRST_SCREENS = {
     "": FirstScreen(
         (
-            "volstore volume create db1",
+            "volstore volume create db1 --class nfs",
             "docker run --volume-driver volstore -v db1:/data busybox touch /data/file",
             "volstore status",
         ),
@@ -32,7 +32,7 @@ FIRST_SCREENS = {
     ),
     "volume": FirstScreen(
         (
-            "volstore volume create db1 --size 10GiB",
+            "volstore volume create db1 --class nfs --size 10GiB",
             "volstore volume snapshot create db1 monday",
             "volstore volume revert db1 monday",
         ),
