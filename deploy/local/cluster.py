@@ -96,7 +96,7 @@ def main() -> int:
         print(
             f"The servers answer at {', '.join(urls)}; Ctrl-C stops them.\nTry in a second terminal:\n"
             f"  export PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH VOLSTORE_ADDR={','.join(urls)}\n"
-            "  volstore volume init - | volstore volume apply -\n"
+            "  volstore volume init - | volstore volume register -\n"
             "  volstore server members\n"
             f"In a browser: {urls[0]}/ui/",
             flush=True,
