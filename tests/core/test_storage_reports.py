@@ -40,10 +40,12 @@ class Watched(Site):
         super().__init__(**quirks)
         self.board, self.now = StorageBoard(b"1"), 1000.0
 
-    def report(self, node="n1", percent=10, *, kind=SPACE, lists=True, **more):
+    def report(self, node="n1", percent=10, *, kind=SPACE, lists=True, disk_bytes=10 * MIB, **more):
         driver = self.drivers[node]
         contents = Contents(
-            dict.fromkeys(driver.disks, (10 * MIB, 5)), dict.fromkeys(driver.snapshots, (20 * MIB, 5)), self.state.index
+            dict.fromkeys(driver.disks, (disk_bytes, 5)),
+            dict.fromkeys(driver.snapshots, (20 * MIB, 5)),
+            self.state.index,
         )
         limits = (Limit(kind, percent * MIB, (100 - percent) * MIB, "run `lvextend`"),)
         shared_id = "" if driver.topology else "1f"
@@ -82,6 +84,14 @@ def test_a_warning_comes_at_80_percent_and_goes_with_its_cause(site, kind):
         site.report(percent=percent, kind=kind)
         seen += site.kinds() or [""]
     assert seen == ["", "", *["storage-nearly-full"] * 2, *["storage-full"] * 2, ""]
+
+
+def test_nobody_is_advised_to_destroy_disks_that_take_no_room(site):
+    site.made("rows", "old")
+    site.done(DeleteVolume("default", "old"))
+    site.report(percent=97, disk_bytes=0)
+    (problem,) = site.problems()
+    assert problem.text.split(". ")[1] == "The bin holds nothing there"
 
 
 def test_the_advice_goes_by_what_takes_the_room(site):

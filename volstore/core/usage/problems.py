@@ -169,8 +169,9 @@ class _Ways:
         return self._text(total)
 
     def _bin(self, some: list[storages.Taker]) -> str:
-        """A few volumes are named in the command, so that their namespace keeps its bin on other storages."""
-        if not some:
+        """A few volumes are named in the command, so that their namespace keeps its bin on other storages. Nobody is
+        advised to destroy disks that are known to take no room."""
+        if not any(self._weight(taker) or taker.bytes is None for taker in some):
             return "The bin holds nothing there"
         commands = []
         for namespace in list(dict.fromkeys(taker.row.namespace for taker in some))[:_NAMED]:
