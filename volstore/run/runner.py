@@ -110,6 +110,7 @@ class Runner:
             return {**asked, "Turn": news.turn, "InTurn": self._in_turn, **self._standing.fields()}
 
         async for line in self._agent.ask("standby", request):
+            was_mounting = news.has_turn and self._in_turn and self._turn is None
             if line["Kind"] in ("turn", "queued"):
                 news.agent_takes_reports, news.agent_takes_standing = "Turn" in line, "TakesStanding" in line
                 if not news.agent_takes_reports and (others or service.addresses):
@@ -121,7 +122,8 @@ class Runner:
             elif line["Kind"] == "fenced":
                 news.has_turn, news.is_fenced = False, True
             self._waits = f"standby: {line['Text']}"
-            if not self._is_busy and not news.has_turn:
+            # The line that calls a mount off gives the reason. It is said here, as the next line may follow at once.
+            if (was_mounting or not self._is_busy) and not news.has_turn:
                 news.say(self._waits)
             news.wake()
 
@@ -144,8 +146,6 @@ class Runner:
                     end = await self._turn.serve()
                 else:
                     end = End()
-                    if not self._news.ending:
-                        self._news.say(self._waits)
             except Failed as error:
                 end = End(1, FAILED, error.message.removeprefix("Error: "))
                 raise
