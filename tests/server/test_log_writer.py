@@ -216,3 +216,20 @@ sys.exit(os.fstat(kept).st_size)
     file = str(tmp_path / "journal")
     ended = subprocess.run(["sh", "-c", with_closed, sys.executable, script, file], check=False)
     assert ended.returncode == 0
+
+
+def test_a_flush_waits_for_the_line_that_reports_dropped_lines(pipe: tuple[int, int]) -> None:
+    writer, is_reporting, may_report = LogWriter(pipe[1]), threading.Event(), threading.Event()
+
+    def report(dropped: int, reason: str) -> None:
+        is_reporting.set()
+        may_report.wait(60)
+        writer.write(f"{dropped} dropped\n")
+
+    writer.written_again = report
+    writer.lost()
+    writer.write("on\n")
+    assert is_reporting.wait(60)
+    threading.Timer(0.1, may_report.set).start()
+    assert writer.flush(60)
+    assert os.read(pipe[0], 99) == b"on\n1 dropped\n"

@@ -64,6 +64,8 @@ class LogWriter:
         self._error = ""
         self._dropped_at = 0.0
         self._unreported, self._unreported_error = 0, ""
+        self._is_reporting = False
+        """Whether `written_again` is about to queue its line, for which a flush must wait too."""
 
     def write(self, text: str) -> None:
         """Queue `text`, which ends with a newline. Never waits for the stream, and raises nothing."""
@@ -102,7 +104,7 @@ class LogWriter:
         """Wait at most `seconds` until all lines are written, and return whether they are. If the stream is failing,
         this doesn't wait."""
         with self._changed:
-            self._changed.wait_for(lambda: not self._bytes or bool(self._error), seconds)
+            self._changed.wait_for(lambda: not (self._bytes or self._is_reporting) or bool(self._error), seconds)
             return not self._bytes
 
     def _drop(self) -> None:
@@ -136,12 +138,15 @@ class LogWriter:
                 self._writing_since = None
                 self._unreported_error = error or self._unreported_error
                 unreported, reason = self._unreported, self._unreported_error
-                report = self._bytes < self._most_bytes // 2
-                if report:
+                self._is_reporting = self._bytes < self._most_bytes // 2 and bool(unreported or reason)
+                if self._is_reporting:
                     self._unreported, self._unreported_error = 0, ""
                 self._changed.notify_all()
-            if report and (unreported or reason):
+            if self._is_reporting:
                 self.written_again(unreported, reason or "its reader was too slow")
+                with self._changed:
+                    self._is_reporting = False
+                    self._changed.notify_all()
 
     def _write_all(self, line: bytes) -> str:
         """Write the line, however long that takes. Returns the last error that occurred meanwhile, or "" if none
