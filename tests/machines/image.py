@@ -23,11 +23,12 @@ PACKAGES = (
     " sudo e2fsprogs xfsprogs lvm2 thin-provisioning-tools open-iscsi multipath-tools sg3-utils targetcli-fb tgt"
     " nfs-common nfs-kernel-server cifs-utils samba bindfs fuse3"
     " python3-pexpect python3-pycurl ipmitool openipmi postgresql podman crun conmon netavark"
+    " drbd-utils wireguard-tools docker.io"
 )
 _DISABLED = (
     "nfs-server rpcbind.service rpcbind.socket nfs-blkmap tgt rtslib-fb-targetctl openipmi ipmievd smbd nmbd"
     " samba-ad-dc postgresql podman.service podman.socket podman-restart podman-auto-update.service"
-    " multipathd.service multipathd.socket"
+    " multipathd.service multipathd.socket docker.service docker.socket containerd"
 )
 _MASKED = "getty.target systemd-logind timers.target e2scrub_reap systemd-pstore"
 _BOOT_MODULES = "virtio_pci virtio_blk virtio_net virtio_console virtio_rng crc32c_generic ext4 9pnet_virtio 9p"

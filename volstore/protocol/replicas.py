@@ -8,6 +8,13 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from volstore.protocol.messages import Count, Message, StrictBody
+
+PORTS = range(7800, 8800)
+"""Each replicated disk has one of these TCP ports, on both of its hosts. The number of its DRBD device is the same."""
+CONTENT = "content"
+"""This key of a replicated volume's context names its file system, or is "block"."""
+
 # The states of a copy in the log.
 
 CURRENT = "current"
@@ -35,6 +42,8 @@ LET_GO = "let-go"
 """I am not primary."""
 DETACHED = "detached"
 """My disk isn't attached: it has failed, or my host has started anew."""
+FORMATTED = "formatted"
+"""I am the owner of a blank disk, and have made its file system."""
 
 
 class Copy(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -48,7 +57,7 @@ class Copy(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=
 
 
 class Pair(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
-    """All that the log has decided about a volume's two copies. The last four fields have a copy's ID, or ""."""
+    """All that the log has decided about a volume's two copies. The fields of text have a copy's ID, or ""."""
 
     copies: tuple[Copy, Copy]
     epoch: int = 1
@@ -61,6 +70,8 @@ class Pair(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=
     """The copy whose `IN_STEP` was the last accepted request, and waits for the same word from the other copy."""
     chosen: str = ""
     """The copy that an operator has declared current, until it is the source of a resync."""
+    blank: bool = False
+    """No user has had the disk yet. Only a blank disk is ever formatted, whatever its blocks look like."""
 
     def sides(self, node_id: str) -> tuple[Copy, Copy]:
         """Return the copy on this node, which must have one, and then the other copy."""
@@ -83,3 +94,101 @@ class Orders(Struct, frozen=True):
     `pair` nor act on it."""
     recalled: bool = False
     """Whether the servers have had this host's stored pair since `doubted_since`."""
+
+
+class Replica(Message, frozen=True, kw_only=True):
+    """A replicated disk of which a node has a copy. It is part of the node's work, and the answer to a request."""
+
+    content: str
+    external_id: str
+    minor: int
+    orders: Orders
+    plugin_id: str
+    port: int
+    secret: str
+    size: int
+
+    def __repr__(self) -> str:
+        """Leave out the secret."""
+        return f"Replica({self.external_id}, {self.orders})"
+
+
+class RetiredCopy(Message, frozen=True, kw_only=True):
+    """A copy that was replaced, or whose disk was deleted. Its host stops it, and removes its data if `erase` is set.
+    A copy that is merely missing from the work is left as it is."""
+
+    copy_id: str
+    erase: bool = False
+    external_id: str
+    plugin_id: str
+
+
+class CopyRequest(StrictBody, frozen=True, kw_only=True):
+    """The body of `PUT /v1/node/:id/copy-request`. The answer is a `Granted`."""
+
+    copy_id: str
+    epoch: Count
+    external_id: str
+    plugin_id: str
+    request: str
+
+
+class Granted(Message, frozen=True, kw_only=True):
+    """`epoch` is the epoch that the accepted request began. If `replica` is in a later epoch, the grant is over."""
+
+    epoch: int
+    replica: Replica
+
+
+class Recall(StrictBody, frozen=True, kw_only=True):
+    """The body of `PUT /v1/node/:id/copy-recall`."""
+
+    external_id: str
+    pair: Pair
+    plugin_id: str
+    since: Count
+
+
+# What can be wrong with a copy, as its host sees it.
+
+DISK_FAILED = "disk-failed"
+"""The copy's storage gives errors, is full or can't be found. The host tries it again by itself."""
+DISK_LOST = "disk-lost"
+"""The host's storage works, and doesn't have the copy."""
+SPLIT_BRAIN = "split-brain"
+NEEDS_RESET = "needs-reset"
+"""The host must give the volume up, and can't, because its kernel uses the mount."""
+STUCK = "stuck"
+"""A step fails again and again."""
+UNLISTED = "unlisted"
+"""The host has this copy, and its work doesn't mention the copy."""
+
+
+class CopyReport(StrictBody, frozen=True, kw_only=True):
+    """What a host sees of one copy. Reports inform people, and never make a copy current.
+
+    - `connected` says that DRBD reaches the other copy, and `frozen` that it holds all reads and writes.
+    - `disk` is DRBD's word for the copy's disk, such as "UpToDate". It is "Diskless" until the copy has started.
+    - `percent` is how far the copy has caught up, while it is the target of a resync.
+    - `size` is the size of the DRBD device in bytes, or 0.
+    - `fault` is one of the words above or "", and `detail` has its cause.
+    """
+
+    connected: bool = False
+    copy_id: str
+    detail: str = ""
+    disk: str = "Diskless"
+    external_id: str
+    fault: str = ""
+    frozen: bool = False
+    percent: Count | None = None
+    plugin_id: str
+    size: Count = 0
+
+
+class CopiesReport(StrictBody, frozen=True, kw_only=True):
+    """The body of `PUT /v1/node/:id/copies`, which a host sends whole after each change. `erased` has the IDs of the
+    retired copies of which nothing is left."""
+
+    copies: list[CopyReport] = []
+    erased: list[str] = []

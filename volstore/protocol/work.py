@@ -11,6 +11,7 @@ from typing import Any
 
 from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.protocol.messages import Message
+from volstore.protocol.replicas import Replica, RetiredCopy
 
 ATTACHING, ATTACHED, LEAVING, DETACHING = "attaching", "attached", "leaving", "detaching"
 FILE_SYSTEM, BLOCK_DEVICE = "file-system", "block-device"
@@ -285,7 +286,9 @@ class Work(Message, frozen=True, kw_only=True):
     host_volumes: list[HostVolume] = []
     index: int
     operations: list[Operation] = []
+    replicas: list[Replica] = []
     restored_index: int = 0
+    retired_copies: list[RetiredCopy] = []
     revoked: list[Revoked] = []
     standbys: list[Standby] = []
     tickets: list[Ticket] = []
