@@ -398,6 +398,17 @@ CALLS: dict[str, Call] = {
         "Storage", Message(volume_id=(1, STRING), target_path=(2, STRING)), Message(), package="volstore.v1"
     ),
     "RemoveBackupSnapshots": Call("Storage", Message(), Message(), package="volstore.v1"),
+    # A node agent makes these three calls for replicated volumes. plugins/replicated/__init__.py explains them.
+    "ProvideCopy": Call(
+        "Storage",
+        Message(
+            volume_id=(1, STRING), copy_id=(2, STRING), pool=(3, STRING), capacity_bytes=(4, INT), may_create=(5, BOOL)
+        ),
+        Message(data_device=(1, STRING), meta_device=(2, STRING)),
+        package="volstore.v1",
+    ),
+    "RemoveCopy": Call("Storage", Message(volume_id=(1, STRING), copy_id=(2, STRING)), EMPTY, package="volstore.v1"),
+    "FormatDisk": Call("Storage", Message(volume_id=(1, STRING)), EMPTY, package="volstore.v1"),
 }
 
 
