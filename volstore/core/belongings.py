@@ -231,6 +231,8 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("disks", WORLD),
     OfCluster("history", WORLD),
     OfCluster("replicas", WORLD),
+    OfCluster("copy_reports", WORLD),
+    OfCluster("retired_copies", WORLD),
     # The remaining tables are the cluster's own bookkeeping, which no user sets.
     OfCluster("acl-keys", WORLD),
     OfCluster("acl-one-time", WORLD),

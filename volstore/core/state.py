@@ -31,7 +31,7 @@ from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Name
 from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, NodePool, Plugin
 from volstore.core.nodes.tables import Draining, Instances, Nodes
 from volstore.core.refused.rows import RefusedUses
-from volstore.core.replicas.rows import ReplicatedDisk
+from volstore.core.replicas.tables import Replicas
 from volstore.core.schedules.rows import Schedules
 from volstore.core.standbys.tables import Standbys
 from volstore.core.store import snapshot
@@ -124,7 +124,7 @@ class State:
         self.restore_pauses: Table[str, RestorePause] = Table("restore_pause", RestorePause, lambda row: "")
         self.ancestors: Table[tuple[int, int], Ancestor] = Table("ancestors", Ancestor, lambda row: row.key)
         self.volume_backups = VolumeBackups(self.tombstones, self.note)
-        self.replicas: Table[tuple[str, str], ReplicatedDisk] = Table("replicas", ReplicatedDisk, lambda row: row.key)
+        self.replicas = Replicas()
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -161,7 +161,7 @@ class State:
         yield Stored(self.ancestors, self.ancestors.load, bool(self.ancestors))
         yield Stored(self.held_names, self.held_names.load, bool(self.held_names))
         yield from self.volume_backups.stored()
-        yield Stored(self.replicas, self.replicas.load, bool(self.replicas))
+        yield from self.replicas.stored()
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""
