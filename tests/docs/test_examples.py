@@ -94,12 +94,13 @@ def test_from_top_to_bottom_on_one_data_directory(page, tmp_path):
     compare(session, outputs(session, f"127.0.0.1:{PORT}", tmp_path, _APART))
 
 
-def test_the_quick_start_has_the_commands_that_run_on_guests():
-    """tests/machines/test_readme.py runs the README's lines for nodes, so the quick start must have the same ones."""
-    for_nodes = re.compile(r"^(.*?) +# on (each node|a|b)$", re.MULTILINE)
-    tested = for_nodes.findall((ROOT / "README.md").read_text(encoding="utf-8"))
-    assert tested
-    assert for_nodes.findall((ROOT / "docs/quickstart.md").read_text(encoding="utf-8"))[: len(tested)] == tested
+def test_the_real_cluster_takes_at_most_twenty_commands_and_each_says_where_it_runs():
+    section = (ROOT / "README.md").read_text(encoding="utf-8").split("\n## A real cluster\n")[1].split("\n## ")[0]
+    blocks = re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
+    commands = "".join(blocks).replace("\\\n", "").splitlines()
+    files_to_write = ("pg.service", "s3.env")
+    assert 0 < len(commands) <= 20 - len(files_to_write)
+    assert [line for line in commands if not re.search(r" # (in the clone|on .+)$", line)] == []
 
 
 async def test_the_examples_in_python(started, capsys):
