@@ -20,6 +20,7 @@ from tests.machines.lab import HUB, SAN, at_once
 NAS = "10.0.0.9"
 """Guests also know it by the name `nas`."""
 EXPORT = "/export/volumes"
+OWN_DISK_BYTES = 2**30
 
 _LIBRARIES = [Path(path) for path in sys.path if Path(path).is_dir() and any(Path(path).glob("*.dist-info"))]
 _PROGRAM = {
@@ -104,11 +105,13 @@ class Cluster:
     def guest(self, name):
         """The guest of this name, switched on, with volstore installed. The first call boots it.
 
-        `a` is at 10.0.0.11, `b` at 10.0.0.12, and so on to `z`. /opt/source in the guest is this checkout.
+        `a` is at 10.0.0.11, `b` at 10.0.0.12, and so on to `z`. /opt/source in the guest is this checkout. The
+        empty disk /dev/disk/by-id/virtio-own-NAME belongs to this guest alone.
         """
         if name not in self._guests:
             number = 11 + ord(name) - ord("a")
-            guest = self.lab.machine(name, number, _PROGRAM | _DRIVERS | _RESTIC, self.shared_disks)
+            disks = [*self.shared_disks, self.lab.disk(f"own-{name}", OWN_DISK_BYTES)]
+            guest = self.lab.machine(name, number, _PROGRAM | _DRIVERS | _RESTIC, disks)
             guest.sh(_INSTALL)
             self._guests[name] = guest
         return _switched_on(self._guests[name])

@@ -15,6 +15,7 @@ import pytest
 from tests.machines import image
 from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab
+from tests.machines.replicas import Replicas
 
 
 @pytest.fixture(scope="session")
@@ -28,7 +29,7 @@ def guest_image():
 
 def _scope_of_cluster(fixture_name, config):
     """Each file gets a new cluster, because a guest loses its iSCSI disks at a boot. The plugins of those disks would
-    keep the cluster unhealthy, and the guest busy, in all later files. CI's two short scenarios boot no guest twice."""
+    keep the cluster unhealthy, and the guest busy, in all later files. CI's short scenarios boot no guest twice."""
     return "session" if config.option.markexpr == "short_scenario" else "module"
 
 
@@ -43,6 +44,20 @@ def own_cluster(guest_image):
     """For a scenario that needs fresh guests, or that leaves its guests unfit for others."""
     with Lab(guest_image) as lab:
         yield Cluster(lab)
+
+
+@pytest.fixture(scope=_scope_of_cluster)
+def replicas_as_left(cluster):
+    replicas = Replicas(cluster)
+    replicas.start()
+    return replicas
+
+
+@pytest.fixture
+def replicas(replicas_as_left):
+    """A replicated volume with a writer and a standby, and without the faults that a failed scenario has left."""
+    replicas_as_left.heal()
+    return replicas_as_left
 
 
 def pytest_collection_modifyitems(items):

@@ -50,7 +50,8 @@ esac
 
 
 class Machine:
-    """`Lab.machine` makes one. Its `folder` has `console`, with the messages of the kernel and of systemd."""
+    """`Lab.machine` makes one. Its `folder` has `console`, with the messages of the kernel and of systemd, and
+    `ttyS1`, with all that the guest's programs write to that serial port."""
 
     def __init__(self, lab, name, number, binds, disks):
         self.lab, self.name, self.number, self.binds, self.disks = lab, name, number, binds, disks
@@ -81,6 +82,7 @@ class Machine:
         image = self.lab.image
         options = f"""-accel tcg -m 1024 -nodefaults -display none -monitor stdio -serial chardev:log
             -chardev file,id=log,append=on,path={self.folder}/console -kernel {image.kernel} -initrd {image.initrd}
+            -chardev file,id=second,append=on,path={self.folder}/ttyS1 -serial chardev:second
             -drive if=none,id=root,cache=unsafe,file={self.folder}/disk.qcow2 -device virtio-blk,drive=root
             -netdev tap,id=net,ifname=tap{self.number},script=no,downscript=no
             -device virtio-net,netdev=net,romfile=,mac=02:00:00:00:00:{self.number:02x}
