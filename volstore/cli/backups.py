@@ -367,7 +367,7 @@ def backup() -> None:
     """Save, list, restore and prune backups of the registry. They don't contain the data on volumes.
 
     A backup contains the whole registry, secrets included. Only its owner can read the file; store it as you store
-    secrets. Servers with a backup_key_file encrypt their backups; keep a copy of the keys away from the backups.
+    secrets. Servers with a backup_key_file encrypt their backups; store a copy of the keys away from the backups.
 
     A PLACE is a folder, or s3://BUCKET/FOLDER in S3-compatible storage. The keys for it are looked for as Amazon's
     tools do, in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or in ~/.aws. For other storage than Amazon's,

@@ -155,7 +155,7 @@ def report(client: SyncClient, file: str, heartbeat: bool) -> None:
     """Report nodes and allocations from a FILE, for use with your own scheduler.
 
     It is JSON: {"Nodes": [...], "Allocations": [...]}, as `PUT /v1/node/ID` and `PUT /v1/allocations` take them. A node
-    without a "Status" is ready. With --heartbeat it keeps running and sends the nodes' heartbeats, and reports nodes
+    without a "Status" is ready. With --heartbeat it goes on running, sends the nodes' heartbeats, and reports nodes
     again that the registry has forgotten. A node with a plugin:
 
     \b

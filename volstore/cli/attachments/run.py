@@ -141,7 +141,7 @@ def _duration(flag: str, default: str, help: str) -> Callable[[Callable[..., int
 )
 @click.option("--on-start", metavar="SHELL-COMMAND", help="Run this before COMMAND, which starts only if it succeeds.")
 @click.option("--on-stop", metavar="SHELL-COMMAND", help="Run this after COMMAND, before the volume is released.")
-@click.option("--health-cmd", metavar="SHELL-COMMAND", help="Leave this host when this check keeps failing.")
+@click.option("--health-cmd", metavar="SHELL-COMMAND", help="Leave this host when this check fails repeatedly.")
 @_duration("--health-interval", "10s", "The pause between two checks.")
 @_duration("--health-timeout", "10s", "A check that takes longer has failed.")
 @click.option(

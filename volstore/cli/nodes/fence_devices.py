@@ -259,7 +259,7 @@ def _row(switch: dict[str, Any]) -> list[str]:
 @_NODE
 @connected
 def delete(client: SyncClient, node: str) -> None:
-    """Remove all a node's fence devices. It keeps the automatic volumes that it has, and gets no others."""
+    """Remove all a node's fence devices. Its automatic volumes stay, but it gets no others."""
     with failing("deleting fence device"):
         client.delete(_path(client, node))
     echo(f"Node {node} has no fence device")

@@ -35,7 +35,7 @@ _MUST_BE_RESET = (
     ],
 )
 @click.argument("node_id", metavar="NODE")
-@click.option("--reason", default="", help="Why; it is kept and shown.")
+@click.option("--reason", default="", help="A reason, which is recorded and shown.")
 @click.option("--force", is_flag=True, help="Also while its agent is heard.")
 @click.option("--power-off", is_flag=True, help="Have its fence device switch it off, and wait for the proof.")
 @click.option("--off", is_flag=True, help="End the fence: let it have volumes again.")

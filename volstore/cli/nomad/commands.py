@@ -67,7 +67,7 @@ def _of_nomad(function: Callable[..., Any]) -> Callable[..., Any]:
     help="Of new volumes of which Nomad tells none.",
 )
 @click.option("--attachment-mode", metavar="MODE", default="file-system", show_default=True, help="The same.")
-@click.option("--follow", is_flag=True, help="Stay, and keep volstore in step with Nomad.")
+@click.option("--follow", is_flag=True, help="Go on running, and copy Nomad's changes as they happen.")
 def nomad(
     namespace: str,
     into: str | None,

@@ -142,7 +142,7 @@ def remove_peer(client: SyncClient, peer_id: str | None, peer_address: str | Non
 @click.argument("raft_address", metavar="HOST:PORT")
 @connected
 def move_peer(client: SyncClient, name: str, raft_address: str) -> None:
-    """Tell the cluster the new raft address of the member NAME, which keeps its disk.
+    """Tell the cluster the new raft address of the member NAME, whose disk is unchanged.
 
     Start its server there with the new --raft-advertise, before or afterwards.
     """
@@ -175,10 +175,10 @@ def transfer_leadership(client: SyncClient, peer_id: str | None, peer_address: s
 @click.option("--forget-past", is_flag=True, help="Also remove the data for backups of earlier moments.")
 @connected
 def compact(client: SyncClient, forget_past: bool) -> None:
-    """Write a new snapshot and log on the server at --address, and remove older data. Servers do that themselves when
-    their log has grown. Doing it now frees disk space, and leaves no data that is encrypted with an earlier key. The
-    log's last entries, and kept logs and snapshots (log_retention), still have old secrets until --forget-past removes
-    them. It says what had to stay for a member that lags.
+    """Have the server at --address write its registry to disk anew, and shorten its log. Servers do that themselves
+    when their log has grown. Doing it now frees disk space, and leaves no data that is encrypted with an earlier key.
+    The log's last entries, and the files that are kept for log_retention, still have old secrets until --forget-past
+    removes them. The command says what had to stay for a member that lags.
     """
     with failing("compacting"):
         answer = client.request("PUT", "/v1/operator/compact", {"forget_past": "true" if forget_past else ""})

@@ -23,7 +23,7 @@ def failover() -> None:
 
 
 @failover.command(examples=["volstore operator failover pause --reason 'new switches'"])
-@click.option("--reason", default="", help="Why; it is kept and shown.")
+@click.option("--reason", default="", help="A reason, which is recorded and shown.")
 @connected
 def pause(client: SyncClient, reason: str) -> None:
     """Power no host off until `resume`. A fence program that already runs goes on."""

@@ -72,7 +72,7 @@ def cluster(
     """Write the files of each server, in --dir.
 
     With a --host for each server, the servers have their own machines: the folder DIR/s1 becomes /etc/volstore on the
-    first one, and so on. DIR/tls keeps the authority of their certificates. The commands that install and start the
+    first one, and so on. DIR/tls holds the authority of their certificates. The commands that install and start the
     servers are printed. The same files are also linked as DIR/s1.toml, DIR/tls/server-s1.pem and
     DIR/tls/server-s1-key.pem.
 

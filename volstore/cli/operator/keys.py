@@ -13,7 +13,8 @@ from volstore.cli.common.paging import Paging, choice_options
 
 @click.group(cls=Group, short_help="Create and rotate the keys of a server's data and of registry backups.")
 def keys() -> None:
-    """Create and rotate the keys of log and snapshots (--encryption-key-file) or of backups (--backup-key-file).
+    """Create and rotate the keys of a server's data (--encryption-key-file) or of registry backups
+    (--backup-key-file).
 
     Each server has its own keys for its data: between members only TLS encrypts. A server that lost its keys can't read
     its data; remove it from the cluster, empty its data directory, and add it again. All members have the same keys for
@@ -42,7 +43,7 @@ def create(file: Path) -> None:
 def rotate(file: Path) -> None:
     """Put a new key first in FILE, and keep the others.
 
-    Reload the server (SIGHUP): it encrypts with the new key, and writes its log and snapshot again. Backups of earlier
+    Reload the server (SIGHUP): it encrypts its copy of the registry again with the new key. Backups of earlier
     moments need the old key until `log_retention` has passed; then remove it from FILE. Remove an old key for backups
     when you no longer need any backup for which `volstore operator backup inspect` shows it.
     """

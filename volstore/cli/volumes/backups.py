@@ -222,7 +222,7 @@ def setup(
     at: str | None,
     remove: bool,
 ) -> None:
-    """Test TARGET from a node, and print the password that you must keep. From then on, every volume of the namespace
+    """Test TARGET from a node, and print the password that you must store. From then on, every volume of the namespace
     is saved there each night at 02:00, and its backups are kept for 30 days.
 
     TARGET is s3:https://HOST/BUCKET, rest:https://HOST/PATH, or a folder that all nodes share. The nodes need restic

@@ -89,7 +89,7 @@ def create(
     A CSI volume that exists is changed as by `register`, and grows if it is smaller than asked. A host volume
     (`type = "host"`) is changed if the file has its `id`; the first node that meets the constraints gets a new one.
 
-    With the directory plugin, --clone is not for a running database: if files keep changing during the copy, the new
+    With the directory plugin, --clone is not for a running database: if files change during the copy, the new
     volume is marked as inconsistent.
 
     A backup can be restored into any class. The volume appears once its files are restored and verified.

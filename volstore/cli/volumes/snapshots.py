@@ -120,7 +120,7 @@ def create(
     With LVM and most drivers, a snapshot holds what is on the disk at one moment, as after a power cut.
 
     The directory plugin (also --nfs and --shared-dir) copies one file after the other, so its snapshots are not for a
-    running database: stop the database first, keep it on LVM, or use `volstore volume backup`, which can pause it. If
+    running database: stop the database first, put it on LVM, or use `volstore volume backup`, which can pause it. If
     files change during each of up to three tries, the snapshot is marked as inconsistent.
     """
     volume = find_volume(client, volume_id, list_matches=True)
