@@ -322,8 +322,16 @@ def _memory() -> BinaryIO:
     return os.fdopen(syscalls.memory_file(), "w+b", buffering=0)
 
 
-async def run(arguments: list[str], environment: Mapping[str, str], *, seconds: float, text: bytes = b"") -> Ended:
-    """Run a program with `text` as its standard input. Neither its input nor its output touches a disk.
+async def run(
+    arguments: list[str],
+    environment: Mapping[str, str],
+    *,
+    seconds: float | None,
+    text: bytes = b"",
+    lock: int | None = None,
+) -> Ended:
+    """Run a program with `text` as its standard input, or else with the file `lock` (lock_files.py). Neither its input
+    nor its output touches a disk.
 
     Raises OSError if the program can't be started. If it takes longer than `seconds`, it is killed with its children,
     and TimeoutError is raised.
@@ -334,7 +342,7 @@ async def run(arguments: list[str], environment: Mapping[str, str], *, seconds: 
         process = subprocess.Popen(  # noqa: ASYNC220  # asyncio's own way to start a process would start a thread.
             arguments,
             env=dict(environment),
-            stdin=given,
+            stdin=given if lock is None else lock,
             stdout=out,
             stderr=err,
             start_new_session=True,
