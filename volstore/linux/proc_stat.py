@@ -5,12 +5,16 @@ Linux uses process IDs again. Only the start time shows whether an ID still name
 
 from __future__ import annotations
 
+import os
+import signal
+from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-_STATE, _PARENT, _FLAGS, _START_TIME = 0, 1, 6, 19
+_STATE, _PARENT, _FLAGS, _START_TIME, _PENDING = 0, 1, 6, 19, 28
 """The positions of the fields, counted from the first field after the process's name. proc(5) lists them."""
-_PF_KTHREAD = 0x200000
+_PF_EXITING, _PF_KTHREAD = 0x4, 0x200000
+_KILLED = 1 << (signal.SIGKILL - 1)
 
 
 class Life(NamedTuple):
@@ -44,6 +48,36 @@ def parent_of(process: Path) -> int:
 def is_kernel_thread(process: Path) -> bool:
     """Return whether a directory in /proc belongs to a thread of the kernel."""
     return bool(_number(process, _FLAGS) & _PF_KTHREAD)
+
+
+def living_threads(process: Path) -> list[Path]:
+    """Return the directories of those threads of a process that may still run its program. A thread that has got
+    SIGKILL never does, however long it waits in the kernel. Raises OSError."""
+    return [
+        Path("/proc", thread)
+        for thread, fields in _threads(process)
+        if not int(fields[_FLAGS]) & (_PF_EXITING | _PF_KTHREAD) and not int(fields[_PENDING]) & _KILLED
+    ]
+
+
+def waits_for_storage(process: Path) -> bool:
+    """Return whether any thread of a program is in an uninterruptible wait. Raises OSError."""
+    return any(fields[_STATE] == b"D" and not int(fields[_FLAGS]) & _PF_KTHREAD for _, fields in _threads(process))
+
+
+def _threads(process: Path) -> Iterator[tuple[str, list[bytes]]]:
+    """Yield the ID and the status of each thread. A search reads thousands of these, and pathlib is slow."""
+    try:
+        threads = os.listdir(f"{process}/task")  # noqa: PTH208
+    except (FileNotFoundError, ProcessLookupError):
+        return
+    for thread in threads:
+        try:
+            with open(f"{process}/task/{thread}/stat", "rb", buffering=0) as file:  # noqa: PTH123
+                stat = file.read(4096)
+        except (FileNotFoundError, ProcessLookupError):
+            continue
+        yield thread, _fields(stat)
 
 
 def _number(process: Path, position: int) -> int:

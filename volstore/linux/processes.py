@@ -11,6 +11,7 @@ import os
 import re
 import socket
 import struct
+import subprocess
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import lru_cache
 from itertools import islice, takewhile
@@ -18,7 +19,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Generic, NamedTuple, TypeVar
 
-from volstore.linux import syscalls
+from volstore.linux import proc_stat, syscalls
 
 T = TypeVar("T")
 
@@ -29,6 +30,10 @@ _LINKS_AT_ONCE = 256
 _NAME = attrgetter("name")
 _CREDENTIALS = struct.Struct("3i")
 _SHARED_WRITABLE = re.compile(rb"^(\w+)-(\w+) .w.s ", re.MULTILINE)
+_LOCK_SECONDS = 1.0
+
+_waiting_readers: dict[Path, subprocess.Popen[bytes]] = {}
+"""For each process whose memory was found locked, the child that still waits for the lock."""
 
 
 class SharedSearch(Generic[T]):
@@ -111,9 +116,29 @@ def handles(process: Path) -> list[str]:
     return [f"{process}/cwd", f"{process}/root", *entries(process, "fd")]
 
 
+def is_memory_locked(process: Path) -> bool:
+    """Return whether reading a process's mappings or its command line would hang. Raises OSError.
+
+    A page fault on a frozen volume can keep the lock of the process's memory until the thaw. The node agent must never
+    wait for that lock, because the thaw needs the node agent. So a child tries first, if the process waits for storage.
+    """
+    for freed in [each for each, reader in _waiting_readers.items() if reader.poll() is not None]:
+        del _waiting_readers[freed]
+    if process not in _waiting_readers and proc_stat.waits_for_storage(process):
+        command, nowhere = ["cat", f"{process}/cmdline", f"{process}/maps"], subprocess.DEVNULL
+        reader = subprocess.Popen(command, env={"PATH": os.defpath}, stdin=nowhere, stdout=nowhere, stderr=nowhere)
+        try:
+            reader.wait(_LOCK_SECONDS)
+        except subprocess.TimeoutExpired:
+            _waiting_readers[process] = reader
+    return process in _waiting_readers
+
+
 def shared_mappings(process: Path) -> list[str]:
     """Return the links in /proc to the files that a process has mapped for writing. It can write to such a file after
-    closing it. Raises OSError if the process's mappings can't be opened."""
+    closing it. The list is empty while its memory is locked. Raises OSError if its mappings can't be opened."""
+    if is_memory_locked(process):
+        return []
     maps = os.open(f"{process}/maps", os.O_RDONLY)
     try:
         ranges = syscalls.shared_writable_ranges(maps)

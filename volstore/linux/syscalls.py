@@ -40,6 +40,8 @@ _NS_MNT_GET_PREV: Final = 0x8010B70C
 _PROCMAP_QUERY: Final = 0xC0686611
 _NEXT_SHARED_WRITABLE: Final = 0x1A
 _MAPPING: Final = struct.Struct("=5Q64x")
+_KCMP: Final = {"x86_64": 312, "aarch64": 272}.get(os.uname().machine) if struct.calcsize("P") == 8 else None
+_KCMP_FILES: Final = 2
 _AT_FDCWD: Final = -100
 _AT_EMPTY_PATH: Final = 0x1000
 _AT_STATX_DONT_SYNC: Final = 0x4000
@@ -167,6 +169,11 @@ def shared_writable_ranges(maps: int) -> list[tuple[int, int]]:
             found.append(_MAPPING.unpack(fcntl.ioctl(maps, _PROCMAP_QUERY, query))[3:])
         except FileNotFoundError:  # There is no further such mapping.
             return found
+
+
+def share_files(thread: int, other: int) -> bool:
+    """Return whether two threads certainly have the same table of open files. Not every kernel can tell."""
+    return _KCMP is not None and _libc.syscall(_KCMP, thread, other, _KCMP_FILES, 0, 0) == 0
 
 
 def memory_file() -> int:

@@ -32,6 +32,10 @@ _FIRST_HEALTH_INTERVAL = 1.0
 """While the service is starting, the pause between two health checks is at most so many seconds."""
 AFTER_PAUSE_SECONDS = 30.0
 """A service that a backup has paused gets so many seconds to catch up, and its engine to find it healthy again."""
+STALL_SECONDS = 2.0
+"""A replicated volume *stalls* if a write to it takes so long."""
+PEER_SECONDS = 30.0
+"""A replicated volume may stall for so long before DRBD gives the other copy up. That is no fault of this host."""
 NOT_PASSED = "its health check hasn't passed yet"
 
 
@@ -52,7 +56,7 @@ class StorageCheck:
         is_held_back: Callable[[], bool] = lambda: False,
     ) -> None:
         self._children = children
-        self._volume = volume
+        self.volume = volume
         self._directory = directory
         self._mount = mountinfo.read().holding(directory)
         self.ways = ways_to(directory)
@@ -65,6 +69,7 @@ class StorageCheck:
         self._child: Child | None = None
         self._began = math.inf
         """When the present check began. It is infinite while no check is under way."""
+        self._excused_at = -math.inf
         self._has_worked = False
         self._error = 0
         self._due = asyncio.Event()
@@ -77,7 +82,11 @@ class StorageCheck:
 
     @property
     def is_hung(self) -> bool:
-        return self._clock() - self._began >= self._seconds
+        return self._overdue >= self._seconds
+
+    @property
+    def _overdue(self) -> float:
+        return self._clock() - max(self._began, self._excused_at)
 
     @property
     def doubt(self) -> str:
@@ -87,10 +96,16 @@ class StorageCheck:
         storage, so their results are there when the limit is reached.
         """
         if self._error:
-            return f"the file system of {self._volume} is broken ({os.strerror(self._error)})"
-        return (
-            f"the storage of {self._volume} doesn't answer" if self._clock() - self._began >= self._seconds / 2 else ""
-        )
+            return f"the file system of {self.volume} is broken ({os.strerror(self._error)})"
+        return f"the storage of {self.volume} doesn't answer" if self._overdue >= self._seconds / 2 else ""
+
+    def excuse_stall(self, *, is_frozen: bool) -> bool:
+        """Don't count the time for which a replicated volume may be waiting for its other copy. Call this regularly.
+        Returns whether the volume stalls now."""
+        now = self._clock()
+        if is_frozen or now - self._began <= PEER_SECONDS:
+            self._excused_at = now
+        return now - self._began >= STALL_SECONDS
 
     def look_now(self) -> None:
         """Begin the next check without the usual pause."""

@@ -1,7 +1,8 @@
 """The main loop of a `volstore run`: waits for its turn, mounts its volumes, and gives them back after the turn.
 
 In between, turn.py runs the service. The service isn't stopped when the node agent or the servers fall silent. That
-is safe, because no other host can get the volume until this host is fenced.
+is safe, because no other host can get the volume until this host is fenced. A replicated volume is the exception: the
+node agent says when it may have been taken over, and the run takes that for a fence.
 """
 
 from __future__ import annotations
@@ -115,12 +116,14 @@ class Runner:
                 news.agent_takes_reports, news.agent_takes_standing = "Turn" in line, "TakesStanding" in line
                 if not news.agent_takes_reports and (others or service.addresses):
                     raise Failed("Error: --volume and --address need a node agent of 0.3.0 or later: restart it")
+                news.frozen = line.get("Frozen", {})
                 if line.get("Turn", news.turn) != news.turn:
                     continue  # This line is about an earlier turn, which has ended.
                 news.has_turn, news.relief = line["Kind"] == "turn", line.get("Relief")
                 news.adopt, news.in_place = line.get("Adopt", {}), line.get("InPlace", False)
             elif line["Kind"] == "fenced":
-                news.has_turn, news.is_fenced = False, True
+                news.has_turn = False
+                news.note_fence(line)
             self._waits = f"standby: {line['Text']}"
             # The line that calls a mount off gives the reason. It is said here, as the next line may follow at once.
             if (was_mounting or not self._is_busy) and not news.has_turn:

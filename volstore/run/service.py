@@ -18,6 +18,7 @@ from volstore.cli.common.output import complain
 from volstore.linux import systemd
 from volstore.linux.addresses import Address
 from volstore.linux.workload import Account
+from volstore.protocol.control_socket import Line
 from volstore.run.checks import Health
 from volstore.run.standstills import Standstills
 
@@ -76,7 +77,11 @@ class News:
         self.in_place = False
         """Whether this host gets the turn only because something keeps the volume from leaving it."""
         self.is_fenced = False
-        """Whether this node was fenced since the present turn began."""
+        """Whether this node was fenced since the present turn began, or may have lost a replicated volume of the
+        service to another host."""
+        self.why_fenced = "this node was fenced"
+        self.frozen: dict[str, bool] = {}
+        """For each replicated volume that is mounted here, whether it is frozen."""
         self.relief: str | None = None
         """The name of a standby that could take over, or "" if there is none. It is None if the node agent or the
         servers are too old to say."""
@@ -93,6 +98,11 @@ class News:
         self.standstills = Standstills(self.wake)
         self._changed = asyncio.Event()
         self._said = ""
+
+    def note_fence(self, line: Line) -> None:
+        """Take note if this line of the node agent says that another host may be running the service."""
+        if line.get("Kind") in ("revoked", "fenced"):
+            self.is_fenced, self.why_fenced = True, line["Text"]
 
     def wake(self) -> None:
         """Make everybody who waits in `until` test their condition again."""

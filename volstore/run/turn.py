@@ -28,7 +28,7 @@ from volstore.linux.workload import Child, Children, ending_of
 from volstore.protocol.control_socket import Line
 from volstore.protocol.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
 from volstore.run.agent import Agent
-from volstore.run.checks import NOT_PASSED, HealthCheck, StorageCheck
+from volstore.run.checks import NOT_PASSED, STALL_SECONDS, HealthCheck, StorageCheck
 from volstore.run.containers import ServiceContainers, places_of, send
 from volstore.run.network import Network
 from volstore.run.service import News, Service
@@ -118,6 +118,8 @@ class Turn:
         self._defect: BaseException | None = None
         """An unexpected exception of a background task. It is raised once the service has been stopped."""
         self._killed_at = math.inf
+        self._stalled_at = self._frozen_at = -math.inf
+        """When a replicated volume was last seen to stall, and to be frozen. Neither is a sickness of this host."""
         self._is_gone = True
         self._told = RECOVERED
         """What the registry has last heard about this host: RECOVERED, AILING or STUCK."""
@@ -289,7 +291,7 @@ class Turn:
         finally:
             await self._kill(command)
         if news.is_fenced:
-            news.say("killed the command: this node was fenced")
+            news.say(f"killed the command: {news.why_fenced}")
         status = -signal.SIGKILL if command.status is None else command.status
         if self._is_detached and is_stopped:
             status = 0
@@ -381,7 +383,8 @@ class Turn:
     async def until_gone(self) -> None:
         """Wait until the last process of the command has died. It could write until then, so the hold must stay."""
         while self.command is not None and not self._is_gone and not await self._try_to_kill(self.command):
-            self._news.say(f"the command doesn't end, although it was killed: {self._doubt() or 'see dmesg'}")
+            why = self._doubt() or ("its volume is frozen" if any(self._news.frozen.values()) else "see dmesg")
+            self._news.say(f"the command doesn't end, although it was killed: {why}")
             await asyncio.sleep(TICK_SECONDS)
 
     async def tell_of_containers(self) -> None:
@@ -416,11 +419,7 @@ class Turn:
 
     async def _watch_hold(self, names: Line) -> None:
         """Wait until the node agent asks for a volume back, and note whether the reason is a fence."""
-
-        def hear(line: Line) -> None:
-            self._news.is_fenced |= line.get("Kind") == "revoked"
-
-        why = await self._agent.done("watch-hold", names, hear)
+        why = await self._agent.done("watch-hold", names, self._news.note_fence)
         self._taken = self._taken or why
         self._news.wake()
 
@@ -449,10 +448,23 @@ class Turn:
             self._news.say(f"{self._running}; {trouble or 'its health check passes'}")
             self._news.wake()
 
-        self._failure = await check.until_failed(
-            note, is_excused=lambda: self.may_be_fenced, since_pause=self._agent.seconds_since_pause
-        )
+        def since_pause() -> float:
+            return min(self._agent.seconds_since_pause(), self._clock() - self._stalled_at)
+
+        while True:
+            failure = await check.until_failed(note, is_excused=lambda: self.may_be_fenced, since_pause=since_pause)
+            if not await self._finds_stall():
+                break
+        self._failure = failure
         self._news.wake()
+
+    async def _finds_stall(self) -> bool:
+        """Return whether a replicated volume has begun to stall since the last check of the storage."""
+        checks, before = [check for check in self._storage if check.volume in self._news.frozen], self._stalled_at
+        for check in checks:
+            check.look_now()
+        await self._news.until(lambda: all(check.is_settled for check in checks), STALL_SECONDS + 2 * TICK_SECONDS)
+        return self._stalled_at > before
 
     def _doubt(self) -> str:
         return next(filter(None, (check.doubt for check in self._storage)), "")
@@ -490,7 +502,16 @@ class Turn:
         """Wake the waits whose conditions depend on the time."""
         while True:
             await asyncio.sleep(TICK_SECONDS)
+            self._excuse_stalls()
             self._news.wake()
+
+    def _excuse_stalls(self) -> None:
+        for volume, is_told in self._news.frozen.items():
+            is_frozen = is_told or self.may_be_fenced
+            if is_frozen:
+                self._stalled_at = self._frozen_at = self._clock()
+            if any(check.excuse_stall(is_frozen=is_frozen) for check in self._storage if check.volume == volume):
+                self._stalled_at = self._clock()
 
     # After a standstill (standstills.py).
 
@@ -513,7 +534,8 @@ class Turn:
                     tasks.start(self._network.keep(address))
                 await news.until(lambda: self.may_be_fenced)
             if news.is_fenced:
-                return
+                # The next host has the addresses, so their removal doesn't wait for processes that may not die.
+                return await self._network.try_to(addresses.remove, "removed")
             self._freeze(frozen=True)
             news.say(f"this host has stood still: the command {'is frozen' if self.command else 'waits'} {_UNTIL}")
             async with self._tasks() as tasks:
@@ -544,11 +566,7 @@ class Turn:
         standstills that the answer covers."""
         news = self._news
         count = news.standstills.count()
-
-        def hear(line: Line) -> None:
-            news.is_fenced |= line.get("Kind") == "revoked"
-
-        async with news.beside(self._agent.done("confirm", {}, hear)) as asking:
+        async with news.beside(self._agent.done("confirm", {}, news.note_fence)) as asking:
             await news.until(lambda: asking.done() or news.is_fenced, news.standstills.patience)
             if asking.done() and asking.exception() is not None:
                 news.is_fenced = True  # The registry doesn't know this node any more.
@@ -590,13 +608,15 @@ class Turn:
         `heard_at` is when the registry first heard of the sickness. The host is stuck only STUCK_SECONDS after that. A
         release needs the registry too, so the time in which no server answered must not count against the host.
         """
+        self._excuse_stalls()  # After a standstill, this may run before `_keep_time` does.
         now = self._clock()
         is_heard = now - heard_at >= STUCK_SECONDS
         patience = STUCK_SECONDS if any(check.is_hung for check in self._storage) else BROKEN_STUCK_SECONDS
         if is_heard and (fault := self._storage_fault(alone=True)) and now - self._killed_at >= patience:
             return STUCK, fault
-        if not self._is_gone and now - self._killed_at >= UNKILLABLE_SECONDS / 2:
-            is_stuck = is_heard and now - self._killed_at >= UNKILLABLE_SECONDS
+        dying = now - max(self._killed_at, self._frozen_at)
+        if not self._is_gone and dying >= UNKILLABLE_SECONDS / 2:
+            is_stuck = is_heard and dying >= UNKILLABLE_SECONDS
             return STUCK if is_stuck else AILING, "its command doesn't end, although it was killed"
         return (AILING, doubt) if (doubt := self._doubt()) else (RECOVERED, "")
 

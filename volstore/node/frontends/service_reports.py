@@ -71,8 +71,8 @@ class ServiceReports:
         except Refused as error:
             log.warning("service_report_refused", volume=key[1], report=event, reason=str(error))
 
-    async def was_fenced(self) -> bool:
-        """Ask the servers afresh whether this node was fenced, however long that takes. Raises RequestFailed.
+    async def fresh_work(self) -> Work:
+        """Ask the servers afresh for this node's work, however long that takes. Raises RequestFailed.
 
         The node agent's regular poll won't do: if it began before this host was suspended, it may wait on a dead
         connection for a long time.
@@ -83,7 +83,7 @@ class ServiceReports:
             )
         except Refused as error:
             raise RequestFailed(str(error)) from None
-        return bool(msgspec.json.decode(answer.text, type=Work).revoked)
+        return msgspec.json.decode(answer.text, type=Work)
 
 
 class Witness:

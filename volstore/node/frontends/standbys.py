@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Collection
 from functools import partial
 from typing import Any
 
@@ -29,7 +29,9 @@ from volstore.node.holds import hold_users
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
 from volstore.node.holds.refused import RefusalKeeper
-from volstore.node.reconcile.reconciler import Reconciler
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.reconciler import FENCED, TAKEN_OVER, Reconciler
+from volstore.node.reconcile.replicated import CUT_OFF
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
 from volstore.protocol.refusals import NO_VOLUME, NODE_UNREPORTED, UNKNOWN_FIELD
@@ -136,15 +138,42 @@ class LocalStandbys:
         """Return what the run must be told now, or None if there is nothing to say yet. Raises RequestFailed."""
         if run.refusal:
             raise RequestFailed(run.refusal)
-        if (work := self._reconciler.work) is not None and work.revoked:
+        disks = self._replicated_disks(run.wanted.namespace, run.paths)
+        if (work := self._reconciler.work) is not None and (why := self._why_fenced(work, disks)):
             run.has_turn = False
-            return Update("fenced", "this node was fenced")
+            return Update("fenced", why)
         row = self._listed().get(run.key)
         # Watch the storage whenever the servers list this host as sick, as an earlier node agent may have reported
         # that.
         if row is not None and row.service is not None and row.service.is_sick:
             self._recovery.watch(run.key, run.paths)
-        return await self._turns.next_update(run, row if row is not None and row.run_id == run.id else None)
+        update = await self._turns.next_update(run, row if row is not None and row.run_id == run.id else None)
+        if update is None or update.details is None or not disks:
+            return update
+        frozen = {volume: self._reconciler.replicated.is_frozen(key) for key, volume in disks.items()}
+        return dataclasses.replace(update, details=update.details | {"Frozen": frozen})
+
+    def _replicated_disks(self, namespace: str, volumes: Collection[str]) -> dict[VolumeKey, str]:
+        """Return the replicated disks that these volumes have mounted here, each with its volume's ID."""
+        return {
+            key: target.volume_id
+            for key, record in self._reconciler.records.items()
+            for target in record.targets.values()
+            if target.volume_id in volumes and target.namespace == namespace and key in self._reconciler.replicated
+        }
+
+    def _why_fenced(self, work: Work, disks: Collection[VolumeKey]) -> str:
+        """Return why another host may be running the service that has these replicated disks, or "". A fence ends all
+        services of a host, and a takeover ends only the service of its disk."""
+        replicated = self._reconciler.replicated
+        revoked = {VolumeKey(disk.plugin_id, disk.external_id) for disk in work.revoked}
+        if any(key not in replicated for key in revoked):
+            return FENCED
+        if not revoked.isdisjoint(disks):
+            return TAKEN_OVER
+        if any(map(replicated.is_cut_off, disks)):
+            return CUT_OFF
+        return next(filter(None, map(self._reconciler.why_taken, disks)), "")
 
     async def _stay_in_queue(self, run: Run) -> None:
         """Put the run into its queue, and put it back whenever its row vanishes, as it does when a backup is restored.
@@ -183,11 +212,14 @@ class LocalStandbys:
 
         - "report" passes an event of the service, or the run's standing, on to the servers.
         - "turn-over" says that the run is about to end its holds.
-        - "confirm" asks the servers afresh whether this node was fenced.
+        - "confirm" asks the servers afresh whether this node was fenced, or a volume of the run was taken over.
         """
         key = wanted.namespace, wanted.volume
         if asked["Do"] == "confirm":
-            yield Update("revoked" if await self._reports.was_fenced() else "step", "the registry has answered")
+            volumes = {wanted.volume, *(hold.key.volume for hold in self._holds.every() if hold.owner == owner)}
+            disks = self._replicated_disks(wanted.namespace, volumes)
+            why = self._why_fenced(await self._reports.fresh_work(), disks)
+            yield Update("revoked" if why else "step", why or "the registry has answered")
             return
         event, text = str(asked.get("Event") or ""), str(asked.get("Text") or "")
         while self._reconciler.work is None and asked["Do"] == "report":

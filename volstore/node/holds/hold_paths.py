@@ -80,6 +80,8 @@ class HoldPaths:
             if sealed:
                 await user_path.seal(path)
             await user_path.hide(self._host, path, origin, detach=force and self._host.may_detach(path))
+        elif sealed and of_fstab:  # A replicated disk that is given up loses its mounts before its holds end.
+            await user_path.seal(path)
         await user_path.hide_copies(self._host, target, path, origin)
         if made or not sealed:
             await self.give_back(path, made=made)

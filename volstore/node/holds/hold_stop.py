@@ -13,7 +13,7 @@ import socket
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
-from volstore.linux import namespaces, processes
+from volstore.linux import namespaces, proc_stat, processes
 from volstore.linux.containers import Container, cgroup_of, container_in
 from volstore.linux.mountinfo import MountTable
 from volstore.node.holds import hold_users
@@ -25,14 +25,16 @@ def container_of(pid: int) -> Container | None:
     return container_in(cgroup_of(pid))
 
 
+def process_behind(socket_path: str) -> int:
+    """Return the ID of the process that listens on a Unix socket, or 0 if none answers."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
+        return 0 if connection.connect_ex(socket_path) else processes.peer_of(connection)
+
+
 def container_behind(socket_path: str) -> Container | None:
     """Return the container of the program that listens on a Unix socket. Return None if the program runs on the host or
     doesn't answer."""
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK) as connection:
-        if connection.connect_ex(socket_path):
-            return None
-        pid = processes.peer_of(connection)
-    found = container_of(pid)
+    found = container_of(process_behind(socket_path))
     return found if found != container_of(os.getpid()) else None
 
 
@@ -93,7 +95,8 @@ def _processes(directories: Iterable[Path]) -> list[Process]:
 
 
 def send(process: Process, number: int) -> None:
-    """Send a signal, unless the process has ended and its ID may belong to another process."""
-    if hold_users.process(process.pid) == process:
+    """Send a signal, unless the ID has gone to another process. A process whose first thread has ended looks ended,
+    and may have other threads."""
+    if (life := proc_stat.life_of(process.pid)) is not None and life.started == process.began:
         with contextlib.suppress(ProcessLookupError):
             os.kill(process.pid, number)

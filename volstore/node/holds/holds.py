@@ -38,6 +38,7 @@ from volstore.node.holds.hold_users import Process
 from volstore.node.host.host import HostRefused
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.reconcile.record import DONE
+from volstore.node.reconcile.replicated import CUT_OFF
 from volstore.node.work import is_hold
 from volstore.protocol.refusals import NODE_CLOSED
 from volstore.protocol.work import FILE_SYSTEM, READ, Attachment, Claim, Root
@@ -57,7 +58,6 @@ takes the release back and uses the mount."""
 _SECONDS_A_HOLD = 0.001
 """Each check goes through all holds, so the pause after a check grows by this much for each hold."""
 _MOST_MISSES = 5
-_FENCED = "this node was fenced"
 
 log = structlog.get_logger()
 
@@ -164,8 +164,8 @@ class Holds:
 
     def _why_lost(self, allocation_id: str) -> str:
         """Return why the volume is being taken away from an allocation's holds, or "" if it stays."""
-        if self._is_revoked(allocation_id):
-            return _FENCED
+        if why := self._why_taken(allocation_id):
+            return why
         if allocation_id in self._shared.taking_back:
             return ""
         found = self._claims.find(allocation_id)
@@ -181,8 +181,13 @@ class Holds:
     def _why_closed(self) -> str:
         return "this host is shutting down" if self._closing else ""
 
-    def _is_revoked(self, allocation_id: str) -> bool:
-        return any(key in self._reconciler.revoked for key in self._claims.targets(allocation_id))
+    def _why_taken(self, allocation_id: str) -> str:
+        return next(filter(None, map(self._reconciler.why_taken, self._claims.targets(allocation_id))), "")
+
+    def _why_kill(self, hold: Hold) -> str:
+        """Return why another node may be running the hold's service already, or "" if none can."""
+        is_cut_off = any(map(self._reconciler.replicated.is_cut_off, self._claims.targets(hold.allocation_id)))
+        return self._why_taken(hold.allocation_id) or (CUT_OFF if is_cut_off else "")
 
     def _has_left(self, allocation_id: str) -> bool:
         known = self._reconciler.work is not None
@@ -228,6 +233,8 @@ class Holds:
                         async for update in updates:
                             if update.kind != "path":
                                 yield update
+                    async for update in self._until_open(wanted, allocation_id, deadline):
+                        yield update
                     hold = await self._new(key, wanted, allocation_id, made=made)
                     await self._begin(
                         replace(hold, owner=owner, cgroup=cgroup, addresses=addresses, has_containers=has_containers)
@@ -438,6 +445,20 @@ class Holds:
             async for update in updates:
                 yield update
 
+    async def _until_open(self, wanted: WantedMount, allocation_id: str, deadline: float) -> AsyncIterator[Update]:
+        """Wait while a replicated disk is closed. It may still be mounted here, and show old data from the cache, when
+        another host has taken it over. Raises RequestFailed."""
+        why_closed, said = self._reconciler.replicated.why_closed, ""
+        while why := next(filter(None, map(why_closed, self._claims.targets(allocation_id))), ""):
+            left = deadline - asyncio.get_running_loop().time()
+            if (final := self._why_lost(allocation_id) or self._why_closed()) or left <= 0:
+                raise RequestFailed(f"volume {wanted.volume} can't be used here now: {final or why}")
+            if why != said:
+                yield Update("waits", said := why)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(min(left, LOOK_SECONDS)):
+                    await self._reconciler.news()
+
     async def _new(self, key: HoldKey, wanted: WantedMount, allocation_id: str, *, made: bool) -> Hold:
         for volume, on_record in self._claims.targets(allocation_id).items():
             if on_record.progress.phase == DONE:
@@ -611,13 +632,15 @@ class Holds:
     async def watch(self, key: HoldKey) -> AsyncGenerator[Update]:
         """Wait until the volume is being taken away from a hold, and yield one update that says why. Its kind is
         "revoked" if another node may have the volume already."""
-        while not (why := self._why_over(self.get(key))):
+        while not (why := self._why_over(hold := self.get(key))):
             await self._news_of(key)
-        yield Update("revoked" if why == _FENCED else "step", why)
+        yield Update("revoked" if hold is not None and self._why_kill(hold) else "step", why)
 
     def _why_over(self, hold: Hold | None) -> str:
         if hold is None:
             return "the hold has ended"
+        if why := self._why_kill(hold):
+            return why
         bound = hold.key.kind == RUN and hold.path and not self._is_locked(hold.path)
         unmounted = bound and not self._paths.shows(hold.path, hold.origin)
         return self._why_lost(hold.allocation_id) or (f"{hold.path} was unmounted" if unmounted else "")
@@ -778,7 +801,7 @@ class Holds:
         if hold.key.kind != RUN:
             return False
         lives = self._paths.lives(hold.owner)
-        if lives and not self._is_revoked(hold.allocation_id):
+        if lives and not self._why_taken(hold.allocation_id):
             return False
         try:
             if hold.cgroup:
@@ -797,7 +820,7 @@ class Holds:
         if hold.key.kind == FSTAB:
             over = self._why_lost(hold.allocation_id) or not self._paths.shows(hold.path, hold.origin)
             return LINGER_SECONDS if over and not self._paths.lives(hold.owner) else None
-        return 0 if self._is_revoked(hold.allocation_id) else None
+        return 0 if self._why_taken(hold.allocation_id) else None
 
     async def _drop_with_containers(self, hold: Hold) -> None:
         """End the hold of a dead run that has containers and no path."""

@@ -97,7 +97,8 @@ class Stopping:
                 hold_stop.send(process, signal.SIGKILL)
             if containers or others:
                 ids, pids = [container.id[:12] for container in containers], [process.pid for process in others]
-                log.error("users_killed", reason="this node was fenced", containers=ids, processes=pids)
+                reasons = sorted(set(map(self._reconciler.why_taken, self._reconciler.revoked)))
+                log.error("users_killed", reason="; ".join(reasons), containers=ids, processes=pids)
             await asyncio.sleep(LOOK_SECONDS)
 
     # These run at a shutdown.

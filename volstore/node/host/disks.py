@@ -21,9 +21,9 @@ from volstore.node.host import lost_devices, users
 from volstore.node.reconcile.paths import Paths
 from volstore.node.reconcile.record import Disk, Record
 
-_NOBODY_HOLDS = (errno.ENXIO, errno.ENODEV, errno.ENOMEDIUM, errno.EIO)
-"""These errors mean that the device is gone or broken, and that nobody holds it. If somebody did, the kernel would have
-answered EBUSY before it asked the device."""
+_NOBODY_HOLDS = (errno.ENXIO, errno.ENODEV, errno.ENOMEDIUM, errno.EIO, errno.EMEDIUMTYPE, errno.EROFS, errno.ENODATA)
+"""These errors mean that the device is gone, broken or a secondary of DRBD, and that nobody holds it. If somebody did,
+the kernel would have answered EBUSY before it asked the device."""
 
 
 def behind(table: MountTable, paths: Paths, record: Record) -> Iterator[Disk]:

@@ -68,7 +68,8 @@ def _loops_in(path: str) -> list[str]:
 
 def naming(path: str) -> list[str]:
     """Name the processes that have a path in their command line, as a running `mount` has."""
-    return named(lambda process: os.fsencode(path) in (process / "cmdline").read_bytes())
+    word = os.fsencode(path)
+    return named(lambda process: not processes.is_memory_locked(process) and word in (process / "cmdline").read_bytes())
 
 
 async def other_mount(
@@ -153,7 +154,7 @@ class _Search:
         start = next((at for at, mount in enumerate(mounts) if mount.point.endswith(self._end)), None)
         if start is None and any(map(self._is_another_agents, mounts)):
             return ""
-        if self._idle and (point := _overlay_on(namespace, self._volume.point, self._path)):
+        if self._idle and (point := overlay_on(namespace, self._volume.point, self._path)):
             return f"an overlay at {point} writes to the volume, for {', '.join(_users(namespace))}"
         for at, mount in enumerate(mounts):
             # A mount before a shared target is the plugin's source, because only a namespace that shares the target can
@@ -209,7 +210,7 @@ async def of_disk(device: str, file_system: str) -> str:
         return found.device == file_system or (stat.S_ISBLK(found.mode) and found.stands_for == number)
 
     def holds(process: Path) -> bool:
-        mapped = processes.entries(process, "map_files")
+        mapped = [] if processes.is_memory_locked(process) else processes.entries(process, "map_files")
         return any(map(is_on_it, (*processes.handles(process), *mapped)))
 
     who = [
@@ -268,7 +269,7 @@ def _users(namespace: Namespace) -> list[str]:
     return ["this host"] if namespace.is_home else named(Path.exists, namespace.processes) or [namespace.name]
 
 
-def _overlay_on(namespace: Namespace, *paths: str) -> str:
+def overlay_on(namespace: Namespace, *paths: str) -> str:
     """Return the mount point of an overlay whose upper directory lies in one of the paths, or "". An overlay writes
     through a private mount of that directory, which no table lists."""
     for line in namespace.lines("overlay"):

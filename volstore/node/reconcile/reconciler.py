@@ -14,6 +14,7 @@ import math
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import structlog
@@ -34,6 +35,7 @@ from volstore.node.reconcile.operations import CALLS, Operations
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import ABSENT, Record, Seen, Target
 from volstore.node.reconcile.record_store import RecordStore
+from volstore.node.reconcile.replicated import FROZEN, ReplicatedDisks
 from volstore.node.reconcile.steps import (
     BIND,
     FINAL_REASONS,
@@ -46,6 +48,7 @@ from volstore.node.reconcile.steps import (
     UNSTAGE,
     Nesting,
     Step,
+    Wait,
     is_hurried,
     next_step,
     wanted,
@@ -193,6 +196,9 @@ SECONDS_A_STEP, SECONDS_A_LISTENER = 0.005, 0.001
 between two of them grows by this much for each running step, and for each waiting request."""
 LONGEST_APART = 4.0
 """The longest of these pauses. Only a host with hundreds of steps at once reaches it."""
+FENCED = "this node was fenced"
+TAKEN_OVER = "another host has taken the volume over"
+ABANDONED = "this host has had to give up its replicated disk"
 
 log = structlog.get_logger()
 
@@ -205,6 +211,7 @@ class Reconciler:
       it is never mounted again.
     - `held_by` names the holds that use a claim. A released claim's target stays until they have ended.
     - `is_expected` says whether services here still expect the volume at a target's path, even if its claim has ended.
+    - `notes` is the directory of the notes about replicated disks.
     - Both clocks return seconds. `clock` stands still while the host is suspended, as the plugins whose late calls it
       times do. `lease_clock` goes on.
     """
@@ -226,7 +233,9 @@ class Reconciler:
         has_ended: Callable[[Claim], bool] = lambda claim: False,
         held_by: Callable[[Claim], str] = lambda claim: "",
         is_expected: Callable[[Target], bool] = lambda target: False,
+        notes: Path | None = None,
     ) -> None:
+        self.replicated = ReplicatedDisks(notes)
         self._has_ended = has_ended
         self._held_by = held_by
         self._is_expected = is_expected
@@ -257,6 +266,8 @@ class Reconciler:
         self._revoked: dict[VolumeKey, bool] = {}
         """The volumes that a fence has taken. The value says whether this node agent has had a record of the volume
         since the fence."""
+        self._abandoned: set[VolumeKey] = set()
+        """The replicated disks that this host has given up, until their mounts have been undone."""
         self._inherited: set[VolumeKey] = set()
         """If records were lost, these are the volumes that an earlier node agent may have staged, until they have
         left."""
@@ -283,6 +294,7 @@ class Reconciler:
                 group.create_task(self._report())
                 group.create_task(self._dead_mounts.watch())
                 group.create_task(self._dead_mounts.watch_devices())
+                group.create_task(self.replicated.watch(self._look_again))
                 with MountWatch(lambda: self.reconcile()):
                     self._prepared.set()
                     await asyncio.Event().wait()
@@ -341,6 +353,7 @@ class Reconciler:
         self._revoked = {key: self._revoked.get(key, False) for key in taken}
         self._nesting = Nesting(desired, self.records, self._revoked)
         self.work = work
+        self.replicated.follow(work)
         self._tell()
         self.reconcile()
         self._to_report.set()
@@ -389,11 +402,24 @@ class Reconciler:
         self.reconcile()
 
     def try_again(self, key: VolumeKey) -> None:
-        """End the backoffs of the volume's failed steps, because a user is asking for the volume."""
+        """End the backoffs of the volume's failed steps, because a user is asking for it or its note has changed."""
         volume = self._volumes.get(key)
         if volume is not None and any(backoff.failures for backoff in volume.backoffs.values()):
             volume.backoffs = {item: backoff for item, backoff in volume.backoffs.items() if not backoff.failures}
             self.reconcile()
+        if volume is not None and key in self.replicated:
+            self._look_again()
+
+    def abandon(self, key: VolumeKey) -> None:
+        """End all holds and mounts of a replicated disk, whatever the servers say. The claims that still stand
+        afterwards are mounted again when the disk opens."""
+        if key in self.records and key not in self._abandoned:
+            self._abandoned.add(key)
+            self._look_again()
+
+    def _look_again(self) -> None:
+        self._tell()
+        self.reconcile()
 
     def _mount_again(self, device: str) -> None:
         """Unmount and mount again the volumes on a FUSE file system whose process has ended.
@@ -454,11 +480,17 @@ class Reconciler:
         record = self._without_ended_calls(key, volume, record)
         record = self._without_old_doubts(volume, record, seen)
         backing_off = volume.backing_off(now) | self._nesting.waits(key, self.records, table)
-        for claim in desired.claims if desired and key not in self._revoked else ():
+        if key in self._abandoned and record.is_undone:
+            self._abandoned.remove(key)
+            self._to_report.set()
+        is_lost = key in self._revoked or key in self._abandoned
+        for claim in desired.claims if desired and not is_lost else ():
             if claim.released and not claim.force and (holders := self._held_by(claim)):
                 backing_off[claim.allocation_id] = f"it is in use by {holders}"
         view = self.plugins.view(key.plugin_id)
-        step = next_step(desired, record, seen, view, revoked=key in self._revoked, backing_off=backing_off)
+        step = next_step(desired, record, seen, view, revoked=is_lost, backing_off=backing_off)
+        if isinstance(step, Step) and (why := self._why_held_back(key, step)):
+            step = Wait({step.item: why})
         if isinstance(step, Step):
             if step.kind == FORGET and key not in self.records:
                 return None, None, seen
@@ -468,6 +500,13 @@ class Reconciler:
             self._to_report.set()
         self._wake_at_end_of_backoffs(volume, now)
         return None, record, seen
+
+    def _why_held_back(self, key: VolumeKey, step: Step) -> str:
+        """Return why a step must wait for its replicated disk, or "". A call that hung on a frozen disk would have no
+        answer, and might keep the volume from other nodes for LATE_SECONDS."""
+        if step.kind in (STAGE, PUBLISH, BIND):
+            return self.replicated.why_closed(key)
+        return FROZEN if step.kind != FORGET and self.replicated.is_frozen(key) else ""
 
     def _leaving_record(self, key: VolumeKey, table: MountTable) -> Record | None:
         """Return the record of a volume that must leave, and rebuild it if it may have been lost. Without a record, the
@@ -558,7 +597,8 @@ class Reconciler:
     def _stays_sealed(self, key: VolumeKey, target: Target) -> bool:
         """Return whether a mount point stays sealed after its volume has left. After a fence or a drain, services on
         this host are still set to start on that path."""
-        return key in self._revoked or self._is_expected(target)
+        returns = key in self._abandoned and bool(wanted(self._desired.get(key)))
+        return returns or key in self._revoked or self._is_expected(target)
 
     def _begun(self, key: VolumeKey, before: Record, record: Record) -> None:
         self.records[key] = record
@@ -663,8 +703,15 @@ class Reconciler:
 
     @property
     def revoked(self) -> Collection[VolumeKey]:
-        """The volumes that must be removed from this host, because the node was fenced."""
+        """The volumes that must be removed from this host, because of a fence or a takeover."""
         return self._revoked
+
+    def why_taken(self, key: VolumeKey) -> str:
+        """Return why a volume's users must end at once, as another node may have the volume. Return "" if they may go
+        on."""
+        if key in self._revoked:
+            return TAKEN_OVER if key in self.replicated else FENCED
+        return ABANDONED if key in self._abandoned else ""
 
     @property
     def paths(self) -> Paths:
@@ -683,6 +730,9 @@ class Reconciler:
 
     async def fault(self, allocation_id: str) -> str:
         """Check now whether an allocation's published target works. Return what is wrong, or ""."""
+        for key, record in self.records.items():
+            if allocation_id in record.targets and (why := self.replicated.why_closed(key)):
+                return why
         return await self._dead_mounts.look_at(allocation_id)
 
     def awaited(self, key: VolumeKey) -> Awaited | None:

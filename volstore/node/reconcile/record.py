@@ -125,10 +125,14 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         return self.stage.unanswered or any(target.progress.unanswered for target in self.targets.values())
 
     @property
+    def is_undone(self) -> bool:
+        """Whether the staging and all targets have been removed."""
+        return self.stage.phase == ABSENT and all(target.progress.phase == ABSENT for target in self.targets.values())
+
+    @property
     def lingers(self) -> bool:
         """Whether the volume's mounts are gone, but the kernel may still have one of its disks in use."""
-        parts = [self.stage, *(target.progress for target in self.targets.values())]
-        return bool(self.disks) and all(part.phase == ABSENT for part in parts)
+        return bool(self.disks) and self.is_undone
 
     @property
     def nothing_left(self) -> bool:

@@ -1,0 +1,194 @@
+"""Finds and kills the users of a replicated disk that this host must give up, and removes the disk's mounts.
+
+The disk may be frozen, and a thaw reports success for writes that the other copy will never get. So a user that is
+overlooked here may acknowledge a lost write. Every method raises OSError if it can't be sure.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import signal
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple, TypeVar
+
+import msgspec
+import structlog
+
+from volstore.linux import containers, device_users, mountinfo, namespaces, proc_stat, processes, syscalls
+from volstore.linux.children import ask_child, in_child
+from volstore.linux.containers import Running
+from volstore.linux.device_users import Device, Search
+from volstore.linux.mountinfo import Mount
+from volstore.linux.namespaces import Namespace
+from volstore.node.holds import hold_stop
+from volstore.node.holds.hold_users import Process
+from volstore.node.host.host import UNMOUNT_SECONDS
+from volstore.node.host.users import overlay_on
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.reconciler import Reconciler
+
+T = TypeVar("T")
+
+SEARCH_SECONDS = 15.0
+_SEARCHES = (device_users.by_handles, device_users.by_mappings)
+"""The second search can hang on a user of the frozen disk, so it runs only when those of the first have been killed."""
+_ENGINES = ("dockerd", "containerd", "podman", "conmon")
+
+log = structlog.get_logger()
+
+
+class Use(NamedTuple):
+    """How a device is used.
+
+    - `processes` says that `kill` would find a process that hasn't got SIGKILL yet.
+    - `kernel` says that it has a user which can't be killed: the kernel, or a writer that the whole host needs.
+    - `mounted` says that the host has a mount of its file system, or a bind of its node.
+    """
+
+    processes: bool = False
+    kernel: bool = False
+    mounted: bool = False
+
+
+class _Found(NamedTuple):
+    to_kill: list[Process]
+    has_vital_writer: bool
+
+
+class DeviceUsers:
+    def __init__(self, reconciler: Reconciler) -> None:
+        self._reconciler = reconciler
+
+    async def look(self, device: Path) -> Use:
+        if (disk := self._describe(device)) is None:
+            return Use()
+        kernel = await _ask(partial(device_users.kernel_uses, disk), bool, disk)
+        async for namespace in namespaces.every():  # The files of an overlay don't have the device's number.
+            kernel |= bool(overlay_on(namespace, *disk.points))
+        is_used = bool(await self._containers(disk))
+        for search in _SEARCHES:
+            if not is_used:
+                found = await self._search(disk, search)
+                is_used, kernel = bool(found.to_kill), kernel or found.has_vital_writer
+        return Use(is_used, kernel, bool(disk.points))
+
+    async def kill(self, device: Path) -> None:
+        """Send SIGKILL to all users, and don't wait for their end. Only the next `look` shows that none is left."""
+        if (disk := self._describe(device)) is None:
+            return
+        # This comes first, so that a `volstore run` doesn't take the end of its command for a crash.
+        for key, record in list(self._reconciler.records.items()):
+            if any(known.device == disk.number for known in record.disks):
+                self._reconciler.abandon(key)
+        for container in await self._containers(disk):
+            log.error("users_killed", reason=f"{device} is given up", containers=[str(container)])
+            container.kill()
+        for search in _SEARCHES:
+            if found := (await self._search(disk, search)).to_kill:
+                log.error("users_killed", reason=f"{device} is given up", processes=[each.pid for each in found])
+            for process in found:
+                hold_stop.send(process, signal.SIGKILL)
+
+    async def unmount(self, device: Path, key: VolumeKey) -> None:
+        """Remove the mounts of a device that isn't frozen, in all namespaces. Their mount points stay sealed.
+
+        The unmounts are lazy, so that nobody new gets in while the killed users end. The device is free only after
+        those have ended.
+        """
+        if (disk := self._describe(device)) is None:
+            return
+        remove = partial(in_child, timeout_seconds=UNMOUNT_SECONDS, about=f"unmount {device}")
+        if disk.points:
+            self._reconciler.abandon(key)
+            await remove(partial(_unmount_all, disk, None))  # Most copies in other namespaces go with these mounts.
+        async for namespace in namespaces.every():
+            if any(_shows(disk, mount) for mount in namespace.mounts()):
+                await remove(partial(_unmount_all, disk, namespace))
+
+    def _describe(self, device: Path) -> Device | None:
+        """Return None if the kernel has no such device."""
+        try:
+            disk = Device(device.name, Path("/sys/class/block", device.name, "dev").read_text().strip())
+        except FileNotFoundError:
+            return None
+        return disk._replace(points=tuple(mount.point for mount in self._reconciler.table() if _shows(disk, mount)))
+
+    def _plugins(self) -> set[int]:
+        return {hold_stop.process_behind(plugin.settings.socket) for plugin in self._reconciler.plugins.all()}
+
+    async def _containers(self, disk: Device) -> list[Running]:
+        """Return the containers that were given the volume and haven't been killed, even if they have no file open."""
+        base = self._reconciler.paths.base
+        # Whoever has merely copied the host's mounts has the volume's first mount too.
+        first = [point for point in disk.points if point.startswith(f"{base}/")][:1]
+        if not first or not (having := await hold_stop.containers_using(self._reconciler.table(), base, first)):
+            return []
+        meant = having.keys() - set(map(hold_stop.container_of, self._plugins()))
+        return [
+            each
+            for each in containers.every()
+            if each.container in meant
+            if any(proc_stat.living_threads(Path(f"/proc/{pid}")) for _, pid in each.members)
+        ]
+
+    async def _search(self, disk: Device, search: Search) -> _Found:
+        return await _ask(partial(_find, disk, search, {os.getpid(), *self._plugins()}), _Found, disk)
+
+
+async def _ask(call: Callable[[], T], result: type[T], disk: Device) -> T:
+    about = f"the users of /dev/{disk.name}"
+    try:
+        answer = await ask_child(lambda: msgspec.json.encode(call()), timeout_seconds=SEARCH_SECONDS, about=about)
+    except OSError as error:
+        raise OSError(error.errno, f"{about} can't be found: {error.strerror}") from None
+    return msgspec.json.decode(answer, type=result)
+
+
+def _shows(disk: Device, mount: Mount) -> bool:
+    is_node = mount.fs_type in ("devtmpfs", "tmpfs") and mount.root == f"/{disk.name}"
+    return mount.device == disk.number or (is_node and mount.point != f"/dev/{disk.name}")
+
+
+# The functions below run in a child process.
+
+
+def _find(disk: Device, search: Search, ours: set[int]) -> _Found:
+    """`ours` are the node agent and its plugins, which acknowledge no user's writes."""
+    to_kill, has_vital_writer = [], False
+    for pid, links in device_users.users(disk, search).items():
+        if pid in ours or pid == os.getpid():
+            continue
+        if _is_vital(pid):
+            has_vital_writer |= any(map(device_users.is_for_writing, links))
+        elif (life := proc_stat.life_of(pid)) is not None:
+            to_kill.append(Process(pid, life.started))
+    return _Found(to_kill, has_vital_writer)
+
+
+def _is_vital(pid: int) -> bool:
+    """Return whether the users of other volumes need this process too."""
+    is_engine = Path(processes.link(f"/proc/{pid}/exe")).name.startswith(_ENGINES)
+    return pid == 1 or (is_engine and hold_stop.container_of(pid) == hold_stop.container_of(os.getpid()))
+
+
+def _unmount_all(disk: Device, namespace: Namespace | None) -> None:
+    own = os.open("/proc/self", os.O_PATH)  # Open this first, because /proc may not be mounted in the namespace.
+    if namespace is not None:
+        namespace.enter()
+    failed: dict[int, OSError] = {}
+    while True:
+        with os.fdopen(os.open("mountinfo", os.O_RDONLY, dir_fd=own), "rb") as file:
+            table = mountinfo.parse(file.read())
+        if not (left := [mount for mount in table if _shows(disk, mount)]):
+            return
+        # The path of a covered mount leads to somebody else's.
+        on_top = (mount for mount in left if mount.id not in failed and table.holding(mount.point) == mount)
+        if (mount := next(on_top, None)) is None:
+            raise failed.get(left[0].id) or OSError(errno.EBUSY, "another mount covers it")
+        try:
+            syscalls.unmount(mount.point, detach=True)
+        except OSError as error:  # It counts only if the mount is still there, as the reconciler unmounts too.
+            failed[mount.id] = error
