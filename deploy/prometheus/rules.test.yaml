@@ -182,3 +182,20 @@ tests:
         eval_time: 18m
         exp_samples:
           - {labels: '{}', value: 1}
+
+  - name: A volume without a usable copy alarms within minutes, and one good copy only if it outlasts a reboot
+    interval: 1m
+    input_series:
+      - {series: 'volstore_volumes_one_copy{instance="s1"}', values: 1x20}
+      - {series: 'volstore_volumes_no_copy{instance="s1"}', values: 1x20}
+      - {series: 'volstore_volumes_copy_stuck{instance="s1"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="VolstoreNoLeader"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="VolstoreNoUsableCopy"}', value: 1}
+          - {labels: '{alertname="VolstoreCopyStuck"}', value: 1}
+      - expr: count(ALERTS{alertstate="firing", alertname="VolstoreOneGoodCopy"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{}', value: 1}

@@ -184,6 +184,30 @@ groups:
           summary: "{{ $value }} automatic volumes have no standby that could take them"
           action: >-
             `volstore operator health` names them; start `volstore run` on another host, or remove its obstacle
+      - alert: VolstoreOneGoodCopy
+        expr: max(volstore_volumes_one_copy) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} replicated volumes have only one good copy"
+          action: >-
+            `volstore status` says whether to wait, to start a host, or to replace a copy
+      - alert: VolstoreNoUsableCopy
+        expr: max(volstore_volumes_no_copy) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} replicated volumes are frozen, split, or without a usable copy"
+          action: >-
+            `volstore status` names them and the cures
+      - alert: VolstoreCopyStuck
+        expr: max(volstore_volumes_copy_stuck) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} replicated volumes have a host that is stuck or needs a reset"
+          action: >-
+            `volstore status` names the hosts
       - alert: VolstoreFailoverBlocked
         expr: max(volstore_failover_blocked) > 0
         for: 1m

@@ -20,7 +20,7 @@ from volstore.client.members import MEMBERS, addresses
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Backup, KeptVolume, Operation, Snapshot, Usage, Volume
+    from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Snapshot, Usage, Volume
 
 T = TypeVar("T")
 
@@ -152,6 +152,23 @@ class SyncClient:
         return result_of(
             self._client.restore_backup(
                 volume_id, backup, revert=revert, volume_class=volume_class, namespace=namespace, progress=progress
+            )
+        )
+
+    def copies(self, volume_id: str, *, external_id: str = "", namespace: str = "") -> Copies:
+        return result_of(self._client.copies(volume_id, external_id=external_id, namespace=namespace))
+
+    def replace_copy(
+        self, volume_id: str, node: str, new_node: str = "", *, external_id: str = "", namespace: str = ""
+    ) -> None:
+        result_of(self._client.replace_copy(volume_id, node, new_node, external_id=external_id, namespace=namespace))
+
+    def use_copy(
+        self, volume_id: str, node: str, epoch: int, *, accept_loss: bool, external_id: str = "", namespace: str = ""
+    ) -> None:
+        result_of(
+            self._client.use_copy(
+                volume_id, node, epoch, accept_loss=accept_loss, external_id=external_id, namespace=namespace
             )
         )
 

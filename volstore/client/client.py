@@ -16,7 +16,7 @@ from volstore.client.over_http_client import OverHttpClient, result_of
 from volstore.protocol.refusals import NO_CLAIM, REASON_HEADER, reason_in
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Backup, KeptVolume, Operation, Row, Snapshot, Usage, Volume
+    from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Row, Snapshot, Usage, Volume
 
 Kind = TypeVar("Kind", bound="Row")
 Mode = Literal["read", "write"]
@@ -329,6 +329,30 @@ class Client:
 
         path = f"/v1/volume/csi/{segment(volume_id)}/usage"
         return Measured.read(await self.request("GET", path, _within(namespace))).usage
+
+    async def copies(self, volume_id: str, *, external_id: str = "", namespace: str = "") -> Copies:
+        """Return the copies of a replicated volume. `external_id` chooses a disk in the bin that had the same ID."""
+        from volstore.client.rows import Copies
+
+        path = f"/v1/volume/csi/{segment(volume_id)}/copies"
+        return Copies.read(await self.request("GET", path, {**_within(namespace), "external_id": external_id}))
+
+    async def replace_copy(
+        self, volume_id: str, node: str, new_node: str = "", *, external_id: str = "", namespace: str = ""
+    ) -> None:
+        """Give up the lost copy on `node`, and begin a new one on `new_node`, or where the servers choose. Both are
+        names or IDs. This returns before the new copy has caught up."""
+        path, body = f"/v1/volume/csi/{segment(volume_id)}/replace-copy", {"Node": node, "NewNode": new_node}
+        await self.request("PUT", path, {**_within(namespace), "external_id": external_id}, body)
+
+    async def use_copy(
+        self, volume_id: str, node: str, epoch: int, *, accept_loss: bool, external_id: str = "", namespace: str = ""
+    ) -> None:
+        """Go on with the copy on `node`, and lose the writes that only the other copy has. `epoch` is that of the
+        `copies` on which you have decided. If they have changed since, the call is refused with the status 412."""
+        path = f"/v1/volume/csi/{segment(volume_id)}/use-copy"
+        body = {"Node": node, "Epoch": epoch, "AcceptLoss": accept_loss}
+        await self.request("PUT", path, {**_within(namespace), "external_id": external_id}, body)
 
     async def wait(self, operation_id: str, *, progress: Progress | None = None) -> Operation:
         """Wait until an operation is done, and return it. Raises OperationFailed if it ends in another way."""

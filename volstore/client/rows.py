@@ -287,6 +287,27 @@ class Measured(Row, frozen=True, kw_only=True):
     usage: Usage | None = None
 
 
+class Copy(Struct, frozen=True, rename=_in_the_api):
+    """One copy of a replicated volume. `state` is current, catching-up or away, and `reason` says why. `loss` says
+    what `use_copy` would lose by choosing this copy."""
+
+    node_id: str
+    node_name: str
+    state: str
+    percent: int | None = None
+    holds: bool = False
+    fault: str = ""
+    reason: str = ""
+    loss: str = ""
+
+
+class Copies(Row, frozen=True, kw_only=True):
+    """A replicated volume's two copies. Only volstore has them."""
+
+    epoch: int
+    copies: list[Copy]
+
+
 class Operation(Row, frozen=True, kw_only=True):
     """The creation, expansion or deletion of a volume or a snapshot. Only volstore has operations.
 

@@ -16,6 +16,7 @@ from prometheus_client.core import Metric
 
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
+from volstore.api.operator.causes import dead_node_behind_all
 from volstore.api.operator.metrics import counter, gauge, gauges
 from volstore.core.acl.rights import Acl
 from volstore.core.attachments.problems import (
@@ -40,6 +41,8 @@ from volstore.core.failover.rows import OFF, RUNNING, WAITING
 from volstore.core.lifecycle.problems import STORAGE_LEAKED
 from volstore.core.nodes.rows import Fingerprint, Node
 from volstore.core.refused.reading import START_REFUSED, of_refused_uses
+from volstore.core.replicas import condition
+from volstore.core.replicas import problems as of_copies
 from volstore.core.schedules.consistency import SNAPSHOTS_INCONSISTENT
 from volstore.core.schedules.running import SCHEDULE_FAILS
 from volstore.core.standbys.automatic import SEVERAL_WRITERS
@@ -55,7 +58,7 @@ from volstore.core.volume_backups.problems import (
     BACKUP_OLD,
     BACKUPS_INCONSISTENT,
 )
-from volstore.core.wording import for_people
+from volstore.core.wording import for_people, host_name
 from volstore.http import toolkit as http
 
 WINDOW_SECONDS = 600.0
@@ -63,7 +66,7 @@ LOSSES = 3
 """A plugin that loses its health so many times within the window counts as flapping."""
 MOST_SHOWN = 20
 """`operator health` lists at most so many problems of each kind."""
-WARNINGS = (VOLUME_ABNORMAL, STORAGE_NEARLY_FULL, STORAGE_UNMEASURED, SNAPSHOTS_INCONSISTENT)
+WARNINGS = (VOLUME_ABNORMAL, STORAGE_NEARLY_FULL, STORAGE_UNMEASURED, SNAPSHOTS_INCONSISTENT, of_copies.COPY_LEFT_OVER)
 """Problems of these kinds are only warnings, and don't fail the check of health. An abnormal volume is among them
 because a driver may be wrong about a mount, as the driver hostpath always is."""
 _MOST = 10_000
@@ -134,27 +137,30 @@ def _lost(old: Mapping[str, Fingerprint], new: Mapping[str, Fingerprint]) -> set
 def details(state: State, flapping: Flapping) -> list[Problem]:
     """List the problems for the operator, apart from those of storage."""
     flaps = (problem._replace(text=for_people(state, problem.text)) for problem in flapping.problems())
-    return _limited((*of_registry(state, time.time_ns()), *of_failover(state), *of_refused_uses(state), *flaps))
+    return _limited(state, (*of_registry(state, time.time_ns()), *of_failover(state), *of_refused_uses(state), *flaps))
 
 
 def storage_details(state: State, board: StorageBoard, acl: Acl) -> list[Problem]:
     """List the problems of storage. They name only the volumes that `acl` may read."""
     found = storages(board, state, time.monotonic())
-    return _limited(of_storages(state, found, partial(acl.allows_one, http.READ_VOLUME)))
+    return _limited(state, of_storages(state, found, partial(acl.allows_one, http.READ_VOLUME)))
 
 
-def _limited(found: Iterable[Problem]) -> list[Problem]:
+def _limited(state: State, found: Iterable[Problem]) -> list[Problem]:
     """Return at most MOST_SHOWN problems of each kind, so that many problems of one kind don't hide those of
     another."""
     counts, shown = Counter[str](), []
+    omitted: dict[str, list[Problem]] = {}
     for problem in found:
         counts[problem.kind] += 1
         if counts[problem.kind] <= MOST_SHOWN:
             shown.append(problem)
-    for kind, count in counts.items():
-        if count > MOST_SHOWN:
-            text = f"more nodes have problems: {count - MOST_SHOWN} of the kind {kind} aren't listed"
-            shown.append(Problem(kind, f"{text}; see volstore volume status ID, and volstore node volumes NODE"))
+        else:
+            omitted.setdefault(problem.kind, []).append(problem)
+    for kind, rest in omitted.items():
+        text = f"more nodes have problems: {len(rest)} of the kind {kind} aren't listed"
+        where = "see volstore volume status ID, and volstore node volumes NODE"
+        shown.append(Problem(kind, f"{text}; {where}", dead_node_behind_all(state, rest)))
     return shown
 
 
@@ -204,6 +210,25 @@ def families(state: State, flapping: Flapping) -> Iterator[Metric]:
         yield gauge(name, help, value)
     yield counter("host_plugin_losses", "Times that a plugin on a node became unhealthy", flapping.losses)
     yield from _failover_families(state, counts[SEVERAL_WRITERS] + counts[ADDRESS_SHARED] + counts[STANDBY_UNFIT])
+    yield from _copy_families(state)
+
+
+def _copy_families(state: State) -> Iterator[Metric]:
+    volumes = of_copies.volumes_by_kind(state, time.time_ns())
+    unusable = sum(volumes[kind] for kind in of_copies.UNUSABLE)
+    yield gauge("volumes_one_copy", "Replicated volumes with only one good copy", volumes[of_copies.ONE_COPY])
+    yield gauge("volumes_no_copy", "Replicated volumes that are frozen, split, or without a usable copy", unusable)
+    stuck = volumes[of_copies.NEEDS_RESET] + volumes[of_copies.COPY_STUCK]
+    yield gauge("volumes_copy_stuck", "Replicated volumes with a host that is stuck or needs a reset", stuck)
+    by_state, least = Counter[tuple[str, str]](), dict[tuple[str], int]()
+    for row in state.replicas:
+        for one in condition.conditions(state, row):
+            host = host_name(state, one.node_id)
+            by_state[host, one.state] += 1
+            if one.percent is not None:
+                least[host,] = min(one.percent, least.get((host,), 100))
+    yield gauges("copies", "Copies that are current, catching-up or away", ("node", "state"), sorted(by_state.items()))
+    yield gauges("copies_percent", "The least progress of a copy that is catching up", ("node",), sorted(least.items()))
 
 
 # The part below shows problems in the API, and serves the problems of a single volume.

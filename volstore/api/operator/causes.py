@@ -82,6 +82,13 @@ def _by_plugin(problems: Sequence[Problem], positions: list[int]) -> list[CauseV
     return causes
 
 
+def dead_node_behind_all(state: State, problems: Iterable[Problem]) -> str:
+    """Return the ID of the one dead node that explains all these problems, or "" if there is none."""
+    down = {node.id for node in state.nodes() if node.status == "down"}
+    nodes = {_dead_node_behind(state, problem, down) for problem in problems}
+    return nodes.pop() if len(nodes) == 1 else ""
+
+
 def _dead_node_behind(state: State, problem: Problem, down: set[str]) -> str:
     """Return the ID of a node that is down and explains the problem, or "" if there is none."""
     for needed in _needed_nodes(state, problem) if down else ():
@@ -97,6 +104,10 @@ def _needed_nodes(state: State, problem: Problem) -> Iterator[Iterable[str]]:
     if problem.kind in (NO_STANDBY, STANDBYS_BLOCKED):
         queue = state.standbys.of_volume(*state.standbys.queue_of((problem.namespace, problem.volume_id)))
         yield (standby.node_id for standby in queue if standby.state != HOLDING)
+        # Only the hosts of its copies can stand by for a replicated volume.
+        volume = state.volume(problem.namespace, problem.volume_id)
+        if volume is not None and (row := state.replicas.get((volume.plugin_id, volume.external_id))) is not None:
+            yield from ([copy.node_id] for copy in row.pair.copies)
     if not problem.node_id and (volume := state.volume(problem.namespace, problem.volume_id)) is not None:
         yield (attachment.node_id for attachment in state.attachments.of_volume(volume.plugin_id, volume.external_id))
     if problem.kind == PLUGIN_UNHEALTHY:

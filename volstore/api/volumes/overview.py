@@ -17,6 +17,7 @@ from volstore.api.common.paging import NEXT, rendered
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
 from volstore.api.volume_backups.views import VolumeBackupView, last_backup
+from volstore.api.volumes.copies import CopyView, copies_of
 from volstore.api.volumes.views import VolumeView, nobody, volume_view
 from volstore.core.attachments.problems import is_lost, is_stuck
 from volstore.core.attachments.rows import ATTACHING, Attachment, HostClaim
@@ -24,6 +25,9 @@ from volstore.core.claims.rows import WRITE, Claim
 from volstore.core.lifecycle.lives import has_source, known_size
 from volstore.core.lifecycle.rows import is_inconsistent
 from volstore.core.nodes.declared import declared_on
+from volstore.core.replicas.condition import conditions
+from volstore.core.replicas.cures import fence_frees
+from volstore.core.replicas.problems import is_being_made
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.usage.board import Board, Usage
@@ -66,6 +70,7 @@ class LastSnapshotView(View):
 class OverviewView(View):
     """A volume at a glance.
 
+    - `Copies` is empty unless the volume is replicated.
     - `Holder` says in words who has the volume, and is empty if nobody has it.
     - `LocalTo` names the node whose own storage holds the disk, and is empty if the disk isn't tied to a node.
     - `Size` is in bytes, and is 0 if it is unknown.
@@ -76,6 +81,7 @@ class OverviewView(View):
     """
 
     class_: str
+    copies: list[CopyView]
     holder: str
     id: str
     inconsistent: bool
@@ -165,13 +171,22 @@ def why_stuck(state: State, volume: Volume) -> str:
     """Say why the volume can't leave a node without somebody's help, or return "" if it can. The volume's problems give
     the details."""
     attachments = _attachments(state, volume)
+    if _has_no_usable_copy(state, volume):
+        return "it has no usable copy"
     for node_id in chain(state.claimed_nodes(volume) if volume.in_use else (), (row.node_id for row in attachments)):
-        if is_lost(state, node_id):
+        if is_lost(state, node_id) and fence_frees(state, (volume.namespace, volume.id), node_id):
             return f"{host_name(state, node_id)} is down and keeps it"
     home = state.node(_home_of(state, volume))
     if home is not None and home.status == "down":
         return f"{host_name(state, home.id)}, which has its disk, is down"
     return next((f"it doesn't leave {host_name(state, row.node_id)}" for row in attachments if is_stuck(row)), "")
+
+
+def _has_no_usable_copy(state: State, volume: Volume) -> bool:
+    row = state.replicas.get((volume.plugin_id, volume.external_id))
+    if row is None or any(one.is_good for one in conditions(state, row)):
+        return False
+    return not is_being_made(state, row, volume, time.time_ns())
 
 
 def usage_of(state: State, board: Board, volume: Volume) -> Usage | None:
@@ -199,7 +214,7 @@ def _home_of(state: State, volume: Volume) -> str:
     """Return the ID of the node that made the disk, if the disk is tied to that host alone. Returns "" if other hosts
     can reach the disk, for example those of a zone."""
     disk = state.lifecycle.disk_of(volume)
-    if disk is None or not disk.home:
+    if disk is None or not disk.home or state.replicas.get((volume.plugin_id, volume.external_id)) is not None:
         return ""
     keys = {key for topology in volume.topologies for key in topology.segments or ()}
     if any(key.lower().endswith(_KEYS_OF_ONE_HOST) for key in keys):
@@ -216,6 +231,7 @@ def overview_of(state: State, board: Board, stored: StorageBoard, volume: Volume
     usage = usage_of(state, board, volume)
     return OverviewView(
         class_=class_of(state, volume),
+        copies=copies_of(state, volume),
         holder=_holder_text(state, volume, _attachments(state, volume)),
         id=volume.id,
         inconsistent=INCONSISTENT in volume.context,

@@ -39,7 +39,7 @@ FIRST_SCREENS = {
         {
             "Daily work": ("status", "create", "expand", "delete", "history"),
             "A way back": ("snapshot", "backup", "revert", "restore", "bin", "protect", "unprotect"),
-            "Services of `volstore run`": ("move", "failover"),
+            "Between hosts": ("move", "failover", "copy"),
             "Volumes in files": ("apply", "export"),
         },
     ),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 import click
@@ -10,11 +11,13 @@ from volstore.cli.attachments.mount import own_node, own_node_id
 from volstore.cli.common.arguments import Duration, SingleDash, connected
 from volstore.cli.common.output import Failed, complain, echo, failing, only_match
 from volstore.cli.common.short_ids import matching_nodes
+from volstore.cli.volumes import copy_states
 from volstore.client import SyncClient, segment
 from volstore.common.text import command_line
 
 _AT_ONCE = -1
 """As in Nomad, this deadline means that the drain is forced at once."""
+_LOOK_EVERY = 1.0
 _PATIENCE = 300.0
 """While no server answers, the command keeps waiting for so many seconds."""
 
@@ -54,8 +57,10 @@ def _chosen(client: SyncClient, given: str | None, own: bool) -> str:
 @click.option("--force", is_flag=True, help="Tell them to stop all at once.")
 @click.option("--ignore-system", is_flag=True, help="Tell them to leave jobs that run on every node.")
 @click.option("--keep-ineligible", is_flag=True, help="With --disable: schedulers still place nothing on it.")
-@click.option("-m", "message", metavar="TEXT", default="", help="Why; it is kept with the drain.")
-@click.option("--meta", metavar="KEY=VALUE", multiple=True, help="More that is kept with the drain; may be repeated.")
+@click.option("-m", "message", metavar="TEXT", default="", help="Why; it is recorded with the drain.")
+@click.option(
+    "--meta", metavar="KEY=VALUE", multiple=True, help="More that is recorded with the drain; may be repeated."
+)
 @click.option("--detach", is_flag=True, help="Don't wait until nothing is claimed there any more.")
 @click.option("--monitor", is_flag=True, help="Wait for the end of a drain that has begun, and change nothing.")
 @click.option("--yes", is_flag=True, help="Accepted for scripts written for Nomad; volstore never asks.")
@@ -78,6 +83,9 @@ def drain(
 ) -> None:
     """Release all volumes of a node, and refuse new ones. The command waits until the volumes are no longer used,
     without a limit. Ctrl-C ends the waiting, not the drain.
+
+    While a copy of the node's replicated volumes is catching up, the drain doesn't begin, because those volumes
+    couldn't move. --force and --detach don't wait for that.
     """
     ends = (deadline is not None) + no_deadline + force
     if ends > 1:
@@ -101,11 +109,15 @@ def drain(
     }
     with failing("draining node"):
         id = _chosen(client, node_id, own)
+        if on and not (force or detach):
+            _wait_for_copies(client, id, "The drain hasn't begun")
+        if on and (names := copy_states.depending_on(copy_states.replicated_volumes(client, id), id)):
+            complain(f"Warning: this node has the only good copy of {names}, so no other node can take over")
         client.put(f"/v1/node/{segment(id)}/drain", request)
     echo(f"Node {id} {'is drained: it takes no volumes, and gives up its own' if on else 'may take volumes again'}")
     if on and not detach:
         with failing("monitoring the drain"):
-            _wait_for_end(client, id)
+            _wait_for_end(client, id, with_copies=not force)
 
 
 def _pairs(given: tuple[str, ...]) -> dict[str, str]:
@@ -118,7 +130,19 @@ def _pairs(given: tuple[str, ...]) -> dict[str, str]:
     return pairs
 
 
-def _wait_for_end(client: SyncClient, id: str) -> None:
+def _wait_for_copies(client: SyncClient, id: str, meanwhile: str) -> None:
+    """Wait while a copy of one of the node's replicated volumes is on its way back. Raises ClientError."""
+    said, patient = "", SyncClient(client.connection, patience=_PATIENCE)
+    volumes = copy_states.replicated_volumes(client, id)
+    while why := copy_states.why_wait(volumes, copy_states.present(volumes)):
+        if why != said:
+            complain(f"Waiting: {why}. {meanwhile}")
+            said = why
+        time.sleep(_LOOK_EVERY)
+        volumes = copy_states.replicated_volumes(patient, id)
+
+
+def _wait_for_end(client: SyncClient, id: str, *, with_copies: bool = True) -> None:
     """Wait until the last claim on the node is gone, or the drain is cancelled. Raises Failed and ClientError."""
     from volstore.client import Node
 
@@ -138,6 +162,8 @@ def _wait_for_end(client: SyncClient, id: str) -> None:
     if last is None:
         echo(f"Node {id} was never drained")
     elif last["Status"] == "complete":
+        if with_copies:
+            _wait_for_copies(client, id, "Don't switch the host off yet")
         echo(f"The drain of node {id} is complete")
     else:
         raise Failed(f"The drain of node {id} was called off")

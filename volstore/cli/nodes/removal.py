@@ -15,6 +15,7 @@ import click
 from volstore.cli.common.arguments import Duration, SingleDash, connected
 from volstore.cli.common.output import Failed, complain, echo, failing, only_match
 from volstore.cli.common.short_ids import matching_nodes
+from volstore.cli.volumes import copy_states
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import command_line
 
@@ -44,7 +45,8 @@ def remove(client: SyncClient, node: str, timeout: float) -> None:
 
     The node is drained first, and the command waits until its volumes are unmounted. Then the node, its tokens, its
     policy and its fence device are removed. No volume is deleted. A node that is down and has volumes must be fenced
-    first. Afterwards, `volstore setup remove` on the machine removes its files.
+    first, and one with the last good copy of a replicated volume stays. Afterwards, `volstore setup remove` on the
+    machine removes its files.
     """
     with failing("removing the node"):
         try:
@@ -84,6 +86,11 @@ def _drain_and_remove(client: SyncClient, node_id: str, name: str, timeout: floa
     """
     path = f"/v1/node/{segment(node_id)}"
     _volumes_left(client, path, name)  # This raises for a node whose volumes no drain can free.
+    if names := copy_states.depending_on(copy_states.replicated_volumes(client, node_id), node_id):
+        raise _NotRemoved(
+            f"node {name} has the only good copy of {names}. Wait until the other copy is current, or replace that "
+            "one if it is lost: see `volstore volume copy list`"
+        )
     client.put(f"{path}/drain", {"DrainSpec": {"Deadline": 0}})
     remedy = f"Repeat this command, or end the drain: {command_line('node drain --disable', name)}"
     try:

@@ -1,4 +1,4 @@
-"""Prints what `volstore status` shows on a terminal: the problems, then hosts, storage, services and backups.
+"""Prints what `volstore status` shows on a terminal: the problems, then hosts, storage, services, copies and backups.
 
 Each part is left out if the token may not read it, or if the server is too old to have it.
 """
@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any
 
 from volstore.cli.common.output import ago, echo, failing, fields, table
 from volstore.cli.operator.storage import show_storage
+from volstore.cli.volumes import copy_states
 from volstore.client import HttpError, SyncClient
 from volstore.common.text import printable
 from volstore.protocol.volume_users import listed
@@ -37,6 +38,7 @@ def show_cluster(client: SyncClient, servers: dict[str, str]) -> None:
     _show_hosts(servers, _offered(client, "nodes", "/v1/nodes", storage="true") or [])
     show_storage(client)
     _show_services(_offered(client, "services", "/v1/volumes/services", namespace="*") or [])
+    _show_copies(_offered(client, "copies", "/v1/volumes/copies", namespace="*") or [])
     if lines := [*_volume_backups(client), *_registry_backup(health)]:
         echo()
         fields(lines)
@@ -86,14 +88,32 @@ def _show_problems(health: Row | None, usage: Row | None) -> None:
     warned = sum(cause["Text"] in warnings for cause in causes)
     verdict = _counted(len(causes) - warned, "problem") if len(causes) > warned else "No problems"
     echo(verdict + (f", {_counted(warned, 'warning')}" if warned else "") + (":" if causes else "."))
-    for cause in sorted(causes, key=lambda cause: cause["Text"] in warnings):
+    show_causes(health, sorted(causes, key=lambda cause: cause["Text"] in warnings), warnings, _MOST_EFFECTS)
+
+
+def show_causes(health: Row, causes: Sequence[Row], warnings: Collection[str] = (), most: int | None = None) -> None:
+    """Print each cause, and below it at most `most` lines of its effects."""
+    for cause in causes:
         echo(f"* {'warning: ' if cause['Text'] in warnings else ''}{_plain(cause['Text'])}")
-        effects = [health["Details"][position] for position in cause["Effects"][:_MOST_EFFECTS]]
-        has_advice = any(effect["Kind"] == "node-down" for effect in effects)
-        for effect in effects:
-            echo(f"  - {_plain(_SAME_ADVICE.sub('', effect['Text']) if has_advice else effect['Text'])}")
-        if (more := len(cause["Effects"]) - _MOST_EFFECTS) > 0:
-            echo(f"  - {more} more: see volstore operator health")
+        lines = _effect_lines([health["Details"][position] for position in cause["Effects"]])
+        for line in lines[:most]:
+            echo(f"  - {line}")
+        if most is not None and lines[most:]:
+            echo(f"  - {len(lines) - most} more: see volstore operator health")
+
+
+def _effect_lines(effects: Sequence[Row]) -> list[str]:
+    """What concerns data comes before what concerns servers. Many volumes with the same kind of effect get one line."""
+    has_advice = any(effect["Kind"] == "node-down" for effect in effects)
+    by_kind: dict[str, list[str]] = {}
+    for effect in sorted(effects, key=lambda effect: effect["Kind"] == "server"):
+        text = _SAME_ADVICE.sub("", effect["Text"]) if has_advice else effect["Text"]
+        by_kind.setdefault(effect["Kind"], []).append(_plain(text))
+    lines = []
+    for kind, texts in by_kind.items():
+        is_many = kind != "server" and len(texts) > _MOST_EFFECTS
+        lines += [f"{texts[0]} (more like this: see volstore operator health --json)"] if is_many else texts
+    return lines
 
 
 def _plain(text: str) -> str:
@@ -133,6 +153,15 @@ def _show_services(services: list[Row]) -> None:
         rows.append([_label(service), service["State"], listed(holders) or "-", listed(waiting) or "-"])
     if rows:
         _short_table(["Service on volume", "State", "Host", "Standbys"], rows, "the console, with volstore ui")
+
+
+def _show_copies(volumes: list[Row]) -> None:
+    """Volumes whose copies are on the same hosts and in the same states share a row."""
+    alike: dict[str, list[str]] = {}
+    for name, copies in copy_states.rows(volumes):
+        alike.setdefault(copies, []).append(name)
+    if rows := [(listed(names), copies) for copies, names in alike.items()]:
+        _short_table(copy_states.HEADERS, rows, "volstore volume copy list")
 
 
 def _label(row: Row) -> str:

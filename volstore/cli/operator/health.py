@@ -21,10 +21,14 @@ import click
 
 from volstore.cli.common.arguments import Duration, SingleDash, connected, output_options, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, table, write_private
+from volstore.cli.operator.cluster_status import show_causes
+from volstore.cli.volumes import copy_states
+from volstore.cli.volumes.overview import on_terminal
 from volstore.client import ClientError, SyncClient, members_of
 from volstore.common.quorum import in_restart_order, majority
 from volstore.common.text import host_and_port, printable
 from volstore.common.units import format_duration
+from volstore.protocol.volume_users import listed
 
 
 @click.command(cls=SingleDash, examples=["volstore operator health", "volstore operator health --watch"])
@@ -90,6 +94,9 @@ def _show_health(found: dict[str, Any]) -> None:
         spare = found["FailureTolerance"]
         fragile = "no voter may fail. The cluster can't survive the loss of a server."
         echo(f"No problems; {f'{spare} of the voters may fail.' if spare else fragile}")
+    if on_terminal() and found.get("Causes"):
+        show_causes(found, [cause for cause in found["Causes"] if cause["Text"] not in found["Warnings"]])
+        return
     for problem in found["Problems"]:
         echo(f"* {printable(problem)}")
 
@@ -147,10 +154,13 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     COMMAND restarts one server. Before the next one, all restarted servers must run as new processes and have caught
     up, and the others must be a majority; --timeout limits the wait for that. The leader transfers its leadership
     before its turn.
+
+    COMMAND may reboot the host, so --run also waits until the copies of replicated volumes are current again.
     """
     with failing("querying the cluster"):
         members = members_of(client)
         found = client.get("/v1/operator/health")
+        volumes = copy_states.replicated_volumes(client)
     _refuse_the_first_release(found)
     order = in_restart_order([server["Name"] for server in found["Nodes"]], _leader(found))
     # The HTTP address of a member that is away may be unknown, so its host is first taken from its Raft address.
@@ -158,14 +168,19 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     hosts |= {name: urlsplit(member.connection.address).hostname or "" for name, member in members.items()}
     if risk := risk_of_restarting(found, order[0]):
         raise Failed(risk)
+    copies = copy_states.present(volumes)
+    if lacking := [copy_states.name_of(volume) for volume in volumes if not copy_states.is_safe(volume)]:
+        complain(f"Warning: a copy of {listed(lacking)} isn't current, so a reboot of the other copy's host stops it")
     if run is None:
         rows = [[step, name, hosts.get(name), _before(found, name)] for step, name in enumerate(order, 1)]
         table(["Step", "Node", "Host", "Before"], rows)
+        if volumes:
+            complain("Before each reboot of a host, wait until `volstore status` shows all copies as current")
         return
     restarted: dict[str, float | None] = {}
     for name in order:
         others = [member for other, member in members.items() if other != name]
-        answering, health = _wait(others, name, restarted, timeout)
+        answering, health = _wait(others, name, restarted, copies, timeout)
         restarted[name] = _started(health, name)
         if _leader(health) == name:
             with failing("transferring leadership"):
@@ -176,7 +191,7 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
             raise Failed(
                 f"the command for {name} failed with exit code {code}, and no other server was restarted after it"
             )
-    _wait(list(members.values()), "", restarted, timeout)
+    _wait(list(members.values()), "", restarted, copies, timeout)
     echo("All servers were restarted, and have caught up")
 
 
@@ -253,11 +268,17 @@ def _before(health: dict[str, Any], name: str) -> str:
 
 
 def _wait(
-    asked: Sequence[SyncClient], name: str, restarted: Mapping[str, float | None], timeout: float
+    asked: Sequence[SyncClient],
+    name: str,
+    restarted: Mapping[str, float | None],
+    copies: set[tuple[str, str]],
+    timeout: float,
 ) -> tuple[SyncClient, dict[str, Any]]:
     """Wait until `name` may be restarted, and return the client and the health report of the member that confirmed it.
 
-    `restarted` has, for each server that should have restarted, the time at which its old process began. Raises Failed.
+    `restarted` has, for each server that should have restarted, the time at which its old process began. `copies` has
+    the copies that must be current, and gains those that turn up. A copy that has been away from the start isn't
+    waited for, so that one dead host doesn't prevent an upgrade. Raises Failed.
     """
     until, attempt, said = time.monotonic() + timeout, 0, ""
     while True:
@@ -265,6 +286,10 @@ def _wait(
         try:
             health = member.get("/v1/operator/health")
             risk = risk_of_restarting(health, name, restarted) or _not_restarted(health, restarted)
+            if not risk:
+                volumes = copy_states.replicated_volumes(member)
+                copies |= copy_states.present(volumes)
+                risk = copy_states.why_wait(volumes, copies)
             if not risk:
                 return member, health
         except ClientError as error:

@@ -22,6 +22,7 @@ from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_overri
 from volstore.cli.volumes import overview, views
 from volstore.cli.volumes.apply import apply, export
 from volstore.cli.volumes.backups import backup
+from volstore.cli.volumes.copies import copy
 from volstore.cli.volumes.facts import VERBS as FACT_VERBS
 from volstore.cli.volumes.facts import failover, show_facts, show_failover
 from volstore.cli.volumes.kept import VERBS as KEPT_VERBS
@@ -35,7 +36,7 @@ from volstore.client.exchange import CREATE_ONLY
 
 _TITLES = {
     "Look": ("status", "history"),
-    "At the storage": ("create", "expand", "snapshot", "delete", "operation"),
+    "At the storage": ("create", "expand", "snapshot", "copy", "delete", "operation"),
     "In the registry": ("init", "register", "apply", "export", "deregister"),
     "A way back": ("backup", "protect", "unprotect", "restore", "revert", "bin", "kept"),
     "Who has a volume": ("claim", "release", "detach", "move", "failover"),
@@ -54,7 +55,7 @@ def volume() -> None:
     """
 
 
-for _command in (create, expand, delete, snapshot, backup, operation, *FACT_VERBS, *KEPT_VERBS):
+for _command in (create, expand, delete, snapshot, backup, copy, operation, *FACT_VERBS, *KEPT_VERBS):
     volume.add_command(_command)
 for _command in (apply, claim, release, detach, export, failover, history, move, *HOST_VOLUME_COMMANDS):
     volume.add_command(_command)

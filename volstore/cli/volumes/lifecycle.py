@@ -47,11 +47,21 @@ def _if_there(client: SyncClient, path: str, **parameters: str) -> Any:
         return None
 
 
+def _two_hosts(ctx: click.Context, parameter: click.Parameter, given: str | None) -> str:
+    if given is None:
+        return ""
+    names = [name.strip() for name in given.split(",")]
+    if len(names) != 2 or not all(names) or names[0] == names[1]:
+        raise click.BadParameter("give two different hosts with a comma between them, like a,b")
+    return ",".join(names)
+
+
 @click.command(
     cls=SingleDash,
     short_help="Have a plugin make a volume, from a class or a file.",
     examples=[
         "volstore volume create db1 --class fast --size 10GiB",
+        "volstore volume create db1 --class replicated --size 20GiB --hosts a,b",
         "volstore volume create db2 --from-snapshot before-upgrade",
         "volstore volume create db3 --clone db1",
         "volstore volume create db4 --from-backup db1",
@@ -65,6 +75,7 @@ def _if_there(client: SyncClient, path: str, **parameters: str) -> Any:
 @click.option("--clone", metavar="VOLUME", default="", shell_complete=complete_volume, help="Fill it from this volume.")
 @click.option("--from-backup", "backup", metavar="VOLUME[/TIME]", help="Fill it from this backup, or the newest.")
 @click.option("--node", metavar="NODE", default="", help="Make it where this node (name or ID) can reach it.")
+@click.option("--hosts", metavar="A,B", callback=_two_hosts, help="Put a replicated volume's copies on these hosts.")
 @detach_option
 @click.option("--verbose", is_flag=True, help="Show the whole volume once it is ready.")
 @host_volume_id
@@ -79,6 +90,7 @@ def create(
     clone: str,
     backup: str | None,
     node: str,
+    hosts: str,
     detach: bool,
     verbose: bool,
     volume_id: str,
@@ -94,6 +106,8 @@ def create(
 
     A backup can be restored into any class. The volume appears once its files are restored and verified.
     """
+    if hosts and (not class_name or node or snapshot or clone or backup is not None):
+        raise click.UsageError("--hosts is for a new, empty volume: give it with --class, and without --node")
     if backup is not None:
         if volume_id or snapshot or clone or not given:
             raise click.UsageError("--from-backup needs an ID, and goes with neither --id, --from-snapshot nor --clone")
@@ -103,6 +117,8 @@ def create(
         if volume_id or (snapshot and clone):
             raise click.UsageError("--id is for host volumes" if volume_id else "give --from-snapshot or --clone")
         volume = {"ID": given, "RequestedCapacityMin": size or 0, **_source(client, class_name, snapshot, clone)}
+        if hosts:
+            volume["Parameters"] = {"hosts": hosts}
         _create(client, [volume], node, keep_secrets=False, detach=detach, verbose=verbose)
         return
     if size or (given != "-" and not Path(given).exists() and not {".", "/"} & set(given)):
@@ -171,6 +187,8 @@ def _create(
                 complain(f'Volume "{id}" exists already, and keeps its disk')
         if (found := read_overview(client, id, namespace)) and (local_to := found["Overview"]["LocalTo"]):
             complain(f'The disk of volume "{id}" is on node {local_to}')
+        if found and (names := [copy["NodeName"] for copy in found["Overview"].get("Copies", ())]):
+            complain(f'The copies of volume "{id}" are on {" and ".join(names)}')
         if found and found["Overview"].get("Inconsistent"):
             warn_of_volume(id)
         if client.of_volstore and not detach:

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from volstore.cli.common.output import ago, bytes_text, echo, failing, fields, table
+from volstore.cli.volumes.copy_states import copies_table, summary
 from volstore.cli.volumes.inconsistent import MEANING
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import printable
@@ -107,16 +108,20 @@ def _used(overview: Overview) -> str:
 
 def owners_table(volumes: Sequence[dict[str, Any]], overviews: dict[tuple[str, str], Overview]) -> None:
     """Print the list of volumes for a terminal. It has a column for the namespace only if the volumes have several, and
-    the column Schedulable only if some volume isn't. The column Inconsistent is there if some volume is such a copy."""
+    the column Schedulable only if some volume isn't. The column Inconsistent is there if some volume is such a copy,
+    and the column Copies if some volume is replicated."""
     extra = ["Namespace"] if len({volume["Namespace"] for volume in volumes}) > 1 else []
     extra += [] if all(volume["Schedulable"] for volume in volumes) else ["Schedulable"]
     extra += ["Inconsistent"] if any(overview.get("Inconsistent") for overview in overviews.values()) else []
+    has_copies = any(overview.get("Copies") for overview in overviews.values())
     rows = []
     for volume in volumes:
         overview = overviews.get((volume["Namespace"], volume["ID"]))
         values = volume | {"Inconsistent": overview is not None and overview.get("Inconsistent", False)}
         rows.append([volume["ID"], *(values[name] for name in extra), *cells(overview)])
-    table(["ID", *extra, *COLUMNS], rows)
+        if has_copies:
+            rows[-1].append(summary((overview or {}).get("Copies", ())) or _NOTHING)
+    table(["ID", *extra, *COLUMNS, *(["Copies"] if has_copies else [])], rows)
 
 
 def show_holders(found: dict[str, Any] | None) -> None:
@@ -127,6 +132,9 @@ def show_holders(found: dict[str, Any] | None) -> None:
     if local_to := found["Overview"]["LocalTo"]:
         echo()
         fields([("Stored On", local_to)])
+    if copies := found["Overview"].get("Copies"):
+        echo("\nCopies")
+        copies_table(copies)
     if found["Overview"].get("Inconsistent"):
         echo()
         fields([("Inconsistent Copy", MEANING)])

@@ -29,6 +29,8 @@ from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.core.lifecycle import problems as of_operations
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import Plugin
+from volstore.core.replicas import problems as of_copies
+from volstore.core.replicas.cures import fence_frees
 from volstore.core.schedules.consistency import of_inconsistent_schedules
 from volstore.core.schedules.running import of_schedules
 from volstore.core.standbys import automatic
@@ -82,6 +84,7 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
     for node in state.nodes():
         if is_lost(state, node.id) and (held := _held_by(state, node.id)):
             yield _node_down(state, node.id, held)
+    yield from (Problem(*found) for found in of_copies.of_all(state, now))
     for _, plugin in sorted(state.plugin_rows().items()):
         yield from _of_plugin(state, plugin)
     yield from _unreachable(state, state.volumes(VolumeQuery()))
@@ -110,8 +113,9 @@ def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
     key = volume.namespace, volume.id
     rows = [row for row in state.attachments.of_volume(volume.plugin_id, volume.external_id) if key in row.volumes]
     for id in sorted({*state.claimed_nodes(volume), *(row.node_id for row in rows)}):
-        if is_lost(state, id):
+        if is_lost(state, id) and fence_frees(state, key, id):
             yield _node_down(state, id, [key])
+    yield from (Problem(*found) for found in of_copies.of_one(state, volume, now))
     if (plugin := state.plugin_row(volume.plugin_id)) is not None:
         yield from _of_plugin(state, plugin)
     yield from _unreachable(state, [volume])
@@ -146,11 +150,12 @@ def is_lost(state: State, node_id: str) -> bool:
 
 
 def _held_by(state: State, node_id: str) -> list[Key]:
-    """Return the volumes that the node claims or has attached, and its host volumes."""
+    """Return the volumes that the node claims or has attached, and its host volumes. Replicated volumes count only if
+    they wait for a fence."""
     claimed = {(volume.namespace, volume.id) for volume in state.volumes_claimed_on(node_id)}
     attached = {key for row in state.attachments.on_node(node_id) for key in row.volumes}
     own = {(volume.namespace, volume.name) for volume in state.host_volumes.on_node(node_id)}
-    return sorted(claimed | attached | own)
+    return sorted({key for key in claimed | attached if fence_frees(state, key, node_id)} | own)
 
 
 def _some_volumes(keys: Sequence[Key]) -> str:
@@ -237,8 +242,9 @@ def _of_hosts(state: State) -> Iterator[Problem]:
             text = f"node {node_name(state, host.id)} is down and fenced, so other nodes may have its volumes"
             remove = command_line("node remove", node_argument(state, host.id))
             yield Problem(NODE_MOUNTS, f"{text}: start that host again, or, if it is gone for good: {remove}", host.id)
-        elif host.revoked:
-            text = f"node {host.id} hasn't given up {len(host.revoked)} volumes that a fence took from it"
+        elif taken := [row for row in host.revoked if state.replicas.get((row.plugin_id, row.external_id)) is None]:
+            # A replicated volume moves without a fence, and its problem says that the old holder's copy is away.
+            text = f"node {host.id} hasn't given up {len(taken)} volumes that a fence took from it"
             yield Problem(NODE_MOUNTS, for_people(state, text), host.id)
 
 

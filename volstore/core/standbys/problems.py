@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from volstore.common.text import command_line
 from volstore.core.failover.rules import is_automatic
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.replicas.cures import fence_frees
 from volstore.core.standbys import queue, sickness
 from volstore.core.standbys.rows import HOLDING, ReportedStandby, Service, Sickness, Standby, standing_of
 from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
@@ -92,7 +93,7 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
         yield SERVICE_DOWN, f"{text}; see volstore mounts there", service.blocked_on, "", *key
     elif holder is not None and _is_down(state, holder.node_id):
         text = f"{name} was on node {node_name(state, holder.node_id)}, which is down: start that host again"
-        yield SERVICE_DOWN, text + fence_advice(state, holder.node_id), holder.node_id, "", *key
+        yield SERVICE_DOWN, text + _fence_advice(state, service, holder.node_id), holder.node_id, "", *key
     elif holder is not None and (why := standing_of(holder).obstacle or _why_unready(holder, now)):
         text = f"{name} doesn't work on node {node_name(state, holder.node_id)}: {why}"
         yield SERVICE_DOWN, f"{text}; see the log of volstore run there", holder.node_id, "", *key
@@ -135,6 +136,11 @@ def _is_down(state: State, node_id: str) -> bool:
     return node is not None and node.status == "down"
 
 
+def _fence_advice(state: State, service: Service, node_id: str) -> str:
+    keys = [(volume.namespace, volume.id) for volume in queue.volumes_of(state, service.key)]
+    return fence_advice(state, node_id) if any(fence_frees(state, key, node_id) for key in keys) else ""
+
+
 def _why_sick(state: State, service: Service, sick: Sickness, *, automatic: bool) -> str:
     host = node_name(state, sick.node_id)
     text = f"on node {host}: {sick.text}"
@@ -152,7 +158,7 @@ def _why_waiting(state: State, service: Service) -> str:
     for node_id in queue.in_the_way_of(state, service.key):
         host = node_name(state, node_id)
         if _is_down(state, node_id):
-            return f"node {host} is down and has the volume: start it again{fence_advice(state, node_id)}"
+            return f"node {host} is down and has the volume: start it again{_fence_advice(state, service, node_id)}"
         return f"node {host} still has the volume; volstore mounts there names what keeps it"
     first = queue.next_up(state, *service.key)
     host = node_name(state, first.node_id) if first is not None else ""

@@ -1,0 +1,106 @@
+"""`volstore volume copy`: lists the copies of replicated volumes, replaces a lost copy, and chooses a copy."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+
+from volstore.cli.common.arguments import Group, complete_volume, connected, output_options, reading
+from volstore.cli.common.output import Failed, Form, complain, echo, failing, table
+from volstore.cli.volumes import copy_states
+from volstore.client import SyncClient, segment
+from volstore.common.text import printable
+
+_ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
+_DISK = click.option("--disk", metavar="EXTERNAL-ID", default="", help="Which disk, if several have had this ID.")
+
+
+@click.group(cls=Group)
+def copy() -> None:
+    """List and repair the copies of replicated volumes.
+
+    A copy that was away catches up by itself when its host or disk returns. You need `replace` and `use` only if it
+    won't return. They also work for volumes in the bin.
+    """
+
+
+@copy.command("list", examples=["volstore volume copy list --watch"])
+@output_options
+@reading
+def list_copies(client: SyncClient, form: Form) -> None:
+    """List the replicated volumes with their copies."""
+    with failing("querying copies"):
+        volumes = client.get("/v1/volumes/copies")
+    if form.prints(volumes):
+        return
+    if volumes:
+        table(copy_states.HEADERS, copy_states.rows(volumes))
+    else:
+        complain("No replicated volumes")
+
+
+def _read(client: SyncClient, volume_id: str, disk: str) -> Any:
+    if not volume_id:
+        raise click.UsageError("ID is empty")
+    return client.get(f"/v1/volume/csi/{segment(volume_id)}/copies", external_id=disk)
+
+
+def _copy_on(volume: dict[str, Any], host: str) -> Any:
+    found = [one for one in volume["Copies"] if host in (one["NodeID"], one["NodeName"])]
+    if len(found) > 1:
+        raise Failed(f'Error: both hosts have the name "{host}": give the ID of the node')
+    if not found:
+        hosts = " and ".join(one["NodeName"] for one in volume["Copies"])
+        raise Failed(f'Error: volume {volume["ID"]} has no copy on "{host}": its copies are on {hosts}')
+    return found[0]
+
+
+@copy.command(short_help="Make a new copy in place of a lost one.", examples=["volstore volume copy replace db1 b c"])
+@_ID
+@click.argument("old", metavar="OLD_HOST")
+@click.argument("new", metavar="[NEW_HOST]", default="")
+@_DISK
+@connected
+def replace(client: SyncClient, volume_id: str, old: str, new: str, disk: str) -> None:
+    """Give up the copy on OLD_HOST, and make a new one on NEW_HOST, or on a host that the servers choose. NEW_HOST may
+    be OLD_HOST, if that has a new disk.
+
+    The volume stays in use. No write is lost: the command is refused unless the other copy has them all.
+    """
+    with failing("replacing the copy"):
+        before = _read(client, volume_id, disk)
+        lost, disk = _copy_on(before, old), before["ExternalID"]
+        client.replace_copy(volume_id, lost["NodeID"], new, external_id=disk)
+        after = _read(client, volume_id, disk)
+    kept = next(one["NodeID"] for one in before["Copies"] if one is not lost)
+    made = next(one["NodeName"] for one in after["Copies"] if one["NodeID"] != kept)
+    echo(printable(f'Volume "{volume_id}" gets a new copy on {made}. To follow it: volstore volume copy list --watch'))
+
+
+@copy.command(
+    short_help="Go on with a copy that may lack writes.",
+    examples=["volstore volume copy use db1 b", "volstore volume copy use db1 b --accept-loss"],
+)
+@_ID
+@click.argument("host", metavar="HOST")
+@click.option("--accept-loss", is_flag=True, help="Really do it. [only say what would be lost]")
+@_DISK
+@connected
+def use(client: SyncClient, volume_id: str, host: str, accept_loss: bool, disk: str) -> None:
+    """Go on with the copy on HOST, and lose the writes that only the other copy has. This is for a split brain, and for
+    a volume whose newer copy is gone for good. It can't be undone.
+
+    If the other host is down and had the volume, fence it first.
+    """
+    with failing("choosing the copy"):
+        volume = _read(client, volume_id, disk)
+        chosen = _copy_on(volume, host)
+        copy_states.copies_table(volume["Copies"])
+        echo(f"\n{printable(chosen['Loss'])}")
+        if not accept_loss:
+            raise Failed("Nothing was changed. To go on, repeat the command with --accept-loss")
+        client.use_copy(
+            volume_id, chosen["NodeID"], volume["Epoch"], accept_loss=True, external_id=volume["ExternalID"]
+        )
+    echo(printable(f'Volume "{volume_id}" goes on with its copy on {chosen["NodeName"]}'))

@@ -1,0 +1,58 @@
+"""Says which command of an operator would help a replicated volume now, and what it would cost."""
+
+from __future__ import annotations
+
+from volstore.core.failover.rules import is_automatic
+from volstore.core.replicas import condition, doubt
+from volstore.core.replicas.condition import BAD_DISK, GONE, Condition
+from volstore.core.replicas.rows import ReplicatedDisk
+from volstore.core.state import State
+from volstore.core.volumes.rows import Key, Volume
+from volstore.core.wording import host_name
+from volstore.protocol.replicas import BEHIND, SPLIT_BRAIN
+
+REPLACE, USE = "replace", "use"
+
+
+def volume_of(state: State, row: ReplicatedDisk) -> Volume | None:
+    """Return the volume by whose name commands find the disk. It may be kept or in the bin. A disk that is being
+    filled from a backup has none yet."""
+    return state.first_on_disk(*row.key) or next((kept.volume for kept in state.kept.on_disk(*row.key)), None)
+
+
+def cure_of(state: State, row: ReplicatedDisk, own: Condition, other: Condition) -> str:
+    """Return REPLACE or USE if that is what to do with `own` in case the trouble lasts, and otherwise ""."""
+    if doubt.doubted_since(state, row):
+        return USE if other.cause in GONE and own.node_id in doubt.recalled_by(state, row) and own.seen else ""
+    if SPLIT_BRAIN in (own.cause, other.cause):
+        return USE if own.is_whole else ""
+    if own.cause in (*GONE, *BAD_DISK):
+        return REPLACE if other.is_good and own.copy.state == BEHIND else ""
+    is_stranded = own.cause == condition.WAITING and other.cause in (*GONE, *BAD_DISK)
+    return USE if is_stranded and own.is_whole and row.pair.chosen != own.copy.id else ""
+
+
+def loss_by_using(state: State, row: ReplicatedDisk, own: Condition, other: Condition) -> str:
+    """Say what `volume copy use` loses if it chooses `own`."""
+    kept, erased = host_name(state, own.node_id), host_name(state, other.node_id)
+    if SPLIT_BRAIN in (own.cause, other.cause):
+        lost = f"Everything that was written on {erased} since the copies parted is lost."
+    elif own.is_good:
+        lost = f"The copy on {kept} has every acknowledged write, but it is the only copy until the other is rebuilt."
+    elif own.copy.state == BEHIND and not doubt.doubted_since(state, row):
+        lost = f"The copy on {kept} is older: everything that was written since it fell behind is lost."
+    else:
+        lost = f"The copy on {kept} may lack writes that only {erased} has. Those are lost, and can't be counted."
+    return f"The copy on {erased} is discarded, and made anew from the one on {kept}. {lost}"
+
+
+def fence_frees(state: State, key: Key, node_id: str) -> bool:
+    """Whether a fence of this dead node is what the volume waits for. A replicated volume with automatic failover
+    moves without a fence, and one without another good copy doesn't move after a fence either."""
+    volume = state.volume(*key)
+    row = state.replicas.get((volume.plugin_id, volume.external_id)) if volume is not None else None
+    if volume is None or row is None:
+        return True
+    if is_automatic(state, volume) and not state.failover.pause.paused:
+        return False
+    return any(one.is_good and one.node_id != node_id for one in condition.conditions(state, row))

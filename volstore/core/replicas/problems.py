@@ -1,0 +1,261 @@
+"""Words the problems of replicated volumes, each with its cure.
+
+One dead host or disk takes a copy from many volumes. So the volumes whose problems would read alike share a single
+problem, whose commands say ID in place of a volume's name.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from volstore.common.text import command_line
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.replicas import condition, cures, demand, doubt
+from volstore.core.replicas.condition import BAD_DISK, CATCHING_UP, CURRENT, GONE, Condition
+from volstore.core.replicas.rows import ReplicatedDisk
+from volstore.core.standbys.problems import Found, label
+from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
+from volstore.core.wording import host_name, node_argument
+from volstore.protocol import replicas
+from volstore.protocol.volume_users import listed
+
+ONE_COPY, NO_COPY, COPIES_IN_DOUBT = "one-good-copy", "no-usable-copy", "copies-in-doubt"
+VOLUME_FROZEN, SPLIT_BRAIN, NEEDS_RESET = "volume-frozen", "split-brain", "copy-needs-reset"
+COPY_STUCK, COPY_LEFT_OVER = "copy-stuck", "copy-left-over"
+UNUSABLE = (NO_COPY, COPIES_IN_DOUBT, VOLUME_FROZEN, SPLIT_BRAIN)
+"""A volume has at most one problem of these kinds, and can't be relied on while it does."""
+NEW_SECONDS = 120
+"""How long the copies of a new volume may take to find each other before that is a problem."""
+
+_VERDICTS = {
+    ONE_COPY: "only one good copy",
+    NO_COPY: "no usable copy",
+    COPIES_IN_DOUBT: "copies in doubt",
+    VOLUME_FROZEN: "frozen",
+    SPLIT_BRAIN: "a split brain",
+    NEEDS_RESET: "a frozen mount that only a reset can end",
+    COPY_STUCK: "a copy that is stuck",
+}
+"""Each of these follows "volume db1 has"."""
+
+
+class _Trouble(NamedTuple):
+    kind: str
+    node_id: str
+    why: str
+
+
+def of_all(state: State, now: int) -> Iterator[Found]:
+    """Yield the problems of all replicated disks. `now` is a date, in nanoseconds since 1970."""
+    alike: dict[_Trouble, list[tuple[_Wording, _Trouble]]] = {}
+    for disk in _troubled(state, now):
+        general = _Wording(state, disk.row, disk.volume, is_one_of_many=True)
+        for shared, own in zip(general.troubles(), disk.troubles(), strict=True):
+            alike.setdefault(shared, []).append((disk, own))
+    for shared, members in sorted(alike.items()):
+        first, own = members[0]
+        if len(members) == 1:
+            yield first.problem(own)
+        else:
+            names = listed(sorted(disk.name for disk, _ in members))
+            text = f"{len(members)} volumes ({names}) have {_VERDICTS[shared.kind]}: {shared.why}"
+            yield shared.kind, text, shared.node_id, "", "", ""
+    yield from _left_over(state)
+
+
+def of_one(state: State, volume: Volume, now: int) -> Iterator[Found]:
+    row = state.replicas.get((volume.plugin_id, volume.external_id))
+    if row is not None and not is_being_made(state, row, volume, now):
+        disk = _Wording(state, row, volume)
+        yield from map(disk.problem, disk.troubles())
+
+
+def volumes_by_kind(state: State, now: int) -> Counter[str]:
+    """Count the volumes that have each kind of problem."""
+    return Counter(kind for disk in _troubled(state, now) for kind in {trouble.kind for trouble in disk.troubles()})
+
+
+def is_being_made(state: State, row: ReplicatedDisk, volume: Volume, now: int) -> bool:
+    """Whether the disk is new and empty, and its hosts are merely starting its copies."""
+    usual = ("", condition.STARTING, condition.UNCONNECTED, condition.WAITING)
+    is_new = row.pair.blank and abs(now - volume.create_time) < NEW_SECONDS * 10**9
+    return is_new and all(one.cause in usual for one in condition.conditions(state, row))
+
+
+def _troubled(state: State, now: int) -> Iterator[_Wording]:
+    for row in state.replicas:
+        if any(one.state != CURRENT or one.cause for one in condition.conditions(state, row)):
+            volume = cures.volume_of(state, row)
+            if volume is not None and not is_being_made(state, row, volume, now):
+                yield _Wording(state, row, volume)
+
+
+def _left_over(state: State) -> Iterator[Found]:
+    known = {copy.id for row in state.replicas for copy in row.pair.copies} | state.replicas.retired.rows.keys()
+    for report in state.replicas.reports:
+        unlisted = [seen for seen in report.copies.values() if seen.fault == replicas.UNLISTED]
+        if disks := sorted(seen.external_id for seen in unlisted if seen.copy_id not in known):
+            text = (
+                f"node {host_name(state, report.node_id)} has copies that the registry doesn't list, of "
+                f"{listed(disks)}, and leaves them as they are. To get their volumes back, restore a registry backup "
+                "that has them. To free their room, remove their logical volumes there with lvremove"
+            )
+            yield COPY_LEFT_OVER, text, report.node_id, "", "", ""
+
+
+class _Wording:
+    """The sentences about one disk. With `is_one_of_many`, they leave out what differs from volume to volume."""
+
+    def __init__(self, state: State, row: ReplicatedDisk, volume: Volume, *, is_one_of_many: bool = False) -> None:
+        self._state, self.row, self.volume, self._is_one_of_many = state, row, volume, is_one_of_many
+        self._key = volume.namespace, volume.id
+        self._kept = [] if state.first_on_disk(*row.key) is not None else state.kept.on_disk(*row.key)
+        # The worse copy comes first.
+        self._copies = sorted(
+            condition.conditions(state, row),
+            key=lambda one: (one.is_good, one.state == CURRENT, one.cause not in (*GONE, *BAD_DISK), _rank(one)),
+        )
+
+    @property
+    def name(self) -> str:
+        return label(self._key) + "".join(" in the bin" if kept.in_bin else " (kept)" for kept in self._kept[:1])
+
+    def problem(self, trouble: _Trouble) -> Found:
+        text = f"volume {self.name} has {_VERDICTS[trouble.kind]}: {trouble.why}"
+        return trouble.kind, text, trouble.node_id, "", *self._key
+
+    def troubles(self) -> Iterator[_Trouble]:
+        worse, better = self._copies
+        if doubt.doubted_since(self._state, self.row):
+            yield self._in_doubt()
+        elif replicas.SPLIT_BRAIN in (worse.cause, better.cause):
+            yield _Trouble(SPLIT_BRAIN, "", self._split_brain())
+        elif not better.is_good:
+            yield from self._without_good_copy(worse, better)
+        else:
+            if worse.cause == replicas.NEEDS_RESET:
+                yield _Trouble(NEEDS_RESET, worse.node_id, self._about(worse, better))
+            elif worse.state != CURRENT:
+                yield _Trouble(ONE_COPY, worse.node_id, self._about(worse, better) + self._replacing(worse, better))
+            yield from self._of_current_copies()
+
+    def _of_current_copies(self) -> Iterator[_Trouble]:
+        for one in self._copies:
+            host = self._host(one)
+            if one.state == CURRENT and one.seen is not None and one.seen.frozen:
+                why = f"{host} holds all reads and writes until it reaches the other copy, or may go on alone"
+                yield _Trouble(VOLUME_FROZEN, one.node_id, f"{why}. If that lasts, {_see_log(host)}")
+            if one.state == CURRENT and one.cause == replicas.STUCK:
+                yield _Trouble(COPY_STUCK, one.node_id, f"{one.reason}; {_see_log(host)}")
+
+    def _in_doubt(self) -> _Trouble:
+        nodes = doubt.silent_nodes(self._state, self.row)
+        silent, other = sorted(self._copies, key=lambda one: one.node_id not in nodes)
+        why = (
+            f"the registry was restored or recovered, and {self._host(silent)} hasn't said yet which copy is newer. "
+            "Until it does, there is no new mount and no failover. "
+        )
+        cure = "Start that host again" if silent.cause in GONE else f"If that lasts, {_see_log(self._host(silent))}"
+        return _Trouble(COPIES_IN_DOUBT, silent.node_id, why + cure + self._using(other, silent))
+
+    def _split_brain(self) -> str:
+        hosts = " and ".join(sorted(map(self._host, self._copies)))
+        return (
+            f"the copies on {hosts} each have writes that the other lacks. Stop what uses the volume, and choose the "
+            f"copy that stays with {self._command('copy use', 'HOST')}, which first says what would be lost"
+        )
+
+    def _without_good_copy(self, worse: Condition, better: Condition) -> Iterator[_Trouble]:
+        if worse.state == better.state == CATCHING_UP:
+            yield _Trouble(NO_COPY, "", "the copies have met, and are finding out which is newer. That ends by itself")
+            return
+        why = self._about(worse, better)
+        if better.cause == condition.WAITING and self.row.pair.chosen == better.copy.id:
+            why += f". The copy on {self._host(better)} was chosen, and serves at the next mount there"
+        elif better.cause == condition.WAITING:
+            lack = "may lack writes" if better.is_whole else "is incomplete"
+            why += f". The copy on {self._host(better)} {lack}, and waits for it{self._using(better, worse)}"
+        elif (worse.cause, better.cause) != (condition.UNCONNECTED,) * 2:
+            why += f". Also, {self._about(better, worse)}"
+        is_hopeless = better.cause in (condition.WAITING, *BAD_DISK) and not better.is_whole
+        if is_hopeless and worse.cause in (*GONE, *BAD_DISK) and not self.row.pair.blank:
+            why += ". If no whole copy returns, only a backup has the data: see `volstore volume backup list`"
+        yield _Trouble(NO_COPY, worse.node_id, why)
+
+    def _about(self, own: Condition, other: Condition) -> str:
+        """Say what is the matter with a copy that isn't current, and what brings it back."""
+        host = self._host(own)
+        if own.state == CATCHING_UP:
+            progress = "" if own.percent is None or self._is_one_of_many else f" ({own.percent}%)"
+            return f"the copy on {host} is catching up{progress}. Leave both hosts running until it is current"
+        if own.cause == condition.UNCONNECTED:
+            ends = " and ".join(sorted(f"{self._host(one)} ({one.copy.address})" for one in self._copies))
+            every = f"ports {replicas.PORTS[0]} to {replicas.PORTS[-1]}"
+            ports = every if self._is_one_of_many else f"port {self.row.port}"
+            return f"the copies aren't connected. If that lasts, check that {ends} reach each other on TCP {ports}"
+        is_alive = other.seen is not None and other.seen.connected
+        cure = {
+            condition.HOST_DOWN: f"Start that host{' or its node agent' if is_alive else ''} again",
+            condition.FENCED: f"If that lasts, {_see_log(host)}",
+            condition.STARTING: f"If that lasts, {_see_log(host)}",
+            replicas.STUCK: f"For more, {_see_log(host)}",
+            replicas.DISK_FAILED: "Mend that storage or make room in it, and the copy returns by itself",
+            replicas.NEEDS_RESET: "Reset that host; an ordinary shutdown may hang",
+        }.get(own.cause)
+        reason = condition.REASONS[own.cause] if self._is_one_of_many else own.reason
+        return f"the copy on {host} is away, because {reason}" + (f". {cure}" if cure else "")
+
+    def _replacing(self, lost: Condition, good: Condition) -> str:
+        """Return the sentence that says how to get a new copy in place of `lost`, or "" if none is called for."""
+        if lost.cause not in (*GONE, *BAD_DISK):
+            return ""
+        is_certain = lost.cause in (condition.REMOVED, replicas.DISK_LOST)
+        lead = ". To get a second copy again" if is_certain else ". If it is lost for good"
+        replace = self._command("copy replace", node_argument(self._state, lost.node_id))
+        if not lost.holds:
+            return f"{lead}, run {replace}"
+        there = "the other copy's host" if self._is_one_of_many else self._host(good)
+        if lost.cause in BAD_DISK:
+            move = f"{self._command('move')} for a service, or else stop what uses it"
+            return f"{lead}, first let the volume move to {there} ({move}), and then run {replace}"
+        if cures.fence_frees(self._state, self._key, lost.node_id):
+            return f"{lead}, run {self._fencing(lost)}{replace}"
+        return f"{lead}, first start the volume's container or service on {there}, and then run {replace}"
+
+    def _using(self, kept: Condition, lost: Condition) -> str:
+        if cures.cure_of(self._state, self.row, kept, lost) != cures.USE:
+            return ""
+        may_write = lost.holds or doubt.doubted_since(self._state, self.row)
+        use = self._command("copy use", node_argument(self._state, kept.node_id))
+        return (
+            f". If the copy on {self._host(lost)} is lost for good, run {self._fencing(lost) if may_write else ''}"
+            f"{use}, which first says what would be lost"
+        )
+
+    def _fencing(self, lost: Condition) -> str:
+        if lost.cause != condition.HOST_DOWN or demand.is_fenced(self._state, lost.node_id):
+            return ""
+        return f"`{command_line('node fence', node_argument(self._state, lost.node_id))}` once that host is off, then "
+
+    def _command(self, verb: str, *arguments: str) -> str:
+        if self._is_one_of_many:
+            return f"`{command_line(f'volume {verb}', 'ID', *arguments)}`"
+        options = {} if self.volume.namespace == DEFAULT_NAMESPACE else {"namespace": self.volume.namespace}
+        if self._kept:
+            options["disk"] = self.row.external_id
+        return f"`{command_line(f'volume {verb}', self.volume.id, *arguments, **options)}`"
+
+    def _host(self, one: Condition) -> str:
+        return host_name(self._state, one.node_id)
+
+
+def _rank(one: Condition) -> tuple[bool, str]:
+    """A copy that merely waits for the other isn't the cause. Equal copies get the same order in all volumes."""
+    return one.cause == condition.WAITING, one.node_id
+
+
+def _see_log(host: str) -> str:
+    return f"see `journalctl -u volstore-node` on {host}"
