@@ -70,6 +70,7 @@ from volstore.node.reconcile.steps import STAGING
 from volstore.node.refresh import Refresh
 from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
+from volstore.node.replicas.copies import Copies, surroundings
 from volstore.node.settings import NodeSettings
 from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.protocol.tickets import ticket_directory
@@ -200,6 +201,7 @@ async def _parts(node: _Node) -> list[Part]:
     # on that work.
     parts: list[Part] = [
         fencing,
+        Copies(surroundings(registry, reconciler, settings.state_dir, settings.socket), registration.heartbeats.hurry),
         group_locks,
         operations,
         host_volumes,

@@ -15,6 +15,14 @@ CLOSED, BLANK, SERVING = "closed", "blank", "serving"
 """Only a disk that is `BLANK` may be formatted, and only a disk that is `SERVING` may get a new mount."""
 
 
+class Link(msgspec.Struct, frozen=True):
+    """The two ends of a device's connection, as `drbdsetup` names them, and the copy at the other end."""
+
+    own: str
+    peer: str
+    peer_id: str
+
+
 class Note(msgspec.Struct, frozen=True, kw_only=True):
     """`why` says why the disk is closed. `cut_off` says that the disk has been frozen for some seconds while no server
     answers, so that another host may have taken over."""
@@ -26,6 +34,7 @@ class Note(msgspec.Struct, frozen=True, kw_only=True):
     why: str = ""
     frozen: bool = False
     cut_off: bool = False
+    link: Link | None = None
 
     @property
     def device(self) -> Path:

@@ -34,3 +34,9 @@ def test_a_copy_that_is_behind_never_overwrites_the_other_copy():
     seen = Seen(drbd.BEFORE_SOURCE, disk=drbd.UP_TO_DATE, peer_disk=drbd.CONSISTENT, handler=drbd.BEFORE_RESYNC)
     assert next_step(orders(BEHIND, CURRENT), seen) is Do.REFUSE
     assert next_step(orders(UNPROVEN, CURRENT), seen) == Ask(RESYNC)
+
+
+@pytest.mark.parametrize("blank", [True, False])
+def test_only_a_blank_pair_skips_its_first_sync(blank):
+    seen = Seen(drbd.CONNECTED, disk=drbd.INCONSISTENT, peer_disk=drbd.INCONSISTENT)
+    assert next_step(orders(UNPROVEN, UNPROVEN, blank=blank), seen) is (Do.SKIP_FIRST_SYNC if blank else Do.WAIT)

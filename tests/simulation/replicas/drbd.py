@@ -344,6 +344,10 @@ def demote(host, peer, linked):
     return replace(host, primary=False, pending=False, follows_peer=False), peer, linked
 
 
+def mount(host, peer, linked):
+    return (replace(host, users=USERS) if host.users == NO_USERS and not host.frozen else host), peer, linked
+
+
 def kill(host, peer, linked):
     return replace(host, users=NO_USERS, pending=False), peer, linked
 

@@ -80,7 +80,7 @@ def rule_2_takes_over_without_disconnecting():
 
 @mistake(LOST, CUT)
 def rule_3_thaws_without_killing():
-    return [_wrapped(steps, "_give_up", lambda real, seen: real(replace(seen, users=False)))]
+    return [_wrapped(steps, "give_up", lambda real, seen: real(replace(seen, users=False)))]
 
 
 @mistake(LOST, "a loses power", CUT)

@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from tests.simulation.replicas import drbd
-from tests.simulation.replicas.drbd import NO_USERS, USERS, Host
+from tests.simulation.replicas.drbd import USERS, Host
 from tests.simulation.replicas.servers import CALM, EPOCH, NODES, PRESSURES, Log, Servers
 from volstore.core.replicas.commands import OUTDATED
 from volstore.node.replicas import steps
@@ -103,6 +103,12 @@ class Model:
 
     def events(self, world):
         """Yield all that can happen next, except faults."""
+        yield from self.events_of_drbd(world)
+        for me in (0, 1):
+            yield from self._events_of_agent(world, me)
+
+    def events_of_drbd(self, world):
+        """Yield what happens without a node agent."""
         a, b = world.hosts
         if a.connection == b.connection == CONNECTING:
             yield HEALING, 0, "meets its peer", self._meet, ((True, True), True)
@@ -110,7 +116,6 @@ class Model:
                 yield CHANCE, 1, "meets its peer", self._meet, ((True, True), False)
         for me in (0, 1):
             yield from self._events_of_host(world, me)
-            yield from self._events_of_agent(world, me)
 
     def _events_of_host(self, world, me):
         host, peer = world.hosts[me], world.hosts[1 - me]
@@ -180,10 +185,10 @@ class Model:
 
     def _drbd(self, world, me, change, **how):
         host, peer, linked = change(world.hosts[me], world.hosts[1 - me], world.linked, **how)
-        return _with_writes(world, *((peer, host) if me else (host, peer)), linked)
+        return with_writes(world, *((peer, host) if me else (host, peer)), linked)
 
     def _meet(self, world, me, hears, first_wins_tie):
-        world = _with_writes(world, *drbd.meet(*world.hosts, hears, first_wins_tie))
+        world = with_writes(world, *drbd.meet(*world.hosts, hears, first_wins_tie))
         return world if all(hears) else replace(world, alarm=True)
 
     def _claim(self, world, me, holder):
@@ -233,7 +238,7 @@ class Model:
             step = Do.SERVE if world.hosts[me].disk == UP_TO_DATE else Do.WAIT  # Users come as early as they can.
         host = world.hosts[me]
         if step is Do.SERVE:
-            return self._drbd(world, me, _mount) if host.primary and world.log.holder == NODES[me] else world
+            return self._drbd(world, me, drbd.mount) if host.primary and world.log.holder == NODES[me] else world
         if step is Do.AGREE:
             return self._drbd(world, me, drbd.agree) if host.handler and steps.agrees(host.handler, granted) else world
         return world if step is Do.WAIT else self._drbd(world, me, _COMMANDS[step])
@@ -288,7 +293,7 @@ _GRANT_NOTHING = (PARTED, IN_STEP, LET_GO)
 _NEED_GRANT = (Do.PROMOTE, Do.PROMOTE_BY_FORCE, Do.AGREE)
 
 
-def _with_writes(world, a, b, linked):
+def with_writes(world, a, b, linked):
     a, b = drbd.write(a, b, linked)
     b, a = drbd.write(b, a, linked)
     return replace(world, hosts=(a, b), linked=linked)
@@ -300,7 +305,3 @@ def _notice(host, peer, linked):
 
 def _repair(host, peer, linked):
     return replace(host, broken=False), peer, linked
-
-
-def _mount(host, peer, linked):
-    return (replace(host, users=USERS) if host.users == NO_USERS and not host.frozen else host), peer, linked

@@ -1,4 +1,5 @@
-"""A host's side of replicated volumes. `drbd.py` has what DRBD shows, and `steps.py` decides what the host does next.
+"""A host's side of replicated volumes. volstore/core/replicas/README.md explains the protocol.
 
-volstore/core/replicas/README.md explains the protocol, and what the caller of these decisions must guarantee.
+`copies.py` is the node agent's part, and runs `rounds.py` for each copy. A round looks at DRBD (`drbd.py`), decides on
+a step (`steps.py`), and takes that step with the help of the other modules.
 """

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from msgspec import Struct
 
 # The states of the connection.
@@ -58,3 +60,42 @@ class Seen(Struct, frozen=True):
     @property
     def connected(self) -> bool:
         return self.connection not in UNCONNECTED
+
+    @property
+    def in_step(self) -> bool:
+        return (self.connection, self.disk, self.peer_disk) == (CONNECTED, UP_TO_DATE, UP_TO_DATE)
+
+
+class Device(Struct, frozen=True):
+    """One device in /proc/drbd. `percent` is the progress of its resync."""
+
+    seen: Seen = Seen()
+    percent: int | None = None
+
+
+_DEVICE = re.compile(
+    r"^ *(\d+): cs:(\w+)(?: ro:(\w+)/\w+ ds:(\w+)/(\w+) . (.).*\n.*\n(?:.*sync'ed: *(\d+))?)?", re.MULTILINE
+)
+_CONNECTIONS = {
+    **{name: name for name in (DOWN, STANDALONE, CONNECTED, BEFORE_SOURCE, BEFORE_TARGET, SOURCE, TARGET)},
+    **dict.fromkeys(("VerifyS", "VerifyT"), CONNECTED),
+    **dict.fromkeys(("StartingSyncT", "WFSyncUUID"), BEFORE_TARGET),
+    "StartingSyncS": BEFORE_SOURCE,
+    "PausedSyncS": SOURCE,
+    "PausedSyncT": TARGET,
+}
+"""All other states lie between two connections."""
+_PASSING_DISKS = {"Failed": DISKLESS, "Attaching": INCONSISTENT, "Negotiating": INCONSISTENT}
+
+
+def parse(text: str) -> dict[int, Device]:
+    """Return the devices in the text of /proc/drbd, by their numbers."""
+    return {int(minor): _device(*words) for minor, *words in _DEVICE.findall(text)}
+
+
+def _device(connection: str, role: str, disk: str, peer_disk: str, flag: str, percent: str) -> Device:
+    if connection == DOWN:
+        return Device()
+    disk, peer_disk = _PASSING_DISKS.get(disk, disk), _PASSING_DISKS.get(peer_disk, peer_disk)
+    seen = Seen(_CONNECTIONS.get(connection, CONNECTING), role == "Primary", disk, peer_disk, frozen=flag == "s")
+    return Device(seen, int(percent) if percent else None)

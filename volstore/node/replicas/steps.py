@@ -30,10 +30,11 @@ class Do(Enum):
     RECALL = "send the stored pair to the servers"
     ATTACH = "make the device and attach its disk, without connecting"
     CONNECT = "connect"
+    SKIP_FIRST_SYNC = "new-current-uuid --clear-bitmap"
     DISCONNECT = "disconnect --force"
     PROMOTE = "primary"
     PROMOTE_BY_FORCE = "primary --force"
-    DEMOTE = "unmount, then secondary"
+    DEMOTE = "secondary"
     AGREE = "let the waiting handler agree"
     REFUSE = "let the waiting handler refuse"
     KILL = "send SIGKILL to every user of the mount"
@@ -49,8 +50,8 @@ Step = Ask | Do
 def next_step(orders: Orders, seen: Seen, granted: str = "") -> Step:
     if orders.doubted_since:
         return Do.WAIT if orders.recalled else Do.RECALL
-    if seen.primary and _must_give_up(orders, seen):
-        return _give_up(seen)
+    if must_give_up(orders, seen):
+        return give_up(seen)
     if seen.handler == drbd.BEFORE_RESYNC:
         return _before_resync(orders, granted)
     return _as_primary(orders, seen, granted) if seen.primary else _as_secondary(orders, seen, granted)
@@ -73,16 +74,16 @@ def _before_resync(orders: Orders, granted: str) -> Step:
     return Do.WAIT if orders.pair.owner == other.id else Ask(replicas.RESYNC)
 
 
-def _must_give_up(orders: Orders, seen: Seen) -> bool:
+def must_give_up(orders: Orders, seen: Seen) -> bool:
     """A primary whose disk has failed serves from the other copy while that is current and connected. It gives up when
     its own disk works again, so that it is never the target of a resync while it has users."""
     own, other = orders.pair.sides(orders.node_id)
-    if orders.pair.owner != own.id:
-        return True
+    if not seen.primary or orders.pair.owner != own.id:
+        return seen.primary
     return seen.disk != UP_TO_DATE and (seen.disk_works or seen.peer_disk != UP_TO_DATE or other.state != CURRENT)
 
 
-def _give_up(seen: Seen) -> Step:
+def give_up(seen: Seen) -> Do:
     """Thawing reports success for the writes that reached the local disk, so nobody may be left to hear that."""
     if seen.users:
         return Do.KILL
@@ -99,7 +100,7 @@ def _as_primary(orders: Orders, seen: Seen, granted: str) -> Step:
     if seen.frozen:
         if not agrees(drbd.FENCE_PEER, granted):
             return Ask(replicas.ALONE)
-        return Do.AGREE if seen.handler else Do.RESUME  # `drbdadm` ends a handler that has waited for too long.
+        return Do.AGREE if seen.handler else Do.RESUME  # Somebody may have killed the handler.
     if seen.disk == DISKLESS and _hides_failed_disk(orders):
         return Ask(replicas.DETACHED)
     if (step := _keep_in_touch(orders, seen)) is not None:
@@ -161,11 +162,13 @@ def _keep_in_touch(orders: Orders, seen: Seen) -> Step | None:
         return Ask(replicas.PARTED)
     if seen.connection == drbd.STANDALONE and pair.ousted != other.id:  # A connection could thaw an ousted primary.
         return Do.CONNECT
-    in_step = (seen.connection, seen.disk, seen.peer_disk) == (drbd.CONNECTED, UP_TO_DATE, UP_TO_DATE)
+    are_new = (seen.connection, seen.disk, seen.peer_disk) == (drbd.CONNECTED, drbd.INCONSISTENT, drbd.INCONSISTENT)
+    if pair.blank and are_new and own == pair.copies[0]:  # Both logical volumes read as zeros.
+        return Do.SKIP_FIRST_SYNC
     states = own.state, other.state
     is_news = states != (CURRENT, CURRENT) and BEHIND not in states
     is_my_turn = pair.witness == other.id or (not pair.witness and pair.owner != own.id)
-    return Ask(replicas.IN_STEP) if in_step and is_news and is_my_turn else None
+    return Ask(replicas.IN_STEP) if seen.in_step and is_news and is_my_turn else None
 
 
 def _has_parted(seen: Seen) -> bool:
@@ -173,3 +176,17 @@ def _has_parted(seen: Seen) -> bool:
     if seen.connected or seen.disk != UP_TO_DATE:
         return False
     return seen.peer_disk in (drbd.OUTDATED, drbd.INCONSISTENT) or (seen.primary and not seen.frozen)
+
+
+def why_closed(orders: Orders, seen: Seen) -> str:
+    """Say why a copy that isn't a wanted primary can't be mounted."""
+    own, other = orders.pair.sides(orders.node_id)
+    if seen.disk == DISKLESS and not seen.primary:
+        return "its copy on this host hasn't started, or its disk has failed"
+    if seen.connection in (drbd.BEFORE_TARGET, drbd.TARGET):
+        return "its copy on this host is catching up"
+    if own.state != CURRENT or seen.disk != UP_TO_DATE:
+        return "its copy on this host may lack writes, and waits for the other copy"
+    if orders.pair.owner == other.id:
+        return "the other host hasn't let go of it"
+    return "the servers haven't given it to this host yet"

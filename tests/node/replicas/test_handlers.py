@@ -1,0 +1,82 @@
+"""The real script that DRBD starts."""
+
+import asyncio
+import signal
+import subprocess
+import time
+
+import pytest
+
+from volstore.node.replicas.drbd import BEFORE_RESYNC, FENCE_PEER
+from volstore.node.replicas.handlers import Handlers
+
+
+@pytest.fixture
+def handlers(tmp_path, monkeypatch):
+    monkeypatch.setattr("volstore.node.replicas.handlers._LONGEST_PROGRAM", 4096)
+    return Handlers(tmp_path / "handler", tmp_path / "it's a folder")
+
+
+@pytest.fixture
+def start(handlers):
+    started = []
+
+    def start(handler, device):
+        started.append(subprocess.Popen([handlers.install(), handler, device], stderr=subprocess.DEVNULL))
+        end = time.monotonic() + 60
+        while handler not in handlers.waiting().get(7800, {}):
+            assert time.monotonic() < end
+            time.sleep(0.01)
+        return started[-1]
+
+    yield start
+    for process in started:
+        process.kill()
+        process.wait()
+
+
+@pytest.mark.parametrize(
+    ("handler", "device", "agrees", "code"),
+    [
+        (FENCE_PEER, "volstore-7800", True, 4),
+        (FENCE_PEER, "volstore-7800", False, 1),
+        (BEFORE_RESYNC, "minor-7800", True, 0),
+        (BEFORE_RESYNC, "minor-7800", False, 1),
+    ],
+)
+def test_a_handler_waits_for_its_answer(handlers, start, handler, device, agrees, code):
+    process = start(handler, device)
+    handlers.answer(handler, handlers.waiting()[7800][handler], agrees=agrees)
+    assert (process.wait(60), handlers.waiting()) == (code, {})
+
+
+def test_a_handler_that_is_told_to_stop_refuses(handlers, start):
+    process = start(BEFORE_RESYNC, "minor-7800")
+    while process.poll() is None:  # A signal that comes just before the shell's read doesn't interrupt that read.
+        process.send_signal(signal.SIGTERM)
+        time.sleep(0.2)
+    assert (process.returncode, handlers.waiting()) == (1, {})
+
+
+async def test_during_a_promotion_only_the_granted_handler_agrees(handlers, start):
+    processes = start(FENCE_PEER, "volstore-7800"), start(BEFORE_RESYNC, "minor-7800")
+    async with handlers.answering(7800, FENCE_PEER):
+        while handlers.waiting():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    assert [process.wait(60) for process in processes] == [4, 1]
+
+
+def test_a_handler_without_its_folder_refuses(handlers):
+    program = handlers.install()
+    handlers.split_brain_mark(7800).parent.rmdir()
+    assert subprocess.call([program, BEFORE_RESYNC, "minor-7800"], stderr=subprocess.DEVNULL, timeout=60) == 1
+
+
+def test_a_split_brain_leaves_a_mark(handlers):
+    subprocess.run([handlers.install(), "split-brain", "minor-7801"], check=True, timeout=60)
+    assert (handlers.split_brain_mark(7801).exists(), handlers.waiting()) == (True, {})
+
+
+def test_a_program_whose_path_the_kernel_cannot_hold_is_refused(tmp_path):
+    with pytest.raises(OSError, match="at most 79 bytes"):
+        Handlers(tmp_path / ("x" * 80), tmp_path / "pipes").install()

@@ -1,0 +1,45 @@
+"""A host's stored pairs outlast power cuts, and need no free space."""
+
+import pytest
+
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.replicas import pair_store
+from volstore.node.replicas.pair_store import PairStore
+from volstore.protocol.replicas import Copy, Pair
+
+KEY = VolumeKey("replicated", "db1")
+
+
+def store(folder, *epochs):
+    for epoch in epochs:
+        PairStore(folder).store(KEY, Pair((Copy("1", "a", "p", "10.0.0.1"), Copy("2", "b", "q", "10.0.0.2")), epoch))
+    (file,) = folder.iterdir()
+    return file
+
+
+def test_a_new_pair_takes_no_new_space(tmp_path):
+    before, after = store(tmp_path, 1).stat(), store(tmp_path, 2, 3, 4).stat()
+    assert (after.st_ino, after.st_size) == (before.st_ino, before.st_size)
+    assert PairStore(tmp_path).pairs[KEY].epoch == 4
+
+
+@pytest.mark.parametrize("last", [102, 103, 104])
+def test_a_torn_write_leaves_the_pair_before_it(tmp_path, last):
+    file = store(tmp_path, *range(101, last + 1))
+    file.write_bytes(file.read_bytes().replace(b",%d," % last, b",999,"))
+    assert PairStore(tmp_path).pairs[KEY].epoch == last - 1
+
+
+def test_a_damaged_file_counts_as_lost(tmp_path):
+    store(tmp_path, 1).write_bytes(b"")
+    assert PairStore(tmp_path).pairs == {}
+
+
+def test_a_file_of_a_newer_release_is_refused_and_left_alone(tmp_path, monkeypatch):
+    with monkeypatch.context() as newer:
+        newer.setattr(pair_store, "VERSION", 2)
+        file = store(tmp_path, 1)
+    before = file.read_bytes()
+    with pytest.raises(OSError, match="a newer release"):
+        PairStore(tmp_path)
+    assert file.read_bytes() == before

@@ -1,0 +1,78 @@
+"""The node agents' real rounds keep the protocol's promises."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.replicas.cluster import DISK
+from tests.simulation.replicas import drbd
+from tests.simulation.replicas.agents import Simulation, random_faults
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.replicas.drbd import DOWN
+from volstore.node.replicas.rounds import Rounds
+from volstore.protocol.replica_notes import CLOSED
+from volstore.protocol.replicas import STUCK, UNLISTED, RetiredCopy
+from volstore.protocol.work import Work
+
+
+@pytest.mark.parametrize("seed", [*range(5), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(5, 100))])
+def test_random_faults_lose_no_write_and_end_with_two_current_copies(seed, tmp_path):
+    simulation = Simulation(seed, tmp_path)
+    simulation.play(random_faults)
+    assert simulation.model.is_well(simulation.world)
+
+
+async def cut_off_holder(simulation):
+    old, new = sorted(simulation.computers, key=lambda computer: not computer.host.primary)
+    simulation.cut_link()
+    old.is_cut_off = True
+    await asyncio.sleep(40)
+    assert (old.note.state, old.note.cut_off, old.host.frozen, new.host.users) == (CLOSED, True, True, drbd.USERS)
+    simulation.heal()
+    await simulation.becomes_well()
+    assert (old.note.cut_off, new.host.primary) == (False, True)
+
+
+def test_a_holder_that_is_cut_off_tells_its_host_and_becomes_a_copy(tmp_path):
+    Simulation(0, tmp_path).play(cut_off_holder)
+
+
+def test_the_simulation_notices_a_thaw_without_a_search_for_users(tmp_path, monkeypatch):
+    async def nobody(self, note, seen):
+        return seen
+
+    monkeypatch.setattr(Rounds, "_with_users", nobody)
+    with pytest.raises(drbd.Violation):
+        Simulation(0, tmp_path).play(cut_off_holder)
+
+
+def test_a_copy_is_stopped_and_erased_only_on_the_servers_word(tmp_path):
+    async def story(simulation):
+        holder = next(computer for computer in simulation.computers if computer.host.primary)
+        retired = RetiredCopy(plugin_id=DISK[0], external_id=DISK[1], copy_id=holder.note.copy_id)
+        holder.work = Work(index=2)
+        await asyncio.sleep(100)
+        assert (holder.host.users, holder.reported.copies[0].fault) == (drbd.USERS, UNLISTED)
+        holder.work = Work(index=3, retired_copies=[retired])
+        await asyncio.sleep(100)
+        assert (holder.host.connection, holder.note, "RemoveCopy" in simulation.calls) == (DOWN, None, False)
+        holder.work = Work(index=4, retired_copies=[replace(retired, erase=True)])
+        await asyncio.sleep(20)
+        assert (holder.reported.erased, holder.pairs.pairs) == ([retired.copy_id], {})
+        assert "RemoveCopy" in simulation.calls
+
+    Simulation(0, tmp_path).play(story)
+
+
+def test_a_host_that_has_lost_its_stored_pair_leaves_the_servers_in_doubt(tmp_path):
+    async def story(simulation):
+        forgetful = simulation.computers[0]
+        await forgetful.stop_agent()
+        forgetful.pairs.remove(VolumeKey(*DISK))
+        simulation.lose_log()
+        forgetful.start_agent()
+        await asyncio.sleep(120)
+        assert (simulation.world.log.recalled_by, forgetful.reported.copies[0].fault) == (("b",), STUCK)
+
+    Simulation(0, tmp_path).play(story)

@@ -1,0 +1,211 @@
+"""The node agent's part for replicated volumes. It runs the rounds of each copy, wakes them when their orders or their
+devices change, and reports to the servers what it sees."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import structlog
+
+from volstore.common.tasks import Supervisor, wait_for
+from volstore.common.text import shortened
+from volstore.csi.calls import CallFailed
+from volstore.csi.codes import NOT_SENT
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.reconciler import Reconciler
+from volstore.node.registry import Refused, Registry
+from volstore.node.replicas import drbd
+from volstore.node.replicas.arbiter import Arbiter
+from volstore.node.replicas.handlers import Handlers
+from volstore.node.replicas.kernel import MAJOR, Kernel
+from volstore.node.replicas.notes import Notes
+from volstore.node.replicas.pair_store import PairStore
+from volstore.node.replicas.rounds import Rounds, Surroundings
+from volstore.node.replicas.users import DeviceUsers
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol import replica_notes, replicas
+from volstore.protocol.replicas import CopiesReport, CopyReport, Replica, RetiredCopy
+from volstore.protocol.work import Work
+
+LOOK_SECONDS, IDLE_LOOK_SECONDS, ALERT_SECONDS = 0.1, 1.0, 10.0
+"""The kernel is asked often for `ALERT_SECONDS` after a change, because one change is usually followed by others."""
+CUT_OFF_SECONDS = 10.0
+"""A server that answers ends a freeze well within this time, by a grant or by the news of a takeover."""
+STUCK_SECONDS = 60.0
+REPORT_SECONDS = 1.0
+CALL_SECONDS = 300.0
+_LONGEST_DETAIL = 500
+
+log = structlog.get_logger()
+
+
+def surroundings(registry: Registry, reconciler: Reconciler, state_dir: Path, socket: Path) -> Surroundings:
+    """Raises OSError."""
+    notes, lvm_calls = Notes(replica_notes.directory_of(socket)), asyncio.Semaphore(2)
+
+    async def call_plugin(plugin_id: str, name: str, request: dict[str, Any]) -> dict[str, Any]:
+        if (plugin := reconciler.plugins.get(plugin_id)) is None:
+            raise CallFailed(name, NOT_SENT, f"this node has no plugin {plugin_id}")
+        if name == "FormatDisk":  # It lasts for as long as its device is frozen, and must not hold up other copies.
+            return await plugin.slow_driver.call(name, request, timeout_seconds=None)
+        async with lvm_calls:
+            return await plugin.slow_driver.call(name, request, timeout_seconds=CALL_SECONDS)
+
+    return Surroundings(
+        node_id=registry.identity.id,
+        arbiter=Arbiter(registry),
+        kernel=Kernel(),
+        handlers=Handlers(state_dir / "drbd-handler", notes.directory / "handlers"),
+        notes=notes,
+        pairs=PairStore(state_dir / "replicas"),
+        users=DeviceUsers(reconciler),
+        call_plugin=call_plugin,
+        is_mounted=lambda minor: any(mount.device == f"{MAJOR}:{minor}" for mount in reconciler.table()),
+        opened=reconciler.try_again,
+    )
+
+
+class Copies:
+    """`hurry` sends a heartbeat, whose answer brings the shorter time to live that a host with copies has."""
+
+    def __init__(self, host: Surroundings, hurry: Callable[[], None]) -> None:
+        self._host = host
+        self._hurry = hurry
+        self._tasks = Supervisor()
+        self._copies: dict[tuple[VolumeKey, str], tuple[Rounds, asyncio.Task[None]]] = {}
+        self._frozen_since: dict[int, float] = {}
+        self._changed, self._has_news = asyncio.Event(), asyncio.Event()
+        self._restored_index: int | None = None
+        """It is None until the first work has arrived."""
+        self._reported: CopiesReport | None = CopiesReport()
+
+    def _stored(self) -> set[tuple[VolumeKey, str]]:
+        return {(key, pair.sides(self._host.node_id)[0].id) for key, pair in self._host.pairs.pairs.items()}
+
+    def _start(self, key: VolumeKey, copy_id: str) -> Rounds:
+        if not self._copies:
+            self._hurry()
+        if (key, copy_id) not in self._copies:
+            rounds = Rounds(self._host, key, copy_id, self._has_news.set)
+            self._copies[key, copy_id] = rounds, self._tasks.start(rounds.run())
+            self._reported = None
+        return self._copies[key, copy_id][0]
+
+    async def take_work(self, work: Work, answered_at: float) -> None:
+        told: dict[tuple[VolumeKey, str], Replica | RetiredCopy | None] = dict.fromkeys(self._stored())
+        for retired in work.retired_copies:
+            told[VolumeKey(retired.plugin_id, retired.external_id), retired.copy_id] = retired
+        for replica in work.replicas:
+            own, _ = replica.orders.pair.sides(self._host.node_id)
+            told[VolumeKey(replica.plugin_id, replica.external_id), own.id] = replica
+        for gone in self._copies.keys() - told.keys():
+            self._copies.pop(gone)[1].cancel()
+        for (key, copy_id), what in told.items():
+            self._start(key, copy_id).tell(what)
+        if told and work.restored_index != self._restored_index:
+            self._reported = None
+        self._restored_index = work.restored_index
+        self._changed.set()
+        self._has_news.set()
+
+    async def run(self) -> None:
+        for key, copy_id in self._stored():  # Their notes must tell of a freeze even if no server answers.
+            self._start(key, copy_id)
+        try:
+            self._tasks.start(self._keep_reporting())
+            await self._watch()
+        finally:
+            await self._tasks.stop()
+
+    async def _watch(self) -> None:
+        now, alert_until = asyncio.get_running_loop().time, 0.0
+        before: tuple[dict[int, drbd.Device], dict[int, Any]] = {}, {}
+        while True:
+            self._changed.clear()
+            if not self._copies:
+                await self._changed.wait()
+                continue
+            found = self._host.kernel.devices(), self._host.handlers.waiting()
+            if found != before or self._frozen_since:
+                for rounds, _ in self._copies.values():
+                    if (note := rounds.note) is None:
+                        continue
+                    self._follow_freeze(rounds, note.minor, found[0].get(note.minor, drbd.Device()).seen.frozen, now())
+                    if [part.get(note.minor) for part in found] != [part.get(note.minor) for part in before]:
+                        rounds.news.set()
+                        self._has_news.set()
+                        alert_until = now() + ALERT_SECONDS
+            before = found
+            if await wait_for(self._changed, LOOK_SECONDS if now() < alert_until else IDLE_LOOK_SECONDS):
+                alert_until = now() + ALERT_SECONDS
+
+    def _follow_freeze(self, rounds: Rounds, minor: int, is_frozen: bool, now: float) -> None:
+        """This can't be left to the copy's rounds, which may be waiting for a server."""
+        if is_frozen:
+            cut_off = now - self._frozen_since.setdefault(minor, now) >= CUT_OFF_SECONDS
+            why = "it is frozen until this host reaches the other copy or the servers"
+            rounds.change_note(state=replica_notes.CLOSED, why=why, frozen=True, cut_off=cut_off)
+        else:
+            self._frozen_since.pop(minor, None)
+            rounds.change_note(frozen=False, cut_off=False)
+
+    async def _keep_reporting(self) -> None:
+        failure = ""
+        while True:
+            await wait_for(self._has_news, STUCK_SECONDS / 2 if self._copies else None)
+            self._has_news.clear()
+            if self._restored_index is not None and (report := self._report()) != self._reported:
+                self._reported = report
+                try:
+                    await self._host.arbiter.report(report)
+                    failure = ""
+                except (Refused, RegistryUnavailable) as error:
+                    if str(error) != failure:
+                        log.warning("copies_not_reported", reason=str(error))
+                    failure, self._reported = str(error), None
+                    self._has_news.set()
+            await asyncio.sleep(REPORT_SECONDS)
+
+    def _report(self) -> CopiesReport:
+        copies, erased = [], []
+        devices = self._host.kernel.devices() if self._copies else {}
+        for rounds, _ in self._copies.values():
+            if rounds.is_erased:
+                erased.append(rounds.copy_id)
+            elif not (rounds.is_unlisted and rounds.backing.fault == replicas.DISK_LOST):
+                copies.append(self._report_of(rounds, devices))
+        return CopiesReport(copies=copies, erased=erased)
+
+    def _report_of(self, rounds: Rounds, devices: dict[int, drbd.Device]) -> CopyReport:
+        note = rounds.note
+        device = devices.get(note.minor, drbd.Device()) if note else drbd.Device()
+        fault, detail = self._fault(rounds)
+        catches_up = device.seen.connection in (drbd.BEFORE_TARGET, drbd.TARGET)
+        return CopyReport(
+            plugin_id=rounds.key.plugin_id,
+            external_id=rounds.key.external_id,
+            copy_id=rounds.copy_id,
+            connected=device.seen.connected,
+            disk=device.seen.disk,
+            frozen=device.seen.frozen,
+            percent=(device.percent or 0) if catches_up else None,
+            size=self._host.kernel.size(note.minor) if note else 0,
+            fault=fault,
+            detail=shortened(detail, _LONGEST_DETAIL),
+        )
+
+    def _fault(self, rounds: Rounds) -> tuple[str, str]:
+        if rounds.is_unlisted:
+            return replicas.UNLISTED, ""
+        if rounds.needs_reset:
+            return replicas.NEEDS_RESET, ""
+        if rounds.backing.fault:
+            return rounds.backing.fault, rounds.backing.detail
+        if (note := rounds.note) is not None and self._host.handlers.split_brain_mark(note.minor).exists():
+            return replicas.SPLIT_BRAIN, ""
+        if rounds.busy_since is not None and asyncio.get_running_loop().time() - rounds.busy_since > STUCK_SECONDS:
+            return replicas.STUCK, rounds.error or "a command of DRBD doesn't end, as happens when a disk hangs"
+        return "", ""

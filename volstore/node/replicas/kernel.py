@@ -1,0 +1,116 @@
+"""Reads DRBD's state from the kernel, and changes it with `drbdsetup`.
+
+`drbdadm` isn't used, because it needs configuration files, from which the distribution's own service would start the
+devices without asking the servers.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+from pathlib import Path
+
+from volstore.linux import children
+from volstore.node.replicas import drbd
+from volstore.protocol.replica_notes import Link
+from volstore.protocol.replicas import Replica
+
+MAJOR = 147
+_PATH = "/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin"
+
+# The protocol's README says why safety needs the first line of each of these lists.
+RESOURCE_OPTIONS = ("--on-no-data-accessible=suspend-io",)
+DISK_OPTIONS = (
+    *("--fencing=resource-and-stonith", "--on-io-error=detach"),
+    *("--discard-zeroes-if-aligned=yes", "--rs-discard-granularity=65536"),  # A resync leaves a thin volume thin.
+    *("--c-min-rate=4M", "--c-fill-target=1M"),  # With DRBD's defaults, a busy volume catches up at 250 KiB/s.
+)
+NET_OPTIONS = (
+    *("--protocol=C", "--cram-hmac-alg=sha256"),
+    # A dead peer is noticed within 8.5 s. The time-outs are in tenths of a second, and the intervals in seconds.
+    *("--timeout=25", "--ping-timeout=25", "--ping-int=3", "--connect-int=3"),
+    "--verify-alg=crc32c",
+)
+
+
+def link_of(replica: Replica) -> Link:
+    own, other = replica.orders.pair.sides(replica.orders.node_id)
+    return Link(_endpoint(own.address, replica.port), _endpoint(other.address, replica.port), other.id)
+
+
+def _endpoint(address: str, port: int) -> str:
+    return f"ipv6:[{address}]:{port}" if ":" in address else f"ipv4:{address}:{port}"
+
+
+class Kernel:
+    """This host's DRBD. The methods raise OSError."""
+
+    def __init__(self) -> None:
+        self._text = ""
+        self._devices: dict[int, drbd.Device] = {}
+
+    def devices(self) -> dict[int, drbd.Device]:
+        """Look at all devices. This never waits for a disk or a peer."""
+        try:
+            text = Path("/proc/drbd").read_text()
+        except FileNotFoundError:  # The plugin hasn't loaded the module yet.
+            text = ""
+        if text != self._text:
+            self._text, self._devices = text, drbd.parse(text)
+        return self._devices
+
+    def size(self, minor: int) -> int:
+        try:
+            return int(Path(f"/sys/block/drbd{minor}/size").read_text()) * 512
+        except FileNotFoundError:
+            return 0
+
+    def use_handler(self, program: Path) -> None:
+        """Have the kernel start this program for every handler."""
+        Path("/sys/module/drbd/parameters/usermode_helper").write_text(str(program))
+
+    async def run(self, program: str, *arguments: str, lock: int) -> None:
+        """A command has no time limit, because it might still take effect after that limit."""
+        if (path := shutil.which(program, path=_PATH)) is None:
+            raise OSError(f"the program {program} is missing: install the package drbd-utils")
+        ended = await children.run([path, *arguments], {"PATH": _PATH, "LC_ALL": "C"}, seconds=None, lock=lock)
+        if ended.code:
+            raise OSError(f"{program} {arguments[0]} failed: {' '.join((ended.err or ended.out).split())}")
+
+
+class Commands:
+    """The commands for one device. Each inherits `lock`, so the next node agent can wait for it. They raise OSError."""
+
+    def __init__(self, kernel: Kernel, minor: int, lock: int) -> None:
+        self._kernel = kernel
+        self._minor = minor
+        self._resource = f"volstore-{minor}"
+        self._lock = lock
+
+    async def _setup(self, *arguments: str) -> None:
+        await self._kernel.run("drbdsetup", *arguments, lock=self._lock)
+
+    async def on_device(self, verb: str, *options: str) -> None:
+        await self._setup(verb, str(self._minor), *options)
+
+    async def attach(self, data: str, metadata: str) -> None:
+        if self._minor in self._kernel.devices():  # A device that has lost its disk may refuse the same disk again.
+            await self.down()
+        await self._setup("new-resource", self._resource, *RESOURCE_OPTIONS)
+        await self._setup("new-minor", self._resource, str(self._minor), "0")
+        # After a crash, this marks the areas that were being written as out of sync.
+        replay = str(self._minor), "v08", metadata, "flex-external", "apply-al"
+        await self._kernel.run("drbdmeta", *replay, lock=self._lock)
+        await self.on_device("attach", data, metadata, "flexible", *DISK_OPTIONS)
+
+    async def connect(self, replica: Replica) -> None:
+        """The secret depends on both copies' IDs, so that a copy which was replaced can't connect."""
+        link, ids = link_of(replica), sorted(copy.id for copy in replica.orders.pair.copies)
+        secret = hashlib.sha256(" ".join((replica.secret, *ids)).encode()).hexdigest()[:48]
+        await self._setup("connect", self._resource, link.own, link.peer, *NET_OPTIONS, f"--shared-secret={secret}")
+
+    async def disconnect(self, link: Link) -> None:
+        await self._setup("disconnect", link.own, link.peer, "--force=yes")
+
+    async def down(self) -> None:
+        await self._setup("down", self._resource)
