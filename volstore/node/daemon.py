@@ -72,6 +72,7 @@ from volstore.node.registration import Registration, attributes
 from volstore.node.registry import Registry
 from volstore.node.replicas.copies import Copies, surroundings
 from volstore.node.settings import NodeSettings
+from volstore.protocol import replica_notes
 from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.protocol.tickets import ticket_directory
 
@@ -159,6 +160,7 @@ async def _parts(node: _Node) -> list[Part]:
         has_ended=allocations.has_ended,
         held_by=hold_table.held_by,
         is_expected=unmounts.is_expected,
+        notes=replica_notes.directory_of(settings.socket),
     )
     expansions = Expansions(reconciler, registry.expansion)
     usages = Usages(reconciler, host.table, registry.usage)

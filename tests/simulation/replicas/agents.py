@@ -63,7 +63,7 @@ class Computer:
         parts = dict.fromkeys(("arbiter", "kernel", "handlers", "users"), self)
         host = Surroundings(
             node_id=self.name, notes=self.notes, pairs=self.pairs, call_plugin=self.call_plugin,
-            is_mounted=lambda minor: bool(self.host.users), opened=lambda key: None, **parts,
+            is_mounted=lambda minor: bool(self.host.users), noted=lambda key: None, **parts,
         )  # fmt: skip
         copies = Copies(host, hurry=lambda: None)
         self.tasks = [self.simulation.start(work) for work in (copies.run(), self._feed(copies))]
@@ -187,7 +187,7 @@ class Computer:
         self.change(drbd.kill)
 
     async def unmount(self, device, key):
-        assert not (self.host.users or self.host.frozen)
+        assert (self.host.users, self.host.frozen) == (drbd.NO_USERS, False)
 
 
 class Simulation:

@@ -54,6 +54,9 @@ def surroundings(registry: Registry, reconciler: Reconciler, state_dir: Path, so
         async with lvm_calls:
             return await plugin.slow_driver.call(name, request, timeout_seconds=CALL_SECONDS)
 
+    def is_mounted(minor: int) -> bool:
+        return any(mount.device == f"{MAJOR}:{minor}" or mount.root == f"/drbd{minor}" for mount in reconciler.table())
+
     return Surroundings(
         node_id=registry.identity.id,
         arbiter=Arbiter(registry),
@@ -63,8 +66,8 @@ def surroundings(registry: Registry, reconciler: Reconciler, state_dir: Path, so
         pairs=PairStore(state_dir / "replicas"),
         users=DeviceUsers(reconciler),
         call_plugin=call_plugin,
-        is_mounted=lambda minor: any(mount.device == f"{MAJOR}:{minor}" for mount in reconciler.table()),
-        opened=reconciler.try_again,
+        is_mounted=is_mounted,
+        noted=reconciler.try_again,
     )
 
 

@@ -24,8 +24,6 @@ class Notes:
         return external_id not in self.all and all(note.minor != minor for note in self.all.values())
 
     def write(self, external_id: str, note: Note) -> None:
-        if self.all.get(external_id) == note:
-            return
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         path = replica_notes.path_of(self.directory, external_id)
         draft = path.with_suffix(".draft")

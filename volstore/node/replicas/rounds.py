@@ -56,8 +56,8 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, kw_only=True)
 class Surroundings:
-    """What the rounds of all copies share. `is_mounted` takes a device's number. `opened` is called when a disk may be
-    mounted."""
+    """What the rounds of all copies share. `is_mounted` takes a device's number. `noted` is called when a disk's note
+    has changed."""
 
     node_id: str
     arbiter: Arbiter
@@ -68,7 +68,7 @@ class Surroundings:
     users: DeviceUsers
     call_plugin: CallPlugin
     is_mounted: Callable[[int], bool]
-    opened: Callable[[VolumeKey], None]
+    noted: Callable[[VolumeKey], None]
 
 
 class Rounds:
@@ -109,8 +109,9 @@ class Rounds:
         return note if note is not None and note.copy_id == self.copy_id else None
 
     def change_note(self, **fields: Any) -> None:
-        if (note := self.note) is not None:
-            self._host.notes.write(self.key.external_id, replace(note, **fields))
+        if (note := self.note) is not None and (changed := replace(note, **fields)) != note:
+            self._host.notes.write(self.key.external_id, changed)
+            self._host.noted(self.key)
 
     async def run(self) -> None:
         retry = Retry(RETRY)
@@ -289,8 +290,6 @@ class Rounds:
             return True
         if not replica.orders.pair.blank:
             self.change_note(state=SERVING, why="", frozen=False, cut_off=False)
-            if note.state != SERVING:
-                self._host.opened(self.key)
             return False
         why = f"its file system is being made{self.backing.detail and ': '}{self.backing.detail}"
         self.change_note(state=CLOSED if self.backing.is_formatted else BLANK, why=why)
