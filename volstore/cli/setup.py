@@ -40,7 +40,7 @@ _directory = click.option(
     "directory",
     metavar="DIR",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Keep all files in DIR, and start plain processes instead of units: for a rehearsal.",
+    help="Put all files into DIR, and start plain processes instead of units: for a rehearsal.",
 )
 _dry_run = click.option("--dry-run", is_flag=True, help="Say what it would write and start, and do nothing.")
 
@@ -68,7 +68,7 @@ def setup() -> None:
     "--ca-cert",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="For a new cluster: the certificate of an authority whose key you keep offline.",
+    help="For a new cluster: the certificate of an authority whose key you store offline.",
 )
 @_directory
 @_dry_run
@@ -137,9 +137,9 @@ def node(
     from volstore.setup.node import NodeSetup
     from volstore.setup.storage import storages_of
 
-    machine = Machine(directory)
-    storages, others = storages_of(machine, plugins, given)
-    steps = NodeSetup(machine, _token(join, "node"), name, _own_name(name), others, storages)
+    machine, token = Machine(directory), _token(join, "node")
+    storages, others = storages_of(machine, plugins, given | {"token": token})
+    steps = NodeSetup(machine, token, name, _own_name(name), others, storages)
     if dry_run:
         steps.plan()
     else:

@@ -14,7 +14,7 @@ from __future__ import annotations
 from importlib import import_module
 from types import ModuleType
 
-PLUGINS = ("dir", "lvm")
+PLUGINS = ("dir", "lvm", "replicated")
 
 
 def modules(part: str) -> dict[str, ModuleType]:

@@ -259,4 +259,5 @@ def _show_plugins(settings: NodeSettings) -> None:
         else:
             complain(f"Warning: plugin {plugin['ID']} is used once it is healthy: {plugin['Description']}")
     if not plugins:
-        echo("It has no plugin yet: repeat this command with --nfs, --lvm, --plugin ID=SOCKET or --plugin dir")
+        options = "--replicated, --nfs, --lvm, --plugin ID=SOCKET or --plugin dir"
+        echo(f"It has no plugin yet: repeat this command with {options}")

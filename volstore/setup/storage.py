@@ -71,6 +71,7 @@ def storages_of(machine: Machine, plugins: Sequence[str], given: Mapping[str, An
     for folder, plugin in plugin_setups().items():
         declared: SetupOptions = modules("verb")[folder].SETUP
         values = {option.name: given[option.name] for option in declared.options if option.name}
+        values |= {name: given.get(name) for name in declared.also_reads}
         if declared.by_name:
             values["named"] = folder in plugins
             others = [other for other in others if other != folder]

@@ -30,6 +30,7 @@ class Volume:
     metadata_percent: float = 0
     health: str = ""
     is_skipped: bool = False
+    when_full: str = "queue"
 
 
 class Model:
@@ -166,6 +167,7 @@ class Model:
                 "lv_time": "1700000000",
                 "lv_device_open": str(int(volume.is_open)),
                 "lv_health_status": volume.health,
+                "lv_when_full": volume.when_full,
                 "data_percent": str(volume.percent) if name in self.activated else "",
                 "metadata_percent": str(volume.metadata_percent),
                 "lv_metadata_size": str(EXTENT),

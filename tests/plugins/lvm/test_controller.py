@@ -111,7 +111,7 @@ async def test_without_a_turn_nothing_is_written_and_the_caller_learns_why(host,
     model.writes.clear()
     host.answer = {"Failed": "this node agent can't do 'turn'"}  # as a node agent of 0.2.0 answers
     assert "FAILED_PRECONDITION" in await refusal(host.create())
-    monkeypatch.setattr(storage, "WAIT_SECONDS", 0.2)
+    monkeypatch.setattr("volstore.plugins.lvm.locks.WAIT_SECONDS", 0.2)
     host.answer = {"Kind": "waits", "Text": "node b has the turn"}
     assert "ABORTED" in await refusal(host.create())
     host.server.close()

@@ -21,3 +21,6 @@ class SetupOptions:
     help: str
     examples: Sequence[str]
     by_name: bool = False
+    also_reads: tuple[str, ...] = ()
+    """Further values that the plugin's `from_options` gets: those of other plugins' options, and `token`, which is the
+    parsed join token."""

@@ -24,7 +24,8 @@ from volstore.csi.serving import Refusal
 from volstore.linux import files as kernel
 from volstore.linux import mountinfo, syscalls, trees
 from volstore.linux.changes import Watch
-from volstore.plugins.dir import files, room, threads
+from volstore.plugins import threads
+from volstore.plugins.dir import files, room
 from volstore.plugins.dir.room import Room
 
 TRIES = 3

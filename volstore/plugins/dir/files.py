@@ -20,7 +20,8 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 from volstore.linux import mountinfo, syscalls
-from volstore.plugins.dir import threads, trash
+from volstore.plugins import threads
+from volstore.plugins.dir import trash
 
 PARTIAL = ".partial-"
 _OF_THE_SYSTEM = frozenset(("/", "/etc", "/home", "/opt", "/run", "/srv", "/usr", "/var", "/var/lib"))

@@ -14,7 +14,7 @@ from concurrent.futures import Future
 from pathlib import Path
 
 from volstore.linux import trees
-from volstore.plugins.dir import threads
+from volstore.plugins import threads
 
 PREFIX = ".deleted-"
 FULL = (errno.ENOSPC, errno.EDQUOT)

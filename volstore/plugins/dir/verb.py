@@ -24,13 +24,13 @@ SETUP = SetupOptions(
             ["--nfs", "exports"],
             metavar="[ID=]HOST:/PATH",
             multiple=True,
-            help="Keep volumes in this NFS export. The plugin and its class are called ID. [ID: nfs]",
+            help="Store volumes in this NFS export. The plugin and its class are called ID. [ID: nfs]",
         ),
         click.Option(
             ["--shared-dir", "directories"],
             metavar="[ID=]PATH",
             multiple=True,
-            help="Keep volumes in this folder, which you mount on every node (CephFS, GlusterFS). [ID: shared]",
+            help="Store volumes in this folder, which you mount on every node (CephFS, GlusterFS). [ID: shared]",
         ),
     ],
     help="With --nfs or --shared-dir, the sizes of volumes aren't enforced, and a snapshot is a copy of all files, "
@@ -92,7 +92,7 @@ def _use_settings(context: click.Context, parameter: click.Parameter, path: Path
 @click.option(
     "--folder-id", metavar="ID", default="", help="With --shared: work only while .volstore/id has this text."
 )
-@click.option("--nfs", metavar="HOST:/PATH", default="", help="With --shared: keep this export mounted at DIRECTORY.")
+@click.option("--nfs", metavar="HOST:/PATH", default="", help="With --shared: mount this export at DIRECTORY.")
 @click.option(
     "--config",
     metavar="FILE",
@@ -110,7 +110,7 @@ def verb(directory: Path, socket_path: Path, node_id: str | None, shared: bool, 
     grows, copies and deletes volumes, and takes snapshots. It closes DIRECTORY to other users.
 
     A snapshot or clone copies one file after the other, so it is not for a running database: stop the database first,
-    keep it on LVM, or use `volstore volume backup`. A copy during which files keep changing is marked as inconsistent.
+    put it on LVM, or use `volstore volume backup`. A copy during which files change is marked as inconsistent.
     A copy that would take the storage's last 5%, or its last 10 GiB if that is less, is refused.
 
     Mount flags are those of a bind mount, such as ro, noexec, nosuid, nodev and noatime; others are ignored with a

@@ -34,22 +34,25 @@ class BackupSnapshots:
         name, target = required(request, "volume_id"), path_in(request, "target_path")
 
         async def mount(changes: Changes) -> None:
-            await _remove_all(changes)
+            await remove_all(changes)
             volume = changes.group.find(VOLUME, name)
-            snapshot = await changes.backup_snapshot(volume)
-            target.mkdir(mode=0o700, parents=True, exist_ok=True)
-            device, capability = devices.device_of(changes.group.name, snapshot), Capability("", (), read_only=True)
-            await file_systems.mount(device, volume.content, target, capability, changes.lock)
+            await mount_snapshot(changes, await changes.backup_snapshot(volume), volume.content, target)
 
         await self._storage.change(mount)
         return {}
 
     async def remove(self, request: dict[str, Any]) -> dict[str, Any]:
-        await self._storage.change(_remove_all)
+        await self._storage.change(remove_all)
         return {}
 
 
-async def _remove_all(changes: Changes) -> None:
+async def mount_snapshot(changes: Changes, snapshot: str, content: str, target: Path) -> None:
+    await asyncio.to_thread(target.mkdir, mode=0o700, parents=True, exist_ok=True)
+    device, capability = devices.device_of(changes.group.name, snapshot), Capability("", (), read_only=True)
+    await file_systems.mount(device, content, target, capability, changes.lock)
+
+
+async def remove_all(changes: Changes) -> None:
     for name in changes.group.own(BACKUP):
         for mount in devices.mounts_of(devices.device_of(changes.group.name, name)):
             await asyncio.to_thread(remove_target, Path(mount.point))

@@ -68,7 +68,7 @@ class Changes:
         if leftovers := self.group.own(UNFINISHED):
             await self._remove(*leftovers)
 
-    async def declare(self) -> None:
+    async def declare(self, *pool_options: str) -> None:
         """Give a group of one host its thin pool, and then any group its tag.
 
         Other hosts may see the group's disks all the same. They would activate the pool at each boot, and two kernels
@@ -76,7 +76,7 @@ class Changes:
         """
         if not self._shared and POOL not in self.group.volumes:
             options = ("--type=thin-pool", f"--extents={POOL_SHARE}", "--zero=y", f"--addtag={OWN_TAG}")
-            await self._lvm("lvcreate", "--yes", *options, f"--name={POOL}", self.group.name)
+            await self._lvm("lvcreate", "--yes", *options, *pool_options, f"--name={POOL}", self.group.name)
         if (declared := own_tag(shared=self._shared)) not in self.group.tags:
             if not self._shared:
                 await self._lvm("lvchange", "--setactivationskip=y", self.group.path(POOL))
@@ -140,7 +140,7 @@ class Changes:
     async def _allocate(self, size: int, tags: list[str]) -> str:
         """Make an unfinished logical volume that reads as zeros, and return its name. It is active on this host."""
         name = new_name(UNFINISHED)
-        options = [*_options(name, tags), "--ignoreactivationskip", "--activate=y"]
+        options = [*lvcreate_options(name, tags), "--ignoreactivationskip", "--activate=y"]
         if self._shared:
             # LVM wipes old signatures before udev can see them, and act on what a deleted volume contained.
             plain = ("--type=linear", f"--size={size}b", "--zero=y", "--wipesignatures=y")
@@ -154,7 +154,7 @@ class Changes:
 
     async def _thin_snapshot(self, name: str, requested: str, source: LogicalVolume, *, permission: str) -> None:
         """LVM freezes a mounted source meanwhile, so the copy is of one moment."""
-        options = _options(name, [*_tags(requested, source.content), tag("source", source.name)])
+        options = lvcreate_options(name, [*_tags(requested, source.content), tag("source", source.name)])
         await self._lvm("lvcreate", "--snapshot", *options, f"--permission={permission}", self.group.path(source.name))
 
     async def _finish(self, unfinished: str, requested: str) -> str:
@@ -173,6 +173,6 @@ def _tags(requested: str, content: str) -> list[str]:
     return [tag("name", digest(requested)), tag("content", content)]
 
 
-def _options(name: str, tags: list[str]) -> list[str]:
+def lvcreate_options(name: str, tags: list[str]) -> list[str]:
     """The options of `lvcreate` that all our logical volumes have."""
     return ["--yes", f"--name={name}", "--setactivationskip=y", *(f"--addtag={text}" for text in (OWN_TAG, *tags))]

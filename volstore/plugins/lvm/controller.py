@@ -51,10 +51,10 @@ class Controller:
         return rpcs("CREATE_DELETE_VOLUME", "LIST_VOLUMES", "EXPAND_VOLUME", *copies)
 
     async def create_volume(self, request: dict[str, Any]) -> dict[str, Any]:
-        requested, wanted, capabilities = required(request, "name"), size_range(request), _capabilities(request)
-        content, stated_source = _content(capabilities), request.get("volume_content_source")
+        requested, wanted, capabilities = required(request, "name"), size_range(request), capabilities_in(request)
+        content, stated_source = content_for(capabilities), request.get("volume_content_source")
         source_kind, source_name = self._source(stated_source)
-        _check_no_parameters(request)
+        check_parameters(request)
         topology = topology_of(await self._storage.latest(), shared=self._storage.shared)
         requisite = request.get("accessibility_requirements", {}).get("requisite")
         if requisite and not any(topology["segments"].items() <= segments_of(place).items() for place in requisite):
@@ -68,12 +68,12 @@ class Controller:
             if source_name:
                 source = group.find(source_kind, source_name)
                 for capability in capabilities:
-                    capability.check(source)
-                size = _size(group, wanted, smallest=source.size, usual=source.size)
+                    capability.check(source.name, source.content)
+                size = size_for(group.extent_size, wanted, smallest=source.size, usual=source.size)
                 return await changes.copy(requested, size, source), size
             if content != BLOCK:
                 programs.find(f"mkfs.{content}")
-            size = _size(group, wanted, smallest=file_systems.SMALLEST[content], usual=DEFAULT_SIZE)
+            size = size_for(group.extent_size, wanted, smallest=file_systems.SMALLEST[content], usual=DEFAULT_SIZE)
             return await changes.create(requested, size, content), size
 
         name, size = await self._storage.change(create)
@@ -116,7 +116,7 @@ class Controller:
             volume = changes.group.find(VOLUME, name)
             if volume.size >= wanted.least:
                 return volume.size
-            size = _size(changes.group, wanted, smallest=volume.size, usual=volume.size)
+            size = size_for(changes.group.extent_size, wanted, smallest=volume.size, usual=volume.size)
             await changes.grow(volume, size)
             return size
 
@@ -158,19 +158,19 @@ class Controller:
         required(request, "volume_capabilities")
         volume = (await self._storage.read()).find(VOLUME, name)
         try:
-            for capability in _capabilities(request):
-                capability.check(volume)
+            for capability in capabilities_in(request):
+                capability.check(volume.name, volume.content)
         except Unsupported as refusal:
             return {"message": refusal.text}
         return confirmation(request)
 
 
-def _capabilities(request: dict[str, Any]) -> list[Capability]:
+def capabilities_in(request: dict[str, Any]) -> list[Capability]:
     required(request, "volume_capabilities")
     return [capability_of(stated) for stated in request["volume_capabilities"]]
 
 
-def _content(capabilities: list[Capability]) -> str:
+def content_for(capabilities: list[Capability]) -> str:
     """What a new empty volume with these capabilities contains."""
     contents = {capability.content for capability in capabilities}
     if BLOCK in contents and len(contents) > 1:
@@ -180,17 +180,18 @@ def _content(capabilities: list[Capability]) -> str:
     return max(contents) or EXT4
 
 
-def _check_no_parameters(request: dict[str, Any]) -> None:
-    for field in ("parameters", "mutable_parameters"):
-        if unknown := [key for key in request.get(field, ()) if not key.startswith(_OF_ORCHESTRATORS)]:
-            text = f"this plugin takes no parameters, such as {unknown[0]}; the file system is fs_type in mount_options"
+def check_parameters(request: dict[str, Any], *known: str) -> None:
+    takes = f"no parameters other than {', '.join(known)}" if known else "no parameters"
+    for key in (*request.get("parameters", ()), *request.get("mutable_parameters", ())):
+        if key not in known and not key.startswith(_OF_ORCHESTRATORS):
+            text = f"this plugin takes {takes}, such as {key}; the file system is fs_type in mount_options"
             raise Refusal("INVALID_ARGUMENT", text)
 
 
 def _check_is_as_requested(made: LogicalVolume, wanted: Range, capabilities: list[Capability], source: str) -> None:
     try:
         for capability in capabilities:
-            capability.check(made)
+            capability.check(made.name, made.content)
     except Unsupported as refusal:
         raise Refusal("ALREADY_EXISTS", refusal.text) from None
     if made.source != source:
@@ -199,9 +200,8 @@ def _check_is_as_requested(made: LogicalVolume, wanted: Range, capabilities: lis
         raise Refusal("ALREADY_EXISTS", f"{made.name} has this name, and a size of {made.size} bytes")
 
 
-def _size(group: Group, wanted: Range, *, smallest: int, usual: int) -> int:
+def size_for(extent: int, wanted: Range, *, smallest: int, usual: int) -> int:
     """The size for a request, in whole extents. `usual` is the size if the request states no minimum."""
-    extent = group.extent_size
     least = wanted.least or min(usual, wanted.most // extent * extent if wanted.most else usual)
     size = -(-max(least, smallest) // extent) * extent
     if 0 < wanted.most < size:

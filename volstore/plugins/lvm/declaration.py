@@ -16,6 +16,7 @@ from volstore.plugins.lvm import programs
 from volstore.plugins.lvm.group import OWN_TAG, POOL, Group, tag, value_in
 
 SHARED_TAG = f"{OWN_TAG}.shared"
+REPLICATED_TAG = f"{OWN_TAG}.replicated"
 LEAST_FREE = 64 * 2**20
 """The free bytes that a group needs for a thin pool."""
 OLDEST_LVM = (2, 3, 7)
@@ -61,10 +62,14 @@ async def check_host(*, shared: bool) -> bool:
     return tuple(map(int, version.groups())) >= _FIRST_WITH_DEVICES
 
 
-def check(group: Group, *, shared: bool) -> None:
+def check(group: Group, *, shared: bool, replicated: bool = False) -> None:
     """Refuse a group that can't be what it is declared to be. Raises Refusal."""
     if group.lock_type not in ("", "none"):
         why = f"is managed by lvmlockd with {group.lock_type}: make a group without `vgcreate --shared`"
+    elif REPLICATED_TAG in group.tags and not replicated:
+        why = "is set up with --replicated, so --lvm can't use it too: give each its own group"
+    elif replicated and REPLICATED_TAG not in group.tags and (POOL in group.volumes or SHARED_TAG in group.tags):
+        why = "is set up with --lvm, so --replicated can't use it too: give another group, or a size for a file"
     else:
         why = _why_not_shared(group) if shared else _why_not_local(group)
     if why:

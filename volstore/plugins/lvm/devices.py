@@ -22,9 +22,8 @@ log = logging.getLogger(__name__)
 
 
 def device_of(group_name: str, name: str) -> Path:
-    """The path of a logical volume's device. LVM doubles the dashes within each part, and
-    the names of our volumes have no dashes."""
-    return MAPPER / f"{group_name.replace('-', '--')}-{name}"
+    """The path of a logical volume's device. LVM doubles the dashes within each part."""
+    return MAPPER / f"{group_name.replace('-', '--')}-{name.replace('-', '--')}"
 
 
 def is_active(device: Path) -> bool:

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from volstore.csi.requests import Unsupported, checked_capability, mount_flags_in
 from volstore.plugins.lvm import programs
-from volstore.plugins.lvm.group import BLOCK, LogicalVolume
+from volstore.plugins.lvm.group import BLOCK
 
 EXT4, XFS = "ext4", "xfs"
 SMALLEST = {EXT4: 8 * 2**20, XFS: 300 * 2**20, BLOCK: 1}
@@ -45,12 +45,12 @@ class Capability(NamedTuple):
     flags: tuple[str, ...]
     read_only: bool
 
-    def check(self, volume: LogicalVolume) -> None:
+    def check(self, name: str, content: str) -> None:
         """Raises Refusal if the volume has another content. A volume is formatted only when it is made, so that no
         mistake in a later mount can format its data away."""
-        if volume.content != (self.content or volume.content) or (volume.content == BLOCK) != (self.content == BLOCK):
-            has = "a block volume" if volume.content == BLOCK else f"a volume with {volume.content}"
-            raise Unsupported(f"{volume.name} is {has}, and can't be used as {self.content or 'a file system'}")
+        if content != (self.content or content) or (content == BLOCK) != (self.content == BLOCK):
+            has = "a block volume" if content == BLOCK else f"a volume with {content}"
+            raise Unsupported(f"{name} is {has}, and can't be used as {self.content or 'a file system'}")
 
 
 def capability_of(stated: dict[str, Any] | None) -> Capability:

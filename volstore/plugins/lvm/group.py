@@ -16,6 +16,8 @@ from volstore.plugins.lvm import programs
 
 VOLUME, SNAPSHOT, UNFINISHED, BACKUP = "volume", "snapshot", "unfinished", "backup"
 """The kinds of our logical volumes. A name begins with its kind, so one rename makes an unfinished volume a volume."""
+COPY, META = "copy", "meta"
+"""The replicated plugin has these two kinds, for a copy's data and for DRBD's metadata."""
 OWN_TAG = "volstore"
 POOL = "volstore-pool"
 BLOCK = "block"
@@ -23,7 +25,7 @@ BLOCK = "block"
 
 GROUP_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,47}")
 """LVM allows more, but a unit's name, a socket's path and a class's name contain the group's name."""
-_OWN_NAME = re.compile(rf"volstore_({VOLUME}|{SNAPSHOT}|{UNFINISHED}|{BACKUP})_[a-z0-9_]+")
+_OWN_NAME = re.compile(rf"volstore_({VOLUME}|{SNAPSHOT}|{UNFINISHED}|{BACKUP}|{COPY}|{META})_[a-z0-9_]+")
 _RESERVED = re.compile(
     "_(?=cdata|cmeta|corig|cpool|cvol|imeta|iorig|mimage|mlog|pmspare|rimage|rmeta|tdata|tmeta|vdata|vorigin|wcorig)"
 )
@@ -35,7 +37,7 @@ _COLUMNS = {
     "vg": "vg_name,vg_uuid,vg_tags,vg_extent_size,vg_free,vg_systemid,vg_lock_type,vg_mda_size,vg_mda_free",
     "pv": "pv_name,pv_uuid,pv_missing",
     "lv": "lv_name,lv_uuid,lv_size,lv_tags,lv_time,lv_device_open,data_percent,metadata_percent,lv_metadata_size,"
-    "lv_health_status",
+    "lv_health_status,lv_when_full",
     "seg": "lv_uuid,segtype,zero,seg_start,seg_pe_ranges",
     "pvseg": "pvseg_start",
 }
@@ -49,8 +51,16 @@ class _Output(msgspec.Struct):
 def new_name(kind: str, requested: str = "") -> str:
     """The name of a new logical volume, which is also its ID in CSI. The random end keeps a delete that comes late from
     hitting a later volume that was requested under the same name."""
-    stem = re.sub("[^a-z0-9]+", "_", requested.lower())[:40].strip("_")
-    return _RESERVED.sub("_0", "_".join(filter(None, ("volstore", kind, stem, secrets.token_hex(6)))))
+    return name_from(kind, stem_of(requested, 40), secrets.token_hex(6))
+
+
+def stem_of(requested: str, longest: int) -> str:
+    """The part of a requested name by which a person recognises it in `lvs`."""
+    return re.sub("[^a-z0-9]+", "_", requested.lower())[:longest].strip("_")
+
+
+def name_from(kind: str, *parts: str) -> str:
+    return _RESERVED.sub("_0", "_".join(filter(None, ("volstore", kind, *parts))))
 
 
 def kind_of(name: str) -> str:
@@ -77,7 +87,7 @@ def value_in(tags: frozenset[str], key: str) -> str:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogicalVolume:
     """`created` is in seconds since 1970. `types` are those of its segments, and `extents` their places on the disks,
-    in order. The last five fields are for thin pools and thin volumes. `data_percent` is None while they aren't
+    in order. The last six fields are for thin pools and thin volumes. `data_percent` is None while they aren't
     active."""
 
     name: str
@@ -93,6 +103,7 @@ class LogicalVolume:
     metadata_percent: float
     metadata_size: int
     health: str
+    fails_when_full: bool
 
     @property
     def kind(self) -> str:
@@ -185,6 +196,11 @@ class Group:
         return f"{self.name}/{name}"
 
 
+async def names() -> list[str]:
+    """The volume groups that this host sees. Raises Refusal."""
+    return (await programs.lvm("vgs", "--noheadings", "--options=vg_name", "--foreign", "--shared")).split()
+
+
 async def read(name: str, disks: Sequence[str] = ()) -> Group:
     """Read the group from these disks, or from all, without writing to them. Raises Refusal.
 
@@ -246,6 +262,7 @@ def _volume(row: dict[str, str], segments: _Rows) -> LogicalVolume:
         metadata_percent=float(row["metadata_percent"] or 0),
         metadata_size=int(row["lv_metadata_size"] or 0),
         health=row["lv_health_status"],
+        fails_when_full=row["lv_when_full"] == "error",
     )
 
 

@@ -17,16 +17,17 @@ from volstore.plugins.lvm.report import Reporter
 from volstore.plugins.lvm.storage import Storage
 
 
+async def get_plugin_capabilities(request: dict[str, Any]) -> dict[str, Any]:
+    services = [{"service": {"type": name}} for name in ("CONTROLLER_SERVICE", "VOLUME_ACCESSIBILITY_CONSTRAINTS")]
+    return {"capabilities": [*services, {"volume_expansion": {"type": "ONLINE"}}]}
+
+
 def answers(storage: Storage, node_id: str) -> dict[str, Answer]:
     """The served calls by name."""
     info = plugin_info(NAME, PROPERTIES)
 
     async def get_plugin_info(request: dict[str, Any]) -> dict[str, Any]:
         return info
-
-    async def get_plugin_capabilities(request: dict[str, Any]) -> dict[str, Any]:
-        services = [{"service": {"type": name}} for name in ("CONTROLLER_SERVICE", "VOLUME_ACCESSIBILITY_CONSTRAINTS")]
-        return {"capabilities": [*services, {"volume_expansion": {"type": "ONLINE"}}]}
 
     async def probe(request: dict[str, Any]) -> dict[str, Any]:
         await storage.probe()

@@ -12,21 +12,28 @@ import re
 import shutil
 import subprocess
 from collections.abc import Container, Sequence
+from pathlib import Path
 
 from volstore.csi.serving import Refusal
 from volstore.linux.children import pidfd_open
 from volstore.linux.syscalls import memory_file
+from volstore.protocol.replicas import PORTS
 
 PACKAGES = {
     "lvm": "lvm2",
     "dmsetup": "dmsetup",
     "blkdiscard": "util-linux",
-    "mount": "mount",
+    **dict.fromkeys(("mount", "losetup"), "mount"),
+    "modprobe": "kmod",
+    **dict.fromkeys(("drbdsetup", "drbdmeta"), "drbd-utils"),
     "thin_check": "thin-provisioning-tools",
     **dict.fromkeys(("mkfs.ext4", "e2fsck", "resize2fs"), "e2fsprogs"),
     **dict.fromkeys(("mkfs.xfs", "xfs_growfs"), "xfsprogs"),
 }
 """Debian's package of each program."""
+_DEVICES = Path("/dev")
+_NOT_SET = 5
+"""The exit code of `lvm config` for a setting that no file has."""
 _LONGEST_ERROR = 1000
 _ASIDE = re.compile(r"\s*WARNING: (Sum of all thin|You have not turned on|Set activation/thin_pool)")
 _SETTINGS = (
@@ -95,4 +102,24 @@ async def _exit_code(command: list[str], lock: int | None, output: int, errors: 
 async def lvm(command: str, *arguments: str, lock: int | None = None, disks: Sequence[str] = ()) -> str:
     """Run an LVM command. It reads only `disks`, or all disks of this host if none are given."""
     only = [f"--devices={','.join(disks)}"] if disks else []
-    return await run("lvm", command, "--config", " ".join(_SETTINGS), *only, *arguments, lock=lock)
+    settings = [*_SETTINGS, *([] if disks else await _without_replicated_disks())]
+    return await run("lvm", command, "--config", " ".join(settings), *only, *arguments, lock=lock)
+
+
+async def _without_replicated_disks() -> list[str]:
+    """The setting that keeps LVM from reading the devices of replicated volumes, because a frozen one would hang it.
+    The setting replaces the host's own filter, so it ends with that filter."""
+    if not (paths := _paths_of_replicated_disks()):
+        return []
+    said = await run("lvm", "config", "devices/global_filter", good=(0, _NOT_SET))
+    of_host = said.partition("global_filter=")[2].strip().removeprefix("[").removesuffix("]")
+    ours = "|".join(re.sub("[^A-Za-z0-9/:_-]", ".", path) for path in paths)
+    patterns = filter(None, (f'"r%^({ours})$%"', of_host))
+    return [f"devices/global_filter=[{','.join(patterns)}]"]
+
+
+def _paths_of_replicated_disks() -> list[str]:
+    """The links count too, because LVM reads a device if the host's filter accepts any one of its paths."""
+    nodes = [node for node in _DEVICES.glob("drbd[0-9]*") if node.name[4:].isdecimal() and int(node.name[4:]) in PORTS]
+    links = (link for place in ("block/*", "disk/*/*", "drbd/**/*") if nodes for link in _DEVICES.glob(place))
+    return sorted(map(str, [*nodes, *(link for link in links if link.resolve() in nodes)]))

@@ -14,7 +14,7 @@ import click
 
 from volstore.cli.common.output import Failed, complain
 from volstore.csi.serving import Refusal
-from volstore.plugins.lvm import NAME, declaration, programs
+from volstore.plugins.lvm import NAME, declaration
 from volstore.plugins.lvm import group as groups
 from volstore.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY
 from volstore.plugins.lvm.group import METADATA_SIZE, Group
@@ -61,7 +61,7 @@ class LvmStorage:
 
     def check(self) -> None:
         try:
-            group = asyncio.run(self._read())
+            group = asyncio.run(existing_group(self._name, shared=self._shared))
             group.check_whole()
             declaration.check(group, shared=self._shared)
             is_new = declaration.own_tag(shared=self._shared) not in group.tags
@@ -73,18 +73,6 @@ class LvmStorage:
                 f"Warning: {disk} is reached over a storage network. Volume group {self._name} becomes this host's "
                 "alone, and no other host may activate it."
             )
-
-    async def _read(self) -> Group:
-        """Raises Refusal and Failed."""
-        await declaration.check_host(shared=self._shared)
-        names = (await programs.lvm("vgs", "--noheadings", "--options=vg_name", "--foreign", "--shared")).split()
-        if self._name not in names:
-            known = f"it has {', '.join(names)}" if names else "it has none"
-            raise Failed(
-                f"Error: this host has no volume group {self._name} ({known}): attach its disks, or make it with "
-                f"`vgcreate --metadatasize {METADATA_SIZE} {self._name} DISK`{' on one host' if self._shared else ''}"
-            )
-        return await groups.read(self._name)
 
     def prepare(self, topologies: Mapping[str, Mapping[str, str]]) -> bool:
         for node_id, segments in sorted(topologies.items()):
@@ -110,6 +98,19 @@ class LvmStorage:
         if segments.get(SHARED_KEY, self._uuid) != self._uuid:
             return f"sees another volume group under the name {self._name}, so these hosts don't share its disks"
         return ""
+
+
+async def existing_group(name: str, *, shared: bool) -> Group:
+    """Check the host, and read a group that the operator has named. Raises Refusal and Failed."""
+    await declaration.check_host(shared=shared)
+    names = await groups.names()
+    if name not in names:
+        known = f"it has {', '.join(names)}" if names else "it has none"
+        raise Failed(
+            f"Error: this host has no volume group {name} ({known}): attach its disks, or make it with "
+            f"`vgcreate --metadatasize {METADATA_SIZE} {name} DISK`{' on one host' if shared else ''}"
+        )
+    return await groups.read(name)
 
 
 def _is_on_a_network(disk: str) -> bool:

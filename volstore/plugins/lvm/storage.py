@@ -23,10 +23,9 @@ from volstore.plugins.lvm import declaration, devices
 from volstore.plugins.lvm.changes import Changes
 from volstore.plugins.lvm.group import POOL, Group
 from volstore.plugins.lvm.group_lock import group_lock
+from volstore.plugins.lvm.locks import Locks
 from volstore.plugins.lvm.reading import Reader
 
-WAIT_SECONDS = 45.0
-"""A call that can't begin within this time is answered with ABORTED and the reason. Its caller repeats it."""
 PROBE_SECONDS = 4.0
 """The node agent waits five seconds for a probe."""
 READ_AGAIN_SECONDS = 20.0
@@ -46,7 +45,7 @@ class Storage:
     def __init__(self, name: str, *, shared: bool, locks: Path, node_socket: Path) -> None:
         self.name = name
         self.shared = shared
-        self._locks = locks
+        self.locks = Locks(locks)
         self._node_socket = node_socket
         self._reader = Reader(name, locks / "disks.json")
         self._latest: Group | None = None
@@ -72,14 +71,14 @@ class Storage:
                 if not self.shared:
                     await self._activate_pool()
             except (Refusal, OSError) as error:
-                self._why_closed, self._latest = _in_words(error), None
+                self._why_closed, self._latest = in_words(error), None
                 await asyncio.sleep(OPEN_AGAIN_SECONDS)
             else:
                 self._opened.set()
 
     async def _activate_pool(self) -> None:
         """No boot activates the thin pool, and LVM can only say how full a pool is while it is active."""
-        async with locked(self._locks / "group") as lock:
+        async with locked(self.locks.directory / "group") as lock:
             group = await self._read()
             if group.volumes[POOL].health == "partial":
                 group.check_whole()
@@ -114,7 +113,7 @@ class Storage:
             await held.enter_async_context(self._change_lock)
             held.callback(self._waits, "")
             if not self.shared:
-                return await held.enter_async_context(locked(self._locks / "group"))
+                return await held.enter_async_context(locked(self.locks.directory / "group"))
             # A host that has lost its storage must find that out before it takes the group's lock, which would block
             # all other hosts.
             self._waits(f"the disks of volume group {self.name} don't answer")
@@ -136,49 +135,12 @@ class Storage:
                         await changes.remove_unfinished()
                 raise
 
-        return await self._to_its_end(
+        return await self.locks.to_its_end(
             acquire, change, lambda: self._why_waiting or f"another change of volume group {self.name} is running"
         )
 
     def _waits(self, why: str) -> None:
         self._why_waiting = why
-
-    async def on_device(self, name: str, work: Callable[[int], Awaitable[T]]) -> T:
-        """Do `work` while nothing else on this host works on the volume's device. `work` gets the lock. Without it, a
-        `mount` that a killed plugin has left could finish after the volume has been reported as gone."""
-
-        async def acquire(held: AsyncExitStack) -> int:
-            return await held.enter_async_context(locked(self._locks / name))
-
-        return await self._to_its_end(acquire, work, lambda: f"another call about {name} is running")
-
-    async def _to_its_end(
-        self,
-        acquire: Callable[[AsyncExitStack], Awaitable[int]],
-        work: Callable[[int], Awaitable[T]],
-        why_waiting: Callable[[], str],
-    ) -> T:
-        """A caller that gives up ends the wait for the lock, but not work that has begun: erasing or checking a large
-        volume takes longer than any caller waits, and would otherwise never finish."""
-        async with AsyncExitStack() as waiting:
-            try:
-                async with asyncio.timeout(WAIT_SECONDS):
-                    lock = await acquire(waiting)
-            except TimeoutError:
-                raise Refusal("ABORTED", why_waiting()) from None
-            held = waiting.pop_all()
-
-        async def finish() -> tuple[T] | Refusal | OSError:
-            async with held:
-                try:
-                    return (await work(lock),)
-                except (Refusal, OSError) as error:
-                    return error
-
-        outcome = await asyncio.shield(self._tasks.start(finish()))
-        if isinstance(outcome, Exception):
-            raise outcome
-        return outcome[0]
 
     async def probe(self) -> None:
         """Raises Refusal unless this host sees all disks of the group, and they answer now."""
@@ -209,7 +171,7 @@ class Storage:
         try:
             await self._read()
         except (Refusal, OSError) as error:
-            self._why_unread = _in_words(error)
+            self._why_unread = in_words(error)
 
     async def _touch(self) -> str:
         """Why the disks can't be read; "" if they can. Callers share a read, so a dead disk blocks only one thread."""
@@ -225,7 +187,7 @@ class Storage:
             except OSError:  # a disk that has come back may have another name
                 await asyncio.to_thread(read_from_each, (await self._read()).disks)
         except (Refusal, OSError) as error:
-            return _in_words(error)
+            return in_words(error)
         return ""
 
 
@@ -242,5 +204,5 @@ def read_from_each(disks: tuple[str, ...]) -> None:
                 os.close(descriptor)
 
 
-def _in_words(error: Refusal | OSError) -> str:
+def in_words(error: Refusal | OSError) -> str:
     return error.text if isinstance(error, Refusal) else f"{error.filename}: {error.strerror}"

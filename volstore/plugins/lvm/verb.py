@@ -20,7 +20,7 @@ SETUP = SetupOptions(
             ["--lvm", "group_names"],
             metavar="VG",
             multiple=True,
-            help="Keep volumes in this LVM volume group. The plugin and its class are called lvm-VG.",
+            help="Store volumes in this LVM volume group. The plugin and its class are called lvm-VG.",
         ),
         click.Option(["--shared"], is_flag=True, help="Several hosts see the group of --lvm, so its volumes can move."),
     ],

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from concurrent.futures import Future
-from typing import TypeVar
+from typing import Any, TypeVar
 
 T = TypeVar("T")
+_running: dict[Hashable, Future[Any]] = {}
 
 
 def start(work: Callable[[], T]) -> Future[T]:
@@ -28,6 +29,17 @@ def start(work: Callable[[], T]) -> Future[T]:
 
     threading.Thread(target=run, daemon=True).start()
     return future
+
+
+async def shared(call: Callable[..., T], *arguments: Hashable) -> T:
+    """Make a call that may hang, or join an equal call that still runs. So a device that doesn't answer takes only one
+    thread, however often its caller tries again."""
+    for ended in [key for key, future in _running.items() if future.done()]:
+        del _running[ended]
+    if (call, arguments) not in _running:
+        _running[call, arguments] = start(lambda: call(*arguments))
+    result: T = await asyncio.wrap_future(_running[call, arguments])
+    return result
 
 
 async def stoppable(work: Callable[[threading.Event], T]) -> T:

@@ -1,0 +1,97 @@
+"""Checks that this host can run DRBD: the module, the programs, the address and the ports."""
+
+from __future__ import annotations
+
+import errno
+import re
+import socket
+from ipaddress import ip_address, ip_network
+from pathlib import Path
+
+from volstore.cli.common.output import Failed, complain
+from volstore.csi.serving import Refusal
+from volstore.plugins.lvm import programs
+from volstore.protocol.replicas import PORTS
+
+_VERSION = Path("/proc/drbd")
+_UNITS = Path("/etc/systemd/system")
+_PRIVATE = tuple(map(ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")))
+_FIRST_PORTS = PORTS[:100]
+"""The servers give these ports out first, so they must be free. Few clusters reach popular ports such as 8080."""
+
+
+def why_no_module() -> str:
+    """Why the kernel's DRBD can't be used, with the cure; "" if it can."""
+    if not _VERSION.exists():
+        return "the kernel's module drbd isn't loaded: run `modprobe drbd`; Ubuntu has it in linux-modules-extra"
+    found = re.search(r"version: (\S+)", _VERSION.read_text())
+    if found is None or not found[1].startswith("8.4."):
+        return (
+            f"the module drbd has the version {found[1] if found else 'unknown'}, and volstore needs 8.4, which comes "
+            "with Linux: remove the package of the other version, such as drbd-dkms, and reboot"
+        )
+    return ""
+
+
+async def check_drbd() -> None:
+    """Load the module, and refuse a host on which DRBD can't serve volstore. Raises Failed and Refusal."""
+    for name in ("drbdsetup", "drbdmeta", "blkdiscard"):
+        programs.find(name)
+    if why_no_module():
+        try:
+            await programs.run("modprobe", "drbd")
+        except Refusal as refusal:
+            raise Failed(
+                f"Error: the kernel's module drbd can't be loaded ({refusal.text}). Debian's standard kernel has it, "
+                "and Ubuntu has it in the package linux-modules-extra-$(uname -r)"
+            ) from None
+    if why := why_no_module():
+        raise Failed(f"Error: {why}")
+
+
+def check_no_other_manager() -> None:
+    if any(_UNITS.glob("*.wants/drbd.service")):
+        raise Failed(
+            "Error: drbd.service is enabled, and takes down all DRBD devices when it stops, also volstore's: if "
+            "nothing else on this host uses DRBD, run `systemctl disable --now drbd`"
+        )
+
+
+def check_address(text: str, *, may_be_public: bool) -> None:
+    address = ip_address(text)
+    if address.is_loopback or address.is_unspecified or address.is_multicast or address.is_link_local:
+        raise Failed(f"Error: other hosts can't replicate to {address}: give another address with --replicate-on")
+    if not may_be_public and not any(address in network for network in _PRIVATE):
+        raise Failed(
+            f"Error: {address} is a public address, and DRBD sends the volumes' data unencrypted: give an address of a "
+            "private network or of WireGuard with --replicate-on, or insist with --allow-public-address"
+        )
+
+
+def check_ports(address: str) -> None:
+    """Refuse an address that isn't this host's, or on which other programs have DRBD's ports."""
+    taken = [port for port in PORTS if not Path(f"/dev/drbd{port}").exists() and _is_taken(address, port)]
+    if not taken:
+        return
+    text = (
+        f"replicated volumes take one TCP port each, from {PORTS[0]} to {PORTS[-1]}, and another program uses port "
+        f"{taken[0]} on {address} (see `ss -tlnp`)"
+    )
+    if taken[0] in _FIRST_PORTS:
+        raise Failed(f"Error: {text}: move that program to another port")
+    complain(f"Warning: {text}: a volume that gets this port can't connect its copies")
+
+
+def _is_taken(address: str, port: int) -> bool:
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as trial:
+            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            trial.bind((address, port))
+    except OSError as error:
+        if error.errno != errno.EADDRINUSE:
+            raise Failed(
+                f"Error: this host can't listen on {address} ({error.strerror}): give one of its own addresses with "
+                "--replicate-on"
+            ) from None
+        return True
+    return False

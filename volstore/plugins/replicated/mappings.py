@@ -1,0 +1,98 @@
+"""The pool as the kernel's device mapper has it. All of this works while LVM can't read the volume group."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from volstore.csi.serving import Refusal
+from volstore.plugins import threads
+from volstore.plugins.lvm import devices, programs, storage
+from volstore.plugins.lvm.group import POOL, kind_of
+
+READ_SECONDS = 30.0
+"""A disk that takes longer for one block counts as failed."""
+_MOST_DISCARD_BYTES = 2**30
+
+
+class Status(NamedTuple):
+    """`line` is what `dmsetup status` prints for the thin pool. It changes with the pool's size and use."""
+
+    line: str
+    is_broken: bool = False
+    data_is_full: bool = False
+    metadata_is_full: bool = False
+
+
+def parse_status(line: str) -> Status:
+    match line.split():
+        case [_, _, "thin-pool", _, metadata, data, _, mode, *flags]:
+            # A pool also turns read-only when its metadata is full, and starting it anew wouldn't cure that.
+            is_broken = "needs_check" in flags or (mode == "ro" and not _is_used_up(metadata))
+            return Status(line, is_broken, _is_used_up(data), _is_used_up(metadata))
+        case _:
+            return Status(line, is_broken=True)
+
+
+def _is_used_up(blocks: str) -> bool:
+    used, _, total = blocks.partition("/")
+    return used == total
+
+
+def _of_pool(group_name: str, *endings: str) -> list[Path]:
+    pool = devices.device_of(group_name, POOL)
+    return [device for ending in endings if devices.is_active(device := Path(f"{pool}{ending}"))]
+
+
+async def status_of(group_name: str) -> Status | None:
+    """Return None if the pool isn't active. LVM adds the device "-tpool" only with the pool's first volume."""
+    # A disk that has returned may be a new device, while the pool still leads to the old one.
+    if not await are_readable(_of_pool(group_name, "_tmeta", "_tdata")):
+        return Status("", is_broken=True)
+    if not (found := _of_pool(group_name, "-tpool", "")):
+        return None
+    # Without --noflush the pool commits, and only then does a full pool notice that blocks were freed.
+    return parse_status(await programs.run("dmsetup", "status", found[0].name))
+
+
+async def are_readable(paths: Iterable[Path | str]) -> bool:
+    """Whether a block of each device can be read, past the page cache. Raises Refusal if a device hangs."""
+    wanted, limit = tuple(map(str, paths)), asyncio.timeout(READ_SECONDS)
+    try:
+        async with limit:
+            await threads.shared(storage.read_from_each, wanted)
+    except OSError:
+        if limit.expired():
+            raise Refusal("FAILED_PRECONDITION", f"a read from {' or '.join(wanted)} hangs") from None
+        return False
+    return True
+
+
+async def take_down(group_name: str, lock: int, *, force: bool) -> None:
+    """Remove the devices of the pool and of its volumes, as far as nothing has them open.
+
+    With `force`, the pool goes in any case, because the kernel never lets a failed pool work again. A volume that is
+    open then gives only errors, until DRBD detaches it. It mustn't simply go on, as its last writes may have been lost.
+    """
+    for name in filter(kind_of, devices.active_names(group_name)):
+        device = devices.device_of(group_name, name)
+        try:
+            await programs.run("dmsetup", "remove", device.name, lock=lock)
+        except Refusal:
+            if not force:
+                return
+            await programs.run("dmsetup", "wipe_table", "--noflush", "--nolockfs", device.name, lock=lock)
+    with suppress(*([] if force else [Refusal])):  # The next look at the pool tries again.
+        for device in _of_pool(group_name, "", "-tpool", "_tdata", "_tmeta"):
+            await devices.deactivate(device, lock)
+
+
+def limit_discards(device: Path) -> None:
+    """With a thin volume's own limit, DRBD in Linux 6.1 turns discards off for a resync, which then fills the pool
+    with zeros. Each new table of the device resets the limit."""
+    limit = Path("/sys/dev/block", devices.number_of(device), "queue/discard_max_bytes")
+    if int(limit.read_text()) > _MOST_DISCARD_BYTES:
+        limit.write_text(str(_MOST_DISCARD_BYTES))

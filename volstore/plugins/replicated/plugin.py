@@ -1,0 +1,44 @@
+"""Joins the plugin's services."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from volstore.csi import storage_report
+from volstore.csi.serving import Answer, plugin_info
+from volstore.plugins.lvm.locks import Locks
+from volstore.plugins.lvm.plugin import get_plugin_capabilities
+from volstore.plugins.replicated import NAME, PROPERTIES, controller
+from volstore.plugins.replicated.copies import Copies
+from volstore.plugins.replicated.node import Node
+from volstore.plugins.replicated.pool import Pool
+from volstore.plugins.replicated.report import Reporter
+from volstore.plugins.replicated.settings import Settings
+from volstore.plugins.replicated.verb import locks_in
+from volstore.protocol import replica_notes
+
+
+def answers(settings: Settings, node_id: str, node_socket: Path) -> dict[str, Answer]:
+    """The served calls by name."""
+    info = plugin_info(NAME, replace(PROPERTIES, replicates_on=settings.address))
+    locks, notes = Locks(locks_in(node_socket.parent)), replica_notes.directory_of(node_socket)
+    pool = Pool(settings, locks)
+
+    async def get_plugin_info(request: dict[str, Any]) -> dict[str, Any]:
+        return info
+
+    async def probe(request: dict[str, Any]) -> dict[str, Any]:
+        """The plugin is healthy without its disk, because a primary then serves from the other host's copy."""
+        return {"ready": {"value": True}}
+
+    return {
+        "GetPluginInfo": get_plugin_info,
+        "GetPluginCapabilities": get_plugin_capabilities,
+        "Probe": probe,
+        **controller.answers(),
+        **Node(locks, notes, node_id, settings.pool).answers(),
+        **Copies(pool, notes).answers(),
+        **storage_report.answering(Reporter(pool).report),
+    }

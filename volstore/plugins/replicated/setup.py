@@ -1,0 +1,220 @@
+"""`volstore setup node --replicated STORAGE`: checks the host, makes the thin pool, and describes it to the plugin."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Coroutine, Mapping, Sequence
+from functools import partial
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Any, TypeVar
+from urllib.parse import urlsplit
+
+import click
+import msgspec
+
+from volstore.cli.common.output import Failed, complain, echo
+from volstore.common.units import parse_size
+from volstore.csi.serving import Refusal
+from volstore.formats.toml import toml
+from volstore.linux.lock_files import locked
+from volstore.node import settings as node_settings
+from volstore.plugins.dir import loop_devices
+from volstore.plugins.lvm import declaration, programs
+from volstore.plugins.lvm import group as groups
+from volstore.plugins.lvm.group import COPY, METADATA_SIZE, POOL, Group
+from volstore.plugins.lvm.setup import existing_group
+from volstore.plugins.lvm.space import size_in_words
+from volstore.plugins.lvm.storage import in_words
+from volstore.plugins.lvm.verb import checked_name
+from volstore.plugins.replicated import NAME, PLUGIN_ID, POOL_KEY, host, mappings, pool_file
+from volstore.plugins.replicated.changes import CopyChanges
+from volstore.plugins.replicated.controller import EXTENT
+from volstore.plugins.replicated.pool import GROUP_LOCK
+from volstore.plugins.replicated.settings import Settings, load
+from volstore.plugins.replicated.verb import locks_in, socket_in
+from volstore.protocol.join_token import JoinToken
+from volstore.setup.machine import Machine, address_towards, write
+from volstore.setup.services import MARK, Service
+
+_HEADING = "This host's storage for replicated volumes. Change it with `volstore setup node --replicated`."
+_REPLACE = "`volstore volume copy replace`"
+
+T = TypeVar("T")
+
+
+def from_options(
+    machine: Machine,
+    replicated: str | None,
+    replicate_on: str | None,
+    *,
+    allow_public_address: bool,
+    group_names: Sequence[str] | None,
+    token: JoinToken | None,
+) -> list[ReplicatedStorage]:
+    """Raises click.UsageError."""
+    if replicated is None:
+        if replicate_on is not None or allow_public_address:
+            raise click.UsageError("--replicate-on and --allow-public-address need --replicated STORAGE")
+        return []
+    if replicated in (group_names or ()):
+        raise click.UsageError(f"--lvm and --replicated can't share the volume group {replicated}: give each its own")
+    try:
+        address = "" if replicate_on is None else str(ip_address(replicate_on.strip("[]")))
+    except ValueError:
+        raise click.UsageError(f"--replicate-on: {replicate_on!r} is no IP address, such as 10.0.0.11") from None
+    return [ReplicatedStorage(machine, replicated, address, token, may_be_public=allow_public_address)]
+
+
+def left_behind(machine: Machine) -> list[Path]:
+    return [*socket_in(machine.run).parent.glob("csi.sock*"), *locks_in(machine.run).glob("*")]
+
+
+def holds_volumes(directory: Path) -> bool:
+    return False
+
+
+def _size_in(storage: str) -> int:
+    """Return the size of the file in whole MiB, or 0 if the option names a volume group. Raises click.UsageError."""
+    try:
+        size = parse_size(storage)
+    except ValueError as error:
+        if re.match("[0-9]", storage) and not groups.GROUP_NAME.fullmatch(storage):
+            raise click.UsageError(f"--replicated: {error}") from None
+        if storage.startswith("/dev/"):
+            raise click.UsageError(
+                f"--replicated takes a volume group or a size: if {storage} is an empty disk, run "
+                f"`vgcreate vg0 {storage}`, and give vg0"
+            ) from None
+        return 0
+    if size < pool_file.SMALLEST:
+        raise click.UsageError(f"--replicated: a file needs at least {size_in_words(pool_file.SMALLEST)}, as in 50GiB")
+    return size // 2**20 * 2**20
+
+
+class ReplicatedStorage:
+    """A `Storage`. `address` is "" if the user has given none."""
+
+    provider = NAME
+    plugin_id = PLUGIN_ID
+    gets_class = True
+
+    def __init__(
+        self, machine: Machine, storage: str, address: str, token: JoinToken | None, *, may_be_public: bool
+    ) -> None:
+        self._machine, self._address, self._token, self._may_be_public = machine, address, token, may_be_public
+        self._size = _size_in(storage)
+        self._group = pool_file.GROUP if self._size else checked_name(storage)
+        if storage == pool_file.GROUP:
+            raise click.UsageError(f"--replicated: {storage} is the group in volstore's file: give the file's size")
+        self._file = machine.lib / "replicated.img"
+        self._settings = machine.etc / "replicated.toml"
+        self.socket = str(socket_in(machine.run))
+        arguments = ("plugin", "replicated", str(self._settings), "--node-socket", str(machine.run / "node.sock"))
+        self.service = Service("volstore-replicated", arguments)
+
+    def files(self) -> Sequence[Path]:
+        return [*([self._file] if self._size else []), self._settings]
+
+    def _present(self) -> Settings | None:
+        return load(self._settings) if self._settings.exists() else None
+
+    def check(self) -> None:
+        present = self._present()
+        self._address = self._address or (present.address if present else address_towards(self._servers()))
+        if present is None or present.address != self._address:
+            host.check_address(self._address, may_be_public=self._may_be_public)
+        host.check_ports(self._address)
+        host.check_no_other_manager()
+        _run(host.check_drbd())
+        _run(self._check_storage())
+        if present is not None and (present.address, present.group) != (self._address, self._group):
+            _run(self._check_change(present))
+
+    def _servers(self) -> tuple[str, ...]:
+        if self._token is not None:
+            return self._token.servers
+        urls = node_settings.load({}, {}, str(self._machine.etc / "node.toml")).servers
+        return tuple(urlsplit(url).netloc for url in urls)
+
+    async def _check_storage(self) -> None:
+        if self._size:
+            await declaration.check_host(shared=False)
+            programs.find("losetup")
+            pool_file.check_size(self._file, self._size)
+        else:
+            group = await existing_group(self._group, shared=False)
+            group.check_whole()
+            declaration.check(group, shared=False, replicated=True)
+            if EXTENT % group.extent_size:
+                raise Failed(
+                    f"Error: volume group {group.name} has extents of {size_in_words(group.extent_size)}, so its "
+                    f"copies would be larger than those of other hosts: run `vgchange -s 4m {group.name}`"
+                )
+
+    async def _check_change(self, present: Settings) -> None:
+        """The servers have stored each copy with its address and its pool. Storage that is lost may be left behind."""
+        if present.file and await asyncio.to_thread(Path(present.file).exists):
+            async with locked(locks_in(self._machine.run) / GROUP_LOCK) as lock:
+                await pool_file.attach(Path(present.file), lock)
+        if (group := await _group_if_any(present.group)) is not None and group.own(COPY):
+            what = f"address {present.address}" if present.group == self._group else f"storage, {present.name},"
+            raise Failed(
+                f"Error: this host's {what} can't change while it has copies of replicated volumes: move them to other "
+                f"hosts with {_REPLACE}, or delete the volumes and empty the bin. Nothing was changed"
+            )
+
+    def prepare(self, topologies: Mapping[str, Mapping[str, str]]) -> bool:
+        present, pool = self._present(), _run(self._make_pool())
+        wanted = Settings(
+            address=self._address, group=self._group, pool=pool, file=str(self._file) if self._size else ""
+        )
+        if wanted != present:
+            write(self._settings, toml(_HEADING, msgspec.to_builtins(wanted)) + MARK.encode())
+        echo(f"Copies of replicated volumes lie in {wanted.name}, and are reached at {wanted.address}")
+        if present is not None and present.pool != pool:
+            complain(f"Warning: this is new storage. Replace each copy that the old storage had, with {_REPLACE}")
+        elif not {segments.get(POOL_KEY) for segments in topologies.values()} - {pool, None}:
+            echo("Replicated volumes can be made once a second host is set up with --replicated")
+        return present not in (None, wanted)
+
+    async def _make_pool(self) -> str:
+        """Return the pool's UUID. The lock keeps a plugin that runs already away from the group."""
+        read = partial(groups.read, self._group)
+        self._machine.run.mkdir(mode=0o755, exist_ok=True)
+        async with locked(locks_in(self._machine.run) / GROUP_LOCK) as lock:
+            group = await (self._group_in_file(lock) if self._size else read())
+            declaration.check(group, shared=False, replicated=True)
+            changes = CopyChanges(group, read, lock, shared=False)
+            if POOL not in group.volumes:  # The devices of a pool on a lost disk would have the new pool's names.
+                await mappings.take_down(self._group, lock, force=True)
+            await changes.make_pool(in_file=bool(self._size))
+            if self._size:
+                await changes.fill_file(self._size)
+            return changes.group.volumes[POOL].uuid
+
+    async def _group_in_file(self, lock: int) -> Group:
+        pool_file.allocate(self._file, self._size)
+        device = await pool_file.attach(self._file, lock)
+        await loop_devices.follow_size(self._file)
+        if (group := await _group_if_any(self._group)) is None:
+            await programs.lvm("vgcreate", f"--metadatasize={METADATA_SIZE}", self._group, device, lock=lock)
+            return await groups.read(self._group)
+        if device not in group.disks:
+            raise Failed(
+                f"Error: volume group {self._group} lies on {', '.join(group.disks)}, and not in {self._file}: if an "
+                "earlier file was deleted, reboot this host, and repeat this command"
+            )
+        return group
+
+
+async def _group_if_any(name: str) -> Group | None:
+    return await groups.read(name) if name in await groups.names() else None
+
+
+def _run(work: Coroutine[Any, Any, T]) -> T:
+    try:
+        return asyncio.run(work)
+    except (Refusal, OSError) as error:
+        raise Failed(f"Error: {in_words(error)}") from None

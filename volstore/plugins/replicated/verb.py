@@ -1,0 +1,82 @@
+"""`volstore plugin replicated`: runs volstore's own CSI plugin for volumes with two copies."""
+
+from __future__ import annotations
+
+import os
+import socket
+from pathlib import Path
+
+import click
+
+from volstore.cli.common.arguments import SingleDash
+from volstore.cli.common.output import Failed, echo
+from volstore.cli.common.setup_options import SetupOptions
+from volstore.plugins.replicated import PLUGIN_ID
+
+SETUP = SetupOptions(
+    options=[
+        click.Option(
+            ["--replicated"],
+            metavar="STORAGE",
+            help="Store copies of replicated volumes in this LVM volume group, or in a new file of this size, such as "
+            "50GiB. The plugin and its class are called replicated.",
+        ),
+        click.Option(
+            ["--replicate-on"],
+            metavar="ADDRESS",
+            help="This host's IP address for replication. [the address from which it reaches the servers]",
+        ),
+        click.Option(
+            ["--allow-public-address"],
+            is_flag=True,
+            help="Replicate on a public address, although that traffic isn't encrypted.",
+        ),
+    ],
+    help="With --replicated on two or more hosts, each volume has copies on two of them, and fails over without a "
+    "fence device. Repeat the command with a larger size to enlarge the file.",
+    examples=[
+        "volstore setup node --join TOKEN --replicated vg0",
+        "volstore setup node --join TOKEN --replicated 50GiB",
+    ],
+    also_reads=("group_names", "token"),
+)
+
+
+def socket_in(run: Path) -> Path:
+    return run / "plugins" / PLUGIN_ID / "csi.sock"
+
+
+def locks_in(run: Path) -> Path:
+    return run / "locks" / PLUGIN_ID
+
+
+@click.command("replicated", cls=SingleDash, examples=["volstore plugin replicated /etc/volstore/replicated.toml"])
+@click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
+@click.option(
+    "--node-socket",
+    type=click.Path(path_type=Path),
+    default=Path("/run/volstore/node.sock"),
+    show_default=True,
+    help=f"The socket of this host's node agent. The plugin listens on {socket_in(Path())} in the same directory.",
+)
+def verb(file: Path, node_socket: Path) -> None:
+    """Run a CSI plugin whose volumes have two copies, on the own disks of two hosts.
+
+    `volstore setup node --replicated STORAGE` prepares the storage, describes it in FILE, and runs this as a service.
+    Volumes have ext4 or xfs, or are block devices. They grow while they are in use, and have no snapshots or clones.
+    """
+    import asyncio
+
+    from volstore.csi.serving import serve
+    from volstore.plugins.replicated.plugin import answers
+    from volstore.plugins.replicated.settings import load
+
+    if os.geteuid() != 0:
+        raise Failed("Error: LVM and mounting need root: run this as root")
+    settings, path = load(file), socket_in(node_socket.parent)
+    calls = answers(settings, socket.gethostname(), node_socket)
+    try:
+        path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+        asyncio.run(serve(calls, path, ready=lambda: echo(f"Serving {settings.name} at {path}")))
+    except OSError as error:
+        raise Failed(f"Error: {error.filename or path}: {error.strerror or error}") from None
