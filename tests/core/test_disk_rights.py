@@ -105,7 +105,7 @@ PutAllocationsV2 PutHostVolume PutManagedNode PutNode ReleaseClaim RemoveNode Re
 ReportAttachmentsV1 ReportCall ReportCheck ReportConditions ReportExpansion ReportFence ReportHostVolume ReportNode
 ReportNodeV1 ReportOutcome ReportOutcomeV1 ReportOutcomeV2 ReportOutcomeV3 ReportOutcomeV4 ReportRefusedUses
 ReportProgress ReportService ReportStanding RestorePiece ReturnTicket SetEligibility SetFailover SetNodeStatus
-UpdateDrain UpdateDrainV1 AskAboutCopy RecallPair
+UpdateDrain UpdateDrainV1 AskAboutCopy RecallPair ReportCopies ReportNewDisk ReportPool
 """
 """These commands begin no call that reads, copies, changes or destroys a CSI disk."""
 OF_BACKUPS = "BackUpVolume CheckBackups CreateFromBackup DeleteBackups MoveByCopy RevertToBackup"

@@ -231,6 +231,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("disks", WORLD),
     OfCluster("history", WORLD),
     OfCluster("replicas", WORLD),
+    OfCluster("copy_pools", WORLD),
     OfCluster("copy_reports", WORLD),
     OfCluster("retired_copies", WORLD),
     # The remaining tables are the cluster's own bookkeeping, which no user sets.

@@ -42,6 +42,7 @@ import volstore.core.nodes.commands
 import volstore.core.nodes.removal
 import volstore.core.refused.commands
 import volstore.core.replicas.commands
+import volstore.core.replicas.reports
 import volstore.core.schedules.commands
 import volstore.core.standbys.commands
 import volstore.core.standbys.services

@@ -18,6 +18,7 @@ from volstore.core.events import Event
 from volstore.core.group_locks import granting
 from volstore.core.kept import bin, keeping, older_disks
 from volstore.core.nodes.commands import end_drains
+from volstore.core.replicas import following as replicas
 from volstore.core.rules import Refusal, Result
 from volstore.core.schedules import running as schedules
 from volstore.core.standbys import queue
@@ -107,6 +108,7 @@ def apply(state: State, stamped: Stamped) -> Outcome:
         queue.follow_all(state.successor)
         schedules.follow_restore(state.successor)
         granting.keep(state, state.successor)
+        replicas.follow(state.successor, state.successor.events_from(0))
     else:
         if state.volume_backups.targets.rows or state.volume_backups.scratch.rows:
             backup_schedules.follow(state, earlier_events)
@@ -119,6 +121,8 @@ def apply(state: State, stamped: Stamped) -> Outcome:
             queue.follow(state, state.events_from(earlier_events))
         if state.classes.rows or state.schedules.rows:
             schedules.follow(state, state.events_from(earlier_events))
+        if state.replicas.used:
+            replicas.follow(state, state.events_from(earlier_events))
     if result is None:
         outcome = Outcome(state.index)
     elif isinstance(result, Result):

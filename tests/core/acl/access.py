@@ -116,12 +116,13 @@ from volstore.core.lifecycle.commands import (
     RenewLease,
     ReportCall,
     ReportExpansion,
+    ReportNewDisk,
     TakeSnapshots,
     WantedSnapshot,
 )
 from volstore.core.lifecycle.first_use import CreateAtFirstUse
 from volstore.core.lifecycle.jobs import BeginJob, ReportProgress
-from volstore.core.lifecycle.rows import Question
+from volstore.core.lifecycle.rows import NewDisk, Question
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import (
     DeleteNode,
@@ -139,6 +140,7 @@ from volstore.core.nodes.rows import Drain, NodePool, reported
 from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse
 from volstore.core.replicas import commands as replicas
+from volstore.core.replicas.reports import ReportCopies, ReportPool
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
 from volstore.core.standbys.rows import Standing
@@ -285,9 +287,10 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReturnTicket("n1", "t"), {"n1"}),
     (replicas.AskAboutCopy("p", "ext-v", "n1", "copy", 1, "alone"), {"n1"}),
     (replicas.RecallPair("p", "ext-v", "n1", 1, Pair((Copy("1", "n1", "", ""), Copy("2", "n2", "", "")))), {"n1"}),
-    (replicas.ReplicateDisk("p", "ext-v", (replicas.Place("n1", "vg", "here"),) * 2, 7700, 0, "s", 1), set()),
-    (replicas.ForgetCopies("p", "ext-v"), set()),
-    (replicas.ReplaceCopy("p", "ext-v", "n1", replicas.Place("n2", "vg", "there")), set()),
+    (ReportCopies("n1", ()), {"n1"}),
+    (ReportPool("p", "n1", 2, 1), {"n1"}),
+    (ReportNewDisk("vop-1-0", 1, NewDisk(secret="s")), {"n1", "n2"}),
+    (replicas.ReplaceCopy("p", "ext-v", "n1", "n2"), set()),
     (replicas.UseCopy("p", "ext-v", "n1", 1), set()),
     (MoveVolume("default", "v", "n1"), {"write"}),
     (PutNode(REPORT), set(CALLERS)),  # the report itself shows the node's secret

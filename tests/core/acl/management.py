@@ -42,7 +42,7 @@ from volstore.core.legacy.fall_backs import (
 from volstore.core.lifecycle.commands import AskPlugins
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
-from volstore.core.replicas.commands import ForgetCopies, ReplaceCopy, ReplicateDisk, UseCopy
+from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.schedules.commands import RunSchedules
 from volstore.core.volume_backups.commands import (
     RemoveBackupTarget,
@@ -120,8 +120,6 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         AwaitBoot,
         PutNodePool,
         DeleteNodePool,
-        ReplicateDisk,
-        ForgetCopies,
         ReplaceCopy,
         UseCopy,
     )

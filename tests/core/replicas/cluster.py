@@ -1,42 +1,108 @@
 """A registry with one replicated volume, and short words for what its hosts say."""
 
-from tests.core.attachments.helpers import managed, report
-from tests.core.machine import Machine, allocation, volume
+from msgspec.structs import replace
+
+from tests.core.attachments.helpers import report
+from tests.core.machine import Machine, allocation, fingerprint, node
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
-from volstore.core.claims.commands import ClaimVolume
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.failover.commands import SetFailover
-from volstore.core.replicas.commands import AskAboutCopy, Place, ReplicateDisk
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.joining.storage_class import AddStorageClass
+from volstore.core.lifecycle.commands import CreateVolumes, ReportCall, ReportNewDisk
+from volstore.core.lifecycle.guards import KNOWS_ROOTS
+from volstore.core.lifecycle.rows import ASSIGNED, CREATE_VOLUME, CallResult, NewDisk
+from volstore.core.nodes.commands import ReportNode
+from volstore.core.nodes.rows import ControllerFlags, NodeFlags, calls_attribute, reported
+from volstore.core.replicas.commands import AskAboutCopy
+from volstore.core.replicas.demand import orders_for
+from volstore.core.replicas.reports import ReportCopies
+from volstore.core.replicas.rows import POOL_KEY, SeenCopy
 from volstore.core.standbys.commands import JoinQueue
-from volstore.protocol.replicas import IN_STEP, PROMOTE
+from volstore.core.store.levels import LEVEL
+from volstore.core.volumes.rows import Topology, Volume
+from volstore.protocol.backup_jobs import RESTIC_ATTRIBUTE
+from volstore.protocol.plugin_properties import Properties, attribute_prefix
+from volstore.protocol.replicas import FORMATTED, IN_STEP, LET_GO, PROMOTE
 
 KEY, DISK = ("default", "v"), ("p", "ext-v")
+GIB = 2**30
 
 
-def place(node):
-    return Place(node, "vg0", f"address-of-{node}")
+def host(name, *, pool="", healthy=True):
+    """The report of a node with replicated storage."""
+    info = NodeFlags(id=name, accessible_topology=Topology({POOL_KEY: pool or f"pool-{name}"}))
+    able = ControllerFlags(supports_create_delete=True, supports_expand=True)
+    row = node(
+        name,
+        name=name,
+        node_plugins={"p": fingerprint(healthy=healthy, node_info=info)},
+        controller_plugins={"p": fingerprint(healthy=healthy, controller_info=able)},
+    )
+    declared = Properties(default_size=GIB, replicates_on=f"address-of-{name}").texts(attribute_prefix("p"))
+    attributes = {calls_attribute("p"): "4", KNOWS_ROOTS: "true", RESTIC_ATTRIBUTE: "0.18.0", **declared}
+    return ReportNode(replace(reported(row), attributes=attributes), manages=True)
 
 
-REPLICATE = ReplicateDisk(*DISK, (place("a"), place("b")), 7700, 0, "xyzzy", 2**30)
+def answer(machine, operation):
+    """Report what the plugin's controller answers. A volume's first disk is called ext-ID."""
+    size = operation.volume.requested_capacity_min if operation.volume else 0
+    if operation.call != CREATE_VOLUME:
+        result = CallResult(size=size, needs_node=True)
+        return machine.done(ReportCall(operation.id, operation.attempt, "OK", result=result))
+    state, id = machine.state, f"ext-{operation.volume_id}"
+    if state.lifecycle.disks.get(("p", id)) or state.deletions.disks.get(("p", id)) or state.unbroken_since:
+        id = operation.csi_name
+    disk = NewDisk(id=id, size=size, context={"content": "ext4"}, secret="xyzzy")
+    return machine.done(ReportNewDisk(operation.id, operation.attempt, disk))
+
+
+def work(machine):
+    while calls := [one for one in machine.state.lifecycle.unfinished() if one.state == ASSIGNED and not one.is_job]:
+        answer(machine, calls[0])
+
+
+def creation(id="v", on=None, size=GIB, namespace="default"):
+    given = Volume(id, namespace=namespace, requested_capacity_min=size, parameters={} if on is None else {"hosts": on})
+    return CreateVolumes((given,), classes={(namespace, id): "p"})
+
+
+def create(machine, id="v", on=None, size=GIB):
+    machine.done(creation(id, on, size))
+    work(machine)
+    return machine.state.replicas.of(machine.volume(id))
+
+
+def sees(machine, node, **fields):
+    """Let a host say the same about all its copies."""
+    copies = (
+        SeenCopy(plugin_id="p", external_id=row.external_id, copy_id=row.pair.sides(node)[0].id, **fields)
+        for row in machine.state.replicas.on_node(node)
+    )
+    machine.done(ReportCopies(node, tuple(copies)))
 
 
 def hosts(names="abc"):
     machine = Machine().measured()
+    machine.done(AdoptLevel(LEVEL))
     for name in names:
-        machine.done(managed(name, attaches=False))
+        machine.done(host(name))
         report(machine, name)
+    machine.done(AddStorageClass("p"))
+    machine.done(PutAllocationsAnywhere(tuple(allocation(name, node_id=name) for name in names)))
     return machine
 
 
 def replicated():
     """The automatic volume v has current copies on a and b, and no claim. Each node has an allocation of its name."""
     machine = hosts()
-    machine.register(volume("v", access_mode="single-node-writer"))
-    machine.done(SetFailover(*KEY, "automatic"))
-    machine.done(PutAllocationsAnywhere(tuple(allocation(name, node_id=name) for name in "abc")))
-    machine.done(REPLICATE)
+    create(machine, on="a,b")
     for name in "ab":
         machine.done(request(machine, name, IN_STEP))
+    machine.done(ClaimVolume(*KEY, "a", WRITE))
+    ask(machine, "a", PROMOTE, FORMATTED, LET_GO)
+    machine.done(ReleaseClaim(*KEY, "a", 0))
+    report(machine, "a")
     return machine
 
 
@@ -65,6 +131,11 @@ def shown(machine):
     """Such as "a:current* b:behind", where the star marks the owner."""
     now = pair(machine)
     return " ".join(f"{copy.node_id}:{copy.state}{'*' * (copy.id == now.owner)}" for copy in now.copies)
+
+
+def wanted(machine):
+    row = machine.state.replicas.get(DISK)
+    return "".join(copy.node_id for copy in row.pair.copies if orders_for(machine.state, row, copy.node_id).wanted)
 
 
 def held(*, standby=True):

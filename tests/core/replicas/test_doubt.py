@@ -5,11 +5,11 @@ from msgspec.structs import replace
 
 from tests.core.failover import backup, restore
 from tests.core.machine import Machine
-from tests.core.replicas.cluster import DISK, ask, held, hosts, pair, place, refusal, request, shown
+from tests.core.replicas.cluster import DISK, ask, held, hosts, pair, refusal, request, shown
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.replicas.commands import OUTDATED, ForgetCopies, RecallPair, ReplaceCopy, UseCopy
+from volstore.core.replicas.commands import OUTDATED, RecallPair, ReplaceCopy, UseCopy
 from volstore.core.replicas.demand import orders_for
 from volstore.protocol.replicas import ALONE, PARTED, TAKE_OVER
 
@@ -66,7 +66,7 @@ def test_an_old_row_accepts_nothing_until_both_hosts_have_sent_their_pairs(loss,
     assert shown(machine) == "a:current* b:current"
     for node in order:
         machine = machine.restored()
-        for command in (request(machine, "a", ALONE), ForgetCopies(*DISK), ReplaceCopy(*DISK, "a", place("b"))):
+        for command in (request(machine, "a", ALONE), ReplaceCopy(*DISK, "a", "b")):
             assert refusal(machine, command)
         assert "hasn't said yet what it knows" in refusal(machine, late)
         assert (orders(machine, node).recalled, orders(machine, node).wanted) == (False, False)
@@ -90,7 +90,7 @@ def test_a_second_recovery_asks_both_hosts_again():
 
 def test_a_copy_that_was_made_in_the_lost_part_is_waited_for():
     lost, data = taken_over()
-    lost.done(ReplaceCopy(*DISK, "a", place("c")))
+    lost.done(ReplaceCopy(*DISK, "a", "c"))
     machine = recovered(data)
     machine.done(recall(machine, "a", pair(machine)))
     machine.done(recall(machine, "b", pair(lost)))

@@ -8,69 +8,48 @@ from tests.core.machine import volume
 from tests.core.replicas.cluster import (
     DISK,
     KEY,
-    REPLICATE,
     ask,
+    create,
     held,
     hosts,
     pair,
-    place,
     refusal,
     replicated,
     request,
+    sees,
     shown,
+    wanted,
 )
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
-from volstore.core.commands import level_of
 from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.replicas.commands import OUTDATED, ForgetCopies, Place, ReplaceCopy, UseCopy
-from volstore.core.replicas.demand import orders_for
+from volstore.core.replicas.commands import OUTDATED, ReplaceCopy, UseCopy
 from volstore.core.replicas.requests import RULES
 from volstore.protocol import replicas
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, PROMOTE, RESYNC, TAKE_OVER
 
 
-def wanted(machine):
-    row = machine.state.replicas.get(DISK)
-    return "".join(node for node in "ab" if orders_for(machine.state, row, node).wanted)
+def test_only_the_current_owner_ends_a_disks_blankness():
+    machine = hosts()
+    create(machine, on="a,b")
+    machine.done(ClaimVolume(*KEY, "a", WRITE))
+    for node in "ab":
+        ask(machine, node, IN_STEP)
+    assert "isn't the owner" in refusal(machine, request(machine, "a", replicas.FORMATTED))
+    ask(machine, "a", PROMOTE)
+    failed = machine.restored()
+    ask(failed, "a", DETACHED)
+    assert "isn't current" in refusal(failed, request(failed, "a", replicas.FORMATTED))
+    ask(machine, "a", replicas.FORMATTED)
+    assert (pair(failed).blank, pair(machine).blank) == (True, False)
 
 
 def test_every_request_has_a_rule():
-    words = {value for name, value in vars(replicas).items() if name.isupper()}
-    assert words - RULES.keys() == {replicas.CURRENT, replicas.UNPROVEN, replicas.BEHIND}
-
-
-def test_a_registry_without_replicated_disks_has_no_such_table():
-    machine = hosts()
-    assert "replicas" not in machine.state.counts()
-    assert level_of(REPLICATE) == 11
-    machine.done(REPLICATE)
-    assert (machine.state.counts()["replicas"], shown(machine)) == (1, "a:unproven b:unproven")
-    assert machine.restored().fsm.digest() == machine.fsm.digest()
-    assert "xyzzy" not in repr((REPLICATE, machine.state.replicas.get(DISK)))
-    machine.done(ForgetCopies(*DISK))
-    assert "replicas" not in machine.state.counts()
-
-
-@pytest.mark.parametrize(
-    ("change", "text"),
-    [
-        ({"external_id": "ext-v"}, "already exist"),
-        ({"places": (place("a"), place("a"))}, "different nodes"),
-        ({"places": (place("a"), place("nobody"))}, "node nobody is none"),
-        ({"places": (place("a"), Place("c", "", "here"))}, "needs a pool"),
-        ({"port": 7700}, "node a uses port 7700 for ext-v"),
-        ({"minor": 0}, "node a uses device number 0 for ext-v"),
-        ({"port": 65536}, "needs a port"),
-        ({"secret": ""}, "a secret"),
-    ],
-)
-def test_a_bad_new_disk_is_refused(change, text):
-    machine, second = replicated(), replace(REPLICATE, external_id="ext-w", port=7701, minor=1)
-    assert text in refusal(machine, replace(second, **change))
-    machine.done(second)
+    words = {value for name, value in vars(replicas).items() if name.isupper() and isinstance(value, str)}
+    others = "CURRENT UNPROVEN BEHIND CONTENT DISK_FAILED DISK_LOST SPLIT_BRAIN NEEDS_RESET STUCK UNLISTED"
+    assert words - RULES.keys() == {getattr(replicas, name) for name in others.split()}
 
 
 def test_a_request_counts_once_and_only_from_the_host_of_its_copy():
@@ -97,7 +76,6 @@ def test_a_move_needs_a_claim_and_the_old_owners_word():
     assert "isn't due" in refusal(machine, request(machine, "a", PROMOTE))
     ask(machine, "b", PROMOTE)
     assert shown(machine) == "a:current b:current*"
-    assert "in use" in refusal(machine, ForgetCopies(*DISK))
 
 
 def test_a_takeover_revokes_one_disk_and_calls_the_standby():
@@ -162,21 +140,22 @@ def test_two_copies_that_have_both_started_anew_wait_for_each_other():
 
 
 def test_only_a_copy_that_is_behind_is_replaced():
-    machine, command = held(), ReplaceCopy(*DISK, "b", place("c"))
+    machine, command = held(), ReplaceCopy(*DISK, "b", "c")
     for name in (ALONE, PARTED):
         assert "may have writes" in refusal(machine, command)
         ask(machine, "a", name)
-    assert "may have writes" in refusal(machine, ReplaceCopy(*DISK, "a", place("c")))
-    assert "different nodes" in refusal(machine, ReplaceCopy(*DISK, "b", place("a")))
+    assert "may have writes" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))
+    assert "different nodes" in refusal(machine, ReplaceCopy(*DISK, "b", "a"))
     old = request(machine, "b", LET_GO)
     machine.done(command)
     assert shown(machine) == "a:current* c:behind"
-    machine.done(ReplaceCopy(*DISK, "c", place("b")))
+    machine.done(ReplaceCopy(*DISK, "c", "b"))
     assert "was replaced" in refusal(machine, replace(old, epoch=pair(machine).epoch))
 
 
 def test_an_older_copy_is_used_only_in_the_epoch_that_was_shown_and_after_a_fence_of_the_owner():
     machine = held()
+    sees(machine, "b", disk="Outdated")
     early = UseCopy(*DISK, "b", pair(machine).epoch)
     ask(machine, "a", ALONE, PARTED)
     assert machine.do(early).status == OUTDATED

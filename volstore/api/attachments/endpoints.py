@@ -13,7 +13,7 @@ from operator import attrgetter
 from msgspec import Struct
 from msgspec.structs import replace
 
-from volstore.api.attachments import views
+from volstore.api.attachments import copies, views
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
 from volstore.api.failover.work import fencing_view, secrets_in
@@ -84,7 +84,9 @@ class ReadWork(Struct, frozen=True):
             fencing=fencing_view(state, host.id, self.log_now()),
             host_volumes=[_host_volume(row) for row in state.host_volumes.on_node(host.id)],
             operations=[_assigned(state, operation, self.log_now()) for operation in operations],
+            replicas=copies.replicas_on(state, host.id),
             restored_index=state.attachments.restored_at,
+            retired_copies=copies.retired_on(state, host.id),
             revoked=[work.Revoked(plugin_id=note.plugin_id, external_id=note.external_id) for note in host.revoked],
             standbys=[_standby(state, row) for row in state.standbys.on_node(host.id)],
             tickets=ticket_views(state, host.id),
@@ -146,7 +148,7 @@ def _attachment(state: State, row: attachment_rows.Attachment) -> work.Attachmen
     disk = state.lifecycle.disks.get((row.plugin_id, row.external_id))
     return work.Attachment(
         one_writer=one_writer.is_guarded(state, row),
-        expand_to=owed_by(disk, row),
+        expand_to=owed_by(disk, row) if copies.has_grown(state, row) else 0,
         root=lifecycle.root_view(disk),
         namespace=row.namespace,
         volume_id=row.volume_id,
@@ -442,7 +444,8 @@ async def _only_news(call: http.Call, command: ReportAttachments) -> ReportAttac
 async def _outcome(call: http.Call) -> http.Reply:
     body: reports.Outcome = _OUTCOME.of(call.body) if call.batch is None else call.batch[0]
     id = call.path_id("missing operation ID")
-    done = await http.commit(call, lifecycle.outcome_command(id, body) or _attach_outcome(id, body))
+    command = lifecycle.outcome_command(id, body) or _attach_outcome(id, body)
+    done = await http.commit(call, await copies.with_secret(call, command))
     return done.reply(http.Json(encode(views.ReportedView(index=done.index))))
 
 

@@ -11,6 +11,7 @@ from typing import Annotated
 from msgspec import Meta
 from prometheus_client.core import Metric
 
+from volstore.api.attachments.copies import note_pool
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View, encode
 from volstore.api.operator.metrics import gauge, gauges
@@ -109,6 +110,7 @@ async def _report(call: http.Call) -> http.Reply:
         limits = tuple(Limit(limit.kind, limit.used, limit.available, limit.cure) for limit in body.limits)
         contents = None if listed is None else _contents(listed)
         board.tell(key, Report(body.name, body.shared_id, limits, body.faults, contents, body.error), now)
+        await note_pool(call, body.plugin_id, node_id, limits)
     wanted = is_to_list(board, registry.state, *key, now)
     return http.Reply(json=http.Json(encode(ReportTakenView(index=registry.state.index, wants_contents=wanted))))
 

@@ -140,6 +140,9 @@ CAUSES = {
     history_changes.MOVED: "it was moved to a standby",
     history_changes.REVERTED: "it was reverted to a snapshot",
     history_changes.FROM_BACKUP: "it got a new disk with the files of a backup",
+    history_changes.TAKEN_OVER: "the host of its other copy took over",
+    history_changes.COPY_REPLACED: "one of its copies was replaced",
+    history_changes.COPY_CHOSEN: "an operator chose one copy, and gave up the other",
     history_changes.CANCELLED: "an operator took its detach for done",
 }
 _BESIDE = {
@@ -205,6 +208,13 @@ def change_words(change: history_changes.Change, state: State | None = None) -> 
         and (names := history_changes.values(change.fields[0]))
     ):
         return f"backup {names[1]} made" if names[1] else f"backups deleted: {names[0]}"
+    if (
+        change.fields
+        and change.fields[0].name == history_changes.COPIES
+        and (hosts := history_changes.values(change.fields[0]))
+    ):
+        text = f"current on {hosts[1]}" if hosts[1] else "no copy is known to be current"
+        return f"{text} ({CAUSES[change.cause]})" if change.cause in CAUSES else text
     if change.came and change.cause == history_changes.FROM_BACKUP:
         return "created from a backup"
     if change.came:

@@ -18,6 +18,7 @@ from volstore.core.attachments.unanswered_attach import comes_back
 from volstore.core.claims.rows import WRITE, Allocation
 from volstore.core.failover.rules import BEING_FENCED, mount_refusal
 from volstore.core.lifecycle.guards import root_refusal, use_refusal
+from volstore.core.replicas import access as copies
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -45,6 +46,8 @@ def check_take(
         return refusal
     if why := mount_refusal(state, volume, allocation.node_id):
         return Refusal(409, why, refusals.NEVER)
+    if refusal := copies.no_copy_refusal(state, volume, allocation.node_id):
+        return refusal
     if not attachments.used:
         return None
     host = attachments.host(allocation.node_id)
@@ -53,7 +56,11 @@ def check_take(
     for other in rivals(state, volume, allocation.node_id, mode):
         if other.node_id != allocation.node_id and (why := _in_the_way(other, volume, mode)):
             return Refusal(409, f"volume max claim reached: {why}", refusals.TAKEN)
-    return None if host is None else _check_host(state, volume, allocation, mode, path, resume)
+    if host is None:
+        return None
+    if copies.is_revoked(state, host, volume):
+        return Refusal(409, f"node {host.id} hasn't yet given up its earlier mount of volume {volume.id}")
+    return copies.claim_refusal(state, volume, host.id) or _check_host(state, volume, allocation, mode, path, resume)
 
 
 def rivals(state: State, volume: Volume, node_id: str, mode: int) -> list[Attachment]:
@@ -146,7 +153,7 @@ def _shut(state: State, host: Host) -> Refusal | None:
         return Refusal(409, text, refusals.NODE_CLOSED)
     if state.failover.under_way(host.id):
         return Refusal(409, BEING_FENCED.format(host.id))
-    if host.revoked:
+    if host.revoked and not state.has(levels.REPLICAS):
         return Refusal(409, f"node {host.id} hasn't yet given up what was taken from it while it was fenced")
     if host.draining:
         text = f"node {host.id} is drained: volstore node drain -off {host.id} ends that"

@@ -13,6 +13,7 @@ from volstore.core.attachments import rows as attachment_rows
 from volstore.core.attachments.operations import settle
 from volstore.core.attachments.tables import LONGEST_UNEXPECTED
 from volstore.core.claims.changes import ClaimChanges
+from volstore.core.events import HostChanged
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 
@@ -65,6 +66,8 @@ def take_report(state: State, command: attachment_rows.AttachmentsReport) -> Ref
         moved_host = replace(moved_host, reported_index=command.work_index)
     if len(moved_host.revoked) != len(host.revoked):
         moved_host = replace(moved_host, work_index=state.index)
+        if state.replicas.rows:  # Each disk that the host has given up may end the obstacle of a standby.
+            state.note(HostChanged(host.id, standing=True))
     state.attachments.put_host(moved_host)
     return None
 

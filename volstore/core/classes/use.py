@@ -15,6 +15,8 @@ from volstore.core.lifecycle import sizes
 from volstore.core.lifecycle.lives import owner_allows
 from volstore.core.lifecycle.rows import Root
 from volstore.core.lifecycle.sizes import exactly
+from volstore.core.nodes.declared import replicates
+from volstore.core.replicas.rows import HOSTS
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -111,7 +113,12 @@ def filled(state: State, given: Volume, class_name: str) -> tuple[Volume, Root |
         return not_found(class_name)
     if not volume_class.serves(given.namespace):
         return Refusal(403, f"validation: class {volume_class.name} doesn't serve namespace {quoted(given.namespace)}")
-    if stated := _overrides(volume_class, given):
+    names_hosts = given.parameters.keys() == {HOSTS} and state.has(levels.REPLICAS)
+    if names_hosts and not replicates(state, volume_class.plugin_id):
+        return Refusal(400, f"validation: class {volume_class.name} isn't replicated, so you can't choose its hosts")
+    if names_hosts and HOSTS in volume_class.parameters:
+        return Refusal(400, f"validation: class {volume_class.name} chooses the hosts of its volumes itself")
+    if stated := _overrides(volume_class, replace(given, parameters={}) if names_hosts else given):
         return Refusal(400, f"validation: a volume of a class takes these from it; leave out: {', '.join(stated)}")
     usual = _source_size(state, volume_class, given) if given.snapshot_id or given.clone_id else 0
     if isinstance(usual, Refusal):
@@ -130,7 +137,7 @@ def filled(state: State, given: Volume, class_name: str) -> tuple[Volume, Root |
         given,
         name=given.name or given.id,
         plugin_id=volume_class.plugin_id,
-        parameters=volume_class.parameters,
+        parameters=volume_class.parameters | given.parameters if names_hosts else volume_class.parameters,
         secrets=volume_class.secrets,
         requested_capabilities=volume_class.capabilities,
         mount_options=volume_class.mount_options,

@@ -7,7 +7,7 @@ depend on rows that only commands of a new feature level write; otherwise old lo
 
 from __future__ import annotations
 
-from volstore.core.failover.rules import automatic_on
+from volstore.core.failover.rules import needing_a_fence
 from volstore.core.refused.waiting import awaits_failover
 from volstore.core.standbys.queue import next_up
 from volstore.core.standbys.sickness import cause_of_fence
@@ -24,7 +24,7 @@ def wants_volume(state: State, volume: Volume, *, holder: str) -> bool:
 
 def is_wanted(state: State, node_id: str) -> bool:
     """Whether something on another node waits for one of this node's automatic volumes."""
-    return any(wants_volume(state, volume, holder=node_id) for volume in automatic_on(state, node_id))
+    return any(wants_volume(state, volume, holder=node_id) for volume in needing_a_fence(state, node_id))
 
 
 def sickness(state: State, node_id: str) -> str:

@@ -15,7 +15,7 @@ from volstore.core.backups import at_stake
 from volstore.core.failover import brakes, demand, devices, fencing
 from volstore.core.failover.brakes import paused
 from volstore.core.failover.rows import BROKEN, STALLED, STOPPED
-from volstore.core.failover.rules import automatic_on, can_execute, counted_hosts, too_many_silent
+from volstore.core.failover.rules import can_execute, counted_hosts, needing_a_fence, too_many_silent
 from volstore.core.nodes.executors import can_call
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
@@ -27,13 +27,13 @@ DELETES_PAUSED = "deletes-paused"
 
 def of_failover(state: State) -> Iterator[Problem]:
     """Yield all problems of failover."""
-    if state.failover.devices and (why := paused(state)):
+    if (state.failover.devices or state.replicas) and (why := paused(state)):
         yield Problem(FAILOVER_PAUSED, f"failover is paused ({why}): volstore operator failover resume")
     if text := at_stake.problem(state):
         yield Problem(DELETES_PAUSED, text)
     for id in counted_hosts(state):
-        volumes = automatic_on(state, id)
-        if volumes and _is_due(state, id) and (why := _why_not_fenced(state, id)):
+        volumes = needing_a_fence(state, id)
+        if _is_due(state, id) and (why := _why_not_fenced(state, id)):
             text = f"node {id} isn't fenced, and its services wait: {why}"
             yield Problem(FAILOVER_BLOCKED, for_people(state, text) + fence_advice(state, id, "; "), id)
         elif volumes and (why := _would_fail(state, id, volumes)):
@@ -92,7 +92,7 @@ def _next_failure(state: State) -> Iterator[tuple[str, str]]:
     # A host that nothing waits for is never fenced, so it counts as silent for as long as it is off.
     idle = sorted(id for id in hosts if brakes.is_down(state, id) and not demand.is_wanted(state, id))
     why = too_many_silent(len(idle) + 1, len(hosts))
-    if why and any(not brakes.is_down(state, id) and automatic_on(state, id) for id in hosts):
+    if why and any(not brakes.is_down(state, id) and needing_a_fence(state, id) for id in hosts):
         text = f"the next node that fails wouldn't be fenced: with it, {why}; node {idle[0]} counts"
         yield idle[0], text + fence_advice(state, idle[0], "; ")
 
@@ -109,6 +109,6 @@ def _agent_problems(state: State) -> Iterator[tuple[str, str]]:
         elif notes.agent == STALLED and not brakes.is_down(state, id):
             advice = f"; to move its services: {command_line('node fence --power-off', id)}"
             yield id, f"the node agent of node {id} hangs, as it does when its host's own disk doesn't answer{advice}"
-        elif notes.agent == STOPPED and brakes.is_down(state, id) and automatic_on(state, id):
+        elif notes.agent == STOPPED and brakes.is_down(state, id) and needing_a_fence(state, id):
             text = f"the node agent of node {id} was stopped, so its services fail over only if the host loses power"
             yield id, f"{text}: run systemctl start volstore-node there"

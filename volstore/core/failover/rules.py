@@ -44,6 +44,11 @@ def automatic_on(state: State, node_id: str) -> list[Volume]:
     return [volume for volume in volumes if volume is not None and is_automatic(state, volume)]
 
 
+def needing_a_fence(state: State, node_id: str) -> list[Volume]:
+    """Return those of `automatic_on` that leave a dead host only by a fence. Replicated volumes leave it without."""
+    return [volume for volume in automatic_on(state, node_id) if state.replicas.of(volume) is None]
+
+
 def _holds_up(state: State, row: Attachment) -> bool:
     """Whether the disk stays unavailable as long as its node is silent.
 

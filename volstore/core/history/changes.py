@@ -47,11 +47,14 @@ MOST_CLAIMS = 32
     BROUGHT_BACK,
     REVERTED,
     FROM_BACKUP,
-) = range(21)
+    TAKEN_OVER,
+    COPY_REPLACED,
+    COPY_CHOSEN,
+) = range(24)
 """The causes of a change. Some causes are a change by themselves, without any field: a plugin was lost or is back, a
 backup was restored, or the failover setting changed. DELETED means that the volume was removed with its disk, BINNED
 that it went to the bin, BROUGHT_BACK that `volume restore` registered it again, and FROM_BACKUP that it got its data
-from a backup."""
+from a backup. The last three are about the copies of a replicated volume."""
 
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 """The kinds of callers: an anonymous caller, a token, a node by its secret, or the cluster itself."""
@@ -62,6 +65,8 @@ abnormal, how it is known that the host of the ended claims is off, the volume's
 taken or deleted."""
 BACKUP_NAME = "backup"
 """The name of a text like those above: a backup of the volume's data that was made or deleted."""
+COPIES = "current_copies"
+"""The name of another such text: the hosts on which a replicated volume has current copies."""
 USERS = "users"
 """The name of a field in changes from level 10 on, which says who was behind the allocations at the time. A reader
 couldn't look that up later, because a node uses one allocation for one container after another, and allocations are
@@ -70,7 +75,7 @@ Users = dict[str, tuple[str, list[User]]]
 """The value of the field USERS. It maps each allocation's ID to its node's ID and its users."""
 MOST_WITH_USERS = 3
 """For how many claims of one change the users are recorded."""
-_NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, BACKUP_NAME, USERS, *BY_NAME))
+_NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, BACKUP_NAME, COPIES, USERS, *BY_NAME))
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """These fields aren't recorded as fields.

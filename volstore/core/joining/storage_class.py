@@ -10,12 +10,12 @@ from __future__ import annotations
 
 from volstore.core.acl.callers import Rights
 from volstore.core.classes.commands import MOST_CLASSES
-from volstore.core.classes.rows import GuardedClass
+from volstore.core.classes.rows import AUTOMATIC, MANUAL, GuardedClass
 from volstore.core.classes.rules import class_refusal
 from volstore.core.commands import Command, Declaration
 from volstore.core.history.changes import REQUEST
 from volstore.core.joining.commands import CONTROLLER, NODE_TYPES
-from volstore.core.nodes.declared import declared_by
+from volstore.core.nodes.declared import declared_by, replicates
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -72,6 +72,7 @@ def _add(state: State, command: AddStorageClass) -> Refusal | None:
         plugin_id=plugin_id,
         capabilities=(Capability("single-node-writer", "file-system"),),
         default_size=default_size,
+        failover=AUTOMATIC if state.has(levels.REPLICAS) and replicates(state, plugin_id) else MANUAL,
         keep_deleted=_KEEP_DELETED,
         create_index=state.index,
         modify_index=state.index,

@@ -548,6 +548,14 @@ class ReportCall(Command, frozen=True, tag="report-call"):
     unanswered: bool = False
 
 
+class ReportNewDisk(Command, frozen=True, tag="report-new-disk"):
+    """A node reports that the call for a new replicated disk has succeeded."""
+
+    id: str
+    attempt: int
+    result: rows.NewDisk
+
+
 class RenewLease(Command, frozen=True, tag="renew-operation"):
     """A node says that it is still making the call of this attempt, so that the attempt isn't given to another node."""
 
@@ -563,7 +571,7 @@ def _report(state: State, command: ReportCall) -> Refusal | None:
     return None
 
 
-def _is_executor(state: State, rights: Rights, command: ReportCall | RenewLease) -> bool:
+def _is_executor(state: State, rights: Rights, command: ReportCall | ReportNewDisk | RenewLease) -> bool:
     """Only the node that has the attempt may report on it. If the attempt is over, any node is let through, so that it
     is told so instead of being denied."""
     operation = operations.attempt_of(state, command.id, command.attempt)
@@ -586,6 +594,14 @@ Declaration(
     cause=REQUEST,
     names=lambda command: [command.id],
     fresh_time=_may_pause,
+)
+Declaration(
+    ReportNewDisk,
+    apply=lambda state, command: _report(state, ReportCall(command.id, command.attempt, "OK", result=command.result)),
+    level=11,
+    may=_is_executor,
+    cause=REQUEST,
+    names=lambda command: [command.id],
 )
 Declaration(
     RenewLease,

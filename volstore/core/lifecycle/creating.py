@@ -28,9 +28,11 @@ from volstore.core.lifecycle import (
     texts,
 )
 from volstore.core.lifecycle.kinds import Kind
+from volstore.core.nodes.declared import replicates
 from volstore.core.nodes.executors import executors
 from volstore.core.nodes.plugins import put_plugin
 from volstore.core.nodes.rows import Plugin
+from volstore.core.replicas import disks as replicated_disks
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -110,6 +112,8 @@ def planned(
         root=root,
         place=request.required if request is not None else (),
     )
+    if state.has(levels.REPLICAS) and replicates(state, given.plugin_id):
+        return replicated_disks.planned(state, create, node_id)
     placed = _with_source(state, create, given) if create.copies else create
     return (
         placed if isinstance(placed, Refusal) or not state.has(levels.KNOWN_SIZES) else _completed(state, placed, given)
@@ -239,6 +243,8 @@ def _keeps_name(state: State, create: rows.VolumeOperation) -> bool:
     A copy and a volume of a class must get a new disk, so they never keep the name. Neither does a disk that may land
     outside its required topology, because it must then be safe to delete.
     """
+    if create.replicates:
+        return False
     if create.class_name or create.copies or taken_names.is_in_bin(state, create.plugin_id, create.name):
         return False
     if create.place and not placement.fitting(
@@ -269,6 +275,9 @@ def succeeded(state: State, create: rows.VolumeOperation, result: rows.CallResul
     to somebody else, or it lies in the wrong place."""
     given = create.volume
     assert given is not None
+    if isinstance(result, rows.NewDisk):
+        _replicate(state, replace(create, late_until=0, executor_at=None), given, result)
+        return
     disk = state.lifecycle.disks.get((create.plugin_id, result.id))
     other = state.first_on_disk(create.plugin_id, result.id)
     owner = other or disk
@@ -306,6 +315,16 @@ def succeeded(state: State, create: rows.VolumeOperation, result: rows.CallResul
         clean_ups.abandon(state, create, rows.FAILED, refusal, result.id)
     else:
         _register(state, create, given, result, disk)
+
+
+def _replicate(state: State, create: rows.VolumeOperation, given: Volume, result: rows.NewDisk) -> None:
+    """Register a replicated volume. The call has made nothing, so the disk has no home, and no late call matters."""
+    refusal = cancellation(create) if create.cancelled else taken_names.answer_refusal(state, create, result.id)
+    row = refusal or replicated_disks.make(state, create, result)
+    if isinstance(row, Refusal):
+        operations.end(state, create, rows.CANCELLED if create.cancelled else rows.FAILED, row)
+    else:
+        _register(state, create, given, replace(result, topologies=row.topologies), None)
 
 
 def cancellation(operation: rows.VolumeOperation) -> Refusal:

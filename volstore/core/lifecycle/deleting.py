@@ -19,6 +19,7 @@ from volstore.core.kept.rows import Deletion, remember
 from volstore.core.lifecycle import clean_ups, names, operations, parameters, placement, rows, snapshots
 from volstore.core.lifecycle.kinds import Kind
 from volstore.core.nodes.executors import CREATE_DELETE
+from volstore.core.replicas import disks as replicated_disks
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -169,6 +170,7 @@ def succeeded(state: State, delete: rows.VolumeOperation, result: rows.CallResul
     if state.has(levels.KEPT_VOLUMES):
         keeping.drop_all_on(state, volume.plugin_id, volume.external_id)
         remember(state.deletions.disks, Deletion(volume.plugin_id, volume.external_id, state.index, state.stamp))
+    replicated_disks.delete(state, volume.plugin_id, volume.external_id)
     operations.end(state, delete, rows.DONE)
 
 

@@ -15,6 +15,8 @@ from volstore.core.lifecycle import guards, lives, operations, placement, sizes,
 from volstore.core.lifecycle.kinds import Kind
 from volstore.core.lifecycle.rows import DONE, EXPAND, EXPAND_VOLUME, CallResult, Disk, FullDisk, VolumeOperation
 from volstore.core.nodes import executors as able
+from volstore.core.replicas import disks as replicated_disks
+from volstore.core.replicas.placement import growth_refusal
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -87,6 +89,8 @@ def expansion_refusal(
         return Refusal(
             409, f"volume {volume.id} is being expanded by operation {expansion.id}: wait for it, or cancel it"
         )
+    if refusal := growth_refusal(state, volume, low):
+        return refusal
     refusal = placement.plugin_refusal(state, volume.plugin_id, (able.EXPAND,), UNSUPPORTED)
     if refusal is not None and refusal.status == 501:
         return Refusal(501, f"validation: {refusal.text}")
@@ -139,6 +143,7 @@ def succeeded(state: State, expansion: VolumeOperation, result: CallResult) -> N
     assert expansion.volume is not None
     capacity = result.size or expansion.volume.requested_capacity_min
     take_capacity(state, expansion.plugin_id, expansion.external_id, capacity, expansion)
+    replicated_disks.grow(state, expansion.plugin_id, expansion.external_id, capacity)
     # If an earlier attempt has grown the disk, the driver may no longer say that the file system must grow too.
     if result.needs_node or expansion.doubt:
         disk = state.lifecycle.disks.get((expansion.plugin_id, expansion.external_id)) or Disk(

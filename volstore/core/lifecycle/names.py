@@ -65,6 +65,8 @@ def suits_drivers(name: str) -> bool:
 def why_maybe_older(operation: VolumeOperation) -> str:
     """Why the disk or snapshot that this operation asked for may hold data from before the request. The result is empty
     if it can't hold such data, and only then may a clean-up delete it."""
+    if operation.replicates:
+        return ""
     if key := parameters.choosing_the_place(parameters.given_to(operation)):
         return f"the parameter {key} chose its place, where older data may lie"
     if key := parameters.not_known_as_harmless(parameters.given_to(operation)):

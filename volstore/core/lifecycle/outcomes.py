@@ -72,7 +72,7 @@ def _fail(state: State, operation: rows.VolumeOperation, code: str, message: str
         status=refusal.status,
         error=refusal.text,
     )
-    if not is_certain:
+    if not is_certain and not operation.replicates:  # The call for a replicated disk makes nothing.
         operation = _in_doubt(operation)
     kind = kind_of(operation)
     is_final = is_certain and code in texts.FINAL and code not in kind.passing_codes

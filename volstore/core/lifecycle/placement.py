@@ -46,6 +46,9 @@ def fitting(executors: Sequence[Executor], place: tuple[Topology, ...]) -> list[
 
 def choose(state: State, operation: VolumeOperation, executors: Sequence[Executor]) -> Executor | None:
     """Choose the controller for the next attempt. None means that the operation must wait."""
+    if operation.replicates or (operation.plugin_id, operation.external_id) in state.replicas.rows:
+        # These controllers store nothing, so any will do. One that has just failed comes last.
+        return min(executors, key=lambda executor: executor.node_id == operation.executor, default=None)
     pool = fitting(executors, operation.place) or (list(executors) if _others_may_call(state, operation) else [])
     # The disk has no topology, but only one node's controller knew it when the controllers were asked.
     if operation.home and not operation.place and state.has(levels.DISK_PLACES):

@@ -200,7 +200,8 @@ class VolumeOperation(Frozen, frozen=True, kw_only=True):
     """The fields that the user's request gave as empty instead of leaving them out. Reads must show that difference."""
     topologies: TopologyRequest | None = None
     parameters: dict[str, str] = field(default_factory=dict)
-    """The driver's parameters for a snapshot, or those of a job. The parameters of a create are in `volume`."""
+    """The driver's parameters for a snapshot, or those of a job. The parameters of a create are in `volume`, and only
+    the create of a replicated disk has any here (replicas/disks.py)."""
     secrets: dict[str, str] = field(default_factory=dict)
     class_name: str = ""
     root: Root | None = None
@@ -266,6 +267,11 @@ class VolumeOperation(Frozen, frozen=True, kw_only=True):
     def is_job(self) -> bool:
         """Whether a node agent runs the operation itself, instead of calling a plugin's controller."""
         return self.call not in _CONTROLLER_CALLS
+
+    @property
+    def replicates(self) -> bool:
+        """Whether the operation creates a replicated disk."""
+        return self.kind == CREATE and bool(self.parameters)
 
     @property
     def of_snapshot(self) -> bool:
@@ -339,6 +345,12 @@ class CallResult(Frozen, frozen=True, kw_only=True):
     def __repr__(self) -> str:
         """Show only the ID, because the context may contain credentials."""
         return f"CallResult({self.id})"
+
+
+class NewDisk(CallResult, frozen=True, kw_only=True):
+    """The answer about a new replicated disk, with a random `secret` for its two hosts that a server has added."""
+
+    secret: str
 
 
 class Question(Frozen, frozen=True, kw_only=True):

@@ -28,6 +28,7 @@ from volstore.core.nodes import rows as node_rows
 from volstore.core.nodes.plugins import Agreed, follow_node
 from volstore.core.nodes.tables import provider_of, requires_controller
 from volstore.core.quota import LEAST_REWRITTEN, LOOKED_AT
+from volstore.core.replicas import access as copies
 from volstore.core.rules import Refusal, id_refusal, quoted
 from volstore.core.state import State
 
@@ -354,7 +355,7 @@ def check_delete_node(state: State, command: DeleteNode) -> Refusal | None:
 def removal_refusal(state: State, node_id: str) -> Refusal | None:
     """Refuse to remove a node that has volumes, a running controller call, or the lock of a volume group.
 
-    They would all count as free afterwards.
+    They would all count as free afterwards. Nor may the node have the last good copy of a replicated volume.
     """
     rows = state.attachments.on_node(node_id)
     if rows:
@@ -371,7 +372,7 @@ def removal_refusal(state: State, node_id: str) -> Refusal | None:
             f"node {node_id} has the turn to change a volume group: let its agent finish, or, if that host is off for "
             f"good: volstore node fence {node_id}",
         )
-    return None
+    return copies.removal_refusal(state, node_id)
 
 
 def delete_node(state: State, command: DeleteNode, *, swept: bool = False) -> Refusal | None:
@@ -430,6 +431,8 @@ def check_sweep_node(state: State, command: SweepNode) -> Refusal | None:
         return refusal
     if node.status != "down" or since is None or state.log_time - since < command.down_for:
         return Refusal(409, f"node {node.id} has not been down for {command.down_for // 10**9} s")
+    if node.id in state.replicas.node_ids() or state.replicas.retired_on(node.id):
+        return Refusal(409, f"node {node.id} has copies of replicated volumes, so only a person may remove it")
     if not command.running and (running := running_on(state, node.id)) is not None:
         return Refusal(
             409, f"node {node.id} holds a volume for allocation {running.allocation_id}, which has not ended"
@@ -478,7 +481,7 @@ def _update_drain(state: State, command: UpdateDrain) -> Refusal | None:
         return _NOT_FOUND
     on, known = command.drain is not None, node_rows.reported(node)
     if state.attachments.host(node.id) is not None:
-        refusal = fences.drain(state, node.id, on=on)
+        refusal = (copies.drain_refusal(state, node.id) if on else None) or fences.drain(state, node.id, on=on)
         if refusal is not None:
             return refusal
     last, drain = known.last_drain, command.drain

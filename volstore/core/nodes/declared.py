@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from volstore.core.nodes.rows import ReportedNode
+from volstore.core.nodes.rows import ReportedNode, controller_calls
 from volstore.core.state import State
 from volstore.protocol import plugin_properties
 from volstore.protocol.plugin_properties import Properties
@@ -20,3 +20,13 @@ def declared_by(state: State, plugin_id: str, provider: str) -> list[Properties]
     only if all have made it. The list is never empty: without a controller, it has what is known of the `provider`."""
     found = [declared_on(state, node_id, plugin_id, provider) for node_id, _ in state.controller_instances(plugin_id)]
     return found or [declared_on(state, "", plugin_id, provider)]
+
+
+def replicates(state: State, plugin_id: str) -> bool:
+    """Whether the plugin's disks have two copies. Only a node that may make the plugin's calls has a say."""
+    nodes = filter(None, map(state.node, state.instances.node_ids(plugin_id)[0]))
+    name = plugin_properties.attribute_prefix(plugin_id) + "replicates_on"
+    return any(
+        isinstance(node, ReportedNode) and node.attributes.get(name) and controller_calls(node, plugin_id)
+        for node in nodes
+    )

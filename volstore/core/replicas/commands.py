@@ -2,37 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import Any
 
 from msgspec.structs import replace
 
 from volstore.core.acl.callers import Rights, is_node_of_all
-from volstore.core.attachments import fences
 from volstore.core.backups.restored import cause
 from volstore.core.commands import Command, Declaration, management_only
-from volstore.core.history.changes import REQUEST
-from volstore.core.replicas import demand, doubt, requests
+from volstore.core.history.changes import COPY_CHOSEN, COPY_REPLACED, REQUEST, TAKEN_OVER
+from volstore.core.lifecycle import lives
+from volstore.core.replicas import access, demand, disks, doubt, epochs, placement, requests
+from volstore.core.replicas.placement import LONGEST_TEXT, Need, Place
 from volstore.core.replicas.rows import ReplicatedDisk
-from volstore.core.rules import Refusal, quoted, short
+from volstore.core.rules import Refusal, Result, quoted, short
 from volstore.core.state import State
-from volstore.core.store.frozen import Frozen
-from volstore.protocol.replicas import BEHIND, CURRENT, PROMOTE, TAKE_OVER, UNPROVEN, Copy, Pair
+from volstore.protocol.replicas import BEHIND, CURRENT, DISK_LOST, PROMOTE, TAKE_OVER, UNPROVEN, Copy, Pair
 
 OUTDATED = 412
 """The status of a request that names another epoch than the present one. Its sender must read and look again."""
-LONGEST_TEXT = 256
-"""How many characters a copy's ID, pool or address may have."""
 _LAST_EPOCH = 2**62
-_LAST_MINOR = 2**20 - 1
-
-
-class Place(Frozen, frozen=True):
-    """Where a new copy is to be."""
-
-    node_id: str
-    pool: str
-    address: str
+_WHOLE = ("UpToDate", "Consistent", "Outdated")
 
 
 class OfDisk(Command, frozen=True):
@@ -65,31 +54,12 @@ def _epoch_refusal(row: ReplicatedDisk, epoch: int) -> Refusal | None:
     return Refusal(OUTDATED, f"the copies of {short(row.external_id)} are in epoch {row.pair.epoch}, not in {epoch}")
 
 
-def _wake(state: State, copies: Iterable[Copy]) -> None:
-    for copy in copies:
-        state.attachments.touch(copy.node_id, state.index)
-
-
-def _begin_epoch(state: State, row: ReplicatedDisk, pair: Pair) -> None:
-    """Store the pair in a new epoch, and end any doubt. The epoch follows the index, which leaps at a recovery, so it
-    is also above the epochs that only a silent host knows."""
-    pair = replace(pair, epoch=max(pair.epoch + 1, state.index))
-    state.replicas.put(replace(row, pair=pair, trusted_at=state.index, recalled_at=0, recalled_by=()))
-    _wake(state, (*row.pair.copies, *pair.copies))
-
-
-def _revoke(state: State, row: ReplicatedDisk, node_id: str) -> None:
-    attachment, host = state.attachments.get((*row.key, node_id)), state.attachments.host(node_id)
-    if attachment is not None and host is not None and not attachment.fenced:
-        fences.revoke(state, attachment)
-
-
 # The hosts' commands.
 
 
 class AskAboutCopy(OfDisk, frozen=True, tag="ask-about-copy"):
     """Make one of the requests that protocol/replicas.py lists. `epoch` is that of the pair which the host read
-    before it looked at DRBD, so a request that is late or repeated is refused."""
+    before it looked at DRBD, so a request that is late or repeated is refused. The outcome's text is the new epoch."""
 
     node_id: str
     copy_id: str
@@ -97,7 +67,7 @@ class AskAboutCopy(OfDisk, frozen=True, tag="ask-about-copy"):
     request: str
 
 
-def _ask(state: State, command: AskAboutCopy) -> Refusal | None:
+def _ask(state: State, command: AskAboutCopy) -> Refusal | Result:
     if command.request not in requests.RULES:
         return Refusal(400, f"validation: {quoted(command.request)} is no request about a copy")
     row = _row(state, command, command.node_id)
@@ -113,10 +83,11 @@ def _ask(state: State, command: AskAboutCopy) -> Refusal | None:
         pair = "the volume isn't due to this node"
     if isinstance(pair, str):
         return Refusal(409, f"{command.request} of {short(row.external_id)} on node {own.node_id}: {pair}")
-    _begin_epoch(state, row, pair)
     if takes:
-        _revoke(state, row, other.node_id)
-    return None
+        state.recorder.begin(state.recorder.caller, TAKEN_OVER if row.pair.owner == other.id else REQUEST)
+        epochs.revoke(state, row, other.node_id)
+    epochs.begin(state, row, pair)
+    return Result(str(state.replicas.rows[row.key].pair.epoch))
 
 
 class RecallPair(OfDisk, frozen=True, tag="recall-pair"):
@@ -150,15 +121,14 @@ def _recall(state: State, command: RecallPair) -> Refusal | None:
         return Refusal(OUTDATED, f"the copies of {short(row.external_id)} aren't in doubt since index {command.since}")
     recalled = doubt.with_recalled(state, row, command.node_id, command.pair)
     if doubt.silent_nodes(state, recalled):
-        state.replicas.put(recalled)
-        _wake(state, (*row.pair.copies, *recalled.pair.copies))
+        epochs.store(state, row, recalled)
         return None
     pair = replace(recalled.pair, witness="")
-    _begin_epoch(state, row, pair)
     # The registry may still list an attachment that was revoked in the lost part of the log.
     for attachment in state.attachments.of_volume(*row.key):
         if _has_lost(pair, attachment.node_id):
-            _revoke(state, row, attachment.node_id)
+            epochs.revoke(state, row, attachment.node_id)
+    epochs.begin(state, row, pair)
     return None
 
 
@@ -169,114 +139,78 @@ def _has_lost(pair: Pair, node_id: str) -> bool:
     return pair.ousted == own.id or pair.owner == other.id
 
 
-# The commands of the servers and of operators.
-
-
-class ReplicateDisk(OfDisk, frozen=True, tag="replicate-disk"):
-    """Record a new disk's two copies. They become current when their hosts report that they are in step."""
-
-    places: tuple[Place, Place]
-    port: int
-    minor: int
-    secret: str
-    size: int
-
-    def __repr__(self) -> str:
-        """Leave out the secret."""
-        return f"ReplicateDisk({self.plugin_id}, {self.external_id}, {self.places})"
-
-
-def _place_refusal(state: State, row: ReplicatedDisk, place: Place) -> Refusal | None:
-    """Refuse a new copy of this row's disk if its node can't have it."""
-    if not (0 < len(place.pool) <= LONGEST_TEXT and 0 < len(place.address) <= LONGEST_TEXT):
-        return Refusal(400, f"validation: a copy needs a pool and an address, of at most {LONGEST_TEXT} characters")
-    if state.attachments.host(place.node_id) is None:
-        return Refusal(404, f"node {short(place.node_id)} is none that manages its volumes")
-    for other in state.replicas:
-        clashes = other.port == row.port or other.minor == row.minor
-        if clashes and other.key != row.key and other.pair.is_on(place.node_id):
-            taken = f"port {row.port}" if other.port == row.port else f"device number {row.minor}"
-            return Refusal(409, f"node {place.node_id} uses {taken} for {short(other.external_id)} already")
-    return None
-
-
-def _new_copy(state: State, place: Place, copy_state: str, number: int = 0) -> Copy:
-    """The ID is unique because no index is used twice, not even after a recovery (backups/recovery.py)."""
-    return Copy(f"copy-{state.index}-{number}", place.node_id, place.pool, place.address, copy_state)
-
-
-def _replicate(state: State, command: ReplicateDisk) -> Refusal | None:
-    first, second = (_new_copy(state, place, UNPROVEN, number) for number, place in enumerate(command.places))
-    if first.node_id == second.node_id:
-        return Refusal(400, "validation: the two copies must be on different nodes")
-    if not (0 < command.port < 65536 and 0 <= command.minor <= _LAST_MINOR and command.secret and command.size > 0):
-        return Refusal(400, "validation: a replicated disk needs a port, a device number, a secret and a size")
-    row = ReplicatedDisk(
-        plugin_id=command.plugin_id,
-        external_id=command.external_id,
-        port=command.port,
-        minor=command.minor,
-        secret=command.secret,
-        size=command.size,
-        pair=Pair((first, second)),
-        trusted_at=state.index,
-    )
-    if state.replicas.get(row.key) is not None:
-        return Refusal(409, f"the copies of {short(row.external_id)} already exist")
-    if refusal := _place_refusal(state, row, command.places[0]) or _place_refusal(state, row, command.places[1]):
-        return refusal
-    state.replicas.put(row)
-    _wake(state, row.pair.copies)
-    return None
-
-
-class ForgetCopies(OfDisk, frozen=True, tag="forget-copies"):
-    """Remove the row of a disk that was deleted."""
-
-
-def _forget(state: State, command: ForgetCopies) -> Refusal | None:
-    row = _row(state, command)
-    if isinstance(row, Refusal):
-        return row
-    if refusal := _doubt_refusal(state, row):
-        return refusal
-    if row.pair.owner or state.attachments.of_volume(*row.key):
-        return Refusal(409, f"disk {short(row.external_id)} is in use")
-    state.replicas.remove(row.key)
-    _wake(state, row.pair.copies)
-    return None
+# The commands of operators.
 
 
 class ReplaceCopy(OfDisk, frozen=True, tag="replace-copy"):
-    """Give up the copy on `node_id`, and make an empty one at `place`."""
+    """Give up the copy on `node_id`, and make an empty one on `new_node_id`, which may be the same node. If that is
+    empty, the host with the most room is chosen."""
 
     node_id: str
-    place: Place
+    new_node_id: str = ""
 
 
-def _renew(state: State, row: ReplicatedDisk, kept: Copy, place: Place, *, chosen: str) -> None:
-    """Leave `kept` as the only current copy, beside an empty one."""
-    _revoke(state, row, row.pair.sides(kept.node_id)[1].node_id)
-    copies = replace(kept, state=CURRENT), _new_copy(state, place, BEHIND)
-    owner = kept.id if row.pair.owner == kept.id else ""
-    ousted = kept.id if row.pair.ousted == kept.id else ""
-    _begin_epoch(state, row, Pair(copies, row.pair.epoch, owner=owner, ousted=ousted, chosen=chosen))
+def _renewed(state: State, row: ReplicatedDisk, kept: Copy, place: Place) -> Pair:
+    """Return the pair that has `kept` as its only current copy, beside an empty one."""
+    pair, copies = row.pair, (replace(kept, state=CURRENT), disks.new_copy(state, row.external_id, place, BEHIND))
+    owner, ousted, chosen = (id if id == kept.id else "" for id in (pair.owner, pair.ousted, pair.chosen))
+    return Pair(copies, pair.epoch, owner=owner, ousted=ousted, chosen=chosen)
+
+
+def _loss_refusal(state: State, row: ReplicatedDisk, old: Copy, kept: Copy) -> Refusal | None:
+    """It isn't enough that the remaining copy is current, because its disk may have failed a moment ago."""
+    if old.state == BEHIND:
+        why = access.absence(state, kept)
+        return Refusal(409, f"no new copy could be filled: the copy on node {kept.node_id} {why}") if why else None
+    if why := access.weakness(state, row, kept):
+        advice = f"that other copy {why}"
+    elif not access.absence(state, old):
+        advice = "a copy that works is replaced only while its host is switched off"
+    elif state.attachments.get((*row.key, old.node_id)) is not None:
+        advice = (
+            f"first stop using the volume there, or, if that host is off for good: volstore node fence {old.node_id}"
+        )
+    else:
+        advice = "repeat this in a moment, when that other copy has gone on alone"
+    text = f"the copy on node {old.node_id} may have writes that the one on node {kept.node_id} lacks"
+    return Refusal(409, f"{text}: {advice}")
+
+
+def _new_place(state: State, row: ReplicatedDisk, old: Copy, kept: Copy, node_id: str) -> Place | Refusal:
+    """Unasked, the old host gets the new copy only if it has a new disk. It is then the best host, because the volume's
+    standby runs there."""
+    volume = lives.volume_on(state, *row.key)
+    within = volume.requested_topologies.required if volume and volume.requested_topologies else ()
+    need = Need(row.plugin_id, lives.owner(state, *row.key), row.size, () if node_id else within)
+    but = [kept.node_id] if access.fault_of(state, old) == DISK_LOST else [kept.node_id, old.node_id]
+    places = placement.choose(state, need, 1, given=[node_id] if node_id else [], preferred=[old.node_id], but=but)
+    return places if isinstance(places, Refusal) else places[0]
 
 
 def _replace(state: State, command: ReplaceCopy) -> Refusal | None:
-    """It isn't enough that the remaining copy is current, because its disk may have failed a moment ago."""
     row = _row(state, command, command.node_id)
     if isinstance(row, Refusal):
         return row
     old, kept = row.pair.sides(command.node_id)
-    if command.place.node_id == kept.node_id:
+    if command.new_node_id == kept.node_id:
         return Refusal(400, "validation: the two copies must be on different nodes")
-    if refusal := _doubt_refusal(state, row) or _place_refusal(state, row, command.place):
+    if refusal := _doubt_refusal(state, row) or (None if row.pair.blank else _loss_refusal(state, row, old, kept)):
         return refusal
-    if old.state != BEHIND:
-        return Refusal(409, f"the copy on node {old.node_id} may have writes that the one on node {kept.node_id} lacks")
-    _renew(state, row, kept, command.place, chosen=row.pair.chosen)
+    place = _new_place(state, row, old, kept, command.new_node_id)
+    if isinstance(place, Refusal):
+        return place
+    if row.pair.blank:  # There is no data, and perhaps no copy that could fill the other. So both begin anew.
+        first, second = (disks.new_copy(state, row.external_id, at) for at in (_present_place(state, row, kept), place))
+        pair = Pair((first, second), row.pair.epoch, blank=True)
+    else:
+        pair = _renewed(state, row, kept, place)
+    epochs.revoke(state, row, old.node_id)
+    epochs.begin(state, row, pair)
     return None
+
+
+def _present_place(state: State, row: ReplicatedDisk, copy: Copy) -> Place:
+    return placement.place_on(state, row.plugin_id, copy.node_id) or Place(copy.node_id, copy.pool, copy.address)
 
 
 class UseCopy(OfDisk, frozen=True, tag="use-copy"):
@@ -285,6 +219,18 @@ class UseCopy(OfDisk, frozen=True, tag="use-copy"):
 
     node_id: str
     epoch: int
+
+
+def _unfit(state: State, row: ReplicatedDisk, copy: Copy) -> str:
+    """Say why the copy may not hold a whole file system, or return "". The text continues "the copy"."""
+    seen = state.replicas.seen(copy)
+    if why := access.absence(state, copy):
+        return why
+    if seen is not None and seen.disk == access.INCONSISTENT:
+        return "is only partly written"
+    # A host attaches no disk while its row is in doubt, so then the pair that it has recalled must do.
+    is_recalled_as_current = doubt.doubted_since(state, row) and copy.state == CURRENT
+    return "" if (seen is not None and seen.disk in _WHOLE) or is_recalled_as_current else "hasn't started yet"
 
 
 def _use(state: State, command: UseCopy) -> Refusal | None:
@@ -297,13 +243,21 @@ def _use(state: State, command: UseCopy) -> Refusal | None:
     silent = doubt.silent_nodes(state, row) if doubt.doubted_since(state, row) else []
     if kept.node_id in silent:
         return Refusal(409, f"{cause(state)}, and node {kept.node_id} hasn't said yet what it knows of its copy")
+    if why := _unfit(state, row, kept):
+        return Refusal(409, f"the copy on node {kept.node_id} can't be chosen: it {why}")
     if (row.pair.owner == other.id or other.node_id in silent) and not demand.is_fenced(state, other.node_id):
+        advice = "start its node agent" if silent else "stop using the volume there"
         return Refusal(
             409,
-            f"node {other.node_id} may still write to {short(row.external_id)}; if that host is off for good: "
+            f"node {other.node_id} may still write to its copy: {advice}, or, if that host is off for good: "
             f"volstore node fence {other.node_id}",
         )
-    _renew(state, row, kept, Place(other.node_id, other.pool, other.address), chosen=kept.id)
+    if (seen := state.replicas.seen(kept)) is not None and seen.connected and not access.absence(state, other):
+        return Refusal(409, "the copies are connected, so they become equal by themselves, and nothing need be lost")
+    pair = _renewed(state, row, kept, _present_place(state, row, other))
+    epochs.revoke(state, row, other.node_id)
+    # A silent host may have formatted and used the disk, which must then never be formatted again.
+    epochs.begin(state, row, replace(pair, chosen=kept.id, blank=row.pair.blank and not silent))
     return None
 
 
@@ -317,21 +271,5 @@ def _names(command: Any) -> list[str]:
 
 Declaration(AskAboutCopy, apply=_ask, level=11, may=_is_own_node, cause=REQUEST, names=_names)
 Declaration(RecallPair, apply=_recall, level=11, may=_is_own_node, cause=REQUEST, names=_names)
-Declaration(ReplaceCopy, apply=_replace, level=11, may=management_only, cause=REQUEST, names=_names)
-Declaration(UseCopy, apply=_use, level=11, may=management_only, cause=REQUEST, names=_names)
-Declaration(
-    ReplicateDisk,
-    apply=_replicate,
-    level=11,
-    may=management_only,
-    cause=REQUEST,
-    names=lambda command: [command.external_id, *(place.node_id for place in command.places)],
-)
-Declaration(
-    ForgetCopies,
-    apply=_forget,
-    level=11,
-    may=management_only,
-    cause=REQUEST,
-    names=lambda command: [command.external_id],
-)
+Declaration(ReplaceCopy, apply=_replace, level=11, may=management_only, cause=COPY_REPLACED, names=_names)
+Declaration(UseCopy, apply=_use, level=11, may=management_only, cause=COPY_CHOSEN, names=_names)

@@ -5,42 +5,39 @@ Safety doesn't depend on these rules. A takeover from a host that only seems to 
 
 from __future__ import annotations
 
+from volstore.core.backups.restored import unchecked
 from volstore.core.failover.demand import wants_volume
 from volstore.core.failover.rules import is_automatic
-from volstore.core.replicas import doubt
+from volstore.core.replicas import access, doubt
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
 from volstore.protocol.replicas import BEHIND, CURRENT, Orders
 
 
 def is_fenced(state: State, node_id: str) -> bool:
+    """A node that isn't registered can't be fenced. It counts as off, unless a recovery may have lost its row."""
     host = state.attachments.host(node_id)
-    return host is not None and host.fenced
-
-
-def _is_gone(state: State, node_id: str) -> bool:
-    node = state.node(node_id)
-    return node is None or node.status == "down" or is_fenced(state, node_id)
+    return not unchecked(state) if host is None else host.fenced
 
 
 def is_wanted(state: State, row: ReplicatedDisk, node_id: str) -> bool:
     """Whether the copy on this node should be primary, provided that it is current."""
-    _, other = row.pair.sides(node_id)
-    gone, other_owns = _is_gone(state, other.node_id), row.pair.owner == other.id
+    copy, other = row.pair.sides(node_id)
+    gone, other_owns = access.is_gone(state, other.node_id), row.pair.owner == other.id
     if is_fenced(state, node_id) or (other_owns and not gone):
         return False
     own, theirs = (state.attachments.get((*row.key, id)) for id in (node_id, other.node_id))
-    if own is not None and own.live:
+    if (own is not None and own.live) or row.pair.chosen == copy.id:  # DRBD trusts a chosen copy only once promoted.
         return True
     if other.state == CURRENT and not gone:
         return False  # Either host can serve, so the claims and the queue of standbys choose as for any volume.
     volume = state.first_on_disk(*row.key)
     waits = volume is not None and wants_volume(state, volume, holder=other.node_id)
-    if (theirs is not None or other_owns) and not is_fenced(state, other.node_id):
+    if theirs is not None and not is_fenced(state, other.node_id):
         return waits and volume is not None and is_automatic(state, volume) and not state.failover.pause.paused
-    # An unused copy also goes on alone once its peer is gone. Otherwise it would wait for that peer after its next
-    # boot, and the lost copy couldn't be replaced.
-    return waits or (gone and other.state != BEHIND)
+    # An unused copy also goes on alone once its peer is gone or has no disk. Otherwise it would wait for that peer
+    # after its next boot, and the lost copy couldn't be replaced.
+    return waits or (other.state != BEHIND and bool(access.absence(state, other)))
 
 
 def orders_for(state: State, row: ReplicatedDisk, node_id: str) -> Orders:

@@ -13,6 +13,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from volstore.core.replicas import ports
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
 from volstore.protocol.replicas import Pair
@@ -41,7 +42,17 @@ def with_recalled(state: State, row: ReplicatedDisk, node_id: str, stored: Pair)
 
 
 def inherit(state: State, backup: State, gone: Collection[tuple[str, str]]) -> None:
-    """Add the rows that only another cluster's backup has, except those of the deleted disks `gone`."""
-    for row in backup.replicas:
-        if row.key not in gone and state.replicas.get(row.key) is None:
-            state.replicas.put(replace(row, trusted_at=0, recalled_at=0, recalled_by=()))
+    """Add the rows that only another cluster's backup has, except those of the deleted disks `gone`.
+
+    A disk whose port this cluster has given away gets another. If none is left, the disk gets no row, and its hosts
+    report its copies as unlisted.
+    """
+    known, taken = {*gone, *state.replicas.rows}, ports.taken(state)
+    for row in sorted((row for row in backup.replicas if row.key not in known), key=lambda row: row.port in taken):
+        if port := ports.free_port(state, row.external_id) if row.port in taken else row.port:
+            state.replicas.put(replace(row, port=port, minor=port, trusted_at=0, recalled_at=0, recalled_by=()))
+        else:
+            known.add(row.key)
+    for retired in backup.replicas.retired:
+        if retired.disk not in known and state.attachments.host(retired.copy.node_id) is not None:
+            state.replicas.retired.put(retired)

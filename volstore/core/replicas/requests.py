@@ -85,6 +85,12 @@ def _detached(pair: Pair, own: Copy, other: Copy) -> Pair | str:
     return pair if other.state == BEHIND else _without(pair, own)
 
 
+def _formatted(pair: Pair, own: Copy, other: Copy) -> Pair | str:
+    if pair.owner != own.id:
+        return "this copy isn't the owner"
+    return replace(pair, blank=False) if own.state == CURRENT else NOT_CURRENT
+
+
 RULES: dict[str, Callable[[Pair, Copy, Copy], Pair | str]] = {
     replicas.PROMOTE: _promote,
     replicas.TAKE_OVER: _take_over,
@@ -94,6 +100,7 @@ RULES: dict[str, Callable[[Pair, Copy, Copy], Pair | str]] = {
     replicas.IN_STEP: _in_step,
     replicas.LET_GO: _let_go,
     replicas.DETACHED: _detached,
+    replicas.FORMATTED: _formatted,
 }
 
 

@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from volstore.core.store.frozen import Frozen
+from volstore.core.volumes.rows import Topology
 from volstore.protocol.replicas import Copy, Pair
+
+POOL_KEY = "replicated.csi.volstore/pool"
+"""This segment of a node's topology identifies its pool."""
+HOSTS = "hosts"
+"""This parameter of a volume names the two hosts that get its first copies, as in "a,b"."""
 
 
 class ReplicatedDisk(Frozen, frozen=True, kw_only=True):
@@ -26,6 +32,8 @@ class ReplicatedDisk(Frozen, frozen=True, kw_only=True):
     """The nodes that have sent the pair which they had stored (doubt.py)."""
     content: str = "ext4"
     """The file system that the disk gets while it is blank, or "block"."""
+    woken_for: tuple[str, ...] = ()
+    """The nodes that were wanted when following.py last woke the hosts. Orders never depend on this."""
 
     def __repr__(self) -> str:
         """Leave out the secret."""
@@ -34,6 +42,23 @@ class ReplicatedDisk(Frozen, frozen=True, kw_only=True):
     @property
     def key(self) -> tuple[str, str]:
         return self.plugin_id, self.external_id
+
+    @property
+    def topologies(self) -> tuple[Topology, ...]:
+        return tuple(Topology({POOL_KEY: pool}) for pool in sorted(copy.pool for copy in self.pair.copies))
+
+
+class Pool(Frozen, frozen=True):
+    """The size and roughly the free space of a node's pool, in bytes."""
+
+    plugin_id: str
+    node_id: str
+    size: int
+    free: int
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return self.plugin_id, self.node_id
 
 
 class SeenCopy(Frozen, frozen=True, kw_only=True):
@@ -66,6 +91,9 @@ class Retired(Frozen, frozen=True):
     external_id: str
     copy: Copy
     port: int
+    index: int = 0
+    """The index of the replacement or the delete."""
+    erase: bool = False
 
     @property
     def disk(self) -> tuple[str, str]:

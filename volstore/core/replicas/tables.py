@@ -2,32 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
-from volstore.core.replicas.rows import HostCopies, ReplicatedDisk, Retired, SeenCopy
+from volstore.core.replicas.rows import HostCopies, Pool, ReplicatedDisk, Retired, SeenCopy
 from volstore.core.store.tables import Stored, Table
+from volstore.core.volumes.rows import Volume
 from volstore.protocol.replicas import Copy
 
 
 class Replicas(Table[tuple[str, str], ReplicatedDisk]):
-    """The disks by plugin and external ID, with the hosts' `reports` by node and the `retired` copies by their ID.
+    """The disks by plugin and external ID, with the hosts' `reports` by node, the `retired` copies by their ID, and
+    the `pools` by plugin and node."""
 
-    There are no more disks than ports, so a scan is cheap.
-    """
-
-    __slots__ = ("reports", "retired")
+    __slots__ = ("_by_node", "pools", "reports", "retired")
 
     def __init__(self) -> None:
         super().__init__("replicas", ReplicatedDisk, lambda row: row.key)
         self.reports: Table[str, HostCopies] = Table("copy_reports", HostCopies, lambda row: row.node_id)
         self.retired: Table[str, Retired] = Table("retired_copies", Retired, lambda row: row.copy.id)
+        self.pools: Table[tuple[str, str], Pool] = Table("copy_pools", Pool, lambda row: row.key)
+        self._by_node: dict[str, set[tuple[str, str]]] = {}
+
+    @property
+    def used(self) -> bool:
+        return bool(self.rows or self.retired.rows or self.reports.rows or self.pools.rows)
 
     def stored(self) -> Iterator[Stored]:
-        for table in (self, self.reports, self.retired):
+        for table in (self, self.reports, self.retired, self.pools):
             yield Stored(table, table.load, bool(table))
 
+    def of(self, volume: Volume) -> ReplicatedDisk | None:
+        return self.get((volume.plugin_id, volume.external_id))
+
+    def node_ids(self) -> Collection[str]:
+        """The nodes that have a copy, in no order."""
+        return self._by_node.keys()
+
     def on_node(self, node_id: str) -> list[ReplicatedDisk]:
-        return [row for row in self if row.pair.is_on(node_id)]
+        return [self.rows[key] for key in sorted(self._by_node.get(node_id, ()))]
 
     def retired_on(self, node_id: str) -> list[Retired]:
         return [row for row in self.retired if row.copy.node_id == node_id]
@@ -36,3 +48,20 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
         """Return what the copy's host has last said about it, or None if its last report didn't have the copy."""
         report = self.reports.get(copy.node_id)
         return None if report is None else report.copies.get(copy.id)
+
+    def remove(self, key: tuple[str, str]) -> ReplicatedDisk:
+        self._unindex(self.rows[key])
+        return super().remove(key)
+
+    def _set(self, key: tuple[str, str], row: ReplicatedDisk, frame: bytes) -> ReplicatedDisk | None:
+        if (old := super()._set(key, row, frame)) is not None:
+            self._unindex(old)
+        for copy in row.pair.copies:
+            self._by_node.setdefault(copy.node_id, set()).add(key)
+        return old
+
+    def _unindex(self, row: ReplicatedDisk) -> None:
+        for copy in row.pair.copies:
+            self._by_node[copy.node_id].remove(row.key)
+            if not self._by_node[copy.node_id]:
+                del self._by_node[copy.node_id]

@@ -17,6 +17,7 @@ from volstore.core.events import Event, HostChanged, NodeChanged, VolumeChanged
 from volstore.core.failover.rows import FenceDevice, VolumeFailover
 from volstore.core.failover.rules import is_automatic, mount_refusal
 from volstore.core.nodes.rows import Node
+from volstore.core.replicas import access as copies
 from volstore.core.rules import Refusal
 from volstore.core.standbys import one_writer
 from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby, standing_of
@@ -38,7 +39,7 @@ def obstacle(state: State, row: Standby) -> str:
     volume = state.volume(row.namespace, row.volume_id)
     if node is None or host is None or volume is None or host.boot_id != row.boot_id:
         return "it is gone"
-    if host.fenced or host.revoked:
+    if host.fenced or (host.revoked and not state.has(levels.REPLICAS)):
         return "its node is fenced"
     if state.failover.under_way(node.id):
         return "its node is being fenced"
@@ -61,6 +62,10 @@ def _obstacle_of(state: State, node: Node, volume: Volume) -> str:
     """Return why the node couldn't mount this volume, or "" if it could."""
     if mount_refusal(state, volume, node.id):
         return "its node has no fence device"
+    if why := copies.obstacle(state, volume, node.id):
+        return why
+    if copies.is_revoked(state, state.attachments.hosts.rows[node.id], volume):
+        return f"its node hasn't yet given up its earlier mount of volume {volume.id}"
     plugin = node.node_plugins.get(volume.plugin_id)
     if needs_no_plugin(state, volume, node.id):
         return ""

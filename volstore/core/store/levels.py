@@ -119,6 +119,8 @@ FORMER_DISKS_PRUNED = 11
 """A schedule also prunes its snapshots of the disks that reverts have taken from its volume."""
 PRUNING_AFTER_FAILURES = 11
 """A schedule also prunes after a snapshot that has failed, so that a shorter `keep` frees full storage."""
+REPLICAS = 11
+"""A plugin's disks can have two copies, and a host can lose a single disk without being fenced (replicas/)."""
 RESTORE_PAUSE = 11
 """After a recovery, as after a restore, nothing is destroyed unasked until failover is resumed (backups/pause.py)."""
 

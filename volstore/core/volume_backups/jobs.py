@@ -18,6 +18,7 @@ from volstore.core.lifecycle import operations, placement, texts
 from volstore.core.lifecycle.kinds import JobKind, NodeChoice, node_choice
 from volstore.core.lifecycle.rows import CANCELLED, FAILED, CallResult, JobOperation, VolumeOperation
 from volstore.core.nodes.rows import reported
+from volstore.core.replicas import access as copies
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.volume_backups.rows import Repository
@@ -108,9 +109,9 @@ def _best(state: State, job: VolumeOperation, node_ids: Iterable[str]) -> str:
 def _could_mount(state: State, volume: Volume, node_id: str) -> bool:
     node, host = state.node(node_id), state.attachments.host(node_id)
     seen = node.node_plugins.get(volume.plugin_id) if node is not None else None
-    if seen is None or not seen.healthy or host is None or host.draining or host.revoked:
+    if seen is None or not seen.healthy or host is None or host.draining or copies.is_revoked(state, host, volume):
         return False
-    if mount_refusal(state, volume, node_id):
+    if mount_refusal(state, volume, node_id) or copies.obstacle(state, volume, node_id):
         return False
     if volume.topologies:
         return reaches(placement.topology_of(state, node_id, volume.plugin_id), volume.topologies)

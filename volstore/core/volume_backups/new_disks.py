@@ -8,6 +8,8 @@ from volstore.core.classes.use import class_of
 from volstore.core.kept.commands import copy_of
 from volstore.core.lifecycle import creating, lives, names, operations, parameters, placement
 from volstore.core.lifecycle.rows import VolumeOperation
+from volstore.core.replicas import disks as replicated_disks
+from volstore.core.replicas.rows import HOSTS
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, restoring, settings
@@ -43,7 +45,7 @@ def _checked(state: State, create: VolumeOperation | Refusal) -> VolumeOperation
 
 def like(state: State, volume: Volume, for_id: str, size: int, node_id: str) -> VolumeOperation | Refusal:
     """Plan a disk with the definition of `volume`, of at least its size. Unless `node_id` says otherwise, a local disk
-    is made on the same host, if that host is up."""
+    is made on the same host, if that host is up. A replicated disk goes to the hosts that have the copies now."""
     if refusal := parameters.revert_refusal(volume):
         return refusal
     disk, given = state.lifecycle.disk_of(volume), copy_of(state, volume, "", {})
@@ -57,7 +59,11 @@ def like(state: State, volume: Volume, for_id: str, size: int, node_id: str) -> 
     )
     home = state.node(disk.home) if disk is not None else None
     node_id = node_id or (home.id if home is not None and home.status == "ready" else "")
+    if (replicated := state.replicas.of(volume)) is not None:
+        given = replace(given, parameters={key: value for key, value in given.parameters.items() if key != HOSTS})
     create = creating.planned(state, given, "", (), node_id)
+    if replicated is not None and not isinstance(create, Refusal):
+        create = replicated_disks.beside(create, replicated)
     if disk is not None and not isinstance(create, Refusal):
         create = replace(create, class_name=disk.class_name, root=disk.root)
     return _checked(state, create)

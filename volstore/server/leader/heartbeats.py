@@ -4,7 +4,8 @@ Heartbeats aren't written to the log, so only the leader knows them. Only a miss
 marks the node `down`. A new leader, or a leader that was paused, has heard nobody. So it first gives every node time to
 send a heartbeat, as Nomad's leader does. Nothing here does I/O, and the caller passes the clocks.
 
-A host with a fence device has shorter time-outs than other nodes, because its services can't move until it is down.
+A host with a fence device or with copies of replicated volumes has shorter time-outs than other nodes, because its
+services can't move until it is down.
 """
 
 from __future__ import annotations
@@ -32,6 +33,9 @@ FAILOVER_PATIENCE = 300.0
 node without a node agent."""
 FENCED_TTL, FENCED_GRACE = 0.4, 0.8
 """A host with a fence device gets these fractions of the configured TTL and grace: by default 4 and 8 seconds."""
+COPIES_GRACE = 0.4
+"""A host with copies and without a fence device gets the same TTL, and this fraction of the grace. Calling it down too
+early costs little: nothing is switched off, and it keeps its volumes as long as DRBD reaches it."""
 FINDING_A_LEADER = 8.0
 """A node agent finds a new leader within so many seconds, even if it first tries three members that don't answer."""
 
@@ -94,6 +98,10 @@ class HeartbeatSettings(Struct, frozen=True):
         if state is None or state.attachments.host(node_id) is None:
             return Timing(ttl, self.grace, max(FAILOVER_PATIENCE, patience))
         if node_id not in state.failover.devices.rows:
+            if node_id in (with_copies := state.replicas.node_ids()):
+                ttl = max(FENCED_TTL * self.min_ttl, len(with_copies) / self.most_per_second)
+                grace = COPIES_GRACE * self.grace
+                return Timing(ttl, grace, max(ttl + grace, FINDING_A_LEADER))
             return Timing(ttl, self.grace, max(patience, FINDING_A_LEADER))
         if not knows_fencing(state, node_id):
             return Timing(ttl, self.grace, max(FAILOVER_PATIENCE, patience))

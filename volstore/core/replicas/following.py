@@ -1,0 +1,77 @@
+"""Keeps the hosts' work and the volumes' topologies in step with the rest of the registry.
+
+Many commands change what a host must do with a copy: a standby joins, a node goes down, failover is paused. They
+needn't know about copies, because `follow` runs after each command.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from volstore.core.events import Event, NodeChanged, Restored, VolumeChanged
+from volstore.core.lifecycle import lives
+from volstore.core.replicas import access, demand, disks, doubt, epochs
+from volstore.core.replicas.rows import Retired
+from volstore.core.state import State
+from volstore.protocol.replicas import CURRENT
+
+
+def follow(state: State, events: Iterable[Event]) -> None:
+    for event in events:
+        if isinstance(event, VolumeChanged) and event.new is not None and not event.claimants:
+            if (row := state.replicas.of(event.new)) is not None:
+                epochs.set_topologies(state, row)
+        elif isinstance(event, NodeChanged) and event.new is None:
+            _forget_node(state, event.id)
+        elif isinstance(event, Restored):
+            for row in state.replicas:
+                epochs.set_topologies(state, row)
+                disks.wake(state, row.pair.copies)
+    _follow_demand(state)
+    for retired in list(state.replicas.retired):
+        if (erase := _may_erase(state, retired)) != retired.erase:
+            state.replicas.retired.put(replace(retired, erase=erase))
+            disks.wake(state, [retired.copy])
+
+
+def _follow_demand(state: State) -> None:
+    """Wake a disk's hosts when another copy is wanted. While both copies are current and their hosts are up, only a
+    host's own attachment decides that, and its changes wake the host already. So such disks cost almost nothing."""
+    gone = {node_id for node_id in state.replicas.node_ids() if access.is_gone(state, node_id)}
+    for row in list(state.replicas):
+        first, second = row.pair.copies
+        wanted: tuple[str, ...] = ()
+        if first.state != CURRENT or second.state != CURRENT or first.node_id in gone or second.node_id in gone:
+            wanted = tuple(copy.node_id for copy in row.pair.copies if demand.is_wanted(state, row, copy.node_id))
+        if wanted != row.woken_for:
+            state.replicas.put(replace(row, woken_for=wanted))
+            disks.wake(state, row.pair.copies)
+
+
+def _may_erase(state: State, retired: Retired) -> bool:
+    """A replaced copy stays until the disk has two good copies again, as it is the last resort until then. After a
+    restore or a recovery, only a new delete erases anything before the pause ends (backups/pause.py)."""
+    row, pause = state.replicas.get(retired.disk), state.restore_pauses.get("")
+    if row is None:
+        return pause is None or retired.index > pause.index
+    if pause is not None or doubt.doubted_since(state, row):
+        return False
+    return row.pair.blank or not any(access.weakness(state, row, copy) for copy in row.pair.copies)
+
+
+def _forget_node(state: State, node_id: str) -> None:
+    """The node's copies stay in their pairs until they are replaced, because it may register again. But a disk that has
+    neither a volume nor a host left is forgotten."""
+    tables = state.replicas
+    if node_id in tables.reports.rows:
+        tables.reports.remove(node_id)
+    for retired in tables.retired_on(node_id):
+        tables.retired.remove(retired.copy.id)
+    for pool in [pool for pool in tables.pools if pool.node_id == node_id]:
+        tables.pools.remove(pool.key)
+    for row in tables.on_node(node_id):
+        has_host = state.node(row.pair.sides(node_id)[1].node_id) or any(old.disk == row.key for old in tables.retired)
+        if not has_host and lives.volume_on(state, *row.key) is None:
+            tables.remove(row.key)

@@ -1,0 +1,143 @@
+"""Chooses the hosts for new copies, and says whether a disk's hosts have room for it to grow."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from volstore.core.acl.callers import MOUNT
+from volstore.core.attachments.claiming import reaches
+from volstore.core.lifecycle.placement import topology_of
+from volstore.core.lifecycle.sizes import exactly
+from volstore.core.nodes.declared import declared_on
+from volstore.core.nodes.rows import reported
+from volstore.core.replicas import access
+from volstore.core.replicas.rows import HOSTS, POOL_KEY
+from volstore.core.rules import Refusal, quoted, short
+from volstore.core.state import State
+from volstore.core.usage.storage_board import FULL
+from volstore.core.volumes.rows import Topology, Volume
+
+LONGEST_TEXT = 256
+"""How many characters a copy's ID, pool or address may have."""
+_MOST_NAMED = 3
+
+
+class Place(NamedTuple):
+    """Where a new copy is to be."""
+
+    node_id: str
+    pool: str
+    address: str
+
+
+class Need(NamedTuple):
+    """What a disk asks of its hosts. If `within` has topologies, each host must be in one of them."""
+
+    plugin_id: str
+    namespace: str
+    size: int
+    within: tuple[Topology, ...] = ()
+
+
+def place_on(state: State, plugin_id: str, node_id: str) -> Place | None:
+    """Return the pool and the address that the node offers now, or None if it has no replicated storage."""
+    topology = topology_of(state, node_id, plugin_id) or Topology()
+    pool, address = (
+        (topology.segments or {}).get(POOL_KEY, ""),
+        declared_on(state, node_id, plugin_id, "").replicates_on,
+    )
+    return Place(node_id, pool, address) if address and 0 < len(pool) <= LONGEST_TEXT else None
+
+
+def _too_small(state: State, plugin_id: str, node_id: str, size: int) -> str:
+    """Pools are thin, so all their disks together may be larger than they are. But each disk alone must fit."""
+    pool = state.replicas.pools.get((plugin_id, node_id))
+    if pool is None or size <= pool.size:
+        return ""
+    return f"has a pool of {pool.size >> 20} MiB, which is too small for {exactly(size)}"
+
+
+def _offer(state: State, need: Need, node_id: str) -> Place | str:
+    """Return the node's place for a new copy, or why it has none. The text continues "node X"."""
+    node, host = state.node(node_id), state.attachments.host(node_id)
+    place, pool = place_on(state, need.plugin_id, node_id), state.replicas.pools.get((need.plugin_id, node_id))
+    if node is None or host is None or place is None:
+        return "has no replicated storage"
+    may_mount = not state.access.tokens.rows or state.access.acl_of_node(node_id).allows(MOUNT, need.namespace)
+    is_outside = need.within and not reaches(topology_of(state, node_id, need.plugin_id), need.within)
+    faults = {
+        "is fenced": host.fenced or state.failover.under_way(node_id),
+        "doesn't answer": node.status != "ready" or state.failover.agent_fails(node_id),
+        "is drained or ineligible": host.draining or reported(node).ineligible,
+        f"has no healthy plugin {need.plugin_id}": not node.node_plugins[need.plugin_id].healthy,
+        f"may not mount the volumes of namespace {need.namespace}": not may_mount,
+        "is outside the required topology": is_outside,
+        "has a full pool": pool is not None and pool.size - pool.free >= FULL * pool.size,
+    }
+    fault = next((text for text, is_so in faults.items() if is_so), "")
+    return fault or _too_small(state, need.plugin_id, node_id, need.size) or place
+
+
+def _room(state: State, plugin_id: str, node_id: str) -> int:
+    """The bytes that would be free if the node's disks were full. New disks take no space yet, so the free space alone
+    would send a whole series of them to the same hosts."""
+    promised = sum(row.size for row in state.replicas.on_node(node_id) if row.plugin_id == plugin_id)
+    pool = state.replicas.pools.get((plugin_id, node_id))
+    return -promised if pool is None else min(pool.free, pool.size - promised)
+
+
+def choose(
+    state: State,
+    need: Need,
+    count: int,
+    *,
+    given: Sequence[str] = (),
+    preferred: Collection[str] = (),
+    but: Collection[str] = (),
+) -> list[Place] | Refusal:
+    """Return `count` places: those on the `given` nodes, then on `preferred` nodes, then where there is most room."""
+    others = [id for id in state.instances.node_ids(need.plugin_id)[1] if id not in given and id not in but]
+    others.sort(key=lambda id: (id not in preferred, -_room(state, need.plugin_id, id), id))
+    places, reasons = list[Place](), list[str]()
+    for node_id in (*given, *others):
+        offer = _offer(state, need, node_id)
+        if isinstance(offer, Place):
+            places.append(offer)
+        elif node_id in given:
+            return Refusal(409, f"node {short(node_id)} can't take a copy: it {offer}")
+        else:
+            reasons.append(f"node {node_id} {offer}")
+        if len(places) == count:
+            return places
+    why = "; ".join(reasons[:_MOST_NAMED]) or "give another host such storage with volstore setup node --replicated"
+    return Refusal(409, f"a replicated volume needs two hosts with working replicated storage: {why}")
+
+
+def named_hosts(state: State, volume: Volume) -> list[str] | Refusal:
+    """Return the IDs of the two nodes that the volume's parameter names, or none if it lacks the parameter."""
+    if (text := volume.parameters.get(HOSTS)) is None:
+        return []
+    words, found = [word.strip() for word in text.split(",")], []
+    nodes = list(filter(None, map(state.node, state.instances.node_ids(volume.plugin_id)[1])))
+    for word in words if len(words) == 2 and all(words) else ():
+        ids = [node.id for node in nodes if node.id == word] or [node.id for node in nodes if node.name == word]
+        if len(ids) != 1:
+            problem = "is the name of several nodes: give an ID" if ids else "is no node with replicated storage"
+            return Refusal(400, f"validation: {HOSTS}: {quoted(word)} {problem}")
+        found += ids
+    if len(set(found)) != 2:
+        return Refusal(400, f'validation: {HOSTS} must name two different hosts, as in "a,b", and is {quoted(text)}')
+    return found
+
+
+def growth_refusal(state: State, volume: Volume, size: int) -> Refusal | None:
+    """DRBD grows a device only while both copies are connected and equal."""
+    if (row := state.replicas.of(volume)) is None:
+        return None
+    for copy in row.pair.copies:
+        if why := _too_small(state, row.plugin_id, copy.node_id, size):
+            return Refusal(409, f"validation: volume {volume.id} can't grow: node {copy.node_id} {why}")
+        if why := access.weakness(state, row, copy):
+            return Refusal(409, f"volume {volume.id} can't grow now: its copy on node {copy.node_id} {why}")
+    return None
