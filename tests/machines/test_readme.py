@@ -1,42 +1,75 @@
-"""The quick start and the README's real cluster, as printed, on fresh guests. The server s1 runs in the hub."""
+"""The README's PostgreSQL on three hosts loses no commit at a fault, and returns to two current copies by itself."""
 
-import re
-from functools import partial
+import shutil
 
-from tests.hosts.host import CHECKOUT
-from tests.machines.lab import at_once
+import pytest
 
-QUICK_START = (CHECKOUT / "docs/quickstart.md").read_text()
-README = (CHECKOUT / "README.md").read_text().split("\n## A real cluster\n")[1].split("\n## ")[0]
+from tests.machines import own_disk
+from tests.machines.three_hosts import ThreeHosts
+
+FAULTS = {
+    "power": (lambda host: host.power_cut(), lambda host: host.boot()),
+    "pause": (lambda host: host.pause(True), lambda host: host.pause(False)),
+    "cable": (lambda host: host.link(up=False), lambda host: host.link(up=True)),
+    "disk": (own_disk.fail, own_disk.restore),
+}
+CASES = [(role, fault) for role in ("holder", "standby") for fault in FAULTS]
+CASES += [("third", fault) for fault in ("power", "pause", "cable")]
 
 
-def commands_in(page):
-    """Each command that has a comment such as `# on a`, with that place."""
-    return re.findall(r"^(.*?) +# on (each node|s1|a|b)$", page, re.M)
+@pytest.fixture(scope="module")
+def three(cluster):
+    three = ThreeHosts(cluster)
+    three.boot()
+    three.make_cluster()
+    three.take_over_database()
+    three.run_service()
+    return three
 
 
-def test_a_container_finds_its_data_on_another_host_and_in_a_snapshot(own_cluster):
-    cluster = own_cluster
-    first_server, (setup, _), *steps = commands = commands_in(QUICK_START)
-    assert commands_in(README) == commands[:6], "the README prints the beginning of the quick start"
-    assert first_server == ("volstore setup server", "s1")  # the lab has done this
-    nas, *guests = at_once(cluster.nas, lambda: cluster.guest("a"), lambda: cluster.guest("b"))
-    assert nas.sh("cat /etc/exports") in QUICK_START
+def test_the_status_shows_two_current_copies(three):
+    three.settle()
+    assert three.follow(5).count("current") >= 2
 
-    def prepare(guest):
-        guest.import_busybox()
-        # A guest needs long for its first container, and a volume that no container takes within a minute is released.
-        guest.sh("podman run --rm busybox true")
-        return guest.sh(setup.replace("TOKEN", cluster.join_token))
 
-    for printed in at_once(*(partial(prepare, guest) for guest in guests)):
-        assert printed.splitlines()[-2:] == ["Plugin nfs is healthy", "Class nfs makes its volumes"]
-        assert "Warning" not in printed
-    outputs = {line: (cluster if place == "s1" else cluster.guest(place)).sh(line) for line, place in steps}
-    assert [output for line, output in outputs.items() if " cat " in line] == ["hello\n", "hello\n"]
+@pytest.mark.parametrize(("role", "fault"), CASES)
+def test_one_host_fails(three, role, fault):
+    holder, standby = three.settle()
+    victim = {"holder": holder, "standby": standby, "third": three.hosts["c"]}[role]
+    begin, end = FAULTS[fault]
+    begin(victim)
+    try:
+        three.serves(standby if victim is holder and fault != "disk" else holder)
+    finally:
+        end(victim)
+    three.settle()
 
-    read_db1 = next(line for line in outputs if " cat " in line)
-    assert guests[0].sh(read_db1) == "oops\n"
-    cluster.sh(re.search("`(volstore volume revert .*?)`", QUICK_START)[1])
-    assert guests[0].sh(read_db1) == "hello\n"
-    assert "No problems" in cluster.sh("volstore operator health")
+
+def test_the_holder_is_cut_off_while_the_third_host_is_paused(three):
+    """No majority of the servers is left, so the standby must wait."""
+    holder, standby = three.settle()
+    three.hosts["c"].pause(True)
+    holder.link(up=False)
+    try:
+        three.tools.stays(lambda: "ro:Secondary/" in three.on(standby, "cat /proc/drbd"), "the standby waits")
+        three.hosts["c"].pause(False)
+        three.serves(standby)
+    finally:
+        three.hosts["c"].pause(False)
+        holder.link(up=True)
+    three.settle()
+
+
+def test_a_backup_brings_back_a_dropped_table(three):
+    """This comes last, because the revert discards the commits since the backup."""
+    for program in ("restic", "rclone"):
+        if shutil.which(program) is None:
+            pytest.skip(f"there is no {program}")
+    three.settle()
+    three.start_backup_target()
+    before = three.committed()
+    three.follow(6)
+    three.sql("drop table rows")
+    three.follow(7)
+    three.commits()
+    assert before <= set(three.sql("select number from rows"))

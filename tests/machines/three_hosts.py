@@ -1,0 +1,180 @@
+"""The README's real cluster on three guests, each of which is a server and a node. A client in the hub inserts rows
+all the time, and notes each commit.
+
+The commands come from the README, with these differences. The lab has done step 1. Sizes are smaller, and a and b have
+the spare disk that the README offers, so that it can fail. No image can be pulled, so a stand-in runs the guests'
+PostgreSQL. The backups go to a REST server in the hub.
+"""
+
+import json
+import re
+import shlex
+import subprocess
+from functools import partial
+
+from tests.hosts.host import CHECKOUT
+from tests.machines import own_disk
+from tests.machines.lab import HUB, at_once
+from tests.machines.replicas import Replicas
+
+README = (CHECKOUT / "README.md").read_text().split("\n## A real cluster\n")[1].split("\n## ")[0]
+STEPS = re.split(r"^\*\*\d\. ", README, flags=re.M)
+ADDRESS = "10.0.0.50"
+_PLACES = {"each host": ["abc"], "a": ["a"], "c": ["c"], "b, then on c": ["b", "c"]}
+_PROGRAMS, _DATA = "/usr/lib/postgresql/15/bin", "/var/lib/postgresql/data"
+_AS_POSTGRES = "/usr/bin/setpriv --reuid postgres --regid postgres --clear-groups"
+_IMAGE = "".join(f"-v {path}:{path}:ro " for path in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group")) + "pg"
+_START = f"chown postgres {_DATA}; chmod 700 {_DATA}; exec {_AS_POSTGRES} {_PROGRAMS}/postgres -D {_DATA}"
+# Each file costs an emulated guest much time, so the hub makes the database, and drops its templates.
+_NEW_DATABASE = f"""cd /var/tmp; rm -rf data
+{_PROGRAMS}/initdb -N -k --no-locale --wal-segsize 1 -A trust data >&2; cd data
+echo 'host all all all trust' >>pg_hba.conf
+cat >postgresql.conf <<END
+listen_addresses = '*'
+unix_socket_directories = ''
+shared_buffers = 16MB
+max_wal_size = 16MB
+dynamic_shared_memory_type = mmap
+recovery_init_sync_method = syncfs
+END
+{_PROGRAMS}/postgres --single -D . postgres >&2 <<END
+update pg_database set datistemplate = false
+drop database template0
+drop database template1
+create table rows as select 0::bigint as number
+END
+tar -c ."""
+# A connection to a host that hangs or is off would never end, so each connection gets 15 s.
+_CLIENT = """while sleep 1; do
+    while sleep 0.3; do echo "insert into rows values ($(date +%s%N)) returning number;"; done | timeout 15 {psql}
+done 2>/dev/null >>{noted}"""
+
+
+def commands_of(step):
+    """Each command of a step, with its turns. A turn has the names of the hosts that run the command side by side."""
+    found = re.findall(r"^(.*?) +# on (.*)$", STEPS[step].replace("\\\n", ""), re.M)
+    assert found, f"step {step} of the README has no commands"
+    return [(command, _PLACES[place]) for command, place in found]
+
+
+class ThreeHosts:
+    """`cluster` must be new. Only its guests are used."""
+
+    def __init__(self, cluster):
+        self.cluster, self.lab = cluster, cluster.lab
+        self.tools = Replicas(cluster)
+        self.hosts, self.on, self.until = self.tools.hosts, self.tools.on, self.tools.until
+        self._words = {
+            "10GiB": "256MiB",
+            "postgres:17": _IMAGE,
+            "s3:https://s3.example/backups --secrets-file s3.env": f"rest:http://{HUB}:8000/",
+            " --watch": "",
+        }
+        self._noted = self.lab.work / "committed"
+        connection = f"'host={ADDRESS} connect_timeout=5 user=postgres'"
+        self._psql = f"{shlex.join(self.lab.debian)} {_PROGRAMS}/psql -qAt -v ON_ERROR_STOP=1 {connection}"
+
+    def follow(self, step):
+        """Runs a step's commands, except those that need the internet. Returns what the last one has printed."""
+        for command, turns in commands_of(step):
+            for names in () if command.startswith(("docker pull", "curl")) else turns:
+                printed = "".join(at_once(*(partial(self._type, name, command) for name in names)))
+                for role, token in re.findall(r"setup (server|node) --join (\S+)", printed):
+                    self._words.setdefault(f"{role.upper()}_TOKEN", token)
+        return printed
+
+    def _type(self, name, command):
+        for word, ours in {**self._words, "50GiB": "1GiB" if name == "c" else "vg0"}.items():
+            command = command.replace(word, ours)
+        with self.tools.explaining():
+            return self.hosts[name].sh(command, timeout=400)
+
+    def boot(self):
+        def boot_one(name):
+            self.hosts[name] = self.cluster.guest(name)
+            own_disk.install(self.hosts[name])
+
+        self.cluster.kill_server()
+        self.pack_database()
+        at_once(*(partial(boot_one, name) for name in "abc"))
+
+    def pack_database(self):
+        """The archive reaches the guests on a shared disk."""
+        making = f"{shlex.join(self.lab.debian)} {_AS_POSTGRES} sh -ec {shlex.quote(_NEW_DATABASE)}"
+        self.lab.in_hub(f"{making} 1<>{self.cluster.shared_disks[0]}")
+
+    def make_cluster(self):
+        self.follow(2)
+        for file in ("ca.pem", "admin-token"):
+            (self.lab.work / file).write_text(self.on(self.hosts["a"], f"cat /etc/volstore/{file}"))
+
+    def take_over_database(self):
+        change = shlex.quote(f"CMD {json.dumps(['/bin/sh', '-ec', _START])}")
+        importing = f"systemctl start docker; docker import -c {change} /busybox.tar pg"
+        at_once(*(partial(self.on, host, importing) for host in self.hosts.values()))
+        unpacking = "tar -xf /dev/disk/by-id/virtio-shared0 -C /var/lib/docker/volumes/old/_data"
+        self.on(self.hosts["a"], f"docker create --name db -v old:{_DATA} {_IMAGE}; {unpacking}")
+        self.follow(3)
+
+    def run_service(self):
+        unit = re.search(r"^```ini\n(.*?)^```$", STEPS[4], re.M | re.S)[1]
+        for host in self.hosts.values():
+            host.write("/etc/systemd/system/pg.service", unit.replace("postgres:17", _IMAGE))
+        self.follow(4)
+        at_once(*(partial(self.on, host, "sync -f /etc") for host in self.hosts.values()))
+        self._noted.write_text("0\n")  # This row was in the Docker volume.
+        self.lab.start_in_hub(["bash", "-c", _CLIENT.format(psql=self._psql, noted=self._noted)])
+
+    def start_backup_target(self):
+        (target := self.lab.work / "backups").mkdir(exist_ok=True)
+        self.lab.start_in_hub(["rclone", "serve", "restic", f"--addr={HUB}:8000", target], stderr=subprocess.DEVNULL)
+        for host in self.hosts.values():
+            self.on(host, "install /opt/restic/restic /usr/local/bin/")
+
+    def get(self, path):
+        """Asks the server on c, and outlasts an election."""
+        curl = "curl -sS --fail -m 15 --retry 8 --retry-delay 3 --retry-all-errors --cacert ca.pem -o answer"
+        self.tools.hub(f"""{curl} -H "X-Nomad-Token: $(cat admin-token)" 'https://10.0.0.13:4646{path}'""")
+        return json.loads((self.lab.work / "answer").read_text())
+
+    def sql(self, query):
+        return self.tools.hub(f"{self._psql} -c {shlex.quote(query)}").split()
+
+    def committed(self):
+        return set(self._noted.read_text().split("\n")[:-1])
+
+    def has_address(self, host):
+        return f"{ADDRESS}/" in self.on(host, "ip -o address")
+
+    def commits(self):
+        before = len(self.committed())
+        self.until(lambda: len(self.committed()) > before + 5, "the client commits")
+
+    def serves(self, host):
+        """Waits until the client commits on this host, and checks that no commit is lost."""
+        self.until(lambda: self.has_address(host), f"{host.name} has the address")
+        self.commits()
+        lost = self.committed() - set(self.sql("select number from rows"))
+        assert not lost, f"{len(lost)} commits are lost"
+
+    def settle(self):
+        """Waits for two current copies, a holder and a standby. Returns those two hosts."""
+        seen = {}
+
+        def roles():
+            seen.update(copies=self.get("/v1/volume/csi/pg/copies")["Copies"], queue=self.get("/v1/standbys"))
+            fit = {row["State"]: self.hosts[row["NodeName"]] for row in seen["queue"] if not row["Obstacle"]}
+            if [copy["State"] for copy in seen["copies"]] != ["current"] * 2 or set(fit) != {"holding", "waiting"}:
+                return None
+            in_step = "ro:Primary/Secondary ds:UpToDate/UpToDate" in self.on(fit["holding"], "cat /proc/drbd")
+            return in_step and (fit["holding"], fit["waiting"])
+
+        try:
+            holder, standby = self.until(roles, "two current copies, a holder and a standby")
+        except AssertionError as error:
+            error.add_note(f"{seen}\n{self.get('/v1/operator/health')['Details']}")
+            raise
+        self.serves(holder)
+        self.until(lambda: not self.has_address(standby), f"{standby.name} has given up the address")
+        self.until(lambda: not self.tools.succeeds(standby, "pgrep -x postgres"), "only the holder runs PostgreSQL")
+        return holder, standby
