@@ -28,6 +28,7 @@ from tests.bench import (
     measuring,
     mounts,
     peers,
+    replicas,
     report,
     storage,
 )
@@ -56,6 +57,7 @@ PARTS = {
     "creates": Part(creates.rows, "the driver alone"),
     "containers": Part(containers.rows),
     "hosts": Part(hosts.rows),
+    "replicas": Part(replicas.rows, "DRBD by hand"),
     "compose": Part(compose.rows),
     "large": Part(large.rows),
     "growth": Part(growth.rows, "against"),

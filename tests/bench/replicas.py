@@ -1,0 +1,169 @@
+"""Replicated volumes in emulated guests: the time of a failover, the cost of a write, and the cost of idle volumes.
+
+The servers run in the lab's hub, at full speed. Each case takes a started `Replicas`, and leaves its volume settled.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import time
+from collections.abc import Iterator
+from functools import partial
+from statistics import median
+
+from tests.bench.options import Options
+from tests.bench.report import Row, short
+from tests.machines import image
+from tests.machines.cluster import Cluster
+from tests.machines.lab import HUB, Lab, at_once
+from tests.machines.replicas import PATIENCE, Replicas
+from volstore.protocol.replicas import PORTS
+
+_BY_HAND = PORTS.start - 100
+"""The device number and the port of the DRBD that volstore doesn't manage."""
+_SET_UP_BY_HAND = """pool=$(lvs --noheadings -S segtype=thin-pool -o lv_name vg0 | xargs)
+lvcreate -y -V 64M -n hand vg0/$pool; lvcreate -y -L 4M -n hand-meta vg0
+drbdmeta --force {number} v08 /dev/vg0/hand-meta flex-external create-md
+drbdmeta {number} v08 /dev/vg0/hand-meta flex-external apply-al
+drbdsetup new-resource hand; drbdsetup new-minor hand {number} 0
+drbdsetup attach {number} /dev/vg0/hand /dev/vg0/hand-meta flexible
+drbdsetup connect hand ipv4:{own}:{number} ipv4:{other}:{number} --protocol=C"""
+# The metadata of many copies needs more room beside the thin pool than a guest's small disk has.
+_ADD_DISK = r"""[ ! -e /var/spare ] || exit 0
+truncate -s 512M /var/spare; vgextend vg0 $(losetup -f --show /var/spare)
+printf '[Service]\nExecStart=modprobe loop\nExecStart=losetup -f /var/spare\n' >>/etc/systemd/system/own-disk.service"""
+_SERVER_PORTS = {"a": 4656, "b": 4666}
+
+
+def writes(replicas: Replicas, rounds: int) -> list[Row]:
+    """The DRBD by hand has its default settings, in the same thin pools. The two take turns at going first."""
+    first, second = hosts = replicas.settle()
+    volume, device = replicas.create("speed", hosts), f"/dev/drbd{_BY_HAND}"
+    for host, other in ((second, first), (first, second)):
+        replicas.stop_writer(host)
+        replicas.on(host, _SET_UP_BY_HAND.format(number=_BY_HAND, own=host.address, other=other.address))
+    replicas.until(lambda: f"{_BY_HAND}: cs:Connected" in first.sh("cat /proc/drbd"), "the DRBD by hand connects")
+    replicas.on(first, f"drbdsetup new-current-uuid {_BY_HAND} --clear-bitmap; drbdsetup primary {_BY_HAND}")
+    replicas.on(first, f"volstore mount {volume} /srv/ours; mkdir -p /srv/hand")
+    replicas.on(first, f"mkfs.ext4 -q -b $(stat -fc %S /srv/ours) {device}; mount {device} /srv/hand")
+    found = []
+    for size, block, count in (("4 KiB", "4k", 100), ("1 MiB", "1M", 8)):
+        times = {"ours": [], "hand": []}
+        for turn in range(rounds + 1):
+            for place in sorted(times, reverse=turn % 2 == 1):
+                words = f"of=/srv/{place}/file bs={block} count={count} oflag=direct,dsync conv=notrunc"
+                said = replicas.on(first, f"dd if=/dev/zero {words}")
+                times[place].append(float(re.search(r"([\d.]+) s,", said)[1]) * 1000 / count)
+        ours, by_hand = (taken[1:] for taken in times.values())  # The first round allocates the blocks.
+        spread = f"{short(min(ours))} to {short(max(ours))} ms in {rounds} rounds"
+        found.append(Row(f"a synced write of {size}", median(ours), " ms", median(by_hand), most=1.05, note=spread))
+    replicas.on(first, f"umount /srv/hand; volstore unmount {volume}")
+    for host in hosts:
+        replicas.on(host, "drbdsetup down hand; udevadm settle; lvremove -y vg0/hand vg0/hand-meta")
+        replicas.start_writer(host)
+    replicas.destroy(volume)
+    replicas.settle()
+    return found
+
+
+def start_server_of(cluster: Cluster, name: str) -> None:
+    """Starts a further server in the hub. It has the name of a host, as the server on that host would."""
+    folder, joining = cluster.lab.work / f"server-{name}", ""
+    if not folder.exists():
+        joining = "--join " + cluster.api("PUT", "/v1/join/token", {"Role": "server", "TTL": "1h"})["Token"]
+    cluster.sh(
+        f"volstore setup server --dir {folder} --name {name} --host {HUB} --port {_SERVER_PORTS[name]} {joining}"
+    )
+
+
+def make_leader(replicas: Replicas, name: str) -> int:
+    """Returns the process ID of the server of this host, which then leads. The cluster keeps its three servers."""
+    cluster = replicas.cluster
+    for each in _SERVER_PORTS:
+        start_server_of(cluster, each)
+
+    def leads():
+        cluster.run(f"volstore operator raft transfer-leadership --peer-id {name}")
+        return cluster.api("GET", "/v1/status/leader") == f"{HUB}:{_SERVER_PORTS[name] + 1}"
+
+    replicas.until(leads, f"the server {name} leads")
+    return int((replicas.lab.work / f"server-{name}/volstore.pid").read_text())
+
+
+def _one_failover(replicas: Replicas, *, leads: bool) -> float:
+    old, new = replicas.settle()
+    if leads:
+        server = make_leader(replicas, old.name)
+        replicas.stays(lambda: not replicas.is_down(old), "the new leader hears the holder", 15)
+        os.kill(server, signal.SIGSTOP)  # A killed server would close its connections, unlike one without power.
+    began, before = time.monotonic(), len(replicas.records())
+    old.power_cut()
+    with replicas.explaining():
+        while not any(record.host == new.name for record in replicas.records()[before:]):
+            assert time.monotonic() < began + PATIENCE, f"{new.name} doesn't take over"
+            time.sleep(0.1)
+    seconds = time.monotonic() - began
+    if leads:
+        os.kill(server, signal.SIGKILL)
+    old.boot()
+    if leads:
+        start_server_of(replicas.cluster, old.name)
+    replicas.settle()
+    return seconds
+
+
+def failover(replicas: Replicas, rounds: int, *, leads: bool = False) -> list[Row]:
+    """The budget doesn't count the guest's own `mount`. The figure does, and the start of the writer too."""
+    seconds = [_one_failover(replicas, leads=leads) for _ in range(rounds)]
+    case = "from a power cut to the first write on the other host" + (", if the leader dies too" if leads else "")
+    return [Row(case, median(seconds), " s", most=15, note=f"runs: {', '.join(map(short, seconds))} s")]
+
+
+def _busy(host, seconds: int) -> tuple[float, float]:
+    """The percentages of a core that the whole guest and volstore's services use."""
+    look = "cat /proc/uptime /sys/fs/cgroup/system.slice/volstore*.service/cpu.stat"
+    looks = [
+        (*map(float, text.split()[:2]), sum(map(int, re.findall(r"usage_usec (\d+)", text))) / 1e6)
+        for text in host.sh(f"{look}; echo =; sleep {seconds}; {look}").split("=")
+    ]
+    passed, unused, ours = (after - before for before, after in zip(*looks, strict=True))
+    return 100 * (1 - unused / passed), 100 * ours / passed
+
+
+def idle(replicas: Replicas, count: int = 50, seconds: int = 60) -> list[Row]:
+    """The volumes are connected and unmounted, and stay afterwards. The figures are those of the costlier host."""
+    hosts = replicas.settle()
+    for host in reversed(hosts):
+        replicas.stop_writer(host)
+        replicas.on(host, _ADD_DISK)
+    with_one, _ = max(at_once(*(partial(_busy, host, seconds // 2) for host in hosts)))
+    volumes = [f"idle{number}" for number in range(1, count)]
+    for volume in volumes:
+        replicas.hub(f"volstore volume create {volume} --class replicated --size 8MiB --hosts a,b")
+    for volume in volumes:
+        replicas.in_step(volume)
+    whole, ours = max(at_once(*(partial(_busy, host, seconds) for host in hosts)))
+    asking = "grep VmRSS /proc/$(systemctl show -P MainPID volstore-node)/status"
+    memory = max(int(replicas.on(host, asking).split()[1]) for host in hosts) / 1024
+    for host in hosts:
+        replicas.start_writer(host)
+    replicas.settle()
+    note = f"volstore's services: {short(ours)}%; the whole host with one volume: {short(with_one)}%"
+    return [
+        Row(f"a whole host with {count} unmounted volumes", whole, "% of a core", most=2, note=note),
+        Row("the memory of its node agent", memory, " MiB", most=64),
+    ]
+
+
+def rows(options: Options) -> Iterator[Row]:
+    if reason := image.lacking():
+        raise SystemExit(reason)
+    with Lab(image.build()) as lab:
+        replicas = Replicas(Cluster(lab))
+        replicas.start()
+        yield from writes(replicas, 3 * options.rounds)
+        yield from failover(replicas, options.rounds)
+        yield from failover(replicas, options.rounds, leads=True)
+        yield from idle(replicas, options.scaled(50))
