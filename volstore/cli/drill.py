@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import re
 import secrets
 import signal
 import time
@@ -31,6 +33,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 DEFAULT_SCENARIO = "leader-kill"
+REPLICATED = "replicated-failover"
 REPORTS = "volstore-drills"
 _DRAWN = "any server"
 _INTERRUPTED = {signal.SIGINT: 130, signal.SIGTERM: 143}
@@ -39,7 +42,7 @@ _INTERRUPTED = {signal.SIGINT: 130, signal.SIGTERM: 143}
 def _complete_scenario(ctx: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
     from volstore.drill.scenario import shipped
 
-    return [CompletionItem(name) for name in (*shipped(), *HOST_SCENARIOS) if name.startswith(incomplete)]
+    return [CompletionItem(name) for name in (*shipped(), *HOST_SCENARIOS, REPLICATED) if name.startswith(incomplete)]
 
 
 @click.command(
@@ -56,6 +59,7 @@ def _complete_scenario(ctx: click.Context, parameter: click.Parameter, incomplet
     metavar="FILE",
     help="An existing cluster, with the commands for each fault.",
 )
+@click.option("--hosts", metavar="A,B", help=f"For {REPLICATED}: you break A, and B takes over.")
 @click.option("--yes-break-it", is_flag=True, help="With --cluster: really break it.")
 @click.option("--dry-run", is_flag=True, help="Only print what would be done.")
 @click.option(
@@ -77,6 +81,7 @@ def drill(
     scenario: str,
     nodes: int | None,
     cluster: Path | None,
+    hosts: str | None,
     yes_break_it: bool,
     dry_run: bool,
     seed: int | None,
@@ -94,6 +99,9 @@ def drill(
     The scenarios host-… need root. They run a service under `volstore run` on three throw-away hosts, and take its host
     away.
 
+    replicated-failover writes to a scratch volume on two of your real hosts, and asks you to pull the first one's plug.
+    Run it on another machine, with a management token and ssh as root to both.
+
     \b
     Exit codes: 0 passed, 1 an objective was missed or a promise broken,
     2 wrong arguments, 130 interrupted (healed and stopped).
@@ -105,8 +113,15 @@ def drill(
     if listed:
         _list()
         return 0
+    has_options_for_servers = yes_break_it or any(option is not None for option in (nodes, cluster, seed, minutes))
+    if scenario == REPLICATED:
+        if has_options_for_servers:
+            raise click.UsageError(f"{scenario} takes only --hosts, --report, --json and --dry-run")
+        return _run_replicated(_two_hosts(hosts), folder or _folder(scenario), dry_run=dry_run, as_json=as_json)
+    if hosts is not None:
+        raise click.UsageError(f"--hosts is only for {REPLICATED}")
     if scenario in HOST_SCENARIOS:
-        if yes_break_it or any(option is not None for option in (nodes, cluster, seed, minutes)):
+        if has_options_for_servers:
             raise click.UsageError(
                 f"{scenario} makes its own three hosts: it takes only --report, --json and --dry-run"
             )
@@ -155,6 +170,7 @@ def _list() -> None:
         objective = scenario.objective
         rows.append([scenario.name, *(_most(limit) for limit in (objective.write_outage, objective.read_outage))])
     rows += [[scenario.name, _most(scenario.outage), _most(None)] for scenario in HOST_SCENARIOS.values()]
+    rows.append([REPLICATED, _most(None), _most(None)])
     table(["Scenario", "Write outage", "Read outage"], rows)
 
 
@@ -274,18 +290,57 @@ def _run_on_hosts(scenario: HostScenario, folder: Path, *, dry_run: bool, as_jso
         result = _interruptibly(lambda: rehearse(scenario, folder, complain if as_json else echo), folder)
     except (TargetError, OSError) as error:
         raise Failed(f"the drill could not run: {error}") from None
-    made = result._asdict() | {"checks": [asdict(check) for check in result.checks], "passed": result.passed}
+    return _report(scenario.name, result._asdict(), result.checks, folder, as_json=as_json)
+
+
+def _two_hosts(given: str | None) -> tuple[str, str]:
+    found = re.fullmatch(r"(\w[\w.-]*),(\w[\w.-]*)", given or "")
+    if found is None or found[1] == found[2]:
+        raise click.UsageError(f"{REPLICATED} needs the names of two different nodes, as in --hosts a,b")
+    return found[1], found[2]
+
+
+def _run_replicated(hosts: tuple[str, str], folder: Path, *, dry_run: bool, as_json: bool) -> int:
+    from volstore.cli.common import contexts
+    from volstore.client import ClientError, from_environment
+    from volstore.drill.replicated import rehearse
+    from volstore.drill.targets.target import TargetError
+
+    first, second = hosts
+    if first == os.uname().nodename:
+        raise click.UsageError(f"{first} is the host that will fail, so run the drill on another machine")
+    if dry_run:
+        echo(f"{REPLICATED} writes to a scratch volume on {first}. You break that host, and {second} takes over.")
+        return 0
+    try:
+        connection = from_environment(os.environ, {}, contexts.in_use(os.environ, {}))
+        folder.mkdir(parents=True, exist_ok=True)
+        result = _interruptibly(
+            lambda: rehearse(connection, hosts, folder, complain if as_json else echo),
+            folder,
+            f"bring {first} back if you have broken it",
+        )
+    except (TargetError, ClientError, OSError) as error:
+        raise Failed(f"the drill could not run: {error}") from None
+    return _report(REPLICATED, result._asdict(), result.checks, folder, as_json=as_json)
+
+
+def _report(scenario: str, figures: dict[str, Any], checks: Sequence[Check], folder: Path, *, as_json: bool) -> int:
+    passed = all(check.passed for check in checks)
+    made = {"scenario": scenario, **figures, "checks": [asdict(check) for check in checks], "passed": passed}
     (folder / "result.json").write_text(json.dumps(made, indent=2) + "\n", encoding="utf-8")
     if as_json:
         print_json(made)
     else:
-        _tell(scenario.name, result.checks, result.passed, folder / "result.json")
-    return 0 if result.passed else 1
+        _tell(scenario, checks, passed, folder / "result.json")
+    return 0 if passed else 1
 
 
-def _interruptibly(rehearse: Callable[[], Coroutine[Any, Any, T]], folder: Path) -> T:
+def _interruptibly(
+    rehearse: Callable[[], Coroutine[Any, Any, T]], folder: Path, state: str = "everything is healed and stopped"
+) -> T:
     """Run the drill so that the first signal cancels it, and further signals don't disturb its clean-up. Raises Exit
-    after such an interrupt."""
+    after such an interrupt, whose message has `state`."""
     interrupts: list[signal.Signals] = []
 
     async def interruptible() -> T:
@@ -304,7 +359,7 @@ def _interruptibly(rehearse: Callable[[], Coroutine[Any, Any, T]], folder: Path)
     try:
         return asyncio.run(interruptible())
     except asyncio.CancelledError:
-        complain(f"Interrupted; everything is healed and stopped. The servers' logs are in {folder}")
+        complain(f"Interrupted; {state}. The logs are in {folder}")
         raise click.exceptions.Exit(_INTERRUPTED[interrupts[0]]) from None
 
 

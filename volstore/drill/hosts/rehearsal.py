@@ -52,10 +52,6 @@ class HostResult(NamedTuple):
     fenced: list[str]
     checks: list[Check]
 
-    @property
-    def passed(self) -> bool:
-        return all(check.passed for check in self.checks)
-
 
 async def rehearse(
     scenario: HostScenario, logs: Path, tell: Callable[[str], None], run_options: Sequence[str] = ()
