@@ -66,7 +66,7 @@ test-hosts: $(READY)
 	$(BIN)/python -m pytest -n 5 --dist loadfile tests/hosts $(ARGS)
 
 # Guests of qemu with Debian's own kernel, NFS, iSCSI and IPMI; as root on Debian 12. The first run builds their disk
-# (3 GB) beside that of test-hosts. `make test-machines ARGS="-m short_scenario"` runs the two scenarios of .ci/run.
+# (3 GB) beside that of test-hosts. `make test-machines ARGS="-m short_scenario"` runs the short scenarios of .ci/run.
 test-machines: export PYTHONDONTWRITEBYTECODE =
 test-machines: $(READY)
 	$(BIN)/python -m tests.machines.image
