@@ -258,6 +258,7 @@ async def test_commands_and_ids_are_completed(server: RecordedServer) -> None:
             "backup",
             "bin",
             "claim",
+            "copy",
             "create",
             "delete",
             "deregister",

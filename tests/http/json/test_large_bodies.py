@@ -499,6 +499,8 @@ def test_every_write_with_a_body_says_who_may_send_one() -> None:
     assert {one.name for one in writes if one.before_body is management} == {
         "setUpBackups",
         "scheduleBackups",
+        "replaceVolumeCopy",
+        "useVolumeCopy",
         "fenceNode",
         "putFenceDevice",
         "addFenceDevice",

@@ -64,6 +64,8 @@ BODIES: dict[str, Any] = {
     "scheduleBackups": {"Every": "6h"},
     "restoreVolumeBackup": {"Backup": "v"},
     "moveVolumeByCopy": {"NodeID": "v"},
+    "replaceVolumeCopy": {"Node": "a", "NewNode": "b"},
+    "useVolumeCopy": {"Node": "a", "Epoch": 1, "AcceptLoss": True},
     "revertVolume": {"Snapshot": "monday"},
     "setVolumeFacts": {"Protected": None},
     "putSnapshotSchedule": {"Every": "6h", "Keep": "7d"},

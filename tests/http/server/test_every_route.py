@@ -45,6 +45,7 @@ REFUSED = {
     "renewLease": 409,
     "forgetSnapshot": 404,
     **dict.fromkeys(("deleteKeptVolume", "emptyBin", "forgetKeptVolume", "revertVolume"), 404),
+    **dict.fromkeys(("readVolumeCopies", "replaceVolumeCopy", "useVolumeCopy"), 404),
     "putSnapshotSchedule": 501,
     **dict.fromkeys(("readBackupTarget", "readBackupPassword", "removeBackupTarget"), 404),
     **dict.fromkeys(("setUpBackups", "scheduleBackups", "backUpVolume", "checkVolumeBackups"), 409),
