@@ -140,3 +140,23 @@ async def test_the_token_file_is_read_as_saved_and_never_stops_the_agent(content
     identity = Identity(id="n", secret="s")
     async with Registry(("http://127.0.0.1:1",), identity, tls=None, token_file=tmp_path / "token") as registry:
         assert registry._token() == token
+
+
+async def test_a_host_with_copies_takes_its_waiting_requests_from_a_silent_member(monkeypatch):
+    waits = asyncio.Event()
+
+    async def send(self, server, request):
+        if server == "http://b:1":
+            return Answer(server, 200, {}, b'{"HeartbeatTTL": 15000000000}')
+        if "heartbeat" not in request.target:
+            waits.set()
+            await asyncio.Event().wait()
+        raise Unreachable("no answer")
+
+    monkeypatch.setattr(OverAiohttp, "send", send)
+    async with of_two_members() as registry, asyncio.timeout(10):
+        registry.has_copies = True
+        asking = asyncio.create_task(registry.ask("PUT", "/"))
+        await waits.wait()
+        assert await registry.heartbeat() == 2
+        assert (await asking).server == "http://b:1"

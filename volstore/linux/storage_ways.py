@@ -67,6 +67,8 @@ def of_disk(link: Path, sys: Path) -> Iterator[str]:
     disk = link.resolve()
     if (disk / "partition").exists():
         disk = disk.parent
+    if disk.name.startswith("drbd"):  # Each host has a copy on its own disks, so no other host can test these.
+        return
     for lower in sorted(disk.glob("slaves/*")):
         yield from of_disk(lower, sys)
     if name := _name_of(disk):

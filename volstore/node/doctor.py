@@ -22,6 +22,8 @@ from volstore.common.text_files import Unreadable, parse_toml, read_text
 from volstore.linux import mountinfo
 from volstore.linux.mountinfo import MountTable
 from volstore.node.backups import program
+from volstore.node.replicas.notes import Notes
+from volstore.protocol import replica_notes
 
 OK, WARNING, PROBLEM = "ok", "warning", "problem"
 OLDEST_KERNEL = (5, 3)
@@ -69,6 +71,7 @@ def examine(status: Mapping[str, Any] | str, control_socket: Path) -> Iterator[F
     if "podman" in installed:
         yield from _or_ok(podman_settings(_podman_files()), "podman", "it knows the plugin, and waits long enough")
     yield from _or_ok(fstab(Path("/etc/fstab"), Path("/sbin")), "fstab", "no line of type volstore lacks anything")
+    yield from copies(replica_notes.directory_of(control_socket))
     yield restic()
 
 
@@ -80,6 +83,23 @@ def kernel(release: str) -> Finding:
     if tuple(map(int, re.findall(r"\d+", release)[:2])) >= OLDEST_KERNEL:
         return Finding(OK, "kernel", f"Linux {release}")
     return Finding(PROBLEM, "kernel", f"Linux {release} is too old for the node agent", "install Linux 5.3 or later")
+
+
+def copies(directory: Path) -> Iterator[Finding]:
+    """Name the replicated disks that are frozen here. A host without copies gets no finding."""
+    try:
+        notes = Notes(directory).all
+    except OSError as error:
+        yield Finding(WARNING, "copies", f"can't read {directory}: {error.strerror}", "run this as root")
+        return
+    remedy = "let this host reach the servers; volstore operator health then says whether it needs a reset"
+    frozen = [
+        Finding(PROBLEM, "copies", f"disk {id} ({note.device}) is frozen, so its users hang", remedy)
+        for id, note in sorted(notes.items())
+        if note.frozen
+    ]
+    if notes:
+        yield from _or_ok(frozen, "copies", "no replicated disk is frozen")
 
 
 def restic() -> Finding:

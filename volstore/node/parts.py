@@ -18,6 +18,8 @@ from volstore.node.work import PollAgain, RegistryUnavailable, WorkSource, lease
 from volstore.protocol.work import Work
 
 REGISTRY_RETRY = Backoff(0.2, 10)
+COPIES_RETRY = Backoff(0.2, 1)
+"""A host with copies of replicated volumes tries again sooner, because a takeover may be waiting for it."""
 
 log = structlog.get_logger()
 
@@ -69,7 +71,7 @@ class WorkFeed:
                     log.warning("registry_unavailable", reason=str(error))
                 await retry.pause()
                 continue
-            retry.succeeded()
+            retry = Retry(COPIES_RETRY if work.replicas else REGISTRY_RETRY)
             index = work.index
             if seconds := self._pause():
                 await asyncio.sleep(seconds)

@@ -21,6 +21,7 @@ import structlog
 from volstore.common.retry import Backoff, Retry
 from volstore.common.tasks import wait_for
 from volstore.common.text import shortened
+from volstore.node.parts import COPIES_RETRY
 from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.registry import HEARTBEAT_SECONDS, NotKnown, Refused, Registry
 from volstore.node.work import RegistryUnavailable
@@ -136,6 +137,7 @@ class Registration:
                 if str(error) != self.problem:
                     log.warning("not_registered", reason=str(error))
                 self.problem = str(error)
+                retry.backoff = COPIES_RETRY if self._registry.has_copies else _RETRY
                 await retry.pause()
 
     async def _first_look(self) -> None:

@@ -11,7 +11,7 @@ import asyncio
 import json
 import socket
 import ssl
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +20,8 @@ import structlog
 from aiohttp.abc import AbstractResolver, ResolveResult
 
 from volstore.client import Answer, ClientError, Connection, segment
-from volstore.client.exchange import CONNECTING, request_of
+from volstore.client.errors import Unreachable
+from volstore.client.exchange import CONNECTING, Request, request_of
 from volstore.client.members import Members
 from volstore.client.over_aiohttp import OverAiohttp
 from volstore.common.text_files import Unreadable, parse_token, read_text
@@ -38,6 +39,9 @@ ANSWER_SECONDS = 15.0
 HEARTBEAT_SECONDS = 5.0
 """How long each server gets to answer a heartbeat. It is short, so that another server can get the heartbeat before the
 node counts as down."""
+COPIES_TTL = 2.0
+"""A host with copies of replicated volumes acts as if its heartbeats were due within so many seconds. Its volumes are
+frozen until it reaches a server, and only a heartbeat shows that the present server has died with the other copy."""
 _TEXT = 2048
 _NUMERIC = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
 
@@ -92,6 +96,33 @@ class _ResolverInChild(AbstractResolver):
         """There is nothing to close, because no child outlives its lookup."""
 
 
+class _Transport(OverAiohttp):
+    """If `is_impatient`, a heartbeat that a server doesn't answer ends all requests that wait for that server. They
+    then go to the next server, without using up their own time limits."""
+
+    def __init__(self, tls: ssl.SSLContext | None, is_impatient: Callable[[], bool]) -> None:
+        super().__init__(tls, resolver=_ResolverInChild())
+        self._is_impatient = is_impatient
+        self._waiting: dict[asyncio.Timeout, str] = {}
+
+    async def send(self, server: str, request: Request) -> Answer:
+        limit = asyncio.timeout(None)
+        try:
+            async with limit:
+                self._waiting[limit] = server
+                return await super().send(server, request)
+        except Unreachable:
+            if request.target.endswith("/heartbeat") and self._is_impatient():
+                for other, awaited in self._waiting.items():
+                    if other is not limit and awaited == server and other.when() is None:
+                        other.reschedule(0)
+            raise
+        except TimeoutError:
+            raise Unreachable(f"{server} has stopped answering") from None
+        finally:
+            del self._waiting[limit]
+
+
 class Registry:
     """Sends the node's requests to the URLs in `servers`. It is the node agent's `WorkSource` and its `Reports`. Open
     it with `async with`."""
@@ -101,7 +132,9 @@ class Registry:
     ) -> None:
         self.identity = identity
         self._token_file = token_file
-        self._transport = OverAiohttp(tls, resolver=_ResolverInChild())
+        self.has_copies = False
+        """Whether the latest work gives this node a copy of a replicated volume."""
+        self._transport = _Transport(tls, lambda: self.has_copies and len(self.servers) > 1)
         # The client must not wait and retry by itself. The node agent's loops have their own pauses, and tell users
         # meanwhile why they wait.
         self._members = Members(Connection(",".join(servers)), self._transport, patience=0)
@@ -200,6 +233,7 @@ class Registry:
         finally:
             self._poll_limit = None
         work = self._work_in(answer)
+        self.has_copies = bool(work.replicas)
         if work.restored_index != self._restored_index:
             self._restored_index = work.restored_index
             self.restored.set()
@@ -285,7 +319,7 @@ class Registry:
             raise Refused(answer.status, answer.text.strip()[:_TEXT], answer.reason)
         self.unknown.clear()
         self.known.set()
-        return _seconds(answer)
+        return self._ttl_in(answer)
 
     async def heartbeat(self, seconds: float = HEARTBEAT_SECONDS) -> float:
         """Send a heartbeat, and return the seconds within which the next is due. `seconds` is the time limit for each
@@ -301,7 +335,11 @@ class Registry:
         self._node_index = answer.json.get("NodeModifyIndex", 0)
         if self._node_index != before:
             self._end_poll(PollAgain("this node may have missed news"))
-        return _seconds(answer)
+        return self._ttl_in(answer)
+
+    def _ttl_in(self, answer: Answer) -> float:
+        seconds = float(answer.json.get("HeartbeatTTL", 0)) / 1e9
+        return min(seconds, COPIES_TTL) if self.has_copies else seconds
 
     def _token(self) -> str:
         """Return the token for a first registration, or "". The file is read each time, because it may be replaced, or
@@ -313,7 +351,3 @@ class Registry:
         except Unreadable as error:
             log.warning("token_file_unreadable", file=str(self._token_file), reason=str(error))
             return ""
-
-
-def _seconds(answer: Answer) -> float:
-    return float(answer.json.get("HeartbeatTTL", 0)) / 1e9

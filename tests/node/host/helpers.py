@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.csi.world import World, attachment, claim
+from volstore.linux import mountinfo
+from volstore.node.replicas.notes import Notes
+from volstore.protocol.replica_notes import SERVING, Note
 
 
 def disk(world: World, kind: str = "ext4") -> str:
@@ -34,3 +39,21 @@ def mount(world: World, name: str) -> Path:
 def release(world: World, name: str, *, force: bool = False) -> None:
     released = claim(path=str(world.user / "db"), released=True, force=force)
     world.want(attachment(released, external_id=name, state="leaving"))
+
+
+@contextlib.contextmanager
+def frozen(point: Path) -> Iterator[None]:
+    """Freeze the file system of a test's loop device. It is thawed even if `point` is unmounted meanwhile."""
+    table = mountinfo.read()
+    (shown,) = table.at(str(point))
+    assert shown.source.startswith("/dev/loop")
+    assert shown.is_of_a_disk
+    staging = next(mount.point for mount in table if mount.device == shown.device)
+    with subprocess.Popen(["sh", "-c", "read end; fsfreeze --unfreeze $0", staging], stdin=subprocess.PIPE):
+        subprocess.run(["fsfreeze", "--freeze", staging], check=True)
+        yield
+
+
+def write_note(directory: Path, external_id: str, **fields) -> None:
+    """Make a disk a replicated one, which serves unless `fields` say otherwise."""
+    Notes(directory).write(external_id, Note(minor=7800, copy_id="c", content="ext4", **{"state": SERVING} | fields))

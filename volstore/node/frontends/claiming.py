@@ -354,7 +354,9 @@ class Claiming:
                     await asyncio.sleep(_TOLD_SECONDS)
                     continue
                 if reason == refusals.FAILING_OVER:
-                    why = f"its host is down, and is being fenced, as its failover is automatic: {why}"
+                    why = (
+                        f"its host is down, and the volume is being taken from it, as its failover is automatic: {why}"
+                    )
             except RegistryUnavailable as error:
                 why, reason = f"the registry can't be asked: {error}", ""
             else:

@@ -187,7 +187,7 @@ class Host:
         return not any(mount.is_of_a_disk for mount in mounts)
 
     async def unmount_tree(self, path: str, *, force: bool = False) -> None:
-        """Unmount a path and everything below it, and remove the empty directories in it. Raises HostRefused.
+        """Unmount a path and everything below it, and remove its empty directories. Raises HostRefused and OSError.
 
         A plugin may have mounted on such a directory, and the copies of that mount in private namespaces end only when
         the directory is removed. With `force`, readers such as a hanging plugin don't prevent the unmount, where
@@ -195,7 +195,10 @@ class Host:
         """
         for point in (*reversed(self.table().below(path)), path):
             await self.unmount_all(point, detach=force and bool(self.table().at(point)) and self.may_detach(point))
-        _remove_empty_directories(Path(path))
+        # Ending such a copy may end its file system, which waits for the disk.
+        await in_reused_child(
+            partial(_remove_empty_directories, Path(path)), timeout_seconds=UNMOUNT_SECONDS, about=f"unmount {path}"
+        )
 
     async def make_read_only(self, path: str) -> None:
         mount = self.table().at(path)[-1]
@@ -257,3 +260,5 @@ def _remove_empty_directories(directory: Path) -> None:
     for inner in directory.glob("*"):
         if stat.S_ISDIR(inner.lstat().st_mode) and not any(inner.iterdir()):
             inner.rmdir()
+    if directory.is_dir() and not any(directory.iterdir()):
+        directory.rmdir()

@@ -69,7 +69,7 @@ class Job:
     def _mounts(self) -> list[str]:
         """Return the paths of the volume's mounts that are complete, and that the servers still want."""
         desired, record = self._reconciler.wanted.get(self._key), self._reconciler.records.get(self._key)
-        if desired is None or record is None or self._key in self._reconciler.revoked:
+        if desired is None or record is None or self._reconciler.why_taken(self._key):
             return []
         return [
             target.directory(self._reconciler.paths.target(self._key, claim.allocation_id))

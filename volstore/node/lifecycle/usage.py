@@ -163,7 +163,8 @@ class Usages:
             self._to_send.set()
 
     async def _ask(self, rpcs: frozenset[str], key: VolumeKey, measure: Measure, limit: float) -> Measure:
-        if not (allocation_id := self._target(key)):
+        # A call that hung on a frozen volume would hold up the measurements of the plugin's other volumes.
+        if not (allocation_id := self._target(key)) or self._reconciler.replicated.is_frozen(key):
             return measure
         desired, request = (
             self._reconciler.wanted[key],

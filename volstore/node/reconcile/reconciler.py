@@ -27,7 +27,7 @@ from volstore.csi.codes import DONE as CERTAIN
 from volstore.linux.mountinfo import MountTable, MountWatch
 from volstore.node.host.dead_mounts import DeadMounts
 from volstore.node.host.host import Host
-from volstore.node.parts import REGISTRY_RETRY
+from volstore.node.parts import COPIES_RETRY, REGISTRY_RETRY
 from volstore.node.plugins.plugins import Plugins
 from volstore.node.reconcile import observe, transitions
 from volstore.node.reconcile.observe import look
@@ -673,6 +673,7 @@ class Reconciler:
                 self._forgotten |= forgotten
                 if not retry.failures:
                     log.warning("report_not_taken", reason=str(error))
+                retry.backoff = COPIES_RETRY if self.work.replicas else REGISTRY_RETRY
                 await retry.pause()
                 self._to_report.set()
 

@@ -1,0 +1,250 @@
+"""A host that gives a disk up finds and kills all its users, and nobody else. A loop device stands for DRBD's."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import uuid
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.csi.agent_process import FileReports
+from tests.csi.world import PLUGIN, attachment, claim, needs_root, until
+from tests.node.host.helpers import disk, frozen, write_note
+from tests.node.reconcile.helpers import MAPS
+from volstore.linux import block_devices, cgroups, proc_stat, processes, syscalls
+from volstore.node.host.host import Host
+from volstore.node.plugins.plugins import Plugins
+from volstore.node.reconcile.paths import VolumeKey
+from volstore.node.reconcile.reconciler import Reconciler
+from volstore.node.reconcile.record_store import RecordStore
+from volstore.node.replicas.users import DeviceUsers, Use
+from volstore.node.settings import PluginSettings
+from volstore.protocol.replica_notes import CLOSED
+from volstore.protocol.work import Work
+
+pytestmark = [needs_root, pytest.mark.slow]
+
+IN_A_THREAD = """
+import ctypes, sys, threading
+def use():
+    assert ctypes.CDLL(None).unshare(0x400) == 0  # The thread gets its own table of files.
+    with open(sys.argv[1]):
+        print(flush=True)
+        sys.stdin.read()
+threading.Thread(target=use).start()
+"""
+WITHOUT_FIRST_THREAD = IN_A_THREAD + "ctypes.CDLL(None).pthread_exit(0)"
+LOCKS_ITS_MEMORY = """
+import ctypes, mmap, os, sys, threading, time
+mapped = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 0)
+address, libc = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(mapped))), ctypes.CDLL(None)
+print(flush=True)
+sys.stdin.readline()
+threading.Thread(target=libc.madvise, args=(address, 4096, 23)).start()  # MADV_POPULATE_WRITE
+while True:
+    libc.mprotect(address, 4096, 3)
+    time.sleep(0.01)
+"""
+IDLE = Use(mounted=True)
+
+
+class Lab:
+    """A reconciler in this process, with one volume."""
+
+    def __init__(self, world, stack):
+        self.world, self._stack, self.path = world, stack, world.user / "db"
+        self.reconciler = Reconciler(
+            Host(world.paths),
+            RecordStore(world.agent_settings.state),
+            partial(Plugins, {PLUGIN: PluginSettings(world.driver_settings.socket)}),
+            FileReports(world.agent_settings),
+            boot_id="boot",
+            notes=world.root / "notes",
+        )
+        self.users = DeviceUsers(self.reconciler)
+
+    async def mount(self, *, block=False):
+        self.key = VolumeKey(PLUGIN, self.world.block(self.world.root.name).name if block else disk(self.world))
+        await self.want(attachment_mode="block-device" if block else "file-system")
+        await self.until(lambda: self.world.state("a1") == "published")
+        number = block_devices.number_at(str(self.path)) or self.reconciler.table().at(str(self.path))[0].device
+        self.device = Path("/dev", processes.link(f"/sys/dev/block/{number}").rpartition("/")[2])
+        if not block:
+            (self.path / "data").write_bytes(bytes(4096))
+
+    async def want(self, *, released=False, **fields):
+        wanted = attachment(claim(path=str(self.path), released=released), external_id=self.key.external_id, **fields)
+        await self.reconciler.take_work(Work(index=self.world.want(), attachments=[wanted]), 0)
+
+    async def until(self, condition):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(30):
+                while not condition():
+                    await self.reconciler.news()
+        assert condition(), self.world.error()
+
+    def note(self, **fields):
+        write_note(self.world.root / "notes", self.key.external_id, **fields)
+
+    def start(self, *command):
+        process = self._stack.enter_context(subprocess.Popen(command, stdin=-1, stdout=-1, bufsize=0))
+        self._stack.callback(process.kill)
+        assert process.stdout.readline() == b"\n"
+        return process
+
+    def shell(self, script, *prefix):
+        return self.start(*prefix, "sh", "-ec", f"{script}; echo; exec cat")
+
+    def container(self, script):
+        try:
+            cgroup = cgroups.own_cgroup() / f"docker-{uuid.uuid4().hex * 2}.scope"
+        except OSError:
+            pytest.skip("there is no cgroup v2 to write to")
+        cgroup.mkdir()
+        self._stack.callback(cgroups.remove_cgroup, cgroup)
+        return self.shell(f"echo 0 > {cgroup}/cgroup.procs; {script}", "unshare", "-m")
+
+    def loop_on(self, file):
+        loop = subprocess.check_output(["losetup", "--find", "--show", file], text=True).strip()
+        self._stack.callback(subprocess.run, ["losetup", "--detach", loop], check=True)
+
+    async def kills(self, user):
+        self.note(state=CLOSED, frozen=True)
+        assert await self.users.look(self.device) == Use(processes=True, mounted=True)
+        await self.users.kill(self.device)
+        assert user.wait(60) == -signal.SIGKILL
+        assert await self.users.look(self.device) == IDLE
+
+
+@pytest.fixture
+async def lab(world, monkeypatch):
+    """The searches see only this process and its children, so a mistake can kill nothing else on the machine."""
+    every, own = processes.every, os.getpid()
+    monkeypatch.setattr(
+        processes, "every", lambda: [each for each in every() if own in (int(each.name), proc_stat.parent_of(each))]
+    )
+    world.start_driver()
+    with contextlib.ExitStack() as stack:
+        made = Lab(world, stack)
+        running = asyncio.create_task(made.reconciler.run())
+        yield made
+        running.cancel()
+        await asyncio.wait([running])
+
+
+@pytest.mark.parametrize("script", ["cd {path}", "exec 3< {path}/data", "exec 3< {device}"])
+async def test_a_process_with_anything_open_is_killed(lab, script):
+    await lab.mount()
+    await lab.kills(lab.shell(script.format(path=lab.path, device=lab.device)))
+
+
+@pytest.mark.parametrize("program", [MAPS, IN_A_THREAD, WITHOUT_FIRST_THREAD], ids=["map", "thread", "last thread"])
+async def test_a_user_whose_list_of_files_shows_nothing_is_killed(lab, program):
+    await lab.mount()
+    await lab.kills(lab.start(sys.executable, "-c", program, lab.path / "data"))
+
+
+async def test_a_user_of_a_lazily_unmounted_path_is_killed(lab):
+    await lab.mount()
+    user = lab.shell(f"exec 3>> {lab.path}/data")
+    syscalls.unmount(str(lab.path), detach=True)
+    await lab.kills(user)
+
+
+async def test_an_idle_container_is_killed_and_a_copy_of_the_mounts_is_only_unmounted(lab, tmp_path):
+    await lab.mount()
+    monitor = lab.container("true")
+    assert await lab.users.look(lab.device) == IDLE
+    await lab.kills(lab.container(f"mount --bind {lab.path} {tmp_path}"))
+    await lab.users.unmount(lab.device, lab.key)
+    assert monitor.poll() is None
+    assert f"{lab.device} " not in Path(f"/proc/{monitor.pid}/mountinfo").read_text()  # noqa: ASYNC240
+    assert not lab.world.mounts(lab.world.staging(lab.key.external_id))
+
+
+async def test_a_block_volume_loses_its_user_and_its_binds(lab):
+    await lab.mount(block=True)
+    await lab.kills(lab.shell(f"exec 3<> {lab.path}"))
+    await lab.users.unmount(lab.device, lab.key)
+    assert await lab.users.look(lab.device) == Use()
+
+
+async def test_a_killed_writer_that_cannot_end_is_no_user_and_acknowledges_nothing(lab):
+    await lab.mount()
+    writer = lab.start("sh", "-c", f"exec 3>> {lab.path}/data; echo; read go; echo x >&3; echo written")
+    lab.note(state=CLOSED, frozen=True)
+    with frozen(lab.path):
+        writer.stdin.write(b"\n")
+        until(lambda: proc_stat.waits_for_storage(Path(f"/proc/{writer.pid}")), "the write waits")
+        await lab.users.kill(lab.device)
+        assert (await lab.users.look(lab.device), writer.poll()) == (IDLE, None)
+    assert writer.stdout.read() == b""
+
+
+async def test_a_process_whose_memory_is_locked_hangs_no_search(lab):
+    await lab.mount()
+    user = lab.start(sys.executable, "-c", LOCKS_ITS_MEMORY, lab.path / "data")
+    lab.note(state=CLOSED, frozen=True)
+    with frozen(lab.path):
+        user.stdin.write(b"\n")
+        until(lambda: processes.is_memory_locked(Path(f"/proc/{user.pid}")), "its memory is locked", 20)
+        assert (await processes.open_files()).within(str(lab.path))
+        assert Host(lab.world.paths).named_by(str(uuid.uuid4())) == ""
+        await lab.users.kill(lab.device)
+        assert await lab.users.look(lab.device) == IDLE
+    until(lambda: not processes.is_memory_locked(Path(f"/proc/{user.pid}")), "the lock is free")
+
+
+@pytest.mark.parametrize("block", [False, True])
+async def test_a_loop_device_is_a_use_by_the_kernel(lab, block):
+    await lab.mount(block=block)
+    lab.loop_on(lab.device if block else lab.path / "data")
+    assert (await lab.users.look(lab.device)).kernel
+
+
+async def test_the_node_agent_is_no_user_and_a_missing_device_has_none(lab):
+    await lab.mount()
+    with (lab.path / "data").open("a"):
+        assert await lab.users.look(lab.device) == IDLE
+    assert await lab.users.look(Path("/dev/drbd8799")) == Use()
+
+
+async def test_a_process_that_cannot_be_read_is_not_taken_for_a_bystander(lab, monkeypatch):
+    def refuse(process):
+        raise PermissionError(13, "")
+
+    await lab.mount()
+    monkeypatch.setattr(proc_stat, "living_threads", refuse)
+    with pytest.raises(OSError, match="can't be found: Permission denied"):
+        await lab.users.look(lab.device)
+
+
+async def test_a_claim_that_stands_is_sealed_until_the_disk_opens_and_is_then_mounted_again(lab):
+    await lab.mount()
+    lab.note(state=CLOSED, why="it is catching up")
+    await lab.users.unmount(lab.device, lab.key)
+    await lab.until(lambda: "it is catching up" in lab.world.error())
+    assert len(lab.world.calls("NodeStageVolume")) == len(lab.world.calls("NodeUnstageVolume")) == 1
+    with pytest.raises(PermissionError):
+        (lab.path / "data").touch()
+    lab.note()
+    await lab.until(lambda: lab.world.state("a1") == "published")
+    assert (lab.path / "data").read_bytes() == bytes(4096)
+
+
+async def test_a_frozen_disk_is_not_unmounted_before_its_thaw(lab):
+    await lab.mount()
+    lab.note(frozen=True)
+    await lab.want(released=True, state="leaving")
+    await lab.until(lambda: "it is frozen" in lab.world.error())
+    assert lab.world.mounts(lab.path)
+    lab.note(state=CLOSED)
+    await lab.until(lambda: not lab.reconciler.records)
+    assert not lab.path.exists()
