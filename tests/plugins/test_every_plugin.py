@@ -6,11 +6,13 @@
 import shlex
 import subprocess
 import sys
+from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
 
 import pytest
 
+from tests.plugins.replicated.model import ADDRESS
 from volstore import plugins, shipped
 from volstore.cli.setup import node as setup_node
 from volstore.csi import messages
@@ -86,7 +88,8 @@ def test_each_example_of_setup_runs_the_plugin_from_a_unit_of_its_folder(folder,
 async def test_the_plugin_tells_its_name_and_its_properties(calls, declared):
     info = await calls["GetPluginInfo"]({})
     assert info["name"] == declared.NAME
-    assert plugin_properties.read(info["manifest"], plugin_properties.MANIFEST, "any name") == declared.PROPERTIES
+    told = plugin_properties.read(info["manifest"], plugin_properties.MANIFEST, "any name")
+    assert told == replace(declared.PROPERTIES, replicates_on=ADDRESS if "ProvideCopy" in calls else "")
     assert (await calls["Probe"]({}))["ready"] == {"value": True}
     assert calls.keys() <= messages.CALLS.keys()
     assert ("GetStorageReport" in calls) == declared.PROPERTIES.reports_storage
@@ -98,8 +101,10 @@ async def test_a_create_and_a_delete_can_be_repeated(calls):
     assert (await create(calls, "other"))["volume_id"] != volume["volume_id"]
     for _ in range(2):
         assert await calls["DeleteVolume"]({"volume_id": volume["volume_id"]}) == {}
+    # Only the servers know which replicated volumes exist, so that plugin can refuse only an ID that it never gives.
+    unknown = "never-given" if "ProvideCopy" in calls else volume["volume_id"]
     with pytest.raises(Refusal, match="NOT_FOUND"):
-        await calls["ValidateVolumeCapabilities"]({"volume_id": volume["volume_id"], "volume_capabilities": [MOUNT]})
+        await calls["ValidateVolumeCapabilities"]({"volume_id": unknown, "volume_capabilities": [MOUNT]})
 
 
 @pytest.mark.parametrize("call", ["CreateVolume", "DeleteVolume", "NodePublishVolume", "NodeUnpublishVolume"])

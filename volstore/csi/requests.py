@@ -1,4 +1,4 @@
-"""What volstore's own two plugins have in common: reading CSI's requests, and the parts of answers that are alike."""
+"""What volstore's own plugins have in common: reading CSI's requests, and the parts of answers that are alike."""
 
 from __future__ import annotations
 

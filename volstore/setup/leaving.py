@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import socket
 import time
-from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from volstore.cli.common import contexts
@@ -25,7 +24,7 @@ from volstore.server.config import keys
 from volstore.server.config.config import AgentConfig, load
 from volstore.server.offline import REMOVED_MARKER
 from volstore.setup.joining import context_file, urls
-from volstore.setup.machine import Machine
+from volstore.setup.machine import Machine, Step
 from volstore.setup.members import backup_keys_of_servers, end_token, remove_member, without
 
 _SECONDS = 10.0
@@ -37,14 +36,6 @@ class CannotLeave(Failed):
     def __init__(self, why: str) -> None:
         super().__init__(f"Error: {why}. Nothing was changed; --force removes this machine's files all the same")
         self.why = why
-
-
-@dataclass(frozen=True, slots=True)
-class Step:
-    """A change that has not been made yet. `words` describes it for the user, and begins with a verb: "remove …"."""
-
-    words: str
-    do: Callable[[], object]
 
 
 def server_config(settings: Path) -> AgentConfig:

@@ -12,6 +12,7 @@ import socket
 import uuid
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 from volstore.cli.common.output import Failed, echo
@@ -19,6 +20,14 @@ from volstore.common.private_files import replace_private
 from volstore.common.text import host_and_port
 from volstore.common.text_files import Unreadable, parse_token, read_text
 from volstore.tls.certificates import CertificateError, key_pem, new_key
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """A change that has not been made yet. `words` describes it for the user, and begins with a verb: "remove …"."""
+
+    words: str
+    do: Callable[[], object]
 
 
 class Machine:

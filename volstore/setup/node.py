@@ -19,6 +19,7 @@ from volstore.cli.common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import Unreadable, parse_toml, read_text
+from volstore.csi.codes import NOT_SENT
 from volstore.formats.toml import toml
 from volstore.linux import mountinfo
 from volstore.node.host import state_dir
@@ -245,7 +246,8 @@ def _why_unregistered(settings: NodeSettings) -> str:
 
 
 def _why_unhealthy(settings: NodeSettings, plugin_id: str) -> str:
-    return next(str(plugin["Description"]) for plugin in _status(settings)["Plugins"] if plugin["ID"] == plugin_id)
+    why = next(str(plugin["Description"]) for plugin in _status(settings)["Plugins"] if plugin["ID"] == plugin_id)
+    return f"it doesn't answer at {settings.plugins[plugin_id].socket} yet" if NOT_SENT in why else why
 
 
 def _show_plugins(settings: NodeSettings) -> None:

@@ -28,13 +28,12 @@ from volstore.setup.handover import BACKUP_KEYS, DATA_KEYS, REVOKED
 from volstore.setup.joining import context_file, is_of_setup
 from volstore.setup.leaving import (
     CannotLeave,
-    Step,
     node_leaving,
     server_config,
     server_leaving,
     unfinished_join_leaving,
 )
-from volstore.setup.machine import Machine
+from volstore.setup.machine import Machine, Step
 from volstore.setup.services import is_marked, services_of
 from volstore.setup.storage import plugin_setups
 
@@ -79,6 +78,7 @@ class Removal:
         return [
             *leaving,
             *(Step(f"stop {name}", partial(self._services.remove, name)) for name in self._services.installed()),
+            *(step for plugin in plugin_setups().values() for step in plugin.stopping_steps(self._machine)),
             *self._contexts(),
             *(Step(f"delete {path}", partial(self._delete, path)) for path in files),
         ]

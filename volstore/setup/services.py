@@ -10,6 +10,7 @@ from __future__ import annotations
 import glob
 import os
 import pwd
+import re
 import shlex
 import shutil
 import signal
@@ -35,6 +36,8 @@ _LONGEST_PAUSE = 10.0
 _STOP_SECONDS = 30.0
 _QUIET_SECONDS = 5.0
 """Setup says what it waits for after so many seconds, and then at most at this interval."""
+_SUSPICION = re.compile(r"; is [^;?]*\?")
+"""The client's errors end with questions such as "is the server running there?", which are too early during a wait."""
 _ENGINE_SOCKET = Path("/run/docker/plugins/volstore.sock")
 _UNITS, _PACKAGED = Path("/etc/systemd/system"), Path("/lib/systemd/system/volstore.service")
 _RELEASING = ("volstore-containers.service", "volstore-holds.service")
@@ -116,7 +119,7 @@ def wait_for(services: Services, service: Service, why_not: Callable[[], str]) -
     said, quiet_until = "", time.monotonic() + _QUIET_SECONDS
     while why := why_not():
         if why != said and time.monotonic() > quiet_until:
-            complain(f"Waiting for {service.name}: {why}")
+            complain(f"Waiting for {service.name}: {_SUSPICION.sub('', why)}")
             said, quiet_until = why, time.monotonic() + _QUIET_SECONDS
         asked = time.monotonic()
         if services.has_ended(service):

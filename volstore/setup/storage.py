@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol, cast
+from urllib.parse import urlsplit
 
 from volstore.cli.common.output import Failed, complain, echo
 from volstore.cli.common.setup_options import SetupOptions
@@ -18,7 +19,8 @@ from volstore.node.host import state_dir
 from volstore.node.settings import load
 from volstore.plugins import modules
 from volstore.protocol import refusals
-from volstore.setup.machine import Machine
+from volstore.protocol.join_token import JoinToken
+from volstore.setup.machine import Machine, Step, address_towards
 from volstore.setup.services import Service
 
 _REPORT_SECONDS = 60.0
@@ -55,6 +57,9 @@ class PluginSetup(Protocol):
     def left_behind(self, machine: Machine) -> Iterable[Path]:
         """List the sockets and locks that the plugin may leave when it stops. `volstore setup remove` deletes them."""
 
+    def stopping_steps(self, machine: Machine) -> Sequence[Step]:
+        """List what `volstore setup remove` must stop after the services, such as devices in the kernel."""
+
     def holds_volumes(self, directory: Path) -> bool:
         """Whether the plugin keeps volumes in this directory, which `volstore setup remove` then never deletes."""
 
@@ -84,6 +89,14 @@ def unique_name(machine: Machine) -> str:
     this, because the node has joined by then."""
     settings = load({}, {}, str(machine.etc / "node.toml"))
     return f"{settings.name}-{state_dir.load_identity(machine.lib / 'node').id[:8]}"
+
+
+def address_towards_servers(machine: Machine, token: JoinToken | None) -> str:
+    """Return the address from which this machine reaches the servers. Without a token, it must be a node already."""
+    if token is not None:
+        return address_towards(token.servers)
+    urls = load({}, {}, str(machine.etc / "node.toml")).servers
+    return address_towards(tuple(urlsplit(url).netloc for url in urls))
 
 
 def topologies_of(node: SyncClient, storage: Storage) -> dict[str, dict[str, str]]:

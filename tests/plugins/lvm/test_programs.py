@@ -41,3 +41,28 @@ async def test_a_failure_has_the_words_of_the_program_and_a_missing_one_its_pack
     monkeypatch.setattr("shutil.which", lambda name, path: None)
     with pytest.raises(Refusal, match="install the package xfsprogs"):
         await programs.run("mkfs.xfs")
+
+
+@pytest.mark.parametrize(
+    ("configured", "kept"),
+    [
+        ("", ""),
+        ('global_filter="r|x|"\n', ',"r|x|"'),
+        ('global_filter=["a|sd[ab]|","r|.*|"]\n', ',"a|sd[ab]|","r|.*|"'),
+    ],
+)
+async def test_lvm_skips_replicated_disks_by_all_their_paths_and_keeps_the_hosts_filter(
+    tmp_path, monkeypatch, configured, kept
+):
+    async def run(name, command, *arguments, **options):
+        return configured if command == "config" else arguments[1]
+
+    monkeypatch.setattr(programs, "run", run)
+    monkeypatch.setattr(programs, "_DEVICES", tmp_path)
+    (tmp_path / "drbd0").touch()
+    assert "global_filter" not in await programs.lvm("vgs"), "a group may lie on the operator's own DRBD device"
+    (tmp_path / "drbd7800").touch()
+    (tmp_path / "disk/by-label").mkdir(parents=True)
+    (tmp_path / 'disk/by-label/a"b').symlink_to("../../drbd7800")
+    ours = f'"r%^({tmp_path}/disk/by-label/a.b|{tmp_path}/drbd7800)$%"'
+    assert (await programs.lvm("vgs")).endswith(f" devices/global_filter=[{ours}{kept}]")

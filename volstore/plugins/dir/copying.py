@@ -20,11 +20,11 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from volstore.csi import threads
 from volstore.csi.serving import Refusal
 from volstore.linux import files as kernel
 from volstore.linux import mountinfo, syscalls, trees
 from volstore.linux.changes import Watch
-from volstore.plugins import threads
 from volstore.plugins.dir import files, room
 from volstore.plugins.dir.room import Room
 

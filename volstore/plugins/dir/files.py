@@ -19,8 +19,8 @@ import stat
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from volstore.csi import threads
 from volstore.linux import mountinfo, syscalls
-from volstore.plugins import threads
 from volstore.plugins.dir import trash
 
 PARTIAL = ".partial-"

@@ -21,7 +21,7 @@ from volstore.plugins.dir import NAME, files, identity, local_folder, nfs, share
 from volstore.plugins.dir.plugin import FOLDER_KEY
 from volstore.plugins.dir.report import check_root_may_write
 from volstore.plugins.dir.verb import read_settings
-from volstore.setup.machine import Machine, write
+from volstore.setup.machine import Machine, Step, write
 from volstore.setup.services import MARK, Service
 from volstore.setup.storage import Storage, unique_name
 
@@ -58,6 +58,10 @@ def left_behind(machine: Machine) -> list[Path]:
     shared = machine.etc.glob("shared-*.toml") if machine.directory is not None else ()
     ids = ["dir", *(file.stem.removeprefix("shared-") for file in shared)]
     return [path for plugin_id in ids for path in machine.run.glob(f"plugins/{plugin_id}/csi.sock*")]
+
+
+def stopping_steps(machine: Machine) -> list[Step]:
+    return []
 
 
 def holds_volumes(directory: Path) -> bool:

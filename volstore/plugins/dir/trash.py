@@ -13,8 +13,8 @@ import secrets
 from concurrent.futures import Future
 from pathlib import Path
 
+from volstore.csi import threads
 from volstore.linux import trees
-from volstore.plugins import threads
 
 PREFIX = ".deleted-"
 FULL = (errno.ENOSPC, errno.EDQUOT)

@@ -17,8 +17,8 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
 
+from volstore.csi import threads
 from volstore.linux import trees
-from volstore.plugins import threads
 from volstore.plugins.dir.room import Amount
 
 QUICK_SECONDS = 0.25

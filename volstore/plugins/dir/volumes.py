@@ -22,9 +22,9 @@ from msgspec.structs import replace
 from volstore.csi.requests import Range
 from volstore.csi.serving import Refusal
 from volstore.linux import mountinfo
+from volstore.linux.loop_files import devices_of
 from volstore.plugins.dir import copying, files
 from volstore.plugins.dir.copying import Copied
-from volstore.plugins.dir.loop_devices import devices_of
 from volstore.plugins.dir.room import Room
 
 ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,131}")

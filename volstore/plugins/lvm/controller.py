@@ -181,7 +181,7 @@ def content_for(capabilities: list[Capability]) -> str:
 
 
 def check_parameters(request: dict[str, Any], *known: str) -> None:
-    takes = f"no parameters other than {', '.join(known)}" if known else "no parameters"
+    takes = f"{', '.join(known)} and no other parameters" if known else "no parameters"
     for key in (*request.get("parameters", ()), *request.get("mutable_parameters", ())):
         if key not in known and not key.startswith(_OF_ORCHESTRATORS):
             text = f"this plugin takes {takes}, such as {key}; the file system is fs_type in mount_options"

@@ -19,7 +19,7 @@ from volstore.plugins.lvm import group as groups
 from volstore.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY
 from volstore.plugins.lvm.group import METADATA_SIZE, Group
 from volstore.plugins.lvm.verb import checked_name, plugin_id_of, socket_of
-from volstore.setup.machine import Machine, write
+from volstore.setup.machine import Machine, Step, write
 from volstore.setup.services import MARK, Service
 
 _BLOCK_DEVICES = Path("/sys/class/block")
@@ -34,6 +34,10 @@ def from_options(machine: Machine, group_names: Sequence[str], *, shared: bool) 
 
 def left_behind(machine: Machine) -> list[Path]:
     return [path for files in ("plugins/lvm-*/csi.sock*", "tickets/*", "locks/*/*") for path in machine.run.glob(files)]
+
+
+def stopping_steps(machine: Machine) -> list[Step]:
+    return []
 
 
 def holds_volumes(directory: Path) -> bool:

@@ -205,4 +205,6 @@ def read_from_each(disks: tuple[str, ...]) -> None:
 
 
 def in_words(error: Refusal | OSError) -> str:
-    return error.text if isinstance(error, Refusal) else f"{error.filename}: {error.strerror}"
+    if isinstance(error, Refusal):
+        return error.text
+    return f"{error.filename}: {error.strerror}" if error.filename else str(error.strerror or error)

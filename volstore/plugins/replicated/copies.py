@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from volstore.csi import threads
 from volstore.csi.requests import path_in, required
 from volstore.csi.serving import Answer, Refusal
 from volstore.linux.files import sync_file_system
-from volstore.plugins import threads
 from volstore.plugins.lvm import backups, devices, programs
 from volstore.plugins.lvm.group import BLOCK, COPY
 from volstore.plugins.replicated import mappings

@@ -8,8 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from volstore.csi import threads
 from volstore.csi.serving import Refusal
-from volstore.plugins import threads
 from volstore.plugins.lvm import devices, programs, storage
 from volstore.plugins.lvm.group import POOL, kind_of
 

@@ -52,7 +52,7 @@ class Pool:
         self._starting_until = time.monotonic() + START_SECONDS
 
     def cure(self, for_group: str) -> str:
-        """Say how to enlarge the storage. A file has one way for all its limits."""
+        """Say how to enlarge the storage. A file grows by setup, and a group by `for_group`."""
         return f"run `{_SETUP} SIZE` there with a larger size" if self.settings.file else for_group
 
     def check_not_full(self) -> None:

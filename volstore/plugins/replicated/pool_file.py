@@ -8,7 +8,7 @@ from pathlib import Path
 
 from volstore.csi.serving import Refusal
 from volstore.linux.files import sync_file_system
-from volstore.plugins.dir import loop_devices
+from volstore.linux.loop_files import devices_of
 from volstore.plugins.lvm import programs
 from volstore.plugins.lvm.space import size_in_words
 
@@ -51,6 +51,6 @@ def allocate(file: Path, size: int) -> None:
 async def attach(file: Path, lock: int) -> str:
     """Return the file's loop device, which is attached if need be. Direct I/O keeps the data from being cached twice.
     Raises Refusal and OSError."""
-    if found := loop_devices.device_of(file):
-        return found
+    if found := devices_of(file):
+        return found[0]
     return (await programs.run("losetup", "--find", "--show", "--direct-io=on", str(file), lock=lock)).strip()

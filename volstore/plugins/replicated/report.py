@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.serving import Refusal
-from volstore.csi.storage_report import Contents, Item, StorageReport
+from volstore.csi.storage_report import GROUP_METADATA, Contents, Item, StorageReport
 from volstore.plugins.lvm import space
 from volstore.plugins.lvm.group import COPY, value_in
 from volstore.plugins.replicated import host
@@ -57,6 +57,9 @@ class Reporter:
         limits = space.limits(changes.group, shared=False)
         return replace(
             self._empty,
-            limits=tuple(replace(limit, cure=self._pool.cure(limit.cure)) for limit in limits),
+            limits=tuple(
+                limit if limit.kind == GROUP_METADATA else replace(limit, cure=self._pool.cure(limit.cure))
+                for limit in limits
+            ),
             contents=Contents(disks=tuple(Item(id=id, used_bytes=used.get(id)) for id in dict(copies))),
         )

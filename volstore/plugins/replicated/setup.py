@@ -9,7 +9,6 @@ from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any, TypeVar
-from urllib.parse import urlsplit
 
 import click
 import msgspec
@@ -19,8 +18,6 @@ from volstore.common.units import parse_size
 from volstore.csi.serving import Refusal
 from volstore.formats.toml import toml
 from volstore.linux.lock_files import locked
-from volstore.node import settings as node_settings
-from volstore.plugins.dir import loop_devices
 from volstore.plugins.lvm import declaration, programs
 from volstore.plugins.lvm import group as groups
 from volstore.plugins.lvm.group import COPY, METADATA_SIZE, POOL, Group
@@ -28,17 +25,19 @@ from volstore.plugins.lvm.setup import existing_group
 from volstore.plugins.lvm.space import size_in_words
 from volstore.plugins.lvm.storage import in_words
 from volstore.plugins.lvm.verb import checked_name
-from volstore.plugins.replicated import NAME, PLUGIN_ID, POOL_KEY, host, mappings, pool_file
+from volstore.plugins.replicated import NAME, PLUGIN_ID, POOL_KEY, host, mappings, pool_file, stopping
 from volstore.plugins.replicated.changes import CopyChanges
 from volstore.plugins.replicated.controller import EXTENT
 from volstore.plugins.replicated.pool import GROUP_LOCK
 from volstore.plugins.replicated.settings import Settings, load
 from volstore.plugins.replicated.verb import locks_in, socket_in
 from volstore.protocol.join_token import JoinToken
-from volstore.setup.machine import Machine, address_towards, write
+from volstore.setup.machine import Machine, Step, write
 from volstore.setup.services import MARK, Service
+from volstore.setup.storage import address_towards_servers
 
 _HEADING = "This host's storage for replicated volumes. Change it with `volstore setup node --replicated`."
+_SETTINGS = "replicated.toml"
 _REPLACE = "`volstore volume copy replace`"
 
 T = TypeVar("T")
@@ -68,7 +67,16 @@ def from_options(
 
 
 def left_behind(machine: Machine) -> list[Path]:
-    return [*socket_in(machine.run).parent.glob("csi.sock*"), *locks_in(machine.run).glob("*")]
+    run = machine.run
+    return [*socket_in(run).parent.glob("csi.sock*"), *locks_in(run).glob("*"), stopping.notes_in(run)]
+
+
+def stopping_steps(machine: Machine) -> list[Step]:
+    if not (machine.etc / _SETTINGS).exists():
+        return []
+    settings = load(machine.etc / _SETTINGS)
+    words = f"stop the devices of replicated volumes, whose data stays in {settings.name}"
+    return [Step(words, lambda: _run(stopping.stop(settings, machine.run)))]
 
 
 def holds_volumes(directory: Path) -> bool:
@@ -109,7 +117,7 @@ class ReplicatedStorage:
         if storage == pool_file.GROUP:
             raise click.UsageError(f"--replicated: {storage} is the group in volstore's file: give the file's size")
         self._file = machine.lib / "replicated.img"
-        self._settings = machine.etc / "replicated.toml"
+        self._settings = machine.etc / _SETTINGS
         self.socket = str(socket_in(machine.run))
         arguments = ("plugin", "replicated", str(self._settings), "--node-socket", str(machine.run / "node.sock"))
         self.service = Service("volstore-replicated", arguments)
@@ -122,7 +130,9 @@ class ReplicatedStorage:
 
     def check(self) -> None:
         present = self._present()
-        self._address = self._address or (present.address if present else address_towards(self._servers()))
+        self._address = self._address or (
+            present.address if present else address_towards_servers(self._machine, self._token)
+        )
         if present is None or present.address != self._address:
             host.check_address(self._address, may_be_public=self._may_be_public)
         host.check_ports(self._address)
@@ -131,12 +141,6 @@ class ReplicatedStorage:
         _run(self._check_storage())
         if present is not None and (present.address, present.group) != (self._address, self._group):
             _run(self._check_change(present))
-
-    def _servers(self) -> tuple[str, ...]:
-        if self._token is not None:
-            return self._token.servers
-        urls = node_settings.load({}, {}, str(self._machine.etc / "node.toml")).servers
-        return tuple(urlsplit(url).netloc for url in urls)
 
     async def _check_storage(self) -> None:
         if self._size:
@@ -155,9 +159,9 @@ class ReplicatedStorage:
 
     async def _check_change(self, present: Settings) -> None:
         """The servers have stored each copy with its address and its pool. Storage that is lost may be left behind."""
-        if present.file and await asyncio.to_thread(Path(present.file).exists):
+        if present.file and self._file.exists():
             async with locked(locks_in(self._machine.run) / GROUP_LOCK) as lock:
-                await pool_file.attach(Path(present.file), lock)
+                await pool_file.attach(self._file, lock)
         if (group := await _group_if_any(present.group)) is not None and group.own(COPY):
             what = f"address {present.address}" if present.group == self._group else f"storage, {present.name},"
             raise Failed(
@@ -177,7 +181,7 @@ class ReplicatedStorage:
             complain(f"Warning: this is new storage. Replace each copy that the old storage had, with {_REPLACE}")
         elif not {segments.get(POOL_KEY) for segments in topologies.values()} - {pool, None}:
             echo("Replicated volumes can be made once a second host is set up with --replicated")
-        return present not in (None, wanted)
+        return present is not None  # An interrupted setup may have left a plugin that has older settings.
 
     async def _make_pool(self) -> str:
         """Return the pool's UUID. The lock keeps a plugin that runs already away from the group."""
@@ -197,7 +201,7 @@ class ReplicatedStorage:
     async def _group_in_file(self, lock: int) -> Group:
         pool_file.allocate(self._file, self._size)
         device = await pool_file.attach(self._file, lock)
-        await loop_devices.follow_size(self._file)
+        await programs.run("losetup", "--set-capacity", device, lock=lock)
         if (group := await _group_if_any(self._group)) is None:
             await programs.lvm("vgcreate", f"--metadatasize={METADATA_SIZE}", self._group, device, lock=lock)
             return await groups.read(self._group)

@@ -1,0 +1,96 @@
+"""The plugin does with a DRBD device only what the node agent's note allows."""
+
+import asyncio
+import os
+import threading
+from types import SimpleNamespace
+
+import pytest
+
+from tests.plugins.lvm.host import mounted
+from tests.plugins.replicated.model import MIB, VOLUME
+from volstore.csi.serving import Refusal
+from volstore.plugins.lvm import devices
+from volstore.plugins.replicated import node
+from volstore.protocol.replica_notes import BLANK, CLOSED, SERVING
+
+
+@pytest.fixture
+def call(host, tmp_path):
+    host.ran.clear()
+    paths = {field: str(tmp_path / field) for field in ("staging_target_path", "target_path", "volume_path")}
+    return lambda name, **more: host.calls[name]({"volume_id": VOLUME, "volume_capability": mounted(), **paths, **more})
+
+
+@pytest.fixture
+def published(host, tmp_path, monkeypatch):
+    host.note()
+    mount = SimpleNamespace(point=str(tmp_path / "volume_path"), fs_type="ext4")
+    monkeypatch.setattr(devices, "mounts_of", lambda device: [mount])
+
+
+async def test_a_stage_waits_through_the_format_and_needs_no_local_disk(host, call):
+    host.is_away = True
+    staging = asyncio.create_task(call("NodeStageVolume"))
+    host.note(BLANK)
+    await call("FormatDisk")
+    assert not staging.done()
+    host.note()
+    await staging
+    assert host.ran == ["mkfs.ext4", "e2fsck", "mount", "resize2fs"]
+
+
+@pytest.mark.parametrize("name", ["NodeStageVolume", "NodePublishVolume"])
+@pytest.mark.parametrize(
+    ("note", "said"),
+    [({"state": CLOSED, "why": "behind"}, "behind"), ({"state": BLANK}, "formatted"), ({"frozen": True}, "frozen")],
+)
+async def test_a_disk_that_is_not_served_gets_no_user(host, call, monkeypatch, name, note, said):
+    monkeypatch.setattr(node, "WAIT_SECONDS", 0)
+    host.note(**note)
+    with pytest.raises(Refusal, match=f"UNAVAILABLE.*{said}"):
+        await call(name)
+    assert host.ran == []
+
+
+@pytest.mark.parametrize("state", [CLOSED, SERVING])
+async def test_only_a_blank_disk_is_formatted(host, call, state):
+    host.note(state)
+    with pytest.raises(Refusal, match="no blank disk"):
+        await call("FormatDisk")
+    assert host.ran == []
+
+
+async def test_a_block_volume_is_not_mounted_as_a_file_system(host, call):
+    host.note(content="block")
+    with pytest.raises(Refusal, match="is a block volume"):
+        await call("NodeStageVolume")
+
+
+async def test_a_volume_leaves_without_a_note(call, tmp_path):
+    (tmp_path / "target_path").mkdir()
+    assert await call("NodeUnpublishVolume") == await call("NodeUnstageVolume") == {}
+    assert not (tmp_path / "target_path").exists()
+
+
+async def test_an_expansion_waits_for_drbd(host, call, published, monkeypatch):
+    sizes = [MIB, MIB]
+    monkeypatch.setattr(devices, "size_of", lambda device: sizes.pop() if sizes else 8 * MIB)
+    assert await call("NodeExpandVolume", capacity_range={"required_bytes": 8 * MIB}) == {"capacity_bytes": 8 * MIB}
+    assert host.ran == ["resize2fs"]
+
+
+async def test_calls_on_a_frozen_volume_share_a_thread_and_block_no_others(call, published, monkeypatch):
+    thawed, asked, figures = threading.Event(), [], os.statvfs("/")
+
+    def statvfs(point):
+        asked.append(point)
+        assert thawed.wait(60)
+        return figures
+
+    monkeypatch.setattr(os, "statvfs", statvfs)
+    waiting = asyncio.gather(*(call("NodeGetVolumeStats") for _ in range(100)))
+    await asyncio.sleep(0)
+    await call("NodeUnpublishVolume")
+    thawed.set()
+    assert (len(await waiting), len(asked)) == (100, 1)
