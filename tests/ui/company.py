@@ -1,4 +1,4 @@
-"""A company without a scheduler, on a bad day: 200 volumes of three classes on six hosts, one of which is dead.
+"""A company without a scheduler, on a bad day: 200 volumes of four classes on six hosts, one of which is dead.
 
 The manual's pictures show this company. `fleet.py` has the volumes that a scheduler uses, with hostile names.
 """
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from tests.core.lifecycle.driver import Driver
 from tests.core.volume_backups.restic import Restic
 from tests.ui.hosts import GIB, Host, send
+from tests.ui.replicating_hosts import CLASS, ReplicatingHost, create_replicated
 from volstore.protocol.volume_users import CONTAINER, FSTAB, SERVICE, User
 
 _TEAMS = (
@@ -39,6 +40,7 @@ _CLASSES = {
     "scratch": {"Description": "Data that can be made again"},
 }
 _WITH_SERVICES = ("billing", "blog", "crm", "ledger", "orders", "shop", "wiki")
+_ON_THE_DEAD_HOST = ("billing-db", "ledger-db")
 _NEARLY_FULL = {"billing-logs": 0.94, "mail-uploads": 0.97}
 
 
@@ -57,21 +59,23 @@ def build(url: str) -> None:
     controller.restic = _Restic(controller.restic.disk_of)
     send(url, "volumes/backups/target?detach=true", {"Target": "/mnt/backups"})
     controller.answer()
-    others = (Host(url, 101 + number, name, "san") for number, name in enumerate(("app-2", "app-3", "db-1", "db-2")))
-    *app_hosts, first, second = controller, *others
-    dead = Host(url, 110, "db-3", "san")
+    app_hosts = controller, Host(url, 101, "app-2", "san"), Host(url, 102, "app-3", "san")
+    first, second, dead = db_hosts = [ReplicatingHost(url, 102 + number, f"db-{number}") for number in (1, 2, 3)]
+    send(url, "class/replicated", CLASS)
     for name, settings in _CLASSES.items():
         send(url, f"class/{name}", {"PluginID": "san", "DefaultSize": 10 * GIB} | settings)
     mounted = []
     for number, (team, kind) in enumerate(product(_TEAMS, _KINDS)):
         id = f"{team}-{kind}"
-        controller.create(id, _KINDS[kind], draw.choice((10, 20, 50, 100, 200, 500)) * GIB)
+        size = draw.choice((10, 20, 50, 100, 200, 500)) * GIB
         if kind == "db" and team in _WITH_SERVICES:
-            host = dead if team in ("billing", "ledger") else draw.choice((first, second))
-            host.queue_for(id)
-            host.mount(id, 200 + number, User(SERVICE, f"postgres-{team}.service"))
-            (second if host is first else first).queue_for(id)
-        elif kind in ("cache", "db", "index", "logs", "queue", "uploads"):
+            standby = dead if id in _ON_THE_DEAD_HOST else second
+            create_replicated(id, size, (first, standby), db_hosts)
+            first.serve(id, 200 + number, User(SERVICE, f"postgres-{team}.service"), standby)
+            mounted.append((first, id))
+            continue
+        controller.create(id, _KINDS[kind], size)
+        if kind in ("cache", "db", "index", "logs", "queue", "uploads"):
             host = dead if id == "blog-index" else draw.choice(app_hosts)
             is_mount = kind == "uploads"
             host.mount(id, 200 + number, User(FSTAB, path=f"/srv/{team}") if is_mount else User(CONTAINER, team))
@@ -88,3 +92,5 @@ def build(url: str) -> None:
         send(url, f"volume/csi/{id}/backup?detach=true")
         host.answer()
     dead.die()
+    for id in _ON_THE_DEAD_HOST:
+        first.go_on_alone(id)

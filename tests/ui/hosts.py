@@ -45,7 +45,10 @@ class Host:
         self.restic = Restic(lambda namespace, id: send(url, f"volume/csi/{id}", method="GET")["ExternalID"])
         if driver:
             node |= {"CSIControllerPlugins": {plugin: seen | {"ControllerInfo": ABLE}}}
-        send(url, f"node/{self.id}", node)
+        self.register(node)
+
+    def register(self, node: dict[str, Any]) -> None:
+        send(self.url, f"node/{self.id}", node)
         self._report([])
 
     def own(self, path: str, body: Any) -> Any:
@@ -95,7 +98,7 @@ class Host:
         self._report(
             [
                 {
-                    "PluginID": self.plugin,
+                    "PluginID": one["PluginID"],
                     "ExternalID": one["ExternalID"],
                     "Staged": True,
                     "Targets": [{"AllocationID": use["AllocationID"], "State": "published"} for use in one["Claims"]],
@@ -118,6 +121,6 @@ class Host:
         total, used = volume["Capacity"], int(volume["Capacity"] * share)
         usage = {"TotalBytes": total, "UsedBytes": used, "AvailableBytes": total - used}
         usage |= {"TotalInodes": 655_360, "UsedInodes": 21_480, "AvailableInodes": 633_880}
-        measured = {"PluginID": self.plugin, "ExternalID": volume["ExternalID"], "Usage": usage, "Condition": condition}
+        measured = {key: volume[key] for key in ("PluginID", "ExternalID")} | {"Usage": usage, "Condition": condition}
         for kind in "usage", "conditions":
             self.own(f"node/{self.id}/{kind}", {"Volumes": [measured]})

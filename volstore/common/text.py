@@ -11,6 +11,7 @@ from typing import Any
 
 _HOST = re.compile(r"[A-Za-z0-9_]([A-Za-z0-9._-]*[A-Za-z0-9_])?", re.ASCII)
 _ADDRESS = re.compile(r"(?:\[(?P<six>[0-9A-Fa-f:.]+(?:%[\w.-]+)?)\]|(?P<host>[^\[\]:]*)):(?P<port>\d{1,5})", re.ASCII)
+_NODE_ID = r"\([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}, (up|down)\)"
 _ESCAPES = {'"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t"}
 BYTE_ORDER_MARK = "\ufeff"
 _AROUND_A_TOKEN = " \t\r\n\v\f\xa0\u200b\ufeff\udcff\udcfe"
@@ -135,6 +136,11 @@ def bytes_text(number: int) -> str:
     while size >= 1024 and len(units) > 1:
         size, units = size / 1024, units[1:]
     return f"{size:.1f} {units[0]}" if units[0] != "B" and size < 9.95 else f"{size:.0f} {units[0]}"
+
+
+def without_node_ids(text: str) -> str:
+    """The servers' texts give the ID and the state of a node after its name. Leave only the state."""
+    return re.sub(_NODE_ID, r"(\1)", text)
 
 
 def shortened(text: str, most: int) -> str:

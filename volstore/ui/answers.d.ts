@@ -54,8 +54,30 @@ export interface BackupSchedule {
   NotSaved: string
 }
 
+export interface Copy {
+  Cause: string
+  Cure: string
+  Holds: boolean
+  Loss: string
+  NodeID: string
+  NodeName: string
+  Percent: number | null
+  Reason: string
+  State: string
+}
+
+export interface Copies {
+  Copies: Copy[]
+  Epoch: number
+  ExternalID: string
+  ID: string
+  Namespace: string
+  Registered: boolean
+}
+
 export interface Overview {
   Class: string
+  Copies?: Copy[]
   Holder: string
   Inconsistent: boolean
   LastBackup?: Backup | null

@@ -106,7 +106,7 @@ def _needed_nodes(state: State, problem: Problem) -> Iterator[Iterable[str]]:
         yield (standby.node_id for standby in queue if standby.state != HOLDING)
         # Only the hosts of its copies can stand by for a replicated volume.
         volume = state.volume(problem.namespace, problem.volume_id)
-        if volume is not None and (row := state.replicas.get((volume.plugin_id, volume.external_id))) is not None:
+        if volume is not None and (row := state.replicas.of(volume)) is not None:
             yield from ([copy.node_id] for copy in row.pair.copies)
     if not problem.node_id and (volume := state.volume(problem.namespace, problem.volume_id)) is not None:
         yield (attachment.node_id for attachment in state.attachments.of_volume(volume.plugin_id, volume.external_id))

@@ -6,6 +6,8 @@ They also serve volumes that are kept or in the bin, whose disks have copies lik
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 
 from msgspec import Struct
@@ -15,7 +17,9 @@ from volstore.api.common.paging import rendered
 from volstore.api.common.resource import Watched, immediate
 from volstore.api.common.schemas import NAME
 from volstore.api.common.views import View
+from volstore.common.text import without_node_ids
 from volstore.core.kept.keeping import in_remade_namespace
+from volstore.core.lifecycle.lives import volume_on
 from volstore.core.replicas import cures
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.replicas.condition import CATCHING_UP, CURRENT, Condition, conditions
@@ -69,7 +73,7 @@ class CopiesView(View):
 
 def copies_of(state: State, volume: Volume) -> list[CopyView]:
     """List the volume's copies by the names of their hosts. The list is empty unless the volume is replicated."""
-    row = state.replicas.get((volume.plugin_id, volume.external_id))
+    row = state.replicas.of(volume)
     if row is None:
         return []
     first, second = conditions(state, row)
@@ -125,7 +129,7 @@ def _meant(call: http.Call, state: State) -> tuple[ReplicatedDisk, Volume]:
     if len(volumes) > 1:
         disks = ", ".join(quoted(volume.external_id) for volume in volumes[:10])
         raise ApiError(409, f"validation: several disks of volume {id} are kept or in the bin: name one of {disks}")
-    row = state.replicas.get((volumes[0].plugin_id, volumes[0].external_id))
+    row = state.replicas.of(volumes[0])
     if row is None:
         raise http.NotFound(f"volume {short(id)} isn't replicated, so it has no copies")
     return row, volumes[0]
@@ -137,7 +141,7 @@ def _list(call: http.Call) -> http.Query:
     async def reply(state: State) -> http.Reply:
         acl, views = call.caller.rights(state).acl, []
         for row in state.replicas.on_node(node_id) if node_id else state.replicas:
-            volume = cures.volume_of(state, row)
+            volume = volume_on(state, *row.key)
             if (
                 volume is not None
                 and namespace in (http.EVERY, volume.namespace)
@@ -195,6 +199,16 @@ def _order(call: http.Call, schema: http.Object[_Order]) -> _Order:
     return order
 
 
+@contextmanager
+def _naming_hosts() -> Iterator[None]:
+    """The caller has named hosts, and needs no IDs in a refusal."""
+    try:
+        yield
+    except http.Refused as refused:
+        refused.text = without_node_ids(refused.text)
+        raise
+
+
 async def _replace(call: http.Call) -> http.Reply:
     """The names are looked up in `prepare`, which a repeated request skips: the old copy is gone by then."""
     order = _order(call, _REPLACE)
@@ -205,7 +219,9 @@ async def _replace(call: http.Call) -> http.Reply:
         new = order.new_node and _one_of(state, [node.id for node in state.nodes()], order.new_node, missing)
         return ReplaceCopy(*row.key, old, new)
 
-    return (await http.commit(call, ReplaceCopy("", call.path_id("missing volume ID"), order.node), prepare)).reply()
+    as_asked = ReplaceCopy("", call.path_id("missing volume ID"), order.node)
+    with _naming_hosts():
+        return (await http.commit(call, as_asked, prepare)).reply()
 
 
 async def _use(call: http.Call) -> http.Reply:
@@ -213,7 +229,8 @@ async def _use(call: http.Call) -> http.Reply:
     if not order.accept_loss or not order.epoch:
         raise ApiError(400, "validation: this can lose data: read the copies, then send their Epoch and AcceptLoss")
     row, node_id = await _meant_copy(call, order)
-    return (await http.commit(call, UseCopy(*row.key, node_id, order.epoch))).reply()
+    with _naming_hosts():
+        return (await http.commit(call, UseCopy(*row.key, node_id, order.epoch))).reply()
 
 
 READ = http.Read(

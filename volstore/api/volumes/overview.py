@@ -183,7 +183,7 @@ def why_stuck(state: State, volume: Volume) -> str:
 
 
 def _has_no_usable_copy(state: State, volume: Volume) -> bool:
-    row = state.replicas.get((volume.plugin_id, volume.external_id))
+    row = state.replicas.of(volume)
     if row is None or any(one.is_good for one in conditions(state, row)):
         return False
     return not is_being_made(state, row, volume, time.time_ns())
@@ -214,7 +214,7 @@ def _home_of(state: State, volume: Volume) -> str:
     """Return the ID of the node that made the disk, if the disk is tied to that host alone. Returns "" if other hosts
     can reach the disk, for example those of a zone."""
     disk = state.lifecycle.disk_of(volume)
-    if disk is None or not disk.home or state.replicas.get((volume.plugin_id, volume.external_id)) is not None:
+    if disk is None or not disk.home or state.replicas.of(volume) is not None:
         return ""
     keys = {key for topology in volume.topologies for key in topology.segments or ()}
     if any(key.lower().endswith(_KEYS_OF_ONE_HOST) for key in keys):

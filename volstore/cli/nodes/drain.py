@@ -85,7 +85,7 @@ def drain(
     without a limit. Ctrl-C ends the waiting, not the drain.
 
     While a copy of the node's replicated volumes is catching up, the drain doesn't begin, because those volumes
-    couldn't move. --force and --detach don't wait for that.
+    couldn't move. With --force or --detach it doesn't wait, and is refused if such a volume is in use there.
     """
     ends = (deadline is not None) + no_deadline + force
     if ends > 1:
@@ -112,7 +112,7 @@ def drain(
         if on and not (force or detach):
             _wait_for_copies(client, id, "The drain hasn't begun")
         if on and (names := copy_states.depending_on(copy_states.replicated_volumes(client, id), id)):
-            complain(f"Warning: this node has the only good copy of {names}, so no other node can take over")
+            complain(f"Warning: no other node has a current copy of {names}, so none can take over")
         client.put(f"/v1/node/{segment(id)}/drain", request)
     echo(f"Node {id} {'is drained: it takes no volumes, and gives up its own' if on else 'may take volumes again'}")
     if on and not detach:

@@ -18,6 +18,7 @@ from volstore.cli.common.short_ids import matching_nodes
 from volstore.cli.volumes import copy_states
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import command_line
+from volstore.protocol import volume_users
 
 _LOOK_EVERY = 0.5
 _SHORT_ID = 8
@@ -86,20 +87,25 @@ def _drain_and_remove(client: SyncClient, node_id: str, name: str, timeout: floa
     """
     path = f"/v1/node/{segment(node_id)}"
     _volumes_left(client, path, name)  # This raises for a node whose volumes no drain can free.
-    if names := copy_states.depending_on(copy_states.replicated_volumes(client, node_id), node_id):
+    replicated = copy_states.replicated_volumes(client, node_id)
+    if names := copy_states.depending_on(replicated, node_id):
         raise _NotRemoved(
-            f"node {name} has the only good copy of {names}. Wait until the other copy is current, or replace that "
-            "one if it is lost: see `volstore volume copy list`"
+            f"node {name} may have the last good copy of {names}. First get a current copy on another host, as "
+            "`volstore status` advises, or delete the volume and empty the bin"
         )
     client.put(f"{path}/drain", {"DrainSpec": {"Deadline": 0}})
     remedy = f"Repeat this command, or end the drain: {command_line('node drain --disable', name)}"
     try:
-        return _remove_when_empty(client, node_id, name, timeout, is_listed=True)
+        warnings = _remove_when_empty(client, node_id, name, timeout, is_listed=True)
     except (_NotRemoved, ClientError) as why:
         raise Failed(f"Error: node {name} is drained, but not removed: {why}. {remedy}") from None
     except KeyboardInterrupt:
         complain(f"Node {name} is drained, but not removed. {remedy}")
         raise
+    if names := volume_users.listed([copy_states.name_of(volume) for volume in replicated]):
+        replace = command_line("volume copy replace", "ID", node_id[:_SHORT_ID])
+        warnings.append(f"only one copy is left of {names}. Make a second one with: {replace}")
+    return warnings
 
 
 def _find(client: SyncClient, given: str) -> tuple[str, str, bool]:

@@ -14,7 +14,7 @@ from volstore.cli.common.output import ago, echo, failing, fields, table
 from volstore.cli.operator.storage import show_storage
 from volstore.cli.volumes import copy_states
 from volstore.client import HttpError, SyncClient
-from volstore.common.text import printable
+from volstore.common.text import printable, without_node_ids
 from volstore.protocol.volume_users import listed
 
 _NOT_OFFERED = (403, 404, 405)
@@ -23,8 +23,6 @@ _MOST_ROWS = 12
 _MOST_EFFECTS = 4
 _MOST_NAMED = 3
 _ABNORMAL = "volume-abnormal"
-_NODE_ID = re.compile(r"\([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}, (up|down)\)")
-"""The servers' texts give the ID and the state of a node after its name."""
 _SAME_ADVICE = re.compile(r": start that host again, or, if that host is off for good: .*")
 """Each service of a dead host repeats the advice that the problem of its node gives."""
 
@@ -117,7 +115,7 @@ def _effect_lines(effects: Sequence[Row]) -> list[str]:
 
 
 def _plain(text: str) -> str:
-    return printable(_NODE_ID.sub(r"(\1)", text))
+    return printable(without_node_ids(text))
 
 
 def _short_table(headers: Sequence[str], rows: Sequence[Sequence[object]], whole_list: str) -> None:

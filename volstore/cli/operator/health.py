@@ -22,8 +22,7 @@ import click
 from volstore.cli.common.arguments import Duration, SingleDash, connected, output_options, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, table, write_private
 from volstore.cli.operator.cluster_status import show_causes
-from volstore.cli.volumes import copy_states
-from volstore.cli.volumes.overview import on_terminal
+from volstore.cli.volumes import copy_states, overview
 from volstore.client import ClientError, SyncClient, members_of
 from volstore.common.quorum import in_restart_order, majority
 from volstore.common.text import host_and_port, printable
@@ -94,7 +93,7 @@ def _show_health(found: dict[str, Any]) -> None:
         spare = found["FailureTolerance"]
         fragile = "no voter may fail. The cluster can't survive the loss of a server."
         echo(f"No problems; {f'{spare} of the voters may fail.' if spare else fragile}")
-    if on_terminal() and found.get("Causes"):
+    if overview.on_terminal() and found.get("Causes"):
         show_causes(found, [cause for cause in found["Causes"] if cause["Text"] not in found["Warnings"]])
         return
     for problem in found["Problems"]:
@@ -160,7 +159,7 @@ def restart_plan(client: SyncClient, run: str | None, timeout: float) -> None:
     with failing("querying the cluster"):
         members = members_of(client)
         found = client.get("/v1/operator/health")
-        volumes = copy_states.replicated_volumes(client)
+        volumes = copy_states.replicated_volumes(client) if client.of_volstore else []
     _refuse_the_first_release(found)
     order = in_restart_order([server["Name"] for server in found["Nodes"]], _leader(found))
     # The HTTP address of a member that is away may be unknown, so its host is first taken from its Raft address.
@@ -286,7 +285,7 @@ def _wait(
         try:
             health = member.get("/v1/operator/health")
             risk = risk_of_restarting(health, name, restarted) or _not_restarted(health, restarted)
-            if not risk:
+            if copies and not risk:
                 volumes = copy_states.replicated_volumes(member)
                 copies |= copy_states.present(volumes)
                 risk = copy_states.why_wait(volumes, copies)

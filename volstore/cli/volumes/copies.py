@@ -47,7 +47,8 @@ def _read(client: SyncClient, volume_id: str, disk: str) -> Any:
 
 
 def _copy_on(volume: dict[str, Any], host: str) -> Any:
-    found = [one for one in volume["Copies"] if host in (one["NodeID"], one["NodeName"])]
+    """A host that has left the cluster has no name any more, and is shown with the beginning of its ID."""
+    found = [one for one in volume["Copies"] if host in (one["NodeID"], one["NodeID"][:8], one["NodeName"])]
     if len(found) > 1:
         raise Failed(f'Error: both hosts have the name "{host}": give the ID of the node')
     if not found:

@@ -87,10 +87,9 @@ def why_wait(volumes: Sequence[Row], expected: Collection[tuple[str, str]]) -> s
 
 
 def depending_on(volumes: Sequence[Row], node_id: str) -> str:
-    """Name the volumes whose only current copy is on this node, or return "" if there are none."""
-    names = [
-        name_of(volume)
-        for volume in volumes
-        if [copy["NodeID"] for copy in volume["Copies"] if copy["State"] == "current"] == [node_id]
-    ]
-    return listed(names)
+    """Name those of the node's `volumes` that have no current copy elsewhere, or return "" if there are none."""
+
+    def makes_node_needless(copy: Row) -> bool:
+        return bool(copy["Fault"] == "disk-lost" if copy["NodeID"] == node_id else copy["State"] == "current")
+
+    return listed([name_of(volume) for volume in volumes if not any(map(makes_node_needless, volume["Copies"]))])

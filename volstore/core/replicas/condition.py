@@ -72,6 +72,11 @@ class Condition(NamedTuple):
         return REASONS.get(self.cause, "") + (f" ({shortened(detail, _LONGEST_DETAIL)})" if detail else "")
 
     @property
+    def is_lost(self) -> bool:
+        """Whether the copy's host or disk is missing, so that the copy may never return."""
+        return self.cause in GONE or self.cause in BAD_DISK
+
+    @property
     def is_whole(self) -> bool:
         """Whether the copy has the volume as it was at some time. One that has only partly caught up doesn't."""
         return self.seen is not None and self.seen.disk in ("UpToDate", "Consistent", "Outdated")
@@ -112,6 +117,8 @@ def _by_itself(state: State, row: ReplicatedDisk, copy: Copy) -> Condition:
 
 
 def _beside(own: Condition, other: Condition) -> Condition:
+    if other.cause == SPLIT_BRAIN and not own.cause:  # Often only one of the hosts notices.
+        return own._replace(cause=SPLIT_BRAIN, is_good=False)
     if own.seen is None or (own.cause and not own.is_good):
         return own
     # A host that has just died still says that it is connected, so the other host must agree.

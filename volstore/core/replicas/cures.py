@@ -4,31 +4,29 @@ from __future__ import annotations
 
 from volstore.core.failover.rules import is_automatic
 from volstore.core.replicas import condition, doubt
-from volstore.core.replicas.condition import BAD_DISK, GONE, Condition
+from volstore.core.replicas.condition import GONE, Condition
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
-from volstore.core.volumes.rows import Key, Volume
+from volstore.core.volumes.rows import Key
 from volstore.core.wording import host_name
-from volstore.protocol.replicas import BEHIND, SPLIT_BRAIN
+from volstore.protocol.replicas import BEHIND, CURRENT, SPLIT_BRAIN
 
 REPLACE, USE = "replace", "use"
-
-
-def volume_of(state: State, row: ReplicatedDisk) -> Volume | None:
-    """Return the volume by whose name commands find the disk. It may be kept or in the bin. A disk that is being
-    filled from a backup has none yet."""
-    return state.first_on_disk(*row.key) or next((kept.volume for kept in state.kept.on_disk(*row.key)), None)
 
 
 def cure_of(state: State, row: ReplicatedDisk, own: Condition, other: Condition) -> str:
     """Return REPLACE or USE if that is what to do with `own` in case the trouble lasts, and otherwise ""."""
     if doubt.doubted_since(state, row):
-        return USE if other.cause in GONE and own.node_id in doubt.recalled_by(state, row) and own.seen else ""
+        # A host attaches no disk during the doubt, so the pair that it has recalled must vouch for its copy.
+        is_fit = own.cause == condition.IN_DOUBT and (own.is_whole or own.copy.state == CURRENT)
+        return USE if is_fit and other.cause in GONE and own.node_id in doubt.recalled_by(state, row) else ""
     if SPLIT_BRAIN in (own.cause, other.cause):
         return USE if own.is_whole else ""
-    if own.cause in (*GONE, *BAD_DISK):
+    if row.pair.blank:
+        return REPLACE if own.is_lost and not other.is_lost else ""
+    if own.is_lost:
         return REPLACE if other.is_good and own.copy.state == BEHIND else ""
-    is_stranded = own.cause == condition.WAITING and other.cause in (*GONE, *BAD_DISK)
+    is_stranded = own.cause == condition.WAITING and other.is_lost
     return USE if is_stranded and own.is_whole and row.pair.chosen != own.copy.id else ""
 
 
@@ -50,7 +48,7 @@ def fence_frees(state: State, key: Key, node_id: str) -> bool:
     """Whether a fence of this dead node is what the volume waits for. A replicated volume with automatic failover
     moves without a fence, and one without another good copy doesn't move after a fence either."""
     volume = state.volume(*key)
-    row = state.replicas.get((volume.plugin_id, volume.external_id)) if volume is not None else None
+    row = state.replicas.of(volume) if volume is not None else None
     if volume is None or row is None:
         return True
     if is_automatic(state, volume) and not state.failover.pause.paused:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from volstore.common.text import command_line
+from volstore.core.lifecycle.lives import volume_on
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.replicas import condition, cures, demand, doubt
 from volstore.core.replicas.condition import BAD_DISK, CATCHING_UP, CURRENT, GONE, Condition
@@ -67,7 +68,7 @@ def of_all(state: State, now: int) -> Iterator[Found]:
 
 
 def of_one(state: State, volume: Volume, now: int) -> Iterator[Found]:
-    row = state.replicas.get((volume.plugin_id, volume.external_id))
+    row = state.replicas.of(volume)
     if row is not None and not is_being_made(state, row, volume, now):
         disk = _Wording(state, row, volume)
         yield from map(disk.problem, disk.troubles())
@@ -88,7 +89,7 @@ def is_being_made(state: State, row: ReplicatedDisk, volume: Volume, now: int) -
 def _troubled(state: State, now: int) -> Iterator[_Wording]:
     for row in state.replicas:
         if any(one.state != CURRENT or one.cause for one in condition.conditions(state, row)):
-            volume = cures.volume_of(state, row)
+            volume = volume_on(state, *row.key)
             if volume is not None and not is_being_made(state, row, volume, now):
                 yield _Wording(state, row, volume)
 
@@ -101,7 +102,8 @@ def _left_over(state: State) -> Iterator[Found]:
             text = (
                 f"node {host_name(state, report.node_id)} has copies that the registry doesn't list, of "
                 f"{listed(disks)}, and leaves them as they are. To get their volumes back, restore a registry backup "
-                "that has them. To free their room, remove their logical volumes there with lvremove"
+                "that has them. To free their room, remove their logical volumes there with lvremove, after a reboot "
+                "if they are in use"
             )
             yield COPY_LEFT_OVER, text, report.node_id, "", "", ""
 
@@ -116,7 +118,7 @@ class _Wording:
         # The worse copy comes first.
         self._copies = sorted(
             condition.conditions(state, row),
-            key=lambda one: (one.is_good, one.state == CURRENT, one.cause not in (*GONE, *BAD_DISK), _rank(one)),
+            key=lambda one: (one.is_good, one.state == CURRENT, not one.is_lost, _rank(one)),
         )
 
     @property
@@ -173,15 +175,17 @@ class _Wording:
             yield _Trouble(NO_COPY, "", "the copies have met, and are finding out which is newer. That ends by itself")
             return
         why = self._about(worse, better)
-        if better.cause == condition.WAITING and self.row.pair.chosen == better.copy.id:
-            why += f". The copy on {self._host(better)} was chosen, and serves at the next mount there"
+        if cures.cure_of(self._state, self.row, worse, better) == cures.REPLACE:
+            why += f". The volume is still empty{self._replacing(worse, better)}"
+        elif better.cause == condition.WAITING and self.row.pair.chosen == better.copy.id:
+            why += f". The copy on {self._host(better)} was chosen, and is about to go on alone"
         elif better.cause == condition.WAITING:
             lack = "may lack writes" if better.is_whole else "is incomplete"
             why += f". The copy on {self._host(better)} {lack}, and waits for it{self._using(better, worse)}"
         elif (worse.cause, better.cause) != (condition.UNCONNECTED,) * 2:
             why += f". Also, {self._about(better, worse)}"
         is_hopeless = better.cause in (condition.WAITING, *BAD_DISK) and not better.is_whole
-        if is_hopeless and worse.cause in (*GONE, *BAD_DISK) and not self.row.pair.blank:
+        if is_hopeless and worse.is_lost and not self.row.pair.blank:
             why += ". If no whole copy returns, only a backup has the data: see `volstore volume backup list`"
         yield _Trouble(NO_COPY, worse.node_id, why)
 
@@ -210,7 +214,7 @@ class _Wording:
 
     def _replacing(self, lost: Condition, good: Condition) -> str:
         """Return the sentence that says how to get a new copy in place of `lost`, or "" if none is called for."""
-        if lost.cause not in (*GONE, *BAD_DISK):
+        if not lost.is_lost:
             return ""
         is_certain = lost.cause in (condition.REMOVED, replicas.DISK_LOST)
         lead = ". To get a second copy again" if is_certain else ". If it is lost for good"

@@ -170,13 +170,14 @@ export async function loadFailover(namespace, id, signal) {
 }
 
 /** @param {Volume} volume @param {OfVolume} found @param {string} denied Why the token may not move it. */
-export function failoverCard(volume, { standbys, setting, pause }, denied) {
+export function failoverCard(volume, { standbys, setting, pause }, denied, isReplicated = false) {
+  const fate = isReplicated ? 'can’t write any more' : 'is powered off'
   const automatic = setting?.Failover === 'automatic'
   if (!standbys.length && !automatic) return false
   const holders = standbys.filter((row) => row.State === 'holding')
   const waiting = standbys.filter((row) => row.State !== 'holding')
   const policy = automatic
-    ? `Failover is automatic${setting.Own ? '' : ', by its class'}: a dead holder is powered off, and the next standby takes over.`
+    ? `Failover is automatic${setting.Own ? '' : ', by its class'}: a dead holder ${fate}, and the next standby takes over.`
     : 'Failover is manual: a dead holder keeps the volume until you fence its node.'
   return section(
     'Holder and standbys',

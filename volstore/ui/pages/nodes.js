@@ -10,6 +10,7 @@ import { dash, facts, head, linkButton, nodeLink, nothing, section, stateOf } fr
 import { ago } from '../parts/time_ago.js'
 import { denials, unlessManagement } from '../rights.js'
 import { capital, counted, instanceState, short, used } from '../words.js'
+import { copiesOnNode } from './copies.js'
 import { deviceState, fenceList } from './failover.js'
 import { hostVolumesCard } from './host_volumes.js'
 import { pending } from './operations.js'
@@ -24,7 +25,7 @@ import { pending } from './operations.js'
 function nodeState(node, storage = node.Storage) {
   const health = Object.values(storage?.Plugins ?? {})
   if (storage?.Fenced) return { tone: 'bad', word: 'Fenced', why: 'its volumes are free for others' }
-  if (node.Status === 'down') return { tone: 'bad', word: 'Down', why: 'no heartbeat; it keeps its volumes' }
+  if (node.Status === 'down') return { tone: 'bad', word: 'Down', why: 'no heartbeat' }
   if (node.Drain) return { tone: 'wait', word: 'Draining', why: 'gives up its volumes' }
   if (node.SchedulingEligibility === 'ineligible') return { tone: 'warn', word: 'Ineligible', why: 'takes nothing new' }
   if (node.Status !== 'ready') return { tone: 'wait', word: capital(node.Status) }
@@ -99,19 +100,21 @@ export const node = { title: 'Node', load, draw }
 
 /** @typedef {{found: Node, host: HostStatus | undefined, held: Found | undefined, denied: Record<string, string>,
  *   local: import('../answers.js').HostVolume[], device?: import('../answers.js').FenceDevice,
- *   fences: import('../answers.js').Fence[]}} Data `local`: its host volumes. */
+ *   fences: import('../answers.js').Fence[], replicated: import('../answers.js').Copies[]}} Data
+ *   `local`: its host volumes. */
 
 const WRITE = 'node:write'
 
 /** @param {import('../address.js').Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load({ path }, signal) {
   const id = path[1] ?? ''
-  const [found, held, local, device, fences, denied] = await Promise.all([
+  const [found, held, local, device, fences, replicated, denied] = await Promise.all([
     get(`node/${segment(id)}`, {}, signal),
     attempt(get('volumes/find', { node_id: id, namespace: '*', per_page: 200 }, signal)),
     attempt(get('volumes', { type: 'host', node_id: id, namespace: '*', per_page: 200 }, signal)),
     attempt(get(`node/${segment(id)}/fence-device`, {}, signal)),
     attempt(get('fences', { filter: filter(['NodeID'], id), reverse: true, per_page: 5 }, signal)),
+    attempt(get('volumes/copies', { node_id: id, namespace: '*' }, signal)),
     denials([WRITE]),
   ])
   const host = (await attempt(get(`node/${segment(id)}/volumes`, {}, signal))).value
@@ -121,13 +124,14 @@ async function load({ path }, signal) {
     host,
     denied,
     local: local.value ?? [],
+    replicated: replicated.value ?? [],
     device: device.value,
     fences: fences.value ?? [],
   }
 }
 
 /** @param {Data} data */
-function draw({ found, host, held, denied, local, device, fences }) {
+function draw({ found, host, held, denied, local, device, fences, replicated }) {
   const instances = [found.CSIControllerPlugins, found.CSINodePlugins].flatMap((all) => Object.entries(all))
   // Of a plugin's two instances, an unhealthy one is shown.
   const plugins = [...new Map([...instances, ...instances.filter(([, seen]) => !seen.Healthy)])]
@@ -143,7 +147,11 @@ function draw({ found, host, held, denied, local, device, fences }) {
       h(
         'div',
         {},
-        section('Volumes', host ? attachments(host, found.Status === 'down' && !host.Fenced) : volumes(held)),
+        section(
+          'Volumes',
+          host ? attachments(host, found.Status === 'down' && !host.Fenced, replicated) : volumes(held),
+        ),
+        copiesOnNode(replicated, found.ID),
         hostVolumesCard(local),
         host && [unexpected(host), pending(host.Operations, { [found.ID]: found.Name })],
         fenceList(fences),
@@ -210,9 +218,14 @@ function volumes(held) {
 /**
  * Every mount with its step, as the node agent last reported it. `isDown`: the node is down and isn't fenced, so
  * that report is outdated.
- * @param {HostStatus} host @param {boolean} isDown
+ * @param {HostStatus} host @param {boolean} isDown @param {Data['replicated']} replicated
  */
-function attachments({ Attachments: attached }, isDown) {
+function attachments({ Attachments: attached }, isDown, replicated) {
+  /** @type {(disk: string) => import('../words.js').State} */
+  const outdated = (disk) =>
+    replicated.some((volume) => volume.ExternalID === disk)
+      ? { tone: 'bad', word: 'Unknown', why: 'its page says how it can move' }
+      : { tone: 'bad', word: 'Stuck', why: 'until the host is back or fenced' }
   if (!attached.length) return nothing('Nothing', 'No volume is mounted here, and none is to be.')
   return h(
     'ul',
@@ -230,7 +243,7 @@ function attachments({ Attachments: attached }, isDown) {
           ),
           stateOf(
             isDown
-              ? { tone: 'bad', word: 'Stuck', why: 'until the host is back or fenced' }
+              ? outdated(attachment.ExternalID)
               : mountState(claim.State || attachment.State, claim.Released, claim.Error || attachment.Error),
           ),
         ),

@@ -27,6 +27,7 @@ import { denials, lifecycleDenial, unlessManagement } from '../rights.js'
 import { bytes, capital, modeInWords, requestedSize, short, volumeState } from '../words.js'
 import { backupsCard, loadBackups } from './backups.js'
 import { keptCard, loadKept } from './bin.js'
+import { copiesCard, loadCopies } from './copies.js'
 import { failoverCard, loadFailover } from './failover.js'
 import { INCONSISTENT } from './lifecycle_actions.js'
 import { fence, mountState } from './nodes.js'
@@ -50,7 +51,7 @@ export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fa
  *   operations: VolumeOperation[], disk?: import('../answers.js').Disk, usage?: import('../answers.js').VolumeUsage,
  *   snapshots: import('./snapshots.js').OfVolume, failover: import('./failover.js').OfVolume,
  *   backups: import('./backups.js').OfVolume, own?: import('../answers.js').Facts, kept: import('./bin.js').Row[],
- *   overview?: import('../answers.js').VolumeOverview}} Data
+ *   overview?: import('../answers.js').VolumeOverview, replicated?: import('../answers.js').Copies}} Data
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
  *   node is with mounting or unmounting. `calls`: its attaches and detaches. `operations`: the newest first. */
 
@@ -67,6 +68,7 @@ async function load(at, signal) {
   const path = `volume/csi/${segment(id)}`
   const newest = { namespace, reverse: true, per_page: MOST_CHANGES }
   const saved = loadBackups(namespace, id, signal)
+  const replicated = loadCopies(namespace, id, signal)
   const [volume, history, problems, operated, disk, usage, snapshots, failover, own, kept, overview, denied, why] =
     await Promise.all([
       attempt(get(path, { namespace }, signal)),
@@ -102,6 +104,7 @@ async function load(at, signal) {
     own: own.value,
     kept,
     overview: overview.value,
+    replicated: await replicated,
     denied: { ...denied, [LIFECYCLE]: why },
     ...hosts,
   }
@@ -145,8 +148,10 @@ function draw(data, at) {
     shown.map((operation) => ({ ...operation, denied: denied[LIFECYCLE] ?? '' })),
   )
   /** @type {import('../dom.js').Child[]} */
-  const copies = [snapshotsCard(data.snapshots, volume, denied[LIFECYCLE] ?? ''), backupsCard(data.backups, at.path[2])]
-  if (!volume) return [up, head(at.path[2], stateOf(absence(data))), running, keptCard(data.kept), copies, history]
+  const saved = [snapshotsCard(data.snapshots, volume, denied[LIFECYCLE] ?? ''), backupsCard(data.backups, at.path[2])]
+  const copies = copiesCard(data.replicated)
+  if (!volume)
+    return [up, head(at.path[2], stateOf(absence(data))), running, keptCard(data.kept), copies, saved, history]
   const { ReadClaims: reads, WriteClaims: writes, PastClaims: past } = volume
   const count = (/** @type {object} */ claims) => Object.keys(claims).length
   // A create for a volume that exists is a revert.
@@ -172,11 +177,12 @@ function draw(data, at) {
       h(
         'div',
         {},
+        copies,
         usageCard(data.usage, data.overview?.Overview),
         users(volume, data, at),
         pending(data.calls),
-        failoverCard(volume, data.failover, denied[MOUNT] || (dead[0] ? fenceFirst(dead[0][1]) : '')),
-        copies,
+        failoverCard(volume, data.failover, denied[MOUNT] || (dead[0] ? fenceFirst(dead[0][1]) : ''), Boolean(copies)),
+        saved,
         keptCard(data.kept),
         history,
       ),
@@ -196,8 +202,11 @@ function draw(data, at) {
  * The names, by node ID, of the hosts that are down and keep the volume until they are fenced. A node without a node
  * agent can't be fenced. @param {Data} data @returns {Map<string, string>}
  */
-function deadHosts({ volume, problems, overview, steps }) {
+function deadHosts({ volume, problems, overview, steps, replicated }) {
   const down = problems.filter((problem) => problem.Kind === 'node-down').map((problem) => problem.NodeID)
+  // A copy can be chosen in place of a dead holder's only once that host is fenced.
+  if (replicated?.Copies.some((copy) => copy.Cure === 'use'))
+    down.push(...replicated.Copies.filter((copy) => copy.Cause === 'host-down').map((copy) => copy.NodeID))
   const claims = { ...volume?.ReadClaims, ...volume?.WriteClaims, ...volume?.PastClaims }
   const hosts = new Map()
   for (const { AllocationID: allocation, NodeID: node } of Object.values(claims)) {
@@ -254,7 +263,9 @@ function user(volume, claim, data) {
   const holder = overview?.Holders.find((held) => held.AllocationID === claim.AllocationID)
   const words = holder?.Users.length ? holder.Words : ''
   // The last report of a node that is down says nothing about the present.
-  const isDown = problems.some((problem) => problem.Kind === 'node-down' && problem.NodeID === claim.NodeID)
+  const isDown =
+    problems.some((problem) => problem.Kind === 'node-down' && problem.NodeID === claim.NodeID) ||
+    data.replicated?.Copies.some((copy) => copy.Cause === 'host-down' && copy.NodeID === claim.NodeID)
   /** @type {State | undefined} */
   const step = isDown ? { tone: 'bad', word: 'Unknown' } : steps.get(claim.AllocationID)
   const since = lastWord(changes, words || `alloc ${short(claim.AllocationID)}`)
@@ -289,12 +300,12 @@ function user(volume, claim, data) {
         h('div', {}, h('dt', {}, past ? 'Released' : 'Since'), h('dd', {}, ago(Date.parse(since) * 1e6))),
     ),
     // A dead host unmounts nothing, so a release wouldn't free the volume.
-    dead === undefined && claimActions(volume, claim, denied, words),
+    dead === undefined && !(isDown && data.replicated) && claimActions(volume, claim, denied, words),
   )
 }
 
 /** @param {Volume} volume @param {Data} data @returns {[string, import('../dom.js').Child][]} */
-function described(volume, { disk, own, overview }) {
+function described(volume, { disk, own, overview, replicated }) {
   const { MountOptions: options } = volume
   return [
     ['Name', volume.Name],
@@ -326,7 +337,8 @@ function described(volume, { disk, own, overview }) {
     ['File system', options?.FSType],
     [
       'Topology',
-      volume.Topologies.map((topology) => h('span', { class: 'line' }, pairs(topology.Segments ?? topology))),
+      !replicated &&
+        volume.Topologies.map((topology) => h('span', { class: 'line' }, pairs(topology.Segments ?? topology))),
     ],
     ['Created', volume.CreateTime && ago(volume.CreateTime)],
     ['Changed', volume.ModifyTime && ago(volume.ModifyTime)],

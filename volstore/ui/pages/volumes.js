@@ -17,6 +17,7 @@ import { lifecycleDenialInAll, writeDenialInAll } from '../rights.js'
 import { adjust, draw as redraw } from '../showing.js'
 import { ACCESS_MODES, bytes, counted, grouped, modeInWords, short, volumeState } from '../words.js'
 import { selectionBar } from './bulk_actions.js'
+import { lackingCopies } from './copies.js'
 import { create } from './lifecycle_actions.js'
 
 /** @typedef {import('../answers.js').FoundVolume} FoundVolume */
@@ -154,6 +155,7 @@ function stateCell(volume) {
   const isPlain = state.tone === 'busy' && volume.Writers === 1 && !volume.Readers
   return [
     stateOf(isPlain ? { ...state, why: '' } : state),
+    lackingCopies(volume.Overview?.Copies),
     h('div', { class: 'narrow below' }, h('small', {}, volume.Overview?.Holder), use(volume)),
   ]
 }
@@ -169,6 +171,7 @@ function holder({ HeldOn: nodes, Overview: overview }) {
 const classCell = ({ Overview: overview }) => [
   overview?.Class ? classLink(overview.Class) : dash(),
   overview?.LocalTo && h('small', { title: `Its disk is on ${overview.LocalTo}` }, `on ${overview.LocalTo}`),
+  overview?.Copies?.[0] && h('small', {}, `on ${overview.Copies.map((copy) => copy.NodeName).join(', ')}`),
   overview?.Inconsistent && h('small', {}, 'an inconsistent copy'),
 ]
 

@@ -1,0 +1,162 @@
+"""The commands and the client's calls that show, repair or wait for the copies of replicated volumes."""
+
+import asyncio
+import time
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+from tests.core.replicas import troubles
+from tests.core.replicas.cluster import KEY, ask, create, hosts, replicated, sees, shown, work
+from volstore.api.attachments.health import Flapping, details
+from volstore.api.operator.endpoints import operator_routes
+from volstore.cli.nodes import drain, removal
+from volstore.cli.operator import health
+from volstore.cli.volumes import overview
+from volstore.client import HttpError, SyncClient
+from volstore.core.attachments.commands import FenceNode
+from volstore.core.lifecycle.commands import DeleteVolume
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.protocol.replicas import DETACHED, IN_STEP, LET_GO, PARTED, TAKE_OVER
+
+
+@pytest.fixture
+async def serve(registries, monkeypatch):
+    """Gives a function after which the server and a machine share that machine's state."""
+    with_problems = partial(operator_routes, more_problems=lambda: details(registry.state, Flapping()))
+    monkeypatch.setattr("tests.cli.conftest.operator_routes", with_problems)
+    registry, url = await registries()
+    monkeypatch.setenv("VOLSTORE_ADDR", url)
+    monkeypatch.setattr(overview, "on_terminal", lambda: True)
+    monkeypatch.setattr(removal, "_FIRST_VERSION", [0, 1])  # This server calls itself 0.1.0.
+
+    def share(machine):
+        registry.fsm.restore(list(machine.fsm.capture().chunks()))
+        machine.fsm = registry.fsm
+        return machine
+
+    return share
+
+
+def lines(result):
+    return [" ".join(line.split()) for line in result.stdout.splitlines()]
+
+
+async def test_a_volume_is_created_on_the_chosen_hosts_and_raises_no_alarm(serve, cli):
+    machine = serve(hosts())
+    assert (await cli("volume", "create", "v", "--class", "p", "--hosts", "c, b", "--detach")).code == 0
+    machine.clock = time.time_ns()
+    work(machine)
+    assert lines(await cli("volume", "copy", "list"))[1:] == ["v b: catching up; c: catching up"]
+    assert lines(await cli("status"))[0] == "No problems."
+
+
+@pytest.mark.parametrize("wrong", ["--hosts=a", "--hosts=a,a", "--hosts=a,", "--hosts=", "--node=a", "--from-backup=w"])
+async def test_wrong_hosts_are_refused_before_any_request(server, cli, wrong):
+    result = await cli("volume", "create", "v", "--class", "p", "--hosts=a,b", wrong)
+    assert (result.code, "--hosts" in result.stderr, server.requests) == (2, True, [])
+
+
+async def test_every_status_shows_the_progress(serve, cli):
+    serve(troubles.catching_up())
+    assert {"a current yes -", "b catching up, 40% no -"} <= set(lines(await cli("volume", "status", "v")))
+    for command in ("status", "volume status", "volume copy list"):
+        assert "a: current; b: catching up, 40%" in (await cli(*command.split())).stdout
+
+
+@pytest.mark.parametrize("command", ["status", "health"])
+async def test_a_dead_host_with_many_volumes_is_one_cause(serve, cli, command):
+    serve(troubles.many_on_a_dead_host(50))
+    cause, effect = (line for line in lines(await cli(command)) if line.startswith(("*", "-")))
+    assert (cause, effect[:12]) == ("* host b is down", "- 50 volumes")
+
+
+async def test_a_lost_copy_is_replaced_and_the_good_one_is_not(serve, cli):
+    machine = serve(troubles.dead_peer())
+    for given, why in (("a c", "may have writes"), ("c", "copies are on a and b"), ("b x", 'node not found: "x"')):
+        refused = await cli("volume", "copy", "replace", "v", *given.split())
+        assert (refused.code, why in refused.stderr, shown(machine)) == (1, True, "a:current* b:behind")
+    assert "gets a new copy on c" in (await cli("volume", "copy", "replace", "v", "b")).stdout
+    assert shown(machine) == "a:current* c:behind"
+
+
+async def test_the_advice_for_a_binned_volume_spares_a_new_volume_of_its_name(serve, cli):
+    machine = troubles.dies(troubles.connected(replicated()), "b", "a")
+    ask(machine, "a", TAKE_OVER, PARTED, LET_GO)
+    machine.done(DeleteVolume(*KEY))
+    serve(machine)
+    assert "The copy on b is discarded" in (await cli("volume", "copy", "use", "v", "a")).stdout
+    namesake = create(machine, on="a,c")
+    (problem,) = (line for line in lines(await cli("status")) if "volume v in the bin has only one good" in line)
+    assert (await cli(*problem.split("`")[1].split()[1:])).code == 0
+    assert (shown(machine), machine.state.replicas.get(namesake.key)) == ("a:current c:behind", namesake)
+
+
+async def test_an_older_copy_is_used_only_after_the_warning_and_the_fence(serve, cli):
+    machine, use = serve(troubles.only_the_older_copy()), partial(cli, "volume", "copy", "use", "v", "b")
+    assert "volstore node fence -- a" in (await use("--accept-loss")).stderr
+    machine.done(FenceNode("a", True, force=True))
+    told = await use()
+    assert "everything that was written since it fell behind is lost" in told.stdout
+    assert (told.code, "b:behind" in shown(machine)) == (1, True)
+    assert ((await use("--accept-loss")).code, shown(machine)) == (0, "b:current a:behind")
+
+
+async def test_the_client_chooses_a_copy_only_with_consent_to_the_present_state(serve):
+    machine, client = serve(troubles.split_brain()), SyncClient()
+    seen = await asyncio.to_thread(client.copies, "v")
+    assert [(copy.node_name, copy.fault) for copy in seen.copies] == [("a", "split-brain"), ("b", "")]
+    for epoch, accepts, status in ((seen.epoch, False, 400), (seen.epoch - 1, True, 412)):
+        with pytest.raises(HttpError) as refused:
+            await asyncio.to_thread(client.use_copy, "v", "a", epoch, accept_loss=accepts)
+        assert (refused.value.status, shown(machine)) == (status, "a:current b:current")
+
+
+def catch_up(machine):
+    troubles.connected(machine)
+    for node in "ba":
+        ask(machine, node, IN_STEP)
+
+
+async def test_a_drain_begins_only_when_the_copy_has_caught_up(serve, cli, monkeypatch):
+    machine, was_draining = serve(troubles.connected(replicated())), []
+    ask(machine, "b", DETACHED)
+    sees(machine, "b", connected=True, disk="Inconsistent", percent=7)
+
+    def sleep(seconds):
+        was_draining.append(machine.state.attachments.host("a").draining)
+        catch_up(machine)
+
+    monkeypatch.setattr(drain, "time", SimpleNamespace(sleep=sleep))
+    result = await cli("node", "drain", "a")
+    assert result.stderr == "Waiting: the copy of volume v on b is catching up, 7%. The drain hasn't begun\n"
+    assert (result.code, was_draining, machine.state.attachments.host("a").draining) == (0, [False], True)
+
+
+@pytest.mark.parametrize("make", [troubles.dead_peer, troubles.catching_up])
+async def test_the_node_with_the_last_good_copy_is_not_even_drained_by_a_removal(serve, cli, make):
+    machine = serve(make())
+    result = await cli("node", "remove", "a")
+    assert "node a may have the last good copy of v" in result.stderr
+    assert (result.code, machine.state.attachments.host("a").draining) == (1, False)
+
+
+async def test_a_removal_says_how_to_get_a_second_copy_again(serve, cli):
+    machine = serve(troubles.dead_peer())
+    advice = (await cli("node", "remove", "b")).stderr.partition("Make a second one with: volstore")[2]
+    assert (await cli(*advice.replace("ID", "v").split())).code == 0
+    assert shown(machine) == "a:current* c:behind"
+
+
+async def test_a_rolling_reboot_waits_for_the_copies_that_can_return(serve):
+    machine, expected = serve(troubles.catching_up()), {("ext-v", "a")}
+    wait = partial(asyncio.to_thread, health._wait, [SyncClient()], "", {}, timeout=0)
+    with pytest.raises(health.Failed, match="the copy of volume v on b is catching up, 40%"):
+        await wait(copies=expected)
+    catch_up(machine)
+    await wait(copies=expected)
+    machine.done(SetNodeStatus("b", "down"))
+    with pytest.raises(health.Failed, match="on b is away, because its host is down"):
+        await wait(copies=expected)
+    await wait(copies={("ext-v", "a")})
