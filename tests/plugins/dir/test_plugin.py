@@ -12,7 +12,7 @@ from tests.csi.world import needs_root
 from tests.plugins.dir.helpers import BLOCK, MOUNT, WRITER
 from volstore.csi.serving import Refusal
 from volstore.linux import mountinfo, syscalls
-from volstore.plugins.dir import loop_devices
+from volstore.linux.loop_files import devices_of
 from volstore.plugins.dir.plugin import TOPOLOGY_KEY, DirPlugin
 
 MIB = 1 << 20
@@ -214,14 +214,14 @@ async def test_a_staged_block_device_is_not_deleted_and_its_reader_cannot_write(
     disk = {"volume_id": "v.img", "volume_capability": BLOCK}
     assert await csi.refused("NodePublishVolume", **disk) == "FAILED_PRECONDITION"
     await asyncio.gather(csi("NodeStageVolume", **disk), csi("NodeStageVolume", **disk))
-    assert len(loop_devices.devices_of(csi.root / "v.img")) == 1
+    assert len(devices_of(csi.root / "v.img")) == 1
     assert await csi.refused("DeleteVolume", **disk) == "FAILED_PRECONDITION"
     await csi("NodePublishVolume", readonly=True, **disk)
     with pytest.raises(OSError, match=r"not permitted|Read-only"):
         overwrite(csi.target)
     await csi("NodeUnpublishVolume", **disk)
     await csi("NodeUnstageVolume", **disk)
-    assert loop_devices.devices_of(csi.root / "v.img") == []
+    assert devices_of(csi.root / "v.img") == []
 
 
 def overwrite(device: Path):

@@ -23,6 +23,7 @@ from volstore.csi.serving import Answer, Refusal, plugin_info
 from volstore.csi.storage_report import StorageReport
 from volstore.csi.targets import remove_target
 from volstore.linux import mountinfo
+from volstore.linux.loop_files import devices_of
 from volstore.plugins.dir import NAME, PROPERTIES, binds, files, loop_devices, trash, volumes
 from volstore.plugins.dir.capabilities import Capability, capability_of
 from volstore.plugins.dir.local_folder import LocalFolder
@@ -316,7 +317,7 @@ class DirPlugin:
         path = self.volumes.find(volume_id)
         if is_block(path):
             async with self._attaching:
-                devices = loop_devices.devices_of(path)
+                devices = devices_of(path)
                 # A bind with nodev is left from an earlier device of this name, and the node agent has blocked it.
                 table = [mount for mount in mountinfo.read() if "nodev" not in mount.options]
                 names = {f"/{device.removeprefix('/dev/')}" for device in devices}
@@ -339,7 +340,7 @@ class DirPlugin:
             binds.publish(path, target, capability)
             return {}
         async with self._attaching:
-            if not loop_devices.devices_of(path):
+            if not devices_of(path):
                 raise Refusal("FAILED_PRECONDITION", f"{path.name} must be staged first")
             binds.publish(Path(await loop_devices.attach(path, read_only="ro" in capability.flags)), target, capability)
         return {}
