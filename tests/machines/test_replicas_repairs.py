@@ -238,3 +238,14 @@ def test_servers_that_have_forgotten_a_takeover_thaw_nobody_until_both_hosts_hav
     replicas.hub("volstore node hosts-checked; volstore operator failover resume")
     replicas.until(lambda: replicas.succeeds(new, "volstore node adopt"), "the new holder's mount is registered")
     replicas.compare_copies()
+
+
+def test_an_unused_volume_notices_a_dead_disk(replicas):
+    _, other = hosts = replicas.settle()
+    volume = replicas.create("idle", hosts)
+    own_disk.fail(other)
+    has_fault(replicas, other, "disk-failed", volume)
+    own_disk.restore(other)
+    replicas.in_step(volume)
+    replicas.destroy(volume)
+    replicas.compare_copies()

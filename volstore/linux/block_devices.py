@@ -7,6 +7,7 @@ only for the number, so they then lead to that other device.
 from __future__ import annotations
 
 import asyncio
+import mmap
 import os
 import socket
 import stat
@@ -42,6 +43,19 @@ def life(device: str) -> str:
     # device, each NBD connection, and each other device.
     found = (syscalls.file_facts(f"{directory}/{name}") for name in ("loop", "pid", "."))
     return next((f"inode {facts.inode}" for facts in found if facts is not None), "")
+
+
+def read_from_each(disks: tuple[str, ...]) -> None:
+    """Read a block of each disk, past the page cache. Raises OSError."""
+    with mmap.mmap(-1, 4096) as aligned:
+        for disk in disks:
+            descriptor = os.open(disk, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
+            try:
+                os.readv(descriptor, [aligned])
+            except OSError as error:
+                raise OSError(error.errno, error.strerror, disk) from None
+            finally:
+                os.close(descriptor)
 
 
 @contextmanager

@@ -56,7 +56,7 @@ class Goodbye:
     async def say(self) -> None:
         """Tell the servers that the node agent stops, or that the host shuts down. All other tasks must have ended
         first, because a later registration would cancel this report."""
-        state = "shut-down" if await _shuts_down() else "stopped"
+        state = "shut-down" if await shuts_down() else "stopped"
         try:
             if self._registry.known.is_set():
                 await tell(self._registry, state)
@@ -75,7 +75,7 @@ def _runs_under_systemd() -> bool:
     return "INVOCATION_ID" in os.environ
 
 
-async def _shuts_down() -> bool:
+async def shuts_down() -> bool:
     if not _runs_under_systemd():
         return False
     try:

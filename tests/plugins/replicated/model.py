@@ -9,7 +9,6 @@ import msgspec
 from tests.plugins.lvm import conftest as lvm
 from tests.plugins.lvm.model import Model
 from volstore.csi.serving import Refusal
-from volstore.plugins.lvm import storage
 from volstore.plugins.lvm.group import POOL
 from volstore.plugins.replicated import host, mappings, plugin, pool, settings, setup
 from volstore.plugins.replicated.names import volume_id_for
@@ -113,7 +112,7 @@ def modelled(folder, monkeypatch):
     monkeypatch.setattr(host, "_VERSION", folder / "proc-drbd")
     monkeypatch.setattr(host, "_UNITS", folder)
     monkeypatch.setattr(host, "_is_taken", lambda address, port: False)
-    monkeypatch.setattr(storage, "read_from_each", model.read)
+    monkeypatch.setattr("volstore.linux.block_devices.read_from_each", model.read)
     monkeypatch.setattr(mappings, "limit_discards", lambda device: None)
     monkeypatch.setattr(pool, "TRY_AGAIN_SECONDS", 0)
     monkeypatch.setattr(pool, "START_SECONDS", 0)

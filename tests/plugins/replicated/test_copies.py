@@ -8,7 +8,7 @@ import pytest
 
 from tests.plugins.replicated.model import FAILED, FULL, MIB, VOLUME, WORKING
 from volstore.csi.serving import Refusal
-from volstore.plugins.lvm import devices, storage
+from volstore.plugins.lvm import devices
 from volstore.plugins.lvm.group import POOL
 from volstore.plugins.replicated import POOL_KEY, mappings, pool
 from volstore.plugins.replicated.names import names_of
@@ -120,7 +120,7 @@ async def test_a_disk_that_returns_revives_each_copy_once_drbd_has_detached_it(h
 async def test_a_disk_that_hangs_counts_as_failed_and_takes_one_thread(host, monkeypatch):
     await host.provide(may_create=True)
     answers, before = threading.Event(), set(threading.enumerate())
-    monkeypatch.setattr(storage, "read_from_each", lambda paths: answers.wait(60))
+    monkeypatch.setattr("volstore.linux.block_devices.read_from_each", lambda paths: answers.wait(60))
     monkeypatch.setattr(mappings, "READ_SECONDS", 0)
     for _ in range(3):
         with pytest.raises(Refusal, match=r"FAILED_PRECONDITION.*hangs"):

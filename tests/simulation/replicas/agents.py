@@ -47,6 +47,7 @@ class Computer:
     def __init__(self, simulation, me, folder):
         self.simulation, self.me, self.name, self.folder = simulation, me, NODES[me], folder
         self.is_cut_off, self.agreeing, self.reported, self.work = False, "", None, None
+        self.is_shutting_down = False
         folder.mkdir(parents=True)
 
     @property
@@ -63,7 +64,8 @@ class Computer:
         parts = dict.fromkeys(("arbiter", "kernel", "handlers", "users"), self)
         host = Surroundings(
             node_id=self.name, notes=self.notes, pairs=self.pairs, call_plugin=self.call_plugin,
-            is_mounted=lambda minor: bool(self.host.users), noted=lambda key: None, **parts,
+            is_mounted=lambda minor: bool(self.host.users), noted=lambda key: None, shuts_down=self.shuts_down,
+            **parts,
         )  # fmt: skip
         copies = Copies(host, hurry=lambda: None)
         self.tasks = [self.simulation.start(work) for work in (copies.run(), self._feed(copies))]
@@ -73,8 +75,13 @@ class Computer:
             task.cancel()
         await asyncio.wait(self.tasks)
 
+    async def shuts_down(self):
+        return self.is_shutting_down
+
     async def restart(self, *, boots):
+        self.is_shutting_down = boots and self.simulation.random.choice((True, False))
         await self.stop_agent()
+        self.is_shutting_down = False
         if boots:
             self.change(drbd.down)
             shutil.rmtree(self.folder / "run", ignore_errors=True)
@@ -138,6 +145,9 @@ class Computer:
 
     def size(self, minor):
         return SIZE
+
+    async def unreadable(self, minors):
+        return list(minors) if self.host.broken else []
 
     def install(self):
         return self.folder

@@ -14,6 +14,7 @@ from volstore.common.tasks import Supervisor, wait_for
 from volstore.common.text import shortened
 from volstore.csi.calls import CallFailed
 from volstore.csi.codes import NOT_SENT
+from volstore.node.goodbye import shuts_down
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.registry import Refused, Registry
@@ -35,6 +36,8 @@ LOOK_SECONDS, IDLE_LOOK_SECONDS, ALERT_SECONDS = 0.1, 1.0, 10.0
 CUT_OFF_SECONDS = 10.0
 """A server that answers ends a freeze well within this time, by a grant or by the news of a takeover."""
 STUCK_SECONDS = 60.0
+DISK_CHECK_SECONDS = 60.0
+STOP_SECONDS = 10.0
 REPORT_SECONDS = 1.0
 CALL_SECONDS = 300.0
 _LONGEST_DETAIL = 500
@@ -68,6 +71,7 @@ def surroundings(registry: Registry, reconciler: Reconciler, state_dir: Path, so
         call_plugin=call_plugin,
         is_mounted=is_mounted,
         noted=reconciler.try_again,
+        shuts_down=shuts_down,
     )
 
 
@@ -119,9 +123,26 @@ class Copies:
             self._start(key, copy_id)
         try:
             self._tasks.start(self._keep_reporting())
+            self._tasks.start(self._keep_checking_disks())
             await self._watch()
         finally:
             await self._tasks.stop()
+            if self._copies and await self._host.shuts_down():
+                for rounds, _ in self._copies.values():
+                    self._tasks.start(rounds.stop_device())
+                await self._tasks.stop(grace_seconds=STOP_SECONDS)
+
+    async def _keep_checking_disks(self) -> None:
+        """Without this check, an idle copy on a dead disk would count as current until it is needed."""
+        while True:
+            await asyncio.sleep(DISK_CHECK_SECONDS)
+            started = {rounds.note.minor: rounds for rounds, _ in self._copies.values() if rounds.note}
+            try:
+                for minor in await self._host.kernel.unreadable(started) if started else ():
+                    started[minor].disk_gives_errors = True
+                    started[minor].news.set()
+            except OSError as error:  # The plugin's report on its storage tells the servers of a disk that hangs.
+                log.warning("disks_of_copies_not_checked", reason=str(error))
 
     async def _watch(self) -> None:
         now, alert_until = asyncio.get_running_loop().time, 0.0

@@ -6,11 +6,16 @@ devices without asking the servers.
 
 from __future__ import annotations
 
+import errno
 import hashlib
+import os
 import shutil
+from collections.abc import Collection
 from pathlib import Path
 
-from volstore.linux import children
+import msgspec
+
+from volstore.linux import block_devices, children
 from volstore.node.replicas import drbd
 from volstore.protocol.replica_notes import Link
 from volstore.protocol.replicas import Replica
@@ -42,6 +47,15 @@ def _endpoint(address: str, port: int) -> str:
     return f"ipv6:[{address}]:{port}" if ":" in address else f"ipv4:{address}:{port}"
 
 
+def _gives_errors(minor: int) -> bool:
+    try:
+        disks = os.listdir(f"/sys/block/drbd{minor}/slaves")  # noqa: PTH208
+        block_devices.read_from_each(tuple(f"/dev/{name}" for name in disks))
+    except OSError as error:
+        return error.errno in (errno.EIO, errno.ENODATA)  # Other errors come from a copy that is being stopped.
+    return False
+
+
 class Kernel:
     """This host's DRBD. The methods raise OSError."""
 
@@ -64,6 +78,13 @@ class Kernel:
             return int(Path(f"/sys/block/drbd{minor}/size").read_text()) * 512
         except FileNotFoundError:
             return 0
+
+    async def unreadable(self, minors: Collection[int]) -> list[int]:
+        """Return the devices whose disks give errors. DRBD notices that only when somebody uses the device."""
+        found = await children.ask_child(
+            lambda: msgspec.json.encode(list(filter(_gives_errors, minors))), timeout_seconds=30, about="DRBD's disks"
+        )
+        return msgspec.json.decode(found, type=list[int])
 
     def use_handler(self, program: Path) -> None:
         """Have the kernel start this program for every handler."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -69,6 +69,7 @@ class Surroundings:
     call_plugin: CallPlugin
     is_mounted: Callable[[int], bool]
     noted: Callable[[VolumeKey], None]
+    shuts_down: Callable[[], Awaitable[bool]]
 
 
 class Rounds:
@@ -83,7 +84,7 @@ class Rounds:
         self.is_unlisted = self.is_erased = False
         self.news = asyncio.Event()
         self.backing = Backing(key, copy_id, host.call_plugin, self.news.set)
-        self.needs_reset = False
+        self.needs_reset = self.disk_gives_errors = False
         self.error = ""
         self.busy_since: float | None = None
         """When the copy last began to have something to do, on the event loop's clock."""
@@ -135,7 +136,18 @@ class Rounds:
                 await (asyncio.sleep(0) if has_acted else wait_for(self.news, self._sleep))
         finally:
             await self.backing.tasks.stop()
-            await self._lock.aclose()
+            await self._unlock()
+
+    async def stop_device(self) -> None:
+        """Stop a secondary at a shutdown, after `run` has ended. Its peer then needn't wait for a time-out."""
+        if (note := self.note) is None or (seen := self._state(note.minor)).primary or seen.connection == drbd.DOWN:
+            return
+        try:
+            await self._do(Do.DOWN, note)
+        except OSError as error:
+            self._log.warning("copy_step_failed", reason=str(error))
+        finally:
+            await self._unlock()
 
     def _look_again_in(self, seconds: float) -> None:
         self._sleep = seconds if self._sleep is None else min(self._sleep, seconds)
@@ -174,9 +186,12 @@ class Rounds:
         notes.write(self.key.external_id, note)
         return note
 
-    async def _free_number(self) -> None:
+    async def _unlock(self) -> None:
         self._commands = None
         await self._lock.aclose()
+
+    async def _free_number(self) -> None:
+        await self._unlock()
         self._host.notes.remove(self.key.external_id)
 
     async def _commands_for(self, minor: int) -> Commands:
@@ -200,7 +215,9 @@ class Rounds:
             self._host.handlers.answer(handler, waiting[handler], agrees=False)
         if seen.connected:
             self._host.handlers.split_brain_mark(minor).unlink(missing_ok=True)
-        if seen.disk != drbd.DISKLESS:
+        if seen.disk == drbd.DISKLESS:
+            self.disk_gives_errors = False
+        else:
             self.backing.devices = None  # If the disk fails, only a later call can say that it works again.
         works = self.backing.devices is not None
         return replace(seen, handler=due if due in waiting else "", disk_works=works), waiting.get(due, [])
@@ -235,6 +252,8 @@ class Rounds:
             seen = await self._with_users(note, seen)
         elif note.link != link_of(replica) and seen.connection not in (drbd.DOWN, drbd.STANDALONE):
             return await self._do(Do.DISCONNECT, note)  # The other copy was replaced.
+        elif self.disk_gives_errors:
+            return await self._do(Do.DETACH, note)
         elif awaits_handler:
             return False
         elif seen.primary and not orders.wanted:

@@ -8,8 +8,6 @@ group.
 from __future__ import annotations
 
 import asyncio
-import mmap
-import os
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
@@ -18,6 +16,7 @@ from typing import TypeVar
 
 from volstore.common.tasks import Supervisor, log_only, wait_for
 from volstore.csi.serving import Refusal
+from volstore.linux.block_devices import read_from_each
 from volstore.linux.lock_files import locked
 from volstore.plugins.lvm import declaration, devices
 from volstore.plugins.lvm.changes import Changes
@@ -189,19 +188,6 @@ class Storage:
         except (Refusal, OSError) as error:
             return in_words(error)
         return ""
-
-
-def read_from_each(disks: tuple[str, ...]) -> None:
-    """Read a block of each disk, past the page cache. Raises OSError."""
-    with mmap.mmap(-1, 4096) as aligned:
-        for disk in disks:
-            descriptor = os.open(disk, os.O_RDONLY | os.O_DIRECT | os.O_CLOEXEC)
-            try:
-                os.readv(descriptor, [aligned])
-            except OSError as error:
-                raise OSError(error.errno, error.strerror, disk) from None
-            finally:
-                os.close(descriptor)
 
 
 def in_words(error: Refusal | OSError) -> str:

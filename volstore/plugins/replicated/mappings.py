@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from volstore.csi import threads
 from volstore.csi.serving import Refusal
-from volstore.plugins.lvm import devices, programs, storage
+from volstore.plugins.lvm import devices, programs
 from volstore.plugins.lvm.group import POOL, kind_of
 
 READ_SECONDS = 30.0
@@ -63,7 +63,7 @@ async def are_readable(paths: Iterable[Path | str]) -> bool:
     wanted, limit = tuple(map(str, paths)), asyncio.timeout(READ_SECONDS)
     try:
         async with limit:
-            await threads.shared(storage.read_from_each, wanted)
+            await threads.shared(block_devices.read_from_each, wanted)
     except OSError:
         if limit.expired():
             raise Refusal("FAILED_PRECONDITION", f"a read from {' or '.join(wanted)} hangs") from None
