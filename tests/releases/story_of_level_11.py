@@ -1,4 +1,4 @@
-"""The chapters of story.py for feature level 11: backups of volumes, a service's standing, and declared restores.
+"""The chapters of story.py for feature level 11: backups, replicas, a service's standing, and declared restores.
 
 The namespace's schedule of backups is off for most of the story, so that the time of day doesn't change the story.
 """
@@ -18,7 +18,7 @@ _numbers = itertools.count(1)
 
 async def tell(do):
     await do("adopt-level", level=11)
-    for chapter in (others, backups):
+    for chapter in (others, backups, replicas):
         await chapter(do)
 
 
@@ -118,3 +118,42 @@ async def restores(do):
     await finish(do)
     await do("move-by-copy", **named("saved"), node_id=H)
     await finish(do)
+
+
+async def replicas(do):
+    """A replicated volume whose second copy is lost and replaced. Rows stay in all tables of copies."""
+    plugin, first, second = "replicated", uuid(0xC1), uuid(0xC2)
+    disk, rules = {"plugin_id": plugin, "external_id": "twice"}, inside.module_of("PolicyError").parse_policy(MAY_MOUNT)
+
+    def pair():
+        return do.state.replicas.get((plugin, "twice")).pair
+
+    def copy_on(node_id):
+        return disk | {"copy_id": pair().sides(node_id)[0].id}
+
+    async def ask(node_id, *requests):
+        for request in requests:
+            await do("ask-about-copy", **copy_on(node_id), node_id=node_id, epoch=pair().epoch, request=request)
+
+    for node_id, address in ((first, "192.0.2.1"), (second, "192.0.2.2")):
+        said = {"controller_calls": "4", "declares.replicates_on": address, "declares.default_size": str(4 * MIB)}
+        report = node(node_id, plugin, attributes={f"csi.{plugin}.{name}": value for name, value in said.items()})
+        report["controller_plugins"][plugin]["controller_info"]["supports_create_delete"] = True
+        pool = {"replicated.csi.volstore/pool": node_id}
+        report["node_plugins"][plugin]["node_info"]["accessible_topology"] = {"segments": pool}
+        await do("put-acl-policy", name=f"node-{node_id}", description="", text=MAY_MOUNT, rules=rules)
+        await do("describe-node", node=report, manages=True)
+        await do.report("report-host", node_id)
+        await do("report-pool", plugin_id=plugin, node_id=node_id, size=100 * MIB, free=90 * MIB)
+    await do("add-storage-class", plugin_id=plugin)
+    id = await do("create-volumes", volumes=[{"id": "twice"}], classes={("default", "twice"): plugin})
+    made = {"id": "twice", "size": 4 * MIB, "context": {"content": "ext4"}, "secret": "throw-away"}
+    await do("report-new-disk", id=id, attempt=1, result=made)
+    await ask(first, "in-step")
+    await ask(second, "in-step", "detached")
+    await do("report-copies", node_id=second, copies=[copy_on(second) | {"fault": "disk-lost"}])
+    await ask(first, "take-over", "formatted", "parted", "let-go")
+    await do("replace-copy", **disk, node_id=second)
+    await do("report-copies", node_id=first, copies=[copy_on(first) | {"disk": "Consistent"}])
+    await do("use-copy", **disk, node_id=first, epoch=pair().epoch)
+    await do.refused("recall-pair", **disk, node_id=first, since=1, pair=pair())

@@ -1,4 +1,4 @@
-"""The story's chapter on the backups of volumes runs on this tree, so that the next release can be recorded."""
+"""The story's chapters on backups and replicas run on this tree, so that the next release can be recorded."""
 
 import importlib
 from types import SimpleNamespace
@@ -11,7 +11,7 @@ from volstore.core.volume_backups import commands
 
 
 @pytest.mark.slow
-async def test_the_story_applies_every_command_of_backups(monkeypatch):
+async def test_the_story_applies_every_command_of_backups_and_replicates_a_volume(monkeypatch):
     monkeypatch.syspath_prepend(trees.FOLDER)
     story, chapters = map(importlib.import_module, ("story", "story_of_level_11"))
     machine, applied = Fsm(), set()
@@ -31,3 +31,6 @@ async def test_the_story_applies_every_command_of_backups(monkeypatch):
 
     assert applied >= {tag for tag, kind in do.kinds.items() if kind.__module__ == commands.__name__} > set()
     assert [volume.topologies[0].segments["host"] for volume in do.state.volumes_in("default")] == [chapters.H] * 2
+
+    await chapters.replicas(do)
+    assert all(stored.used for stored in do.state.replicas.stored())

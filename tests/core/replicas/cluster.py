@@ -138,6 +138,11 @@ def wanted(machine):
     return "".join(copy.node_id for copy in row.pair.copies if orders_for(machine.state, row, copy.node_id).wanted)
 
 
+def retired(machine):
+    """For each node with a retired copy, whether it shall erase that."""
+    return {row.copy.node_id: row.erase for row in machine.state.replicas.retired}
+
+
 def held(*, standby=True):
     machine = replicated()
     machine.done(ClaimVolume(*KEY, "a", WRITE))

@@ -46,6 +46,7 @@ REFUSED = {
     "forgetSnapshot": 404,
     **dict.fromkeys(("deleteKeptVolume", "emptyBin", "forgetKeptVolume", "revertVolume"), 404),
     **dict.fromkeys(("readVolumeCopies", "replaceVolumeCopy", "useVolumeCopy"), 404),
+    **dict.fromkeys(("askAboutCopy", "recallCopies"), 404),
     "putSnapshotSchedule": 501,
     **dict.fromkeys(("readBackupTarget", "readBackupPassword", "removeBackupTarget"), 404),
     **dict.fromkeys(("setUpBackups", "scheduleBackups", "backUpVolume", "checkVolumeBackups"), 409),

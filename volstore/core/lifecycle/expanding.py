@@ -15,7 +15,7 @@ from volstore.core.lifecycle import guards, lives, operations, placement, sizes,
 from volstore.core.lifecycle.kinds import Kind
 from volstore.core.lifecycle.rows import DONE, EXPAND, EXPAND_VOLUME, CallResult, Disk, FullDisk, VolumeOperation
 from volstore.core.nodes import executors as able
-from volstore.core.replicas import disks as replicated_disks
+from volstore.core.replicas import epochs as replicated_disks
 from volstore.core.replicas.placement import growth_refusal
 from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State

@@ -15,7 +15,7 @@ from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 from volstore.core.wording import node_name
 from volstore.protocol import refusals
-from volstore.protocol.replicas import BEHIND, CURRENT, DISK_FAILED, DISK_LOST, Copy
+from volstore.protocol.replicas import BEHIND, CURRENT, DISK_FAILED, DISK_LOST, SPLIT_BRAIN, Copy
 
 INCONSISTENT = "Inconsistent"
 """DRBD's word for a disk that is new, or that a resync has only partly overwritten."""
@@ -44,6 +44,8 @@ def absence(state: State, copy: Copy) -> str:
 
 def weakness(state: State, row: ReplicatedDisk, copy: Copy) -> str:
     """As `absence`, but the copy must be current too."""
+    if fault_of(state, copy) == SPLIT_BRAIN:
+        return "has split from its peer"
     is_current = copy.state == CURRENT and not doubt.doubted_since(state, row)
     return absence(state, copy) or ("" if is_current else "isn't current yet")
 

@@ -1,4 +1,4 @@
-"""Makes, grows and removes the row of a replicated disk, when the operation on its volume succeeds.
+"""Makes and removes the row of a replicated disk, when the operation on its volume succeeds.
 
 The plugin's controller stores nothing. The hosts make, grow and erase their copies when their work says so. Hence an
 operation waits for neither host, and a create that fails has nothing to undo.
@@ -99,13 +99,6 @@ def make(state: State, create: VolumeOperation, result: NewDisk) -> ReplicatedDi
     state.replicas.put(row)
     wake(state, row.pair.copies)
     return row
-
-
-def grow(state: State, plugin_id: str, external_id: str, size: int) -> None:
-    row = state.replicas.get((plugin_id, external_id))
-    if row is not None and row.size < size:
-        state.replicas.put(replace(row, size=size))
-        wake(state, row.pair.copies)
 
 
 def retire(state: State, row: ReplicatedDisk, copies: Iterable[Copy]) -> None:

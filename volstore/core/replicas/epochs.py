@@ -1,4 +1,4 @@
-"""Stores a disk's next pair, with all that follows from it for its hosts, its volumes and their histories."""
+"""Stores a disk's next pair or size, with all that follows from it for its hosts, its volumes and their histories."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def _follow_copies(state: State, old: ReplicatedDisk, new: ReplicatedDisk) -> No
     for copy_id in sorted(staying.intersection(state.replicas.retired.rows)):  # A recall has brought the copy back.
         state.replicas.retired.remove(copy_id)
     disks.retire(state, old, (copy for copy in old.pair.copies if copy.id not in staying))
-    set_topologies(state, new)
+    update_volumes(state, new)
     before, after = _current_hosts(state, old.pair), _current_hosts(state, new.pair)
     is_renewed = staying != {copy.id for copy in old.pair.copies}
     for volume in _volumes_on(state, new) if before != after or is_renewed else ():
@@ -62,15 +62,25 @@ def announce(state: State, row: ReplicatedDisk) -> None:
     operations.assign_jobs(state)
 
 
-def set_topologies(state: State, row: ReplicatedDisk) -> None:
-    """Give the disk's registered and kept volumes its two pools as their topologies."""
+def update_volumes(state: State, row: ReplicatedDisk) -> None:
+    """Give the disk's registered and kept volumes its two pools as their topologies, and its size."""
     for volume in _volumes_on(state, row):
-        if volume.topologies != row.topologies:
-            moved = replace(dated(volume), topologies=row.topologies, modify_time=state.stamp)
+        if (volume.topologies, volume.capacity) != (row.topologies, row.size):
+            moved = replace(dated(volume), topologies=row.topologies, capacity=row.size, modify_time=state.stamp)
             state.put_volume(replace(moved, modify_index=state.index, touch_index=state.index), ())
     for kept in state.kept.on_disk(*row.key):
-        if kept.volume.topologies != row.topologies:
-            keeping.store(state, replace(kept, volume=replace(kept.volume, topologies=row.topologies)))
+        if (kept.volume.topologies, kept.volume.capacity) != (row.topologies, row.size):
+            keeping.store(
+                state, replace(kept, volume=replace(kept.volume, topologies=row.topologies, capacity=row.size))
+            )
+
+
+def grow(state: State, plugin_id: str, external_id: str, size: int) -> None:
+    row = state.replicas.get((plugin_id, external_id))
+    if row is not None and row.size < size:
+        state.replicas.put(grown := replace(row, size=size))
+        update_volumes(state, grown)
+        disks.wake(state, row.pair.copies)
 
 
 def revoke(state: State, row: ReplicatedDisk, node_id: str) -> None:

@@ -22,12 +22,12 @@ def follow(state: State, events: Iterable[Event]) -> None:
     for event in events:
         if isinstance(event, VolumeChanged) and event.new is not None and not event.claimants:
             if (row := state.replicas.of(event.new)) is not None:
-                epochs.set_topologies(state, row)
+                epochs.update_volumes(state, row)
         elif isinstance(event, NodeChanged) and event.new is None:
             _forget_node(state, event.id)
         elif isinstance(event, Restored):
             for row in state.replicas:
-                epochs.set_topologies(state, row)
+                epochs.update_volumes(state, row)
                 disks.wake(state, row.pair.copies)
     _follow_demand(state)
     for retired in list(state.replicas.retired):

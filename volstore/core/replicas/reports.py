@@ -82,8 +82,8 @@ def _report(state: State, command: ReportCopies) -> Refusal | None:
     for copy_id in _erased(state, command):
         disks.wake(state, [tables.retired.remove(copy_id).copy])
     for seen in _larger(state, command):
-        disks.grow(state, seen.plugin_id, seen.external_id, seen.size)
         take_capacity(state, seen.plugin_id, seen.external_id, seen.size)
+        epochs.grow(state, seen.plugin_id, seen.external_id, seen.size)
     for row in tables.on_node(node_id):
         own, _ = row.pair.sides(node_id)
         if before.get(own.id) != now.get(own.id):
