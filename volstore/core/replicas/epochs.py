@@ -36,6 +36,7 @@ def store(state: State, old: ReplicatedDisk, new: ReplicatedDisk) -> None:
     if old.pair.copies != new.pair.copies:
         _follow_copies(state, old, new)
     announce(state, new)
+    operations.assign_jobs(state)  # A backup or a restore may have waited for a current copy.
 
 
 def _follow_copies(state: State, old: ReplicatedDisk, new: ReplicatedDisk) -> None:
@@ -55,11 +56,10 @@ def _current_hosts(state: State, pair: Pair) -> str:
 
 
 def announce(state: State, row: ReplicatedDisk) -> None:
-    """Wake both hosts, and have the queues of the disk's volumes and the waiting jobs looked at again."""
+    """Wake both hosts, and have the queues of the disk's volumes looked at again."""
     disks.wake(state, row.pair.copies)
     keys = tuple((volume.namespace, volume.id) for volume in _volumes_on(state, row))
     state.note(HostChanged(row.pair.copies[0].node_id, keys))
-    operations.assign_jobs(state)
 
 
 def update_volumes(state: State, row: ReplicatedDisk) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from volstore.core.acl.callers import Rights, is_node_of_all
 from volstore.core.commands import Command, Declaration
 from volstore.core.history.changes import NODE_REPORTED
+from volstore.core.lifecycle import operations
 from volstore.core.lifecycle.expanding import take_capacity
 from volstore.core.quota import LOOKED_AT
 from volstore.core.replicas import disks, epochs
@@ -88,6 +89,7 @@ def _report(state: State, command: ReportCopies) -> Refusal | None:
         own, _ = row.pair.sides(node_id)
         if before.get(own.id) != now.get(own.id):
             epochs.announce(state, row)
+    operations.assign_jobs(state)
     return None
 
 
