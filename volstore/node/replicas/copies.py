@@ -179,7 +179,8 @@ class Copies:
     async def _keep_reporting(self) -> None:
         failure = ""
         while True:
-            await wait_for(self._has_news, STUCK_SECONDS / 2 if self._copies else None)
+            if not await wait_for(self._has_news, STUCK_SECONDS if self._copies else None):
+                self._reported = None  # The servers drop the report of a node that is removed and registers again.
             self._has_news.clear()
             if self._restored_index is not None and (report := self._report()) != self._reported:
                 self._reported = report

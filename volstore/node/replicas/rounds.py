@@ -163,6 +163,8 @@ class Rounds:
     async def _round(self) -> bool:
         """Return whether a step was taken, so that the next round follows at once."""
         (told, granted), self._grant = self._grant or (self.told, ""), None
+        if told != self.told:  # Newer orders have overtaken the grant, and need a round of their own.
+            self.news.set()
         if told is None:
             await self._look_for_unlisted()
             return False
