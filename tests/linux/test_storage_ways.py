@@ -62,3 +62,11 @@ async def test_an_nfs_server_must_answer_and_not_only_accept(answers, monkeypatc
         monkeypatch.setattr(storage_ways, "NFS_PORT", port)
         monkeypatch.setattr(storage_ways, "SECONDS", 30 if answers else 0.1)
         assert await leads_to_storage([f"tcp:127.0.0.1:{port}"]) is answers
+
+
+def test_the_disks_below_a_replicated_volume_are_no_way_for_another_host(tmp_path):
+    for name in ("dm-0", "drbd7800"):
+        (lower := tmp_path / name / "slaves/vdb").mkdir(parents=True)
+        (lower / "serial").write_text("data")
+    assert list(storage_ways.of_disk(tmp_path / "dm-0", tmp_path)) == ["disk:data"]
+    assert list(storage_ways.of_disk(tmp_path / "drbd7800", tmp_path)) == []

@@ -12,7 +12,7 @@ import contextlib
 import errno
 import math
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -195,14 +195,20 @@ class HealthCheck:
         """The time between the first and the last of the checks that have just passed in a row."""
 
     async def until_failed(
-        self, note: Callable[[str], None], *, is_excused: Callable[[], bool], since_pause: Callable[[], float]
+        self,
+        note: Callable[[str], None],
+        *,
+        is_excused: Callable[[], bool],
+        since_pause: Callable[[], float],
+        has_stalled: Callable[[], Awaitable[bool]],
     ) -> str:
         """Check the service until too many checks in a row have failed, and return a description of the last failure.
 
         During the start period, failures don't count until one check has passed. While `is_excused` returns true, no
         check begins, and a check that ends doesn't count. `note` gets the trouble that a check has found, or "" when
         the checks begin to pass. `since_pause` returns the seconds since a backup's pause has ended. No check begins
-        during that pause, and failures don't count until AFTER_PAUSE_SECONDS after it.
+        during that pause, and failures don't count until AFTER_PAUSE_SECONDS after it. Nor does a failure count if
+        `has_stalled` then finds that a replicated volume has waited for its other copy.
         """
         health, clock, failures = self._health, asyncio.get_running_loop().time, 0
         counts_from, has_passed, passes_since = clock() + health.start_period, False, 0.0
@@ -213,6 +219,8 @@ class HealthCheck:
                 continue
             failure = await self._check()
             if is_excused() or (failure and since_pause() < AFTER_PAUSE_SECONDS):
+                continue
+            if failure and await has_stalled():
                 continue
             if not failure:
                 if failures or not has_passed:

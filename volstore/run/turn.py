@@ -28,7 +28,7 @@ from volstore.linux.workload import Child, Children, ending_of
 from volstore.protocol.control_socket import Line
 from volstore.protocol.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
 from volstore.run.agent import Agent
-from volstore.run.checks import NOT_PASSED, STALL_SECONDS, HealthCheck, StorageCheck
+from volstore.run.checks import AFTER_PAUSE_SECONDS, NOT_PASSED, STALL_SECONDS, HealthCheck, StorageCheck
 from volstore.run.containers import ServiceContainers, places_of, send
 from volstore.run.network import Network
 from volstore.run.service import News, Service
@@ -448,23 +448,25 @@ class Turn:
             self._news.say(f"{self._running}; {trouble or 'its health check passes'}")
             self._news.wake()
 
-        def since_pause() -> float:
-            return min(self._agent.seconds_since_pause(), self._clock() - self._stalled_at)
-
-        while True:
-            failure = await check.until_failed(note, is_excused=lambda: self.may_be_fenced, since_pause=since_pause)
-            if not await self._finds_stall():
-                break
-        self._failure = failure
+        self._failure = await check.until_failed(
+            note,
+            is_excused=lambda: self.may_be_fenced,
+            since_pause=self._agent.seconds_since_pause,
+            has_stalled=self._has_stalled,
+        )
         self._news.wake()
 
-    async def _finds_stall(self) -> bool:
-        """Return whether a replicated volume has begun to stall since the last check of the storage."""
-        checks, before = [check for check in self._storage if check.volume in self._news.frozen], self._stalled_at
+    async def _has_stalled(self) -> bool:
+        """Return whether a replicated volume stalls now, or has done so lately."""
+
+        def is_known() -> bool:
+            return self._clock() - self._stalled_at < AFTER_PAUSE_SECONDS
+
+        checks = [check for check in self._storage if check.volume in self._news.frozen]
         for check in checks:
             check.look_now()
-        await self._news.until(lambda: all(check.is_settled for check in checks), STALL_SECONDS + 2 * TICK_SECONDS)
-        return self._stalled_at > before
+        await self._news.until(lambda: is_known() or all(check.is_settled for check in checks), 2 * STALL_SECONDS)
+        return is_known()
 
     def _doubt(self) -> str:
         return next(filter(None, (check.doubt for check in self._storage)), "")
