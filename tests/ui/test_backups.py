@@ -20,10 +20,11 @@ def test_a_backup_is_shown_and_restored(page: Page, host: Host) -> None:
     send(host.url, "volumes/backups/target?detach=true", {"Target": "/backups", "At": far_from_now})
     host.answer()
     host.restic.busy.add("db")
-    send(host.url, "volume/csi/db/backup?detach=true")
+    page.goto("#/volumes/default/db")
+    press(page, "Back up now")
+    press(page, "Back it up")
     host.answer()
 
-    page.goto("#/volumes/default/db")
     expect(card(page, "Backups")).to_contain_text("every 1d, kept for 30d")
     press(card(page, "Backups"), "Revert")
     expect(page.get_by_role("dialog")).to_contain_text("may be damaged")

@@ -160,3 +160,13 @@ async def test_a_rolling_reboot_waits_for_the_copies_that_can_return(serve):
     with pytest.raises(health.Failed, match="on b is away, because its host is down"):
         await wait(copies=expected)
     await wait(copies={("ext-v", "a")})
+
+
+async def test_no_server_is_restarted_while_a_copy_is_catching_up(serve, cli, monkeypatch):
+    serve(troubles.catching_up())
+    # This server is alone, so it must pass for one that has peers and may be restarted.
+    monkeypatch.setattr(health, "risk_of_restarting", lambda *given: "")
+    monkeypatch.setattr(health, "members_of", lambda client: {"peer": client})
+    result = await cli("operator", "restart-plan", "--run", "true", "--timeout", "1ms")
+    assert (result.code, result.stdout) == (1, "")
+    assert result.stderr.endswith("the copy of volume v on b is catching up, 40%\n")

@@ -4,11 +4,15 @@ from functools import partial
 
 import pytest
 
+from tests.core.attachments.helpers import report
 from tests.core.replicas import troubles
 from tests.core.replicas.cluster import DISK, KEY, pair, sees
 from volstore.api.attachments.health import Flapping, families
+from volstore.api.operator.causes import causes_of
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.attachments.problems import of_registry, of_volume
+from volstore.core.attachments.problems import Problem, of_registry, of_volume
+from volstore.core.claims.commands import ClaimVolume
+from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import SetFailover
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas import cures, problems
@@ -16,12 +20,13 @@ from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.replicas.condition import conditions
 from volstore.core.replicas.reports import ReportCopies
 from volstore.core.replicas.rows import SeenCopy
+from volstore.core.standbys.commands import JoinQueue
 
 ONE, NONE = [problems.ONE_COPY], [problems.NO_COPY]
 CASES = {
     "healthy": (troubles.healthy, "current current", [], ""),
     "dead peer": (troubles.dead_peer, "current away:replace", ONE, "`volstore volume copy replace -- v b`"),
-    "dead holder": (troubles.dead_holder, "away current", ONE, "first start the volume's container or service on b"),
+    "dead holder": (troubles.dead_holder, "away current", ONE, "service can start on b. After that"),
     "taken over": (troubles.taken_over, "away:replace current", ONE, "Start that host again"),
     "starting": (troubles.peer_is_back, "current away", ONE, "hasn't started it yet"),
     "old copy behind a broken link": (partial(troubles.peer_is_back, disk="UpToDate"), "current away", ONE, "TCP port"),
@@ -79,7 +84,9 @@ def test_each_trouble_is_shown_with_a_cure_that_the_servers_accept(make, states,
     assert list(problems.of_one(machine.state, machine.volume("v"), machine.clock)) == found(machine)
     assert words in text
     assert ("copy use" in text) == (":use" in states)
-    assert ("copy replace" in text) == (":replace" in states or words.startswith("first "))
+    assert ("copy replace" in text) == (
+        ":replace" in states or make in (troubles.dead_holder, troubles.holder_without_disk)
+    )
     for node, other in ("ab", "ba"):
         machine = make()
         if f"node fence -- {other}" in text:
@@ -126,6 +133,22 @@ def test_only_copies_that_the_registry_lacks_are_left_over():
     sees(machine, "b", fault="unlisted")
     machine.done(ReportCopies("c", (SeenCopy(plugin_id="p", external_id="old", copy_id="x", fault="unlisted"),)))
     assert [(kind, node) for kind, _, node, *_ in found(machine)] == [("one-good-copy", "b"), ("copy-left-over", "c")]
+
+
+def test_a_service_that_lacks_a_copy_has_that_problem_alone():
+    machine = troubles.taken_over()
+    machine.done(ClaimVolume(*KEY, "b", WRITE))
+    report(machine, "b", "b", staged=True)
+    machine.done(JoinQueue(*KEY, "c", "boot", "run"))
+    assert [problem.kind for problem in of_registry(machine.state, machine.clock)] == ONE
+
+
+@pytest.mark.parametrize(("fault", "effects"), [("disk-failed", [[1, 2]]), ("", [[], [], []])])
+def test_a_full_storage_is_the_cause_only_of_copies_that_have_failed(fault, effects):
+    machine = troubles.peer_is_back(fault=fault)
+    stored = [Problem(kind, kind, "b", "p") for kind in ("storage-full", "storage-fault")]
+    causes = causes_of(machine.state, [*stored, *of_registry(machine.state, machine.clock)], {})
+    assert [cause.effects for cause in causes] == effects
 
 
 def metrics(machine):

@@ -11,9 +11,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from volstore.api.common.views import View
 from volstore.core.attachments.problems import PLUGIN_UNHEALTHY, SERVER, STANDBYS_BLOCKED, Problem
+from volstore.core.replicas.access import damage
+from volstore.core.replicas.problems import NO_COPY, ONE_COPY
 from volstore.core.standbys.problems import NO_STANDBY
 from volstore.core.standbys.rows import HOLDING
 from volstore.core.state import State
+from volstore.core.usage.problems import STORAGE_FAULT, STORAGE_FULL
 from volstore.core.volume_backups.problems import BACKUP_FAILS, BACKUP_OLD
 from volstore.core.wording import node_name
 
@@ -57,7 +60,26 @@ def causes_of(state: State, problems: Sequence[Problem], silent: Mapping[str, st
     if len(backups) > 1:
         causes.append(_view(Problem(BACKUPS_FAIL, "several backups of volumes have failed or are late"), backups))
         others = [position for position in others if position not in backups]
+    for cause, *effects in _by_failed_storage(state, problems, others):
+        causes.append(_view(problems[cause], effects))
+        others = [position for position in others if position not in (cause, *effects)]
     return causes + _by_plugin(problems, others)
+
+
+def _by_failed_storage(state: State, problems: Sequence[Problem], positions: list[int]) -> list[list[int]]:
+    """Return the positions for each node whose storage has failed its copies. A problem of the storage comes first."""
+    failed = {
+        (copy.node_id, row.plugin_id) for row in state.replicas for copy in row.pair.copies if damage(state, copy)
+    }
+    groups: dict[str, list[int]] = {}
+    for position in positions:  # Health lists the problems of storage before all others.
+        problem = problems[position]
+        is_of_storage = (problem.node_id, problem.plugin_id) in failed
+        if problem.node_id in groups and (is_of_storage or problem.kind in (ONE_COPY, NO_COPY)):
+            groups[problem.node_id].append(position)
+        elif is_of_storage and problem.kind in (STORAGE_FAULT, STORAGE_FULL):
+            groups[problem.node_id] = [position]
+    return list(groups.values())
 
 
 def _view(problem: Problem, effects: list[int]) -> CauseView:

@@ -156,7 +156,7 @@ def _show_services(services: list[Row]) -> None:
 def _show_copies(volumes: list[Row]) -> None:
     """Volumes whose copies are on the same hosts and in the same states share a row."""
     alike: dict[str, list[str]] = {}
-    for name, copies in copy_states.rows(volumes):
+    for name, copies in copy_states.rows(sorted(volumes, key=copy_states.is_safe)):
         alike.setdefault(copies, []).append(name)
     if rows := [(listed(names), copies) for copies, names in alike.items()]:
         _short_table(copy_states.HEADERS, rows, "volstore volume copy list")

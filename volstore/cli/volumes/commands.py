@@ -138,6 +138,8 @@ def _show_one(
             if not form.prints(shown):
                 held = None if short else overview.read_overview(client, shown["ID"], shown.get("Namespace", ""))
                 is_plain = overview.on_terminal() and not verbose and overview.is_without_scheduler(held)
+                if held and held["Overview"].get("Copies") and overview.on_terminal() and not verbose:
+                    shown["Topologies"] = None  # They are the IDs of two pools, whose hosts the copies name.
                 views.show_volume(shown, short=short, verbose=verbose, claims=not is_plain)
                 if not short:
                     overview.show_holders(held)

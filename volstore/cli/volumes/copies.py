@@ -8,6 +8,7 @@ import click
 
 from volstore.cli.common.arguments import Group, complete_volume, connected, output_options, reading
 from volstore.cli.common.output import Failed, Form, complain, echo, failing, table
+from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.volumes import copy_states
 from volstore.client import SyncClient, segment
 from volstore.common.text import printable
@@ -26,12 +27,13 @@ def copy() -> None:
 
 
 @copy.command("list", examples=["volstore volume copy list --watch"])
+@choice_options
 @output_options
 @reading
-def list_copies(client: SyncClient, form: Form) -> None:
+def list_copies(client: SyncClient, paging: Paging, form: Form) -> None:
     """List the replicated volumes with their copies."""
     with failing("querying copies"):
-        volumes = client.get("/v1/volumes/copies")
+        volumes = paging.choose(client.get("/v1/volumes/copies"))
     if form.prints(volumes):
         return
     if volumes:

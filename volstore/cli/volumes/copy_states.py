@@ -45,8 +45,8 @@ def is_safe(volume: Row) -> bool:
 
 
 def rows(volumes: Sequence[Row]) -> list[tuple[str, str]]:
-    """Return a row under HEADERS for each volume. Those that lack a copy come first."""
-    return [(name_of(volume), summary(volume["Copies"])) for volume in sorted(volumes, key=is_safe)]
+    """Return a row under HEADERS for each volume."""
+    return [(name_of(volume), summary(volume["Copies"])) for volume in volumes]
 
 
 def copies_table(copies: Sequence[Row]) -> None:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from volstore.core.failover.rules import is_automatic
-from volstore.core.replicas import condition, doubt
+from volstore.core.replicas import access, condition, doubt
 from volstore.core.replicas.condition import GONE, Condition
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
-from volstore.core.volumes.rows import Key
+from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import host_name
 from volstore.protocol.replicas import BEHIND, CURRENT, SPLIT_BRAIN
 
@@ -54,3 +54,10 @@ def fence_frees(state: State, key: Key, node_id: str) -> bool:
     if is_automatic(state, volume) and not state.failover.pause.paused:
         return False
     return any(one.is_good and one.node_id != node_id for one in condition.conditions(state, row))
+
+
+def lacks_a_copy(state: State, volume: Volume) -> bool:
+    """Whether the volume is replicated and has no second current copy. It can't fail over then, and the problem of its
+    copies has the cure for that too."""
+    row = state.replicas.of(volume)
+    return row is not None and any(access.weakness(state, row, copy) for copy in row.pair.copies)

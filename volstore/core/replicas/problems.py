@@ -51,15 +51,14 @@ class _Trouble(NamedTuple):
 
 def of_all(state: State, now: int) -> Iterator[Found]:
     """Yield the problems of all replicated disks. `now` is a date, in nanoseconds since 1970."""
-    alike: dict[_Trouble, list[tuple[_Wording, _Trouble]]] = {}
+    alike: dict[_Trouble, list[tuple[_Wording, int]]] = {}
     for disk in _troubled(state, now):
-        general = _Wording(state, disk.row, disk.volume, is_one_of_many=True)
-        for shared, own in zip(general.troubles(), disk.troubles(), strict=True):
-            alike.setdefault(shared, []).append((disk, own))
+        for position, shared in enumerate(disk.troubles()):
+            alike.setdefault(shared, []).append((disk, position))
     for shared, members in sorted(alike.items()):
-        first, own = members[0]
+        first, position = members[0]
         if len(members) == 1:
-            yield first.problem(own)
+            yield list(of_one(state, first.volume, now))[position]
         else:
             names = listed(sorted(disk.name for disk, _ in members))
             text = f"{len(members)} volumes ({names}) have {_VERDICTS[shared.kind]}: {shared.why}"
@@ -91,7 +90,7 @@ def _troubled(state: State, now: int) -> Iterator[_Wording]:
         if any(one.state != CURRENT or one.cause for one in condition.conditions(state, row)):
             volume = volume_on(state, *row.key)
             if volume is not None and not is_being_made(state, row, volume, now):
-                yield _Wording(state, row, volume)
+                yield _Wording(state, row, volume, is_one_of_many=True)
 
 
 def _left_over(state: State) -> Iterator[Found]:
@@ -227,7 +226,8 @@ class _Wording:
             return f"{lead}, first let the volume move to {there} ({move}), and then run {replace}"
         if cures.fence_frees(self._state, self._key, lost.node_id):
             return f"{lead}, run {self._fencing(lost)}{replace}"
-        return f"{lead}, first start the volume's container or service on {there}, and then run {replace}"
+        start = f". Meanwhile the volume's container or service can start on {there}"
+        return f"{start}. After that, a copy that is lost for good is replaced with {replace}"
 
     def _using(self, kept: Condition, lost: Condition) -> str:
         if cures.cure_of(self._state, self.row, kept, lost) != cures.USE:

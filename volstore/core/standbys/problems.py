@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from volstore.common.text import command_line
 from volstore.core.failover.rules import is_automatic
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
-from volstore.core.replicas.cures import fence_frees
+from volstore.core.replicas.cures import fence_frees, lacks_a_copy
 from volstore.core.standbys import queue, sickness
 from volstore.core.standbys.rows import HOLDING, ReportedStandby, Service, Sickness, Standby, standing_of
 from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
@@ -106,7 +106,8 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
         text = f"{name} runs nowhere: start volstore run on its hosts, or, if it shall stay off: {set_manual(key)}"
         yield SERVICE_DOWN, text, "", "", *key
     if automatic and holder is not None and queue.next_up(state, *service.key) is None:
-        yield NO_STANDBY, f"{name} can't fail over: {_why_alone(state, rows)}", holder.node_id, "", *key
+        if not any(lacks_a_copy(state, volume) for volume in queue.volumes_of(state, service.key)):
+            yield NO_STANDBY, f"{name} can't fail over: {_why_alone(state, rows)}", holder.node_id, "", *key
     elif holder is not None:
         for row in rows:
             if row is not holder and row.obstacle and row.obstacle == standing_of(row).obstacle:

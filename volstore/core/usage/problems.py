@@ -53,7 +53,10 @@ def of_volumes_storage(state: State, found: Sequence[storages.Storage], volume: 
     homes = storages.Homes(state, (storage for storage in found if storage.plugin_id == volume.plugin_id))
     for _, storage in storages.without_disks(state, homes, [volume]):
         yield _disk_gone(state, volume, storage)
-    if (home := homes.of(volume)) is not None:
+    places = [homes.of(volume)]
+    if (row := state.replicas.of(volume)) is not None:
+        places = [one for one in found if one.plugin_id == volume.plugin_id and row.pair.is_on(one.node_id)]
+    for home in filter(None, places):
         yield from _fullness(state, home, lambda namespace: namespace == volume.namespace)
 
 

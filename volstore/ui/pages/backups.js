@@ -76,6 +76,22 @@ const revert = (backup, id) =>
     act: () => restore(backup, id, { Revert: true }),
   })
 
+/** @param {{ID: string, Namespace: string}} volume @param {string} denied @param {boolean} isUrgent */
+export const backUpAction = ({ ID: id, Namespace: namespace }, denied, isUrgent) =>
+  action(
+    'Back up now',
+    denied,
+    () =>
+      confirm({
+        title: `Back up ${id} now?`,
+        consequence: ['The backup is made just like a scheduled one, and this page shows its progress.'],
+        does: 'Back it up',
+        danger: false,
+        act: () => ask(`volume/csi/${segment(id)}/backup`, { method: 'PUT', query: { namespace, detach: true } }),
+      }),
+    isUrgent ? 'main' : '',
+  )
+
 export const backups = listing({
   title: 'Backups',
   path: 'backups',

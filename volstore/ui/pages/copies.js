@@ -63,7 +63,7 @@ const item = (volume, copy, title) =>
   h(
     'li',
     { key: `${volume.ExternalID} ${copy.NodeID}` },
-    h('div', {}, title, copy.Holds && h('small', { class: 'line' }, 'holds the volume')),
+    h('div', {}, title, copy.Holds && h('small', { class: 'line' }, 'this host holds the volume')),
     stateOf(copyState(copy)),
     copy.Cure === 'replace' && action('Replace', unlessManagement(), () => replace(volume, copy)),
     copy.Cure === 'use' && action('Use this copy', unlessManagement(), () => use(volume, copy)),

@@ -46,7 +46,8 @@ function draw({ pause, deletes, fences, devices, denied }, at) {
   return [
     head(
       'Failover',
-      'If a host with an automatic volume is down and a standby waits, its fence device powers it off first.',
+      'If a host with an automatic volume is down and a standby waits, its fence device powers it off first. ' +
+        'Replicated volumes fail over without that.',
       pause.Paused
         ? action('Resume failover', denied, () => resume(deletes), 'main')
         : action('Pause failover', denied, suspend),
@@ -60,7 +61,7 @@ function draw({ pause, deletes, fences, devices, denied }, at) {
       ? section('Fence devices', h('ul', { class: 'claims calls' }, rows.map(device)), links)
       : nothing(
           'No fence devices',
-          'Without one, a dead host keeps its volumes until you fence it. Set one with ',
+          'Without one, a dead host keeps its volumes until you fence it, unless they are replicated. Set one with ',
           h('code', {}, 'volstore node fence-device set'),
           '.',
         ),

@@ -25,7 +25,7 @@ import { timeline } from '../parts/timeline.js'
 import { usageCard } from '../parts/usage.js'
 import { denials, lifecycleDenial, unlessManagement } from '../rights.js'
 import { bytes, capital, modeInWords, requestedSize, short, volumeState } from '../words.js'
-import { backupsCard, loadBackups } from './backups.js'
+import { backUpAction, backupsCard, loadBackups } from './backups.js'
 import { keptCard, loadKept } from './bin.js'
 import { copiesCard, loadCopies } from './copies.js'
 import { failoverCard, loadFailover } from './failover.js'
@@ -148,7 +148,10 @@ function draw(data, at) {
     shown.map((operation) => ({ ...operation, denied: denied[LIFECYCLE] ?? '' })),
   )
   /** @type {import('../dom.js').Child[]} */
-  const saved = [snapshotsCard(data.snapshots, volume, denied[LIFECYCLE] ?? ''), backupsCard(data.backups, at.path[2])]
+  const saved = [
+    !data.replicated && snapshotsCard(data.snapshots, volume, denied[LIFECYCLE] ?? ''),
+    backupsCard(data.backups, at.path[2]),
+  ]
   const copies = copiesCard(data.replicated)
   if (!volume)
     return [up, head(at.path[2], stateOf(absence(data))), running, keptCard(data.kept), copies, saved, history]
@@ -164,11 +167,17 @@ function draw(data, at) {
   const state = busy
     ? stateOf({ tone: 'wait', word: busy.Kind === 'delete' ? 'Being deleted' : 'Being reverted' })
     : stateOf(volumeState(volume, count(reads), count(writes), count(past), data.overview?.Overview.Stuck))
+  const isUnsaved = data.problems.some((problem) => ['backup-fails', 'backup-old'].includes(problem.Kind ?? ''))
+  const backUp = data.backups.schedule?.HasTarget && backUpAction(volume, denied[LIFECYCLE] ?? '', isUnsaved)
   const dead = [...deadHosts(data)]
   const fences = dead.map(([id, name]) => action(`Fence ${name}`, unlessManagement(), () => fence(id, name), 'main'))
   return [
     up,
-    head([volume.ID, copying(volume.ID, 'the ID')], state, [...fences, ...volumeActions(volume, denied, data.own)]),
+    head([volume.ID, copying(volume.ID, 'the ID')], state, [
+      ...fences,
+      backUp,
+      ...volumeActions(volume, denied, data.own, !copies),
+    ]),
     problemList(belowDeadNodes(data.problems)),
     running,
     h(

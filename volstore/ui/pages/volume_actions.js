@@ -21,12 +21,12 @@ const b = (/** @type {string} */ text) => h('b', {}, text)
 /** @typedef {import('../answers.js').Facts} Facts */
 
 /** @param {Volume} volume @param {Denials} denied @param {Facts | undefined} facts */
-export function volumeActions(volume, denied, facts) {
+export function volumeActions(volume, denied, facts, hasSnapshots = true) {
   const held = [volume.ReadClaims, volume.WriteClaims, volume.PastClaims].some((claims) => Object.keys(claims).length)
   const why = denied[LIFECYCLE] ?? ''
   const guarded = facts?.Protected ? 'It is protected: unprotect it first.' : ''
   return [
-    action('Take snapshot', why, () => takeSnapshot(volume)),
+    hasSnapshots && action('Take snapshot', why, () => takeSnapshot(volume)),
     action('Grow', why, () => grow(volume)),
     action('Change', denied[WRITE] ?? '', () => (location.hash = to(['register', volume.Namespace, volume.ID]))),
     facts && action(facts.Protected ? 'Unprotect' : 'Protect', denied[WRITE] ?? '', () => protect(volume, facts)),

@@ -155,7 +155,7 @@ function stateCell(volume) {
   const isPlain = state.tone === 'busy' && volume.Writers === 1 && !volume.Readers
   return [
     stateOf(isPlain ? { ...state, why: '' } : state),
-    lackingCopies(volume.Overview?.Copies),
+    !volume.Overview?.Stuck && lackingCopies(volume.Overview?.Copies),
     h('div', { class: 'narrow below' }, h('small', {}, volume.Overview?.Holder), use(volume)),
   ]
 }

@@ -30,12 +30,16 @@ export const byCause = ({ Causes: causes, Details: details, Problems: texts }) =
   texts.map((text) => ({ Text: text }))
 
 /**
- * The problems of one volume. A problem on a node that is down is listed as an effect of that node's being down.
+ * The problems of one volume. A problem on a node that is down is listed as an effect of that node's being down,
+ * or of the copy that the volume has lost there.
  * @param {Problem[]} problems @returns {Cause[]}
  */
 export function belowDeadNodes(problems) {
-  const causeOf = (/** @type {Problem} */ problem) =>
-    problems.find((other) => other !== problem && other.Kind === 'node-down' && other.NodeID === problem.NodeID)
+  const causeOf = (/** @type {Problem} */ problem) => {
+    const onNode = problems.filter((other) => other.NodeID === problem.NodeID)
+    const cause = onNode.find((other) => other.Kind === 'node-down' || other.Kind === 'no-usable-copy')
+    return cause !== problem && cause
+  }
   return problems
     .filter((problem) => !causeOf(problem))
     .map((cause) => ({ ...cause, effects: problems.filter((problem) => causeOf(problem) === cause) }))
