@@ -9,6 +9,7 @@ from pathlib import Path
 from prometheus_client.core import Metric
 
 from tests.core.attachments.helpers import fleet
+from tests.core.replicas.troubles import catching_up
 from volstore.api.attachments import health, storage, usage
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.metrics import Figures, families
@@ -80,7 +81,7 @@ def _settings(settings: Iterable[Setting]) -> str:
 
 
 def _metrics() -> list[Metric]:
-    """Those of a leader with TLS, a backup, a follower, a node agent and requests, so that each one has a series."""
+    """Those of a leader with TLS, a backup, a follower, node agents, copies and requests, so that each has a series."""
     follower = PeerView(ServerView("s2", "", "", "", "", False, True, "alive"), lag=0, last_contact=0.0)
     leader = ServerStatus(
         "s1", "", "", "leader", 1, "s1", 1, 1, 1, 1, 0, 1, "", 0, 0, 0, "", (follower,), last_backup=0
@@ -101,7 +102,7 @@ def _metrics() -> list[Metric]:
         *storage.families(stored, state, named=True),
         *usage.families(Board(b""), state, named=True),
         *families(leader, state, 0, figures),
-        *health.families(state, health.Flapping()),
+        *health.families(catching_up().state, health.Flapping()),
     ]
     return sorted(found, key=lambda metric: metric.name)
 
