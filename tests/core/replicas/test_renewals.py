@@ -6,6 +6,7 @@ from tests.core.attachments.helpers import report
 from tests.core.failover import backup, restore
 from tests.core.replicas.cluster import (
     DISK,
+    GIB,
     KEY,
     ask,
     create,
@@ -25,8 +26,10 @@ from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.failover.commands import PauseFailover
 from volstore.core.lifecycle.commands import DeleteVolume
-from volstore.core.nodes.commands import DeleteNode
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.replicas import problems
 from volstore.core.replicas.commands import RecallPair, ReplaceCopy, UseCopy
+from volstore.core.replicas.reports import ReportPool
 from volstore.protocol.replicas import (
     ALONE,
     DETACHED,
@@ -152,3 +155,88 @@ def test_a_chosen_copy_stays_blank_unless_a_silent_host_may_have_used_the_disk(i
     machine.done(FenceNode("a", True, force=True))
     machine.done(use(machine, "b"))
     assert pair(machine).blank != is_silent
+
+
+def parted():
+    machine = held(standby=False)
+    ask(machine, "a", ALONE, PARTED)
+    for node in "ab":
+        sees(machine, node, disk="UpToDate")
+    return machine
+
+
+@pytest.mark.parametrize("witness", "ab")
+def test_a_replacement_does_not_discard_one_half_of_a_split_brain(witness):
+    machine = parted()
+    sees(machine, witness, disk="UpToDate", fault=SPLIT_BRAIN)
+    assert "volume copy use" in refusal(machine, ReplaceCopy(*DISK, "b"))
+
+
+@pytest.mark.parametrize(
+    ("new", "free", "erases"), [("b", GIB // 2, True), ("b", 2 * GIB, False), ("c", GIB // 2, False)]
+)
+def test_an_old_copy_makes_room_for_a_new_one_in_its_pool_once_the_resync_begins(new, free, erases):
+    machine = parted()
+    machine.done(ReportPool("p", "b", 4 * GIB, free))
+    machine.done(use(machine, "a") if new == "b" else ReplaceCopy(*DISK, "b", new))
+    assert retired(machine) == {"b": False}
+    ask(machine, "a", RESYNC)
+    assert retired(machine) == {"b": erases}
+    sees(machine, "a", fault=DISK_FAILED)
+    assert retired(machine) == {"b": False}
+
+
+def test_an_old_copy_leaves_a_pool_that_is_too_full_to_start_the_new_one():
+    machine = parted()
+    machine.done(ReportPool("p", "b", 4 * GIB, 0))
+    machine.done(use(machine, "a"))
+    sees(machine, "b", fault=DISK_FAILED)
+    assert retired(machine) == {"b": True}
+
+
+def test_an_ousted_copy_that_is_chosen_does_not_keep_its_new_peer_from_connecting():
+    machine = held()
+    machine.done(SetNodeStatus("a", "down"))
+    ask(machine, "b", TAKE_OVER, PARTED)
+    machine.done(SetNodeStatus("a", "ready"))
+    machine.done(RecallPair(*DISK, "a", machine.done(NoteRecovery()).index, pair(machine)))
+    sees(machine, "a", disk="UpToDate")
+    machine.done(FenceNode("b", True, force=True))
+    machine.done(use(machine, "a"))
+    ask(machine, "a", TAKE_OVER)
+    assert pair(machine).ousted == ""
+
+
+def chosen_before_it_has_started():
+    """The servers were recovered, a is off, and b has booted with the older copy."""
+    machine = parted()
+    machine.done(RecallPair(*DISK, "b", machine.done(NoteRecovery()).index, pair(machine)))
+    sees(machine, "b")
+    assert "volstore node fence a" in refusal(machine, use(machine, "b"))
+    machine.done(FenceNode("a", True, force=True))
+    [(_, text, *_)] = problems.of_all(machine.state, 0)
+    assert "volume copy use -- v b" in text
+    machine.done(use(machine, "b"))
+    ask(machine, "b", DETACHED)
+    sees(machine, "b")
+    assert (shown(machine), retired(machine)) == ("b:unproven a:unproven", {})
+    return machine.restored()
+
+
+def test_after_a_recovery_an_older_copy_is_chosen_as_soon_as_it_turns_out_to_be_whole():
+    machine = chosen_before_it_has_started()
+    sees(machine, "b", disk="Consistent")
+    assert (shown(machine), wanted(machine), retired(machine)) == ("b:current a:behind", "b", {"a": False})
+    ask(machine, "b", TAKE_OVER)
+
+
+@pytest.mark.parametrize(("disk", "is_back"), [("Inconsistent", False), ("Consistent", True)])
+def test_a_choice_lapses_if_its_copy_is_not_whole_or_the_other_host_is_back(disk, is_back):
+    machine = chosen_before_it_has_started()
+    if is_back:
+        report(machine, "a")
+        machine.done(FenceNode("a", False))
+    sees(machine, "b", disk=disk)
+    assert (pair(machine).chosen, retired(machine)) == ("", {})
+    ask(machine, "a", LET_GO, DETACHED, RESYNC)
+    assert shown(machine) == "b:unproven a:current"

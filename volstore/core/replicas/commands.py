@@ -16,7 +16,7 @@ from volstore.core.replicas.placement import LONGEST_TEXT, Need, Place
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.rules import Refusal, Result, quoted, short
 from volstore.core.state import State
-from volstore.protocol.replicas import BEHIND, CURRENT, DISK_LOST, PROMOTE, TAKE_OVER, UNPROVEN, Copy, Pair
+from volstore.protocol.replicas import BEHIND, CURRENT, DISK_LOST, PROMOTE, SPLIT_BRAIN, TAKE_OVER, UNPROVEN, Copy, Pair
 
 OUTDATED = 412
 """The status of a request that names another epoch than the present one. Its sender must read and look again."""
@@ -159,6 +159,8 @@ def _renewed(state: State, row: ReplicatedDisk, kept: Copy, place: Place) -> Pai
 
 def _loss_refusal(state: State, row: ReplicatedDisk, old: Copy, kept: Copy) -> Refusal | None:
     """It isn't enough that the remaining copy is current, because its disk may have failed a moment ago."""
+    if SPLIT_BRAIN in (access.fault_of(state, old), access.fault_of(state, kept)):
+        return Refusal(409, "each copy has writes that the other lacks: first choose one with volstore volume copy use")
     if old.state == BEHIND:
         why = access.absence(state, kept)
         return Refusal(409, f"no new copy could be filled: the copy on node {kept.node_id} {why}") if why else None
@@ -228,9 +230,12 @@ def _unfit(state: State, row: ReplicatedDisk, copy: Copy) -> str:
         return why
     if seen is not None and seen.disk == access.INCONSISTENT:
         return "is only partly written"
-    # A host attaches no disk while its row is in doubt, so then the pair that it has recalled must do.
-    is_recalled_as_current = doubt.doubted_since(state, row) and copy.state == CURRENT
-    return "" if (seen is not None and seen.disk in _WHOLE) or is_recalled_as_current else "hasn't started yet"
+    # A host attaches no disk while its row is in doubt, so waiting wouldn't help then.
+    return "" if _is_whole(state, copy) or doubt.doubted_since(state, row) else "hasn't started yet"
+
+
+def _is_whole(state: State, copy: Copy) -> bool:
+    return (seen := state.replicas.seen(copy)) is not None and seen.disk in _WHOLE
 
 
 def _use(state: State, command: UseCopy) -> Refusal | None:
@@ -254,11 +259,27 @@ def _use(state: State, command: UseCopy) -> Refusal | None:
         )
     if (seen := state.replicas.seen(kept)) is not None and seen.connected and not access.absence(state, other):
         return Refusal(409, "the copies are connected, so they become equal by themselves, and nothing need be lost")
-    pair = _renewed(state, row, kept, _present_place(state, row, other))
+    if kept.state == CURRENT or _is_whole(state, kept):
+        pair = _renewed(state, row, kept, _present_place(state, row, other))
+    else:  # The other copy may be the only whole one. So this only ends the doubt, and `settle_choice` does the rest.
+        pair = Pair((replace(kept, state=UNPROVEN), replace(other, state=UNPROVEN)), row.pair.epoch, ousted=other.id)
     epochs.revoke(state, row, other.node_id)
     # A silent host may have formatted and used the disk, which must then never be formatted again.
     epochs.begin(state, row, replace(pair, chosen=kept.id, blank=row.pair.blank and not silent))
     return None
+
+
+def settle_choice(state: State, row: ReplicatedDisk, node_id: str) -> None:
+    """Complete the choice of a copy that hadn't started, once its host has attached it. The choice lapses if the copy
+    isn't whole, or if the other host is back."""
+    kept, other = row.pair.sides(node_id)
+    if row.pair.chosen != kept.id or other.state == BEHIND or doubt.doubted_since(state, row):
+        return
+    seen = state.replicas.seen(kept)
+    if not demand.is_fenced(state, other.node_id) or (seen is not None and seen.disk == access.INCONSISTENT):
+        epochs.begin(state, row, replace(row.pair, chosen=""))
+    elif _is_whole(state, kept):
+        epochs.begin(state, row, _renewed(state, row, kept, _present_place(state, row, other)))
 
 
 def _is_own_node(state: State, rights: Rights, command: AskAboutCopy | RecallPair) -> bool:

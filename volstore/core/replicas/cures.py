@@ -9,7 +9,7 @@ from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import host_name
-from volstore.protocol.replicas import BEHIND, CURRENT, SPLIT_BRAIN
+from volstore.protocol.replicas import BEHIND, SPLIT_BRAIN
 
 REPLACE, USE = "replace", "use"
 
@@ -17,8 +17,8 @@ REPLACE, USE = "replace", "use"
 def cure_of(state: State, row: ReplicatedDisk, own: Condition, other: Condition) -> str:
     """Return REPLACE or USE if that is what to do with `own` in case the trouble lasts, and otherwise ""."""
     if doubt.doubted_since(state, row):
-        # A host attaches no disk during the doubt, so the pair that it has recalled must vouch for its copy.
-        is_fit = own.cause == condition.IN_DOUBT and (own.is_whole or own.copy.state == CURRENT)
+        # A host attaches no disk during the doubt, so a copy that hasn't started may be chosen too.
+        is_fit = own.cause == condition.IN_DOUBT and (own.seen is None or own.seen.disk != access.INCONSISTENT)
         return USE if is_fit and other.cause in GONE and own.node_id in doubt.recalled_by(state, row) else ""
     if SPLIT_BRAIN in (own.cause, other.cause):
         return USE if own.is_whole else ""

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from volstore.core.events import Event, NodeChanged, Restored, VolumeChanged
 from volstore.core.lifecycle import lives
 from volstore.core.replicas import access, demand, disks, doubt, epochs
-from volstore.core.replicas.rows import Retired
+from volstore.core.replicas.rows import ReplicatedDisk, Retired
 from volstore.core.state import State
-from volstore.protocol.replicas import CURRENT
+from volstore.protocol.replicas import BEHIND, CURRENT, Copy
 
 
 def follow(state: State, events: Iterable[Event]) -> None:
@@ -58,7 +58,20 @@ def _may_erase(state: State, retired: Retired) -> bool:
         return pause is None or retired.index > pause.index
     if pause is not None or doubt.doubted_since(state, row):
         return False
-    return row.pair.blank or not any(access.weakness(state, row, copy) for copy in row.pair.copies)
+    if row.pair.blank or _is_in_the_way(state, row, retired.copy):
+        return True
+    return not any(access.weakness(state, row, copy) for copy in row.pair.copies)
+
+
+def _is_in_the_way(state: State, row: ReplicatedDisk, old: Copy) -> bool:
+    """Whether a good copy is to fill a new one in the pool of `old`, which may lack the room for both. The resync would
+    then never end, and the full pool would fail the copies of other disks too."""
+    (new, source), pool = row.pair.sides(old.node_id), state.replicas.pools.get((row.plugin_id, old.node_id))
+    if (new.node_id, new.pool) != (old.node_id, old.pool) or pool is None or pool.free >= row.size:
+        return False
+    seen = state.replicas.seen(source)
+    is_good = seen is not None and seen.disk == "UpToDate" and not access.weakness(state, row, source)
+    return is_good and (new.state != BEHIND or bool(access.damage(state, new)))
 
 
 def _forget_node(state: State, node_id: str) -> None:

@@ -9,6 +9,7 @@ from volstore.core.lifecycle import operations
 from volstore.core.lifecycle.expanding import take_capacity
 from volstore.core.quota import LOOKED_AT
 from volstore.core.replicas import disks, epochs
+from volstore.core.replicas.commands import settle_choice
 from volstore.core.replicas.placement import LONGEST_TEXT, place_on
 from volstore.core.replicas.rows import HostCopies, Pool, SeenCopy
 from volstore.core.rules import Refusal, short
@@ -89,6 +90,7 @@ def _report(state: State, command: ReportCopies) -> Refusal | None:
         own, _ = row.pair.sides(node_id)
         if before.get(own.id) != now.get(own.id):
             epochs.announce(state, row)
+            settle_choice(state, row, node_id)
     operations.assign_jobs(state)
     return None
 

@@ -36,7 +36,8 @@ def _promote(pair: Pair, own: Copy, other: Copy) -> Pair | str:
 def _take_over(pair: Pair, own: Copy, other: Copy) -> Pair | str:
     if own.state != CURRENT:
         return NOT_CURRENT
-    return replace(_without(pair, other), owner=own.id, ousted=other.id if pair.owner == other.id else pair.ousted)
+    ousted = other.id if pair.owner == other.id else _unless(pair.ousted, own)  # An operator may choose an ousted copy.
+    return replace(_without(pair, other), owner=own.id, ousted=ousted)
 
 
 def _alone(pair: Pair, own: Copy, other: Copy) -> Pair | str:

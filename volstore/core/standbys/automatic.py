@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator
 from volstore.core.claims.rows import Claim
 from volstore.core.failover.rules import is_automatic
 from volstore.core.refused.waiting import could_mount, standing_by
-from volstore.core.replicas import access as copies
+from volstore.core.replicas.cures import lacks_a_copy
 from volstore.core.standbys import queue
 from volstore.core.standbys.one_writer import writing_nodes
 from volstore.core.standbys.problems import HAND_OVER_SECONDS, NO_STANDBY, Found, label, set_manual
@@ -46,23 +46,13 @@ def of_some(state: State, keys: Iterable[Key], now: int) -> Iterator[Found]:
         elif volume.write_claims:
             claim = min(volume.write_claims.values(), key=lambda claim: claim.taken_at)
             is_settled = abs(now - claim.taken_at) >= HAND_OVER_SECONDS * 10**9
-            if (
-                is_settled
-                and not _lacks_a_copy(state, volume)
-                and _is_alone(state, volume, claim, waiting.get(key, ()))
-            ):
+            if is_settled and not lacks_a_copy(state, volume) and _is_alone(state, volume, claim, waiting.get(key, ())):
                 text = (
                     f"volume {label(key)} can't fail over: {holder_words(state, claim, claim.node_id)} has it, and "
                     f"nothing that could take it waits on another host: start the same service there too, or, if it "
                     f"needs no failover: {set_manual(key)}"
                 )
                 yield NO_STANDBY, text, claim.node_id, "", *key
-
-
-def _lacks_a_copy(state: State, volume: Volume) -> bool:
-    """A replicated volume with one good copy can't fail over either, but that is reported with its own cure."""
-    row = state.replicas.of(volume)
-    return row is not None and any(copies.weakness(state, row, copy) for copy in row.pair.copies)
 
 
 def _is_alone(state: State, volume: Volume, claim: Claim, waiting: Collection[str]) -> bool:
