@@ -20,7 +20,7 @@ from volstore.core.replicas.commands import OUTDATED
 from volstore.csi.calls import CallFailed
 from volstore.node.registry import Refused
 from volstore.node.replicas.copies import Copies
-from volstore.node.replicas.drbd import DOWN, FENCE_PEER, Device
+from volstore.node.replicas.drbd import DOWN, FENCE_PEER, INCONSISTENT, Device
 from volstore.node.replicas.notes import Notes
 from volstore.node.replicas.pair_store import PairStore
 from volstore.node.replicas.rounds import Surroundings
@@ -47,7 +47,7 @@ class Computer:
     def __init__(self, simulation, me, folder):
         self.simulation, self.me, self.name, self.folder = simulation, me, NODES[me], folder
         self.is_cut_off, self.agreeing, self.reported, self.work = False, "", None, None
-        self.is_shutting_down = False
+        self.is_shutting_down, self.full_syncs = False, 0
         folder.mkdir(parents=True)
 
     @property
@@ -161,6 +161,11 @@ class Computer:
             self.change(drbd.promote, handler_agrees=self.agreeing == FENCE_PEER, force="--force=yes" in arguments)
         elif verb in _VERBS:
             self.change(_VERBS[verb])
+        self.full_syncs += "set-gi" in arguments
+        return f"0:0:0:0:{int(self.host.stored[:1] != (INCONSISTENT,))}:1:0:0:0:0:0"
+
+    async def flush(self, minor):
+        await self.simulation.delay()
 
     async def call_plugin(self, plugin_id, name, request):
         self.simulation.calls.append(name)

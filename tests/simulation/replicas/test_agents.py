@@ -9,7 +9,7 @@ from tests.core.replicas.cluster import DISK
 from tests.simulation.replicas import drbd
 from tests.simulation.replicas.agents import Simulation, random_faults
 from volstore.node.reconcile.paths import VolumeKey
-from volstore.node.replicas.drbd import DOWN
+from volstore.node.replicas.drbd import DOWN, TARGET
 from volstore.node.replicas.rounds import Rounds
 from volstore.protocol.replica_notes import CLOSED
 from volstore.protocol.replicas import STUCK, UNLISTED, RetiredCopy
@@ -74,5 +74,27 @@ def test_a_host_that_has_lost_its_stored_pair_leaves_the_servers_in_doubt(tmp_pa
         forgetful.start_agent()
         await asyncio.sleep(120)
         assert (simulation.world.log.recalled_by, forgetful.reported.copies[0].fault) == (("b",), STUCK)
+
+    Simulation(0, tmp_path).play(story)
+
+
+@pytest.mark.parametrize(("fault", "full_syncs"), [("boot", 0), ("takeover", 0), ("disk", 1), ("resync", 1)])
+def test_only_a_copy_that_may_have_holes_is_copied_whole(tmp_path, fault, full_syncs):
+    async def story(simulation):
+        other = next(computer for computer in simulation.computers if not computer.host.primary)
+        for computer in simulation.computers:
+            computer.full_syncs = 0
+        if fault == "takeover":
+            await cut_off_holder(simulation)
+        elif fault == "disk":
+            other.change(drbd.fail_disk)
+        else:
+            await other.restart(boots=True)
+        if fault == "resync":
+            while other.host.connection != TARGET:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+            await other.restart(boots=True)
+        await simulation.becomes_well()
+        assert sum(computer.full_syncs for computer in simulation.computers) == full_syncs
 
     Simulation(0, tmp_path).play(story)

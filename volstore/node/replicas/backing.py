@@ -36,6 +36,7 @@ class Backing:
         self._wake = wake
         self._retry = Retry(RETRY)
         self._is_busy = False
+        self._failed_call = ""
         self.tasks = Supervisor()
         self.devices: tuple[str, str] | None = None
         """The paths of the data and of DRBD's metadata, if they worked at the last call and haven't been used since."""
@@ -58,6 +59,11 @@ class Backing:
 
         self._begin(format, {})
 
+    def forget_format(self) -> None:
+        self.is_formatted = False
+        if self._failed_call == "FormatDisk":
+            self.fault = self.detail = ""
+
     def remove(self) -> None:
         async def remove() -> None:
             await self._call(self._key.plugin_id, "RemoveCopy", self._ids)
@@ -74,8 +80,8 @@ class Backing:
         try:
             await work()
         except CallFailed as error:
-            if error.code not in (NOT_SENT, "UNAVAILABLE") or self._retry.failures >= _STARTING_TRIES:
-                self.fault, self.detail = faults.get(error.code, STUCK), error.text
+            if error.code not in (NOT_SENT, "UNAVAILABLE", "ABORTED") or self._retry.failures >= _STARTING_TRIES:
+                self.fault, self.detail, self._failed_call = faults.get(error.code, STUCK), error.text, error.call
             self._wake()
             await asyncio.sleep(self._retry.failed())
         else:

@@ -171,10 +171,14 @@ class Copies:
         if is_frozen:
             cut_off = now - self._frozen_since.setdefault(minor, now) >= CUT_OFF_SECONDS
             why = "it is frozen until this host reaches the other copy or the servers"
-            rounds.change_note(state=replica_notes.CLOSED, why=why, frozen=True, cut_off=cut_off)
+            changes = {"state": replica_notes.CLOSED, "why": why, "cut_off": cut_off}
         else:
             self._frozen_since.pop(minor, None)
-            rounds.change_note(frozen=False, cut_off=False)
+            changes = {"cut_off": False}
+        try:
+            rounds.change_note(frozen=is_frozen, **changes)
+        except OSError as error:  # The rounds must go on, because only they can end the freeze.
+            log.warning("freeze_not_noted", disk=rounds.key.external_id, reason=str(error))
 
     async def _keep_reporting(self) -> None:
         failure = ""
@@ -208,7 +212,6 @@ class Copies:
         note = rounds.note
         device = devices.get(note.minor, drbd.Device()) if note else drbd.Device()
         fault, detail = self._fault(rounds)
-        catches_up = device.seen.connection in (drbd.BEFORE_TARGET, drbd.TARGET)
         return CopyReport(
             plugin_id=rounds.key.plugin_id,
             external_id=rounds.key.external_id,
@@ -216,7 +219,7 @@ class Copies:
             connected=device.seen.connected,
             disk=device.seen.disk,
             frozen=device.seen.frozen,
-            percent=(device.percent or 0) if catches_up else None,
+            percent=(device.percent or 0) if device.seen.catches_up else None,
             size=self._host.kernel.size(note.minor) if note else 0,
             fault=fault,
             detail=shortened(detail, _LONGEST_DETAIL),

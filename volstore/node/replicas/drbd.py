@@ -62,6 +62,10 @@ class Seen(Struct, frozen=True):
         return self.connection not in UNCONNECTED
 
     @property
+    def catches_up(self) -> bool:
+        return self.connection in (BEFORE_TARGET, TARGET)
+
+    @property
     def in_step(self) -> bool:
         return (self.connection, self.disk, self.peer_disk) == (CONNECTED, UP_TO_DATE, UP_TO_DATE)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import hashlib
 import os
+import re
 import shutil
 from collections.abc import Collection
 from pathlib import Path
@@ -22,13 +23,17 @@ from volstore.protocol.replicas import Replica
 
 MAJOR = 147
 _PATH = "/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin"
+# `drbdmeta` shows a disk's state as four UUIDs and some flags, between colons. It leaves an empty field as it is.
+_IS_CONSISTENT = re.compile(r"(\w+:){4}1:")
+_FULL_SYNC = "::::::::1"
 
 # The protocol's README says why safety needs the first line of each of these lists.
 RESOURCE_OPTIONS = ("--on-no-data-accessible=suspend-io",)
 DISK_OPTIONS = (
     *("--fencing=resource-and-stonith", "--on-io-error=detach"),
     *("--discard-zeroes-if-aligned=yes", "--rs-discard-granularity=65536"),  # A resync leaves a thin volume thin.
-    *("--c-min-rate=4M", "--c-fill-target=1M"),  # With DRBD's defaults, a busy volume catches up at 250 KiB/s.
+    "--al-extents=6433",  # After a crash, so many recently written areas of 4 MiB are copied again.
+    *("--c-min-rate=20M", "--c-fill-target=1M"),  # With DRBD's defaults, a busy volume catches up at 250 KiB/s.
 )
 NET_OPTIONS = (
     *("--protocol=C", "--cram-hmac-alg=sha256"),
@@ -47,10 +52,19 @@ def _endpoint(address: str, port: int) -> str:
     return f"ipv6:[{address}]:{port}" if ":" in address else f"ipv4:{address}:{port}"
 
 
+def _disks_of(minor: int) -> tuple[str, ...]:
+    return tuple(f"/dev/{disk.name}" for disk in Path(f"/sys/block/drbd{minor}/slaves").iterdir())
+
+
+def _flush(minor: int) -> None:
+    for disk in _disks_of(minor):
+        with Path(disk).open("rb") as opened:
+            os.fsync(opened.fileno())
+
+
 def _gives_errors(minor: int) -> bool:
     try:
-        disks = os.listdir(f"/sys/block/drbd{minor}/slaves")  # noqa: PTH208
-        block_devices.read_from_each(tuple(f"/dev/{name}" for name in disks))
+        block_devices.read_from_each(_disks_of(minor))
     except OSError as error:
         return error.errno in (errno.EIO, errno.ENODATA)  # Other errors come from a copy that is being stopped.
     return False
@@ -86,17 +100,22 @@ class Kernel:
         )
         return msgspec.json.decode(found, type=list[int])
 
+    async def flush(self, minor: int) -> None:
+        """Make all that was written to the device's disk outlast a power cut."""
+        await children.in_child(lambda: _flush(minor), timeout_seconds=30, about=f"the disk of drbd{minor}")
+
     def use_handler(self, program: Path) -> None:
         """Have the kernel start this program for every handler."""
         Path("/sys/module/drbd/parameters/usermode_helper").write_text(str(program))
 
-    async def run(self, program: str, *arguments: str, lock: int) -> None:
-        """A command has no time limit, because it might still take effect after that limit."""
+    async def run(self, program: str, *arguments: str, lock: int) -> str:
+        """Return the output. A command has no time limit, because it might still take effect after that limit."""
         if (path := shutil.which(program, path=_PATH)) is None:
             raise OSError(f"the program {program} is missing: install the package drbd-utils")
         ended = await children.run([path, *arguments], {"PATH": _PATH, "LC_ALL": "C"}, seconds=None, lock=lock)
         if ended.code:
             raise OSError(f"{program} {arguments[0]} failed: {' '.join((ended.err or ended.out).split())}")
+        return ended.out
 
 
 class Commands:
@@ -111,17 +130,22 @@ class Commands:
     async def _setup(self, *arguments: str) -> None:
         await self._kernel.run("drbdsetup", *arguments, lock=self._lock)
 
+    async def _meta(self, metadata: str, *arguments: str) -> str:
+        place = str(self._minor), "v08", metadata, "flex-external"
+        return await self._kernel.run("drbdmeta", *place, *arguments, "--force", lock=self._lock)
+
     async def on_device(self, verb: str, *options: str) -> None:
         await self._setup(verb, str(self._minor), *options)
 
-    async def attach(self, data: str, metadata: str) -> None:
+    async def attach(self, data: str, metadata: str, *, may_have_holes: bool) -> None:
         if self._minor in self._kernel.devices():  # A device that has lost its disk may refuse the same disk again.
             await self.down()
         await self._setup("new-resource", self._resource, *RESOURCE_OPTIONS)
         await self._setup("new-minor", self._resource, str(self._minor), "0")
         # After a crash, this marks the areas that were being written as out of sync.
-        replay = str(self._minor), "v08", metadata, "flex-external", "apply-al"
-        await self._kernel.run("drbdmeta", *replay, lock=self._lock)
+        await self._meta(metadata, "apply-al")
+        if may_have_holes or _IS_CONSISTENT.match(await self._meta(metadata, "get-gi")) is None:
+            await self._meta(metadata, "set-gi", _FULL_SYNC)
         await self.on_device("attach", data, metadata, "flexible", *DISK_OPTIONS)
 
     async def connect(self, replica: Replica) -> None:

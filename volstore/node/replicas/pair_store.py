@@ -28,9 +28,11 @@ class _Version(msgspec.Struct):
 
 
 class _Stored(_Version):
+    serial: int
     plugin_id: str
     external_id: str
     pair: Pair
+    may_have_holes: bool
 
 
 class PairStore:
@@ -38,40 +40,52 @@ class PairStore:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
+        self._stored: dict[VolumeKey, _Stored] = {}
         self.pairs: dict[VolumeKey, Pair] = {}
-        self._slots: dict[VolumeKey, int] = {}
         for path in directory.glob("*.pair"):
             self._load(path)
 
     def _load(self, path: Path) -> None:
         content = path.read_bytes()
-        whole = {slot: stored for slot in (0, 1) if (stored := _decode(path, content[slot * _SLOT :][:_SLOT]))}
+        whole = [stored for slot in (content[:_SLOT], content[_SLOT:]) if (stored := _decode(path, slot))]
         if not whole:
             log.error("stored_pair_is_damaged", file=str(path))
             return
-        slot, stored = max(whole.items(), key=lambda item: item[1].pair.epoch)
-        key = VolumeKey(stored.plugin_id, stored.external_id)
-        self.pairs[key], self._slots[key] = stored.pair, slot
+        newest = max(whole, key=lambda stored: stored.serial)
+        key = VolumeKey(newest.plugin_id, newest.external_id)
+        self._stored[key], self.pairs[key] = newest, newest.pair
+
+    def may_have_holes(self, key: VolumeKey) -> bool:
+        """Whether the copy may lack blocks that DRBD believes it to have (rule 13 of the protocol)."""
+        return key not in self._stored or self._stored[key].may_have_holes
+
+    def note_holes(self, key: VolumeKey, *, possible: bool) -> None:
+        if possible != self.may_have_holes(key):
+            self._write(key, self.pairs[key], may_have_holes=possible)
 
     def store(self, key: VolumeKey, pair: Pair) -> None:
-        if self.pairs.get(key) == pair:
-            return
-        text = msgspec.json.encode(_Stored(VERSION, key.plugin_id, key.external_id, pair))
-        line, slot = (b"%08x %s" % (zlib.crc32(text), text)).ljust(_SLOT), 1 - self._slots.get(key, 1)
-        if key in self._slots and self._path(key).exists():
+        if self.pairs.get(key) != pair:
+            self._write(key, pair, may_have_holes=self.may_have_holes(key))
+
+    def _write(self, key: VolumeKey, pair: Pair, *, may_have_holes: bool) -> None:
+        serial = self._stored[key].serial + 1 if key in self._stored else 0
+        stored = _Stored(VERSION, serial, key.plugin_id, key.external_id, pair, may_have_holes)
+        text = msgspec.json.encode(stored)
+        slot = (b"%08x %s" % (zlib.crc32(text), text)).ljust(_SLOT)
+        if serial and self._path(key).exists():
             with self._path(key).open("r+b") as file:
-                file.seek(slot * _SLOT)
-                file.write(line)
+                file.seek(serial % 2 * _SLOT)
+                file.write(slot)
                 file.flush()
                 os.fdatasync(file.fileno())
         else:
             self._directory.mkdir(mode=0o700, exist_ok=True)
-            replace_private(self._path(key), line * 2)
-        self.pairs[key], self._slots[key] = pair, slot
+            replace_private(self._path(key), slot * 2)
+        self._stored[key], self.pairs[key] = stored, pair
 
     def remove(self, key: VolumeKey) -> None:
         self._path(key).unlink(missing_ok=True)
-        del self.pairs[key], self._slots[key]
+        del self.pairs[key], self._stored[key]
 
     def _path(self, key: VolumeKey) -> Path:
         return self._directory / f"{key.hash}.pair"

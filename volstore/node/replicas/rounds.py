@@ -89,6 +89,8 @@ class Rounds:
         self.busy_since: float | None = None
         """When the copy last began to have something to do, on the event loop's clock."""
         self._grant: tuple[Replica, str] | None = None
+        self._gave_up_disk = False
+        """Whether the disk is detached on purpose, and not because it has failed."""
         self._lock = contextlib.AsyncExitStack()
         self._commands: Commands | None = None
         self._not_before: dict[str, float] = {}
@@ -245,10 +247,13 @@ class Rounds:
         await self._commands_for(note.minor)
         orders, (seen, pipes) = replica.orders, self._look(note.minor)
         self._provide(replica, seen)
+        has_lost_disk = seen.disk == drbd.DISKLESS and note.minor in self._host.kernel.devices()
+        if seen.catches_up or (has_lost_disk and not self._gave_up_disk):
+            self._host.pairs.note_holes(self.key, possible=True)
         if not (seen.primary and orders.wanted):
             self.change_note(state=CLOSED, why=steps.why_closed(orders, seen))
         if not seen.primary:
-            self.backing.is_formatted = False  # The other host may begin to format the disk anew.
+            self.backing.forget_format()  # The other host may begin to format the disk anew.
         awaits_handler = self._awaits_handler(seen)
         if steps.must_give_up(orders, seen):
             seen = await self._with_users(note, seen)
@@ -264,6 +269,11 @@ class Rounds:
         step = steps.next_step(orders, seen, granted)
         if step is Do.CONNECT and not self._is_due("connect"):  # A volume must be served even if it can't connect.
             step = steps.next_step(orders, replace(seen, connection=drbd.CONNECTING))
+        if step is Do.DETACH:
+            self._gave_up_disk = True
+        if step == Ask(replicas.IN_STEP):
+            await self._host.kernel.flush(note.minor)
+            self._host.pairs.note_holes(self.key, possible=not self._state(note.minor).in_step)
         if isinstance(step, Ask):
             return await self._ask(replica, step.request)
         if step in (Do.AGREE, Do.REFUSE):
@@ -332,7 +342,8 @@ class Rounds:
         elif step is Do.ATTACH and (devices := self.backing.devices):
             self.backing.devices = None
             host.kernel.use_handler(host.handlers.install())
-            await commands.attach(*devices)
+            await commands.attach(*devices, may_have_holes=host.pairs.may_have_holes(self.key))
+            self._gave_up_disk = False
         elif step in (Do.PROMOTE, Do.PROMOTE_BY_FORCE):
             agreeing = drbd.FENCE_PEER if steps.agrees(drbd.FENCE_PEER, granted) else ""
             async with host.handlers.answering(note.minor, agreeing):

@@ -183,7 +183,7 @@ def why_closed(orders: Orders, seen: Seen) -> str:
     own, other = orders.pair.sides(orders.node_id)
     if seen.disk == DISKLESS and not seen.primary:
         return "its copy on this host hasn't started, or its disk has failed"
-    if seen.connection in (drbd.BEFORE_TARGET, drbd.TARGET):
+    if seen.catches_up:
         return "its copy on this host is catching up"
     if own.state != CURRENT or seen.disk != UP_TO_DATE:
         return "its copy on this host may lack writes, and waits for the other copy"
