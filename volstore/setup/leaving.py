@@ -20,6 +20,7 @@ from volstore.common.text import command_line
 from volstore.common.text_files import parse_token, read_text
 from volstore.node.host import state_dir
 from volstore.node.settings import NodeSettings
+from volstore.protocol import refusals
 from volstore.server.config import keys
 from volstore.server.config.config import AgentConfig, load
 from volstore.server.offline import REMOVED_MARKER
@@ -82,6 +83,9 @@ def node_leaving(machine: Machine, settings: NodeSettings) -> Step | None:
         try:
             warnings = client.put(f"{path}/remove", None)["Warnings"]
         except ClientError as error:
+            if isinstance(error, HttpError) and error.reason == refusals.LAST_COPY:
+                # Not even `--force` goes on, because no command could reach the copy without this node's identity.
+                raise Failed(f"Error: {error}. Nothing was changed") from None
             is_old = isinstance(error, HttpError) and error.status in (404, 405)
             cause = "its servers must have version 0.3.0 for that" if is_old else str(error)
             raise CannotLeave(f"the cluster doesn't remove this node: {cause}") from None

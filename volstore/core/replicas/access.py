@@ -124,5 +124,6 @@ def removal_refusal(state: State, node_id: str) -> Refusal | None:
                 f"node {node_id} may have the last good copy of a replicated volume, as the copy on node "
                 f"{other.node_id} {why}: volstore operator health names the volume. Give it a current copy elsewhere, "
                 "or delete it and empty the bin",
+                refusals.LAST_COPY,
             )
     return None
