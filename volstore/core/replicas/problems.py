@@ -18,7 +18,7 @@ from volstore.core.replicas.condition import BAD_DISK, CATCHING_UP, CURRENT, GON
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.standbys.problems import Found, label
 from volstore.core.state import State
-from volstore.core.volumes.rows import Volume
+from volstore.core.volumes.rows import Volume, dated
 from volstore.core.wording import host_name, node_argument
 from volstore.protocol import replicas
 from volstore.protocol.volume_users import listed
@@ -81,7 +81,7 @@ def volumes_by_kind(state: State, now: int) -> Counter[str]:
 def is_being_made(state: State, row: ReplicatedDisk, volume: Volume, now: int) -> bool:
     """Whether the disk is new and empty, and its hosts are merely starting its copies."""
     usual = ("", condition.STARTING, condition.UNCONNECTED, condition.WAITING)
-    is_new = row.pair.blank and abs(now - volume.create_time) < NEW_SECONDS * 10**9
+    is_new = row.pair.blank and abs(now - dated(volume).create_time) < NEW_SECONDS * 10**9
     return is_new and all(one.cause in usual for one in condition.conditions(state, row))
 
 
