@@ -109,7 +109,7 @@ def test_the_last_good_copy_stays_as_long_as_its_volume_can_come_back(removal):
     assert "only a person" in refusal(machine, SweepNode("b", 0, 1))
     for step in (removal("b"), DeleteVolume(*KEY), ForgetKept(*KEY)):
         assert "last good copy" in refusal(machine, removal("a"))
-        assert machine.do(removal("a")).reason == "last-copy"
+        assert machine.state.outcomes.reason_of(machine.do(removal("a"))) == refusals.LAST_COPY
         machine.done(step)
     machine.done(removal("a"))
     assert not machine.state.replicas.used
