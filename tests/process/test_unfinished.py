@@ -6,9 +6,10 @@ from unittest import mock
 
 import pytest
 
-from tests.csi.world import until
+from tests.csi.world import needs_root, until
 from tests.process.sites import a_site, remove, restart
 from volstore.client import HttpError, SyncClient
+from volstore.protocol import refusals
 from volstore.setup import services
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -91,3 +92,25 @@ def test_a_removal_that_would_be_refused_changes_nothing():
             said = site.run("node", "remove", "n1")[1]
         assert ("is drained, but not removed" in said, "node drain --disable" in said) == (True, True), said
         site.done("node", "remove", "n1")
+
+
+@needs_root
+def test_not_even_force_removes_a_node_that_has_the_last_copy_of_a_volume():
+    """A real copy needs DRBD, so the refusal is played. tests/core/replicas/test_access.py shows when it comes."""
+    with a_site() as site:
+        site.done(*site.server("s1"))
+        site.done(*site.node("h1", "--join", site.token("node")))
+        own = site.folder / "h1"
+        files = [own / name for name in ("node.toml", "ca.pem", "node/node-id", "node/node-secret", "node/token")]
+        before = [file.read_bytes() for file in files]
+
+        with mock.patch.object(SyncClient, "put", side_effect=HttpError(409, "the last copy", refusals.LAST_COPY)):
+            for force in ((), ("--force",)):
+                code, said = remove(site, "h1", "--yes", *force)
+                assert (code, said.splitlines()[-1]) == (1, "Error: the last copy (409). Nothing was changed"), said
+                assert [file.read_bytes() for file in files] == before
+                assert services.Processes(own).running("volstore-node") is not None
+
+        with mock.patch.object(SyncClient, "put", side_effect=HttpError(409, "another reason")):
+            code, said = remove(site, "h1", "--yes", "--force")
+        assert (code, [file for file in files if file.exists()]) == (0, []), said
