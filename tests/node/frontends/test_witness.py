@@ -57,7 +57,7 @@ async def test_a_holder_of_several_volumes_names_only_the_ways_of_the_one_that_h
     """Otherwise the server of the other volume would answer the standby, and an outage would fence the holder."""
     reports = asyncio.Queue()
     agent = SimpleNamespace(done=lambda do, asked: reports.put(asked))
-    news = SimpleNamespace(agent_takes_reports=True)
+    news = SimpleNamespace(agent_takes_reports=True, frozen={})
     service = SimpleNamespace(volume="db", storage_seconds=0, paths={"db": "", "wal": ""}, has_containers=False)
     children = SimpleNamespace(output_of=None)
     turn = Turn(
