@@ -11,6 +11,8 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.world import World, attachment, claim, loops_below, needs_root, until
 from tests.node.reconcile.helpers import running
+from volstore.linux import mountinfo, namespaces
+from volstore.node.host import lost_devices
 
 pytestmark = [needs_root, pytest.mark.slow]
 
@@ -66,3 +68,22 @@ def test_a_path_stops_working_when_its_device_goes_and_works_after_a_new_mount(w
     world.want(attachment(claim("a2", path=str(path)), **block))
     world.published("a2")
     assert (path.read_bytes()[:4], world.error()) == (b"ours", "")
+
+
+async def test_a_namespace_that_has_ended_leaves_no_other_one_open(tmp_path: Path, monkeypatch) -> None:
+    service = ("unshare", "-m", "sh", "-c", f"mount -t tmpfs none {tmp_path} && echo && exec cat")
+    with running(*service) as staying:
+        table = Path(f"/proc/{staying}/mountinfo")
+        (ours,) = mountinfo.parse(table.read_bytes()).at(str(tmp_path))
+        with running("nsenter", "-m", "-t", str(staying), "unshare", "-m", "sh", "-c", "echo; exec cat") as ending:
+            found = {int(process.name): one async for one in namespaces.every() for process in one.processes}
+
+        async def every():
+            yield found[int(ending)]
+            yield found[int(staying)]
+
+        monkeypatch.setattr(namespaces, "every", every)
+        with pytest.raises(FileNotFoundError):
+            await lost_devices._forbid_elsewhere(ours.device, lambda mount: True)
+        (after,) = mountinfo.parse(table.read_bytes()).at(str(tmp_path))
+        assert after.options - ours.options == {"nodev"}

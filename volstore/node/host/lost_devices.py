@@ -8,6 +8,7 @@ blocked path, which outlasts a restart of the node agent.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 
 from volstore.linux import block_devices, mountinfo, namespaces, syscalls
@@ -57,11 +58,22 @@ async def block(paths: Paths, record: Record, item: str) -> None:
     # repeated if it is cut short.
     await _forbid(list(filter(is_open, table.at(path))))
     try:
-        async for namespace in namespaces.every():
-            if not namespace.is_home:
-                await _forbid(list(filter(is_open, namespace.mounts(ours.device))), namespace)
+        await _forbid_elsewhere(ours.device, is_open)
     finally:
         await _forbid([mount for mount in table if mount.point != path and is_open(mount)])
+
+
+async def _forbid_elsewhere(device: str, is_open: Callable[[Mount], bool]) -> None:
+    """A namespace may end after it was found. Its error is raised last, so that the others are blocked all the same."""
+    errors = []
+    async for namespace in namespaces.every():
+        if not namespace.is_home:
+            try:
+                await _forbid(list(filter(is_open, namespace.mounts(device))), namespace)
+            except OSError as error:
+                errors.append(error)
+    if errors:
+        raise errors[0]
 
 
 async def _forbid(mounts: list[Mount], namespace: Namespace | None = None) -> None:
