@@ -13,7 +13,7 @@ from tests.simulation.replicas import drbd
 from tests.simulation.replicas.drbd import LOST, TWO_WRITERS
 from tests.simulation.replicas.search import STUCK
 from volstore.core.commands import DECLARATIONS
-from volstore.core.replicas import doubt, requests
+from volstore.core.replicas import access, doubt, requests
 from volstore.core.replicas.commands import AskAboutCopy
 from volstore.node.replicas import steps
 from volstore.node.replicas.drbd import CONNECTING, FENCE_PEER, STANDALONE, UP_TO_DATE
@@ -66,6 +66,7 @@ def rule_1_handler_agrees_unasked():
 def rule_2_promotes_what_only_drbd_calls_up_to_date():
     return [
         patch.object(steps, "_may_promote", lambda orders, seen: seen.disk == UP_TO_DATE),
+        patch.object(access, "obstacle", lambda state, volume, node_id: ""),  # Or its standby would not count.
         _rule(replicas.TAKE_OVER, lambda real, pair, own, other: real(pair, replace(own, state=CURRENT), other)),
     ]
 

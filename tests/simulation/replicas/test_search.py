@@ -8,6 +8,7 @@ from tests.simulation.replicas.search import STUCK, Counterexample, search
 from tests.simulation.replicas.world import Model
 from volstore.core.replicas.requests import RULES
 from volstore.node.replicas.steps import Do
+from volstore.protocol.replicas import FORMATTED
 
 pytestmark = pytest.mark.slow
 
@@ -27,9 +28,11 @@ def test_every_order_of_events_keeps_the_promises_and_none_leads_to_a_split_brai
     assert directions == {-1, 0, 1}
 
     unused = {step for step in Do if f"does: {step.value}" not in result.events}
-    assert unused == {Do.WAIT, Do.PROMOTE_BY_FORCE, Do.REFUSE, Do.NEED_RESET}
-    assert {f"is answered: {request}" for request in RULES} <= result.events
-    assert {f"has a late request arrive: {request}" for request in RULES} <= result.events
+    # The search begins with a formatted volume, so it has no first sync and nothing to format.
+    assert unused == {Do.WAIT, Do.PROMOTE_BY_FORCE, Do.REFUSE, Do.NEED_RESET, Do.SKIP_FIRST_SYNC}
+    requests = RULES.keys() - {FORMATTED}
+    assert {f"is answered: {request}" for request in requests} <= result.events
+    assert {f"has a late request arrive: {request}" for request in requests} <= result.events
 
 
 @pytest.mark.parametrize("name", MISTAKES)
