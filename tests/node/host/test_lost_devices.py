@@ -70,11 +70,14 @@ def test_a_path_stops_working_when_its_device_goes_and_works_after_a_new_mount(w
     assert (path.read_bytes()[:4], world.error()) == (b"ours", "")
 
 
+def mounts_of(pid: int) -> mountinfo.MountTable:
+    return mountinfo.parse(Path(f"/proc/{pid}/mountinfo").read_bytes())
+
+
 async def test_a_namespace_that_has_ended_leaves_no_other_one_open(tmp_path: Path, monkeypatch) -> None:
     service = ("unshare", "-m", "sh", "-c", f"mount -t tmpfs none {tmp_path} && echo && exec cat")
     with running(*service) as staying:
-        table = Path(f"/proc/{staying}/mountinfo")
-        (ours,) = mountinfo.parse(table.read_bytes()).at(str(tmp_path))
+        (ours,) = mounts_of(staying).at(str(tmp_path))
         with running("nsenter", "-m", "-t", str(staying), "unshare", "-m", "sh", "-c", "echo; exec cat") as ending:
             found = {int(process.name): one async for one in namespaces.every() for process in one.processes}
 
@@ -85,5 +88,5 @@ async def test_a_namespace_that_has_ended_leaves_no_other_one_open(tmp_path: Pat
         monkeypatch.setattr(namespaces, "every", every)
         with pytest.raises(FileNotFoundError):
             await lost_devices._forbid_elsewhere(ours.device, lambda mount: True)
-        (after,) = mountinfo.parse(table.read_bytes()).at(str(tmp_path))
+        (after,) = mounts_of(staying).at(str(tmp_path))
         assert after.options - ours.options == {"nodev"}
