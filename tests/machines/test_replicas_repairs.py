@@ -115,7 +115,7 @@ def test_a_host_boots_with_a_blank_disk_and_its_copy_is_replaced(replicas):
     has_fault(replicas, other, "disk-failed")
     replicas.on(other, f"vgcreate vg0 {own_disk.DEVICE}; volstore setup node --replicated vg0; sync")
     has_fault(replicas, other, "disk-lost")
-    assert f"copy replace {VOLUME}" in replicas.problems()
+    assert f"copy replace -- {VOLUME}" in replicas.problems()
     replicas.hub(f"volstore volume copy replace {VOLUME} {other.name} {other.name}")
     assert replicas.settle() == (holder, other)
     assert replicas.writes(holder) == run
@@ -193,7 +193,7 @@ def test_a_split_brain_waits_for_a_person(replicas):
     replicas.on(other, meddling)
     replicas.link_between(up=True)
     replicas.until(lambda: "split-brain" in [copy["Fault"] for copy in replicas.copies().values()], "a split brain")
-    assert f"copy use {VOLUME}" in replicas.problems()
+    assert f"copy use -- {VOLUME}" in replicas.problems()
     reading = f"dd if={disk} bs=4k count=1 iflag=direct | grep -aq meddled"
     replicas.stays(lambda: replicas.succeeds(other, reading), "the standby keeps its data", 20)
     replicas.serves(holder)
