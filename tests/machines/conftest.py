@@ -46,11 +46,13 @@ def own_cluster(guest_image):
         yield Cluster(lab)
 
 
-@pytest.fixture(scope=_scope_of_cluster)
-def replicas_as_left(cluster):
-    replicas = Replicas(cluster)
-    replicas.start()
-    return replicas
+@pytest.fixture(scope="module")
+def replicas_as_left(guest_image):
+    """These scenarios have a cluster of their own, because a pulled cable would also cut a guest's NFS and iSCSI."""
+    with Lab(guest_image) as lab:
+        replicas = Replicas(Cluster(lab))
+        replicas.start()
+        yield replicas
 
 
 @pytest.fixture
