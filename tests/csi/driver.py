@@ -211,11 +211,12 @@ class Faulty(DirPlugin):
 
     def _with_faults(self, name: str, answer: Answer) -> Answer:
         async def answered(request: dict[str, Any]) -> dict[str, Any]:
+            # A test may kill this process as soon as it sees the call in the log. The fault must be used up by then.
+            fault = self._next_fault(name)
             with self._settings.calls.open("ab") as log:
                 log.write(msgspec.json.encode({"call": name, "request": request}) + b"\n")
             if flags := request.get("volume_capability", {}).get("mount", {}).get("mount_flags"):
                 flags[:] = [flag for flag in flags if "=" not in flag]  # as a file server's driver takes a password
-            fault = self._next_fault(name)
             key = f"{name}/{request.get('volume_id')}"
             self._running[key] = self._running.get(key, 0) + 1
             try:
