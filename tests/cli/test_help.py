@@ -143,6 +143,14 @@ async def test_a_mistyped_command_is_told_the_nearest_one(typed: str, nearest: s
     assert (refused.code, refused.stderr) == (2, f"Error: No such command '{word}'.{hint} (see {see})\n")
 
 
+@pytest.mark.parametrize("group", ["backup", "snapshot"])
+async def test_a_guessed_restore_is_told_both_ways_to_get_data_back(group: str, cli: Cli) -> None:
+    refused = await cli("volume", group, "restore", "db1")
+    assert refused.code == 2
+    assert "volstore volume revert VOLUME" in refused.stderr
+    assert f"volstore volume create NEW --from-{group}" in refused.stderr
+
+
 @pytest.mark.parametrize("option", ["--namespace", "-namespace"])
 @pytest.mark.parametrize("value", ["-ci", "-json", "--tls-skip-verify", "--help=false"])
 async def test_the_value_of_an_option_is_never_taken_for_an_option(option: str, value: str, cli: Cli) -> None:

@@ -34,6 +34,7 @@ from volstore.api.routes import api_server
 from volstore.backup.archive import BackupMeta, pack
 from volstore.backup.sealed import BackupKeys
 from volstore.cli.operator.health import risk_of_restarting
+from volstore.cli.volumes import overview
 from volstore.core.legacy.fall_backs import RegisterVolumesV2
 from volstore.core.nodes.commands import DeleteNode
 from volstore.http.server.settings import HttpSettings
@@ -155,6 +156,31 @@ async def test_health_is_one_table_and_words(node: InProcessRegistry, cli: Cli) 
     )
 
 
+async def test_health_on_a_terminal_speaks_of_servers_and_of_the_registry(
+    node: InProcessRegistry, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(overview, "on_terminal", lambda: True)
+    assert (await cli("health")).stdout.splitlines()[-3:] == [
+        "Registry backup  = none since the servers started",
+        "",
+        "No problems. The cluster can't survive the loss of a server.",
+    ]
+
+
+async def test_health_on_a_terminal_counts_causes_and_leaves_out_the_ids_of_nodes(
+    server: RecordedServer, cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    problems, warning = ["one", "two"], "node a (4c1e1eef-7b1d-4c55-9e0a-000000000001, up) is slow"
+    body = {"FailureTolerance": 0, "Healthy": False, "Nodes": [], "Problems": problems, "Warnings": [warning]}
+    body["Details"] = [{"Kind": "server", "Text": text} for text in problems]
+    body["Causes"] = [{"Text": "host b is down", "Effects": [0, 1]}, {"Text": warning, "Effects": []}]
+    for _ in range(2):
+        server.will_answer("GET", "/v1/operator/health", json=body)
+    assert (await cli("health")).stderr == f"Warning: {warning}\n2 problems\n"
+    monkeypatch.setattr(overview, "on_terminal", lambda: True)
+    assert (await cli("health")).stderr == "Warning: node a (up) is slow\n1 problem\n"
+
+
 async def test_bad_health_is_exit_code_1_and_says_what(server: RecordedServer, cli: Cli) -> None:
     lost = {"Name": "s2", "Node": None, "Why": "no answer"}
     body = {"FailureTolerance": 0, "Healthy": False, "Nodes": [lost], "Problems": ["s2 does not answer: no answer"]}
@@ -246,7 +272,7 @@ async def test_a_file_that_is_no_backup_is_not_sent(server: RecordedServer, cli:
 async def test_an_answer_that_was_damaged_on_its_way_leaves_no_file(server: RecordedServer, cli: Cli) -> None:
     server.will_answer("GET", "/v1/operator/snapshot", text="half of it")
     result = await cli("operator", "snapshot", "save", "x.snap")
-    assert (result.code, result.stderr) == (1, "Error saving the snapshot: it was damaged in transit; try again\n")
+    assert (result.code, result.stderr) == (1, "Error saving the backup: it was damaged in transit; try again\n")
     assert files() == []
 
 

@@ -20,7 +20,7 @@ class FirstScreen(NamedTuple):
 FIRST_SCREENS = {
     "": FirstScreen(
         (
-            "volstore volume create db1 --class nfs",
+            "volstore volume create db1 --class replicated --size 10GiB --hosts a,b",
             "docker run --volume-driver volstore -v db1:/data busybox touch /data/file",
             "volstore status",
         ),
@@ -32,9 +32,9 @@ FIRST_SCREENS = {
     ),
     "volume": FirstScreen(
         (
-            "volstore volume create db1 --class nfs --size 10GiB",
-            "volstore volume snapshot create db1 monday",
-            "volstore volume revert db1 monday",
+            "volstore volume create db1 --class replicated --size 10GiB",
+            "volstore volume backup create db1",
+            "volstore volume revert db1 --from-backup db1",
         ),
         {
             "Daily work": ("status", "create", "expand", "delete", "history"),
@@ -83,7 +83,7 @@ SYNONYMS: Mapping[str, Sequence[str]] = {
 """In a group that has no command of this name, the word stands for the first of its synonyms that the group has."""
 
 
-# The tables below give alternatives for Nomad's commands and flags that volstore doesn't have.
+# The tables below give alternatives for commands and flags that volstore doesn't have. Most of them are Nomad's.
 
 
 _SCHEDULED = "volstore runs nothing: a scheduler does, and reports its allocations (volstore node report)"
@@ -104,4 +104,10 @@ INSTEAD = {
         "a node's metadata is `meta` in the configuration of its node agent; volstore node status --verbose shows it"
     ),
     "system gc": "it happens by itself every minute; to have it now: volstore operator api -X PUT /v1/system/gc",
+    "volume backup restore": (
+        "use `volstore volume revert VOLUME --from-backup BACKUP`, or `volstore volume create NEW --from-backup BACKUP`"
+    ),
+    "volume snapshot restore": (
+        "use `volstore volume revert VOLUME SNAPSHOT`, or `volstore volume create NEW --from-snapshot SNAPSHOT`"
+    ),
 }

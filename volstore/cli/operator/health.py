@@ -25,7 +25,7 @@ from volstore.cli.operator.cluster_status import show_causes
 from volstore.cli.volumes import copy_states, overview
 from volstore.client import ClientError, SyncClient, members_of
 from volstore.common.quorum import in_restart_order, majority
-from volstore.common.text import host_and_port, printable
+from volstore.common.text import host_and_port, printable, without_node_ids
 from volstore.common.units import format_duration
 from volstore.protocol.volume_users import listed
 
@@ -48,16 +48,20 @@ def health(client: SyncClient, form: Form) -> None:
     """
     with failing("querying health"):
         found = client.get("/v1/operator/health")
+    causes = []
     if not form.prints(found):
-        _show_health(found)
+        if overview.on_terminal():
+            causes = [cause for cause in found.get("Causes", ()) if cause["Text"] not in found["Warnings"]]
+        _show_health(found, causes)
         for warning in found.get("Warnings", ()):
-            complain(f"Warning: {warning}")
+            complain(f"Warning: {without_node_ids(warning) if overview.on_terminal() else warning}")
     if not found["Healthy"]:
-        count = len(found["Problems"])
+        count = len(causes or found["Problems"])
         raise Failed(f"{count} problems" if count != 1 else "1 problem")
 
 
-def _show_health(found: dict[str, Any]) -> None:
+def _show_health(found: dict[str, Any], causes: Sequence[dict[str, Any]]) -> None:
+    """If there are `causes`, they are shown in place of the plain list of problems."""
     lags = {
         peer["server"]["name"]: peer["lag"]
         for member in found["Nodes"]
@@ -90,14 +94,20 @@ def _show_health(found: dict[str, Any]) -> None:
         fields(_care(servers))
         echo()
     if found["Healthy"]:
-        spare = found["FailureTolerance"]
-        fragile = "no voter may fail. The cluster can't survive the loss of a server."
-        echo(f"No problems; {f'{spare} of the voters may fail.' if spare else fragile}")
-    if overview.on_terminal() and found.get("Causes"):
-        show_causes(found, [cause for cause in found["Causes"] if cause["Text"] not in found["Warnings"]])
+        echo(_all_clear(found["FailureTolerance"]))
+    if causes:
+        show_causes(found, causes)
         return
     for problem in found["Problems"]:
         echo(f"* {printable(problem)}")
+
+
+def _all_clear(spare: int) -> str:
+    """Say that all is well, and how many servers may fail. Scripts rely on the words that a pipe gets."""
+    fragile = "The cluster can't survive the loss of a server."
+    if overview.on_terminal():
+        return f"No problems. {f'The cluster can survive the loss of {spare} of its servers.' if spare else fragile}"
+    return f"No problems; {spare} of the voters may fail." if spare else f"No problems; no voter may fail. {fragile}"
 
 
 def _care(servers: list[dict[str, Any]]) -> list[tuple[str, str]]:
@@ -113,7 +123,7 @@ def _care(servers: list[dict[str, Any]]) -> list[tuple[str, str]]:
         ("Certificates end", f"{end} ({first})" if first else "there are none"),
         ("Key of data", _keys(servers, "data_key")),
         ("Key of backups", _keys(servers, "backup_key")),
-        ("Last backup", backup),
+        ("Registry backup" if overview.on_terminal() else "Last backup", backup),
     ]
 
 
