@@ -21,6 +21,7 @@ def test_a_backup_is_shown_and_restored(page: Page, host: Host) -> None:
     host.answer()
     host.restic.busy.add("db")
     page.goto("#/volumes/default/db")
+    expect(card(page, "Backups")).to_contain_text("has no backup yet")
     press(page, "Back up now")
     press(page, "Back it up")
     host.answer()
@@ -48,3 +49,10 @@ def test_a_backup_is_shown_and_restored(page: Page, host: Host) -> None:
     page.goto("#/volumes")
     expect(page.get_by_role("columnheader", name="Last backup")).to_be_visible()
     expect(page.get_by_role("row", name="inconsistent")).to_contain_text("db")
+
+    page.goto("#/backups")
+    for fails in (True, False):
+        host.restic.places["/backups"].is_away = fails
+        send(host.url, "volume/csi/copy/backup?detach=true")
+        host.answer()
+        expect(page.locator(".problems li", has_text="backup of volume copy failed")).to_have_count(int(fails))

@@ -43,6 +43,10 @@ def test_a_dead_hosts_copy_is_replaced_and_the_new_one_shows_its_progress(page, 
     expect_copies(page, "Current$", "host-bAwayits host is downReplace")
     expect(page.locator(".problems li")).to_have_text([re.compile("has only one good copy")])
     fits_everybody(page, "copies")
+    page.goto("#/")
+    cause = page.locator(".problems .cause", has_text="Host host-b is down")
+    expect(cause.get_by_role("link", name="The node")).to_be_visible()
+    expect(cause.get_by_role("link", name="Its volumes")).to_have_count(0)  # It holds none, so that list is empty.
     page.goto(f"#/nodes/{b.id}")
     expect_copies(page, "pgthe copy on host-a is currentAway")
     expect(page.locator("main .state.ok")).to_have_count(0)
@@ -70,3 +74,18 @@ def test_a_split_brain_is_resolved_only_after_the_loss_was_shown(page, hosts):
     expect(page.get_by_role("dialog")).to_have_count(0)
     d.sees("split", Connected=False)
     expect_copies(page, "host-dCurrent$", "host-eCatching up")
+
+
+def test_only_a_pause_is_said_to_stop_the_failover_of_a_replicated_volume(page, hosts):
+    a, _, c, *_ = hosts
+    create_replicated("free", GIB, (a, c), hosts)
+    for number in range(20, 24):
+        ReplicatingHost(a.url, number, f"silent-{number}").die()
+    page.goto("#/")
+    expect(page.locator("main")).to_contain_text("Failover through fence devices is held back")
+    page.goto("#/volumes/default/free")
+    expect(card(page, "Holder and standbys")).to_contain_text("Failover is automatic")
+    expect(page.locator("main")).not_to_contain_text("held back")
+    send(a.url, "operator/failover", {"Paused": True, "Reason": "new switches"})
+    page.reload()
+    expect(card(page, "Holder and standbys")).to_contain_text("Failover is paused")

@@ -45,6 +45,12 @@ def test_a_shared_storage_is_shown_once_with_what_takes_its_room(tmp_path, brows
                 expect(page.get_by_role("row").last).to_contain_text("3 GiB")
                 page.goto("#/volumes/default/db")
                 expect(card(page, "Usage")).to_contain_text("Its disk takes 3 GiB of the storage.")
+                report["Limits"] = [{"Kind": "space", "Used": 99 * GIB, "Available": GIB}]
+                for host in hosts:
+                    host.own(f"node/{host.id}/storage-report", report)
+                page.goto("#/")
+                expect(rows.locator(".state")).to_have_text("Full")
+                page.goto("#/volumes")
                 for host in hosts:
                     host.die()
                 page.goto("#/")

@@ -6,6 +6,7 @@ import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
 import { listing } from '../parts/listing.js'
 import { namespaceTag, section, stateOf } from '../parts/pieces.js'
+import { byCause } from '../parts/problems.js'
 import { ago } from '../parts/time_ago.js'
 import { withDenials } from '../rights.js'
 import { bytes, capital, counted, scheduleInWords } from '../words.js'
@@ -92,6 +93,14 @@ export const backUpAction = ({ ID: id, Namespace: namespace }, denied, isUrgent)
     isUrgent ? 'main' : '',
   )
 
+/** A failed backup has no row, so the list alone would look as if all were well. @param {AbortSignal} signal */
+async function problems(signal) {
+  const { value: health } = await attempt(get('operator/health', {}, signal))
+  const isOfBackups = (/** @type {{Kind?: string}} */ problem) => /^backups?-/.test(problem.Kind ?? '')
+  const causes = health ? byCause(health) : []
+  return causes.flatMap((cause) => (isOfBackups(cause) ? [cause] : (cause.effects ?? []).filter(isOfBackups)))
+}
+
 export const backups = listing({
   title: 'Backups',
   path: 'backups',
@@ -99,6 +108,7 @@ export const backups = listing({
   query: { namespace: '*' },
   search: ['Name', 'VolumeID'],
   completed: withDenials,
+  problems,
   key: (/** @type {Row} */ backup) => `${backup.Namespace} ${backup.ID}`,
   answer: (rows, more) => `${counted(rows.length, 'backup')}${more ? ' on this page' : ''}, by volume.`,
   columns: [
@@ -124,6 +134,7 @@ export const backupsCard = ({ rows, more, schedule }, id) =>
   section(
     'Backups',
     schedule && h('p', { class: 'lead' }, schedule.NotSaved ? `None: ${schedule.NotSaved}.` : scheduled(schedule)),
+    !rows.length && !schedule?.NotSaved && h('p', {}, 'This volume has no backup yet.'),
     rows.length > 0 &&
       h(
         'ul',

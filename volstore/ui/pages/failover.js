@@ -72,7 +72,7 @@ function draw({ pause, deletes, fences, devices, denied }, at) {
 export function pauseWarning(pause) {
   const link = h('a', { href: to(['failover']) }, 'Failover')
   if (pause?.Paused) return warning(link, ` is paused (${pause.Reason}). A dead host keeps its volumes.`)
-  return Boolean(pause?.Brake) && warning(link, ` is held back: ${pause?.Brake}`)
+  return Boolean(pause?.Brake) && warning(link, ` through fence devices is held back: ${pause?.Brake}`)
 }
 
 const suspend = () =>
@@ -182,7 +182,8 @@ export function failoverCard(volume, { standbys, setting, pause }, denied, isRep
     : 'Failover is manual: a dead holder keeps the volume until you fence its node.'
   return section(
     'Holder and standbys',
-    pauseWarning(pause),
+    // The brakes hold back only fences, and a replicated volume needs none.
+    (!isReplicated || pause?.Paused) && pauseWarning(pause),
     h('p', { class: 'lead' }, policy, !waiting.length && ' No standby waits.'),
     standbys.length > 0 &&
       h(

@@ -226,7 +226,7 @@ function attachments({ Attachments: attached }, isDown, replicated) {
     replicated.some((volume) => volume.ExternalID === disk)
       ? { tone: 'bad', word: 'Unknown', why: 'its page says how it can move' }
       : { tone: 'bad', word: 'Stuck', why: 'until the host is back or fenced' }
-  if (!attached.length) return nothing('Nothing', 'No volume is mounted here, and none is to be.')
+  if (!attached.length) return nothing('Nothing', 'No volume is mounted here, or waits to be mounted.')
   return h(
     'ul',
     { class: 'claims' },

@@ -3,6 +3,7 @@
  *
  * @typedef {import('../dom.js').Child} Child
  * @typedef {import('../address.js').Address} Address
+ * @typedef {import('./problems.js').Cause} Cause
  */
 
 /**
@@ -10,11 +11,12 @@
  * @typedef {{title: string, path: string, answer: (rows: Row[], more: boolean) => Child, key: (row: Row) => string,
  *   columns: import('./table.js').Column<Row>[], search?: string[], query?: Record<string, string | boolean>,
  *   states?: Record<string, string>, empty: [string, ...Child[]], hint?: string, actions?: () => Child,
- *   from?: string, kind?: string, fades?: boolean,
+ *   from?: string, kind?: string, fades?: boolean, problems?: (signal: AbortSignal) => Promise<Cause[]>,
  *   completed?: (rows: any[], signal: AbortSignal) => Promise<Row[]>}} List
  *   `path` is the page's own, and the API's unless `from` is; `completed` adds to rows what other requests know;
  *   `search`: the fields in which a text is looked for; `states`: by what is said
  *   of rows, the expression that takes those; `empty`: what is said where there is nothing.
+ *   `problems` loads the problems that are shown above the list.
  */
 
 import { to } from '../address.js'
@@ -23,6 +25,7 @@ import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { adjust } from '../showing.js'
 import { chip, chips, head, nothing } from './pieces.js'
+import { problemList } from './problems.js'
 import { table } from './table.js'
 
 const PAGE = 100
@@ -39,11 +42,12 @@ export function listing(list) {
       query: { ...always, per_page: PAGE, next_token: query.from, filter: both.join(' and ') },
       signal,
     })
-    return { rows: (await list.completed?.(value, signal)) ?? value, next }
+    const problems = (await list.problems?.(signal)) ?? []
+    return { rows: (await list.completed?.(value, signal)) ?? value, next, problems }
   }
 
-  /** @param {{rows: Row[], next: string}} data @param {Address} at */
-  function draw({ rows, next }, { query }) {
+  /** @param {{rows: Row[], next: string, problems: Cause[]}} data @param {Address} at */
+  function draw({ rows, next, problems }, { query }) {
     const address = (/** @type {Record<string, string>} */ change) => to([path], { ...query, ...change })
     const narrowed = query.search || query.state
     return [
@@ -52,6 +56,7 @@ export function listing(list) {
         rows.length || narrowed ? answer(rows, next !== '' || Boolean(query.from)) : (hint ?? ''),
         actions?.(),
       ),
+      problemList(problems),
       search.length > 0 &&
         (rows.length > 0 || narrowed) &&
         searchField(title, query.search, (text) => adjust(address({ search: text, from: '' }))),

@@ -70,14 +70,15 @@ function item(cause) {
   )
 }
 
-/** @param {Problem} problem @param {string} [linkedNode] A node to which the line above links already. */
+/** @param {Cause} problem @param {string} [linkedNode] A node to which the line above links already. */
 function sentence(problem, linkedNode) {
   const { Text: text, Kind: kind, NodeID: node, PluginID: plugin, Namespace: namespace, VolumeID: volume } = problem
   const link = (/** @type {string} */ href, /** @type {string} */ label) => h('a', { href }, label)
+  const hasVolumes = problem.effects?.some((effect) => effect.Kind === 'node-down')
   const links = [
     volume ? link(to(['volumes', namespace ?? '', volume]), volume) : plugin && link(to(['plugins', plugin]), plugin),
     node && node !== linkedNode && link(to(['nodes', node]), 'The node'),
-    node && kind === 'host-down' && link(to(['volumes'], { node_id: node }), 'Its volumes'),
+    node && kind === 'host-down' && hasVolumes && link(to(['volumes'], { node_id: node }), 'Its volumes'),
     kind === 'plugin-unhealthy' && link(to(['volumes'], { plugin_id: plugin ?? '' }), 'Its volumes'),
     kind === NEARLY_FULL && link(to(['volumes'], { trouble: 'full' }), 'Nearly full volumes'),
     (kind === 'storage-leaked' || kind === 'operation-fails') && link(to(['operations']), 'Operations'),

@@ -11,6 +11,8 @@ import { meter } from './usage.js'
 /** Further storages are folded away. */
 const SHOWN = 6
 const NEARLY_FULL = 0.8
+/** From this share on, health calls a storage full. */
+const FULL_PERCENT = 95
 
 /** Those that need attention come first. @param {Storage} storage */
 const urgency = (storage) =>
@@ -42,7 +44,8 @@ function row(storage) {
   const taken = /** @type {const} */ (['Volumes', 'Snapshots', 'Bin', 'Kept'])
     .filter((use) => use !== 'Kept' || storage.Kept.Count)
     .map((use) => `${use} ${amount(storage[use])}`)
-  const trouble = stale ? capital(stale) : storage.HasFault ? 'Has a fault' : storage.NearlyFull && 'Nearly full'
+  const fullness = limits.some((limit) => limit.Percent >= FULL_PERCENT) ? 'Full' : 'Nearly full'
+  const trouble = stale ? capital(stale) : storage.HasFault ? 'Has a fault' : storage.NearlyFull && fullness
   return h(
     'li',
     { key: `${plugin} ${storage.NodeID} ${name}` },
