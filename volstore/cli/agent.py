@@ -33,7 +33,7 @@ _SECTIONS = {
     "Logs": "log_*",
     "Limits": "limits_* max_*_bytes max_connections* http_*_timeout event_buffer_*",
     "Nodes": "*_heartbeat_ttl heartbeat_grace max_heartbeats_* node_gc_*",
-    "Raft": "heartbeat_interval election_* snapshot_* follow_moves remove_dead_after",
+    "Raft": "heartbeat_interval election_* raft_multiplier snapshot_* follow_moves remove_dead_after",
 }
 
 

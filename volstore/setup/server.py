@@ -55,6 +55,9 @@ _DIAGNOSIS_SECONDS = 3.0
 """While this server isn't ready, setup asks the other servers for the reason at this interval."""
 _STARTING_SECONDS = 30.0
 """For so long, a server that doesn't answer counts as starting, and the other servers aren't asked why it is silent."""
+_RAFT_MULTIPLIER = 5
+"""These servers usually share their processors and disks with services. With Raft's short default times, busy hosts
+elect one leader after another, and no leader lasts long enough to notice a dead host."""
 _BOOTSTRAP_HASH = re.compile(rb"^acl_bootstrap_hash = .*$", re.MULTILINE)
 
 
@@ -239,7 +242,7 @@ class ServerSetup:
             write_key(self._ca_key)
             key = read_key(self._ca_key)
             write_once(self._machine.ca, lambda: pem_of(certificates.new_authority(key, now=_now())))
-        return {"region": "global", "acl_bootstrap_hash": hash_secret(secret).hex()}
+        return {"region": "global", "raft_multiplier": _RAFT_MULTIPLIER, "acl_bootstrap_hash": hash_secret(secret).hex()}
 
     def _join(self, token: JoinToken, secret: str) -> dict[str, object]:
         """Join a running cluster, and store the authority and keys that it sends. Returns the settings that are

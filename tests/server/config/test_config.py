@@ -65,6 +65,7 @@ EXAMPLES: dict[str, tuple[str, str, Any]] = {
     "heartbeat_interval": ("20ms", '"20ms"', 0.02),
     "election_timeout_min": ("400ms", '"400ms"', 0.4),
     "election_timeout_max": ("2s", '"2s"', 2.0),
+    "raft_multiplier": ("5", "5", 5),
     "max_body_bytes": ("1MiB", "1048576", 1 << 20),
     "max_bodies_bytes": ("64MiB", '"64MiB"', 64 << 20),
     "snapshot_threshold": ("7", "7", 7),

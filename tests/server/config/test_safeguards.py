@@ -2,6 +2,8 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from tests.server.config.helpers import configured
 from volstore.api.operator.safeguards import differences
 from volstore.formats.toml import toml
@@ -40,6 +42,22 @@ def test_a_joining_server_reads_back_every_value_that_is_handed_on(tmp_path, mon
     assert sorted(sent) == sorted(HANDED_ON)
     joined = configured(environ=keys, file=toml("A new server", sent).decode())
     assert [setting for setting in HANDED_ON if getattr(joined, setting) != getattr(member, setting)] == []
+
+
+@pytest.mark.parametrize(
+    ("more", "times"),
+    [
+        ({}, (0.25, 1.5, 3)),
+        ({"election_timeout_max": "1s"}, (0.05, 0.3, 1)),
+        ({"heartbeat_interval": "50ms"}, (0.05, 0.3, 0.6)),
+    ],
+)
+def test_the_multiplier_gives_way_to_any_time_that_is_set_also_on_a_server_that_joins(more, times):
+    member = configured(raft_multiplier="5", **more)
+    sent = handover(member).settings
+    for config in (member, configured(file=toml("A new server", sent).decode())):
+        assert (config.heartbeat_interval, config.election_timeout_min, config.election_timeout_max) == times
+    assert ("election_timeout_min" in sent) == bool(more)
 
 
 def test_health_names_a_server_whose_election_time_out_is_too_short_for_another_servers_heartbeats():

@@ -31,6 +31,7 @@ _NONE_BY_DEFAULT = (
     "tls_ca_key_file",
 )
 _TLS_FILES = ("tls_ca_file", "tls_cert_file", "tls_key_file")
+RAFT_TIMES = ("heartbeat_interval", "election_timeout_min", "election_timeout_max")
 
 __all__ = ["AgentConfig", "ConfigError", "Server", "load"]
 
@@ -88,6 +89,7 @@ class AgentConfig:
     heartbeat_interval: float
     election_timeout_min: float
     election_timeout_max: float
+    raft_multiplier: int = 1
     max_body_bytes: int
     max_bodies_bytes: int
     max_url_bytes: int
@@ -189,6 +191,8 @@ def _build(settings: Mapping[str, Given], given: Mapping[str, Given], dev: bool,
     servers = servers or (Server(values["name"], raft),)
     _check_times(settings)
     _check_tls(settings)
+    if given.keys().isdisjoint(RAFT_TIMES):
+        values |= multiplied_times(values["raft_multiplier"])
     values |= {name: values.get(name) for name in (*_TLS_FILES, *_NONE_BY_DEFAULT)}
     values |= {
         "raft_advertise": raft,
@@ -219,6 +223,11 @@ def _build(settings: Mapping[str, Given], given: Mapping[str, Given], dev: bool,
             "(`volstore tls` makes the files), or say insecure_bind if nobody else can reach it"
         )
     return config
+
+
+def multiplied_times(raft_multiplier: int) -> dict[str, float]:
+    """Return Raft's times for a server on which none of them is set."""
+    return {name: round(TABLE.defaults()[name].value * raft_multiplier, 3) for name in RAFT_TIMES}
 
 
 def _servers(settings: Mapping[str, Given], values: Mapping[str, Any]) -> tuple[Server, ...]:

@@ -19,7 +19,7 @@ from volstore.api.operator.cluster_admin import ServerStatus
 from volstore.api.operator.safeguards import SET, states_of
 from volstore.backup.destinations import S3, has_s3_variables
 from volstore.common.units import format_duration
-from volstore.server.config.config import AgentConfig
+from volstore.server.config.config import RAFT_TIMES, AgentConfig, multiplied_times
 from volstore.server.config.keys import KeysError, backup_keys, keys_text
 from volstore.server.config.settings import BY_NAME, KEYS_VARIABLE, TABLE
 from volstore.server.config.tls import Tls
@@ -32,7 +32,7 @@ HANDED_ON = (
     *("audit_file", "audit_enforce", "metrics_require_token", "acl_readable_secrets", "tls_cert_lifetime", "ui"),
     *("backup_to", "backup_every", "backup_keep", "log_retention", "log_retention_bytes"),
     *("limits_requests_per_second", "limits_waiters_per_token", "limits_namespace_bytes", "strict_register"),
-    *("heartbeat_interval", "election_timeout_min", "election_timeout_max", "follow_moves", "remove_dead_after"),
+    *(*RAFT_TIMES, "raft_multiplier", "follow_moves", "remove_dead_after"),
     *("snapshot_threshold", "snapshot_trailing_entries", "event_buffer_indexes", "event_buffer_bytes"),
     *("max_body_bytes", "max_bodies_bytes", "max_url_bytes", "max_header_bytes"),
     *("max_connections", "max_connections_per_client"),
@@ -72,6 +72,9 @@ def handover(config: AgentConfig) -> Handover:
     defaults = {setting: given.value for setting, given in TABLE.defaults().items()}
     defaults["follow_moves"] = True  # That is the default with TLS, which a server that joins by token always has.
     values = {setting: getattr(config, setting) for setting in HANDED_ON}
+    if config.raft_multiplier > 1:  # A single time would switch the multiplier off, so all three go, or none does.
+        times = multiplied_times(config.raft_multiplier)
+        defaults |= times if times.items() <= values.items() else dict.fromkeys(times)
     try:
         keys = backup_keys(config.backup_key_file)
     except KeysError as error:

@@ -409,6 +409,15 @@ SETTINGS: tuple[Setting, ...] = (
         "600ms",
     ),
     Setting(
+        "raft_multiplier",
+        "COUNT",
+        between(count, "1", "20"),
+        "Multiplies the defaults of heartbeat_interval and of both election time-outs, so that slow or busy hosts "
+        "elect no leaders needlessly. It has no effect if any of those three is set.",
+        "1",
+        number=True,
+    ),
+    Setting(
         "max_body_bytes",
         "SIZE",
         between(parse_size, "1KiB", "16MiB"),
