@@ -19,10 +19,12 @@ from volstore.common.settings import ConfigError
 from volstore.common.text import printable, with_commas
 from volstore.node import goodbye, lifeline
 from volstore.node.daemon import CannotRun, RunsAlready, run
-from volstore.node.settings import load, settled
+from volstore.node.settings import NodeSettings, load, settled
 
 _YOUNG_OBJECTS = 20_000
 """The garbage collector runs after so many new objects. Python 3.11's default is 700."""
+_COLLECT_SECONDS = 10.0
+"""It also runs at this interval. Each connection that fails leaves few objects behind, but a TLS buffer of 256 KiB."""
 
 
 def main() -> int:
@@ -43,7 +45,7 @@ def main() -> int:
     gc.freeze()
     gc.set_threshold(_YOUNG_OBJECTS)
     try:
-        asyncio.run(run(settings))
+        asyncio.run(_run(settings))
     except RunsAlready as error:
         return _refuse(str(error), 1, is_alone=False)
     except CannotRun as error:
@@ -52,6 +54,16 @@ def main() -> int:
         _keep_host_alive(f"it has crashed ({type(error).__name__}): see journalctl -u volstore-node", 0)
         raise
     return 0
+
+
+async def _run(settings: NodeSettings) -> None:
+    _keep_collecting()
+    await run(settings)
+
+
+def _keep_collecting() -> None:
+    gc.collect(1)
+    asyncio.get_running_loop().call_later(_COLLECT_SECONDS, _keep_collecting)
 
 
 def _refuse(why: str, code: int, *, is_alone: bool = True) -> int:
