@@ -28,6 +28,7 @@ _UNNEEDED = (
 _KERNEL_WORDS = (
     "norandmaps nokaslr init_on_alloc=0 audit=0 mitigations=off cryptomgr.notests module_blacklist=cfg80211"
     " console=ttyS0 quiet systemd.show_status=1 net.ifnames=0 tsc=reliable no_timer_check"
+    " apparmor=0"  # Docker would ask for AppArmor's programs, which the guests lack.
     + "".join(f" systemd.mask={unit}" for unit in _UNNEEDED.split())
 )
 _BMC = """name "bmc"

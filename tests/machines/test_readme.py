@@ -5,6 +5,7 @@ import shutil
 import pytest
 
 from tests.machines import own_disk
+from tests.machines.lab import at_once
 from tests.machines.three_hosts import ThreeHosts
 
 FAULTS = {
@@ -57,6 +58,16 @@ def test_the_holder_is_cut_off_while_the_third_host_is_paused(three):
     finally:
         three.hosts["c"].pause(False)
         holder.link(up=True)
+    three.settle()
+
+
+def test_all_hosts_lose_power_while_the_holder_serves_without_its_disk(three):
+    """After the boot, the holder's disk works again, and looks whole. Only the standby's copy has the last commits."""
+    holder, _ = three.settle()
+    own_disk.fail(holder)
+    three.until(lambda: "ds:Diskless/" in three.on(holder, "cat /proc/drbd"), "DRBD has detached the disk")
+    three.commits()
+    at_once(*(host.boot for host in three.hosts.values()))
     three.settle()
 
 
