@@ -242,7 +242,11 @@ class ServerSetup:
             write_key(self._ca_key)
             key = read_key(self._ca_key)
             write_once(self._machine.ca, lambda: pem_of(certificates.new_authority(key, now=_now())))
-        return {"region": "global", "raft_multiplier": _RAFT_MULTIPLIER, "acl_bootstrap_hash": hash_secret(secret).hex()}
+        return {
+            "region": "global",
+            "raft_multiplier": _RAFT_MULTIPLIER,
+            "acl_bootstrap_hash": hash_secret(secret).hex(),
+        }
 
     def _join(self, token: JoinToken, secret: str) -> dict[str, object]:
         """Join a running cluster, and store the authority and keys that it sends. Returns the settings that are
