@@ -163,7 +163,7 @@ def rows(options: Options) -> Iterator[Row]:
     with Lab(image.build()) as lab:
         replicas = Replicas(Cluster(lab))
         replicas.start()
-        yield from writes(replicas, 3 * options.rounds)
+        yield from writes(replicas, 10 * options.rounds)
         yield from failover(replicas, options.rounds)
         yield from failover(replicas, options.rounds, leads=True)
         yield from idle(replicas, options.scaled(50))
