@@ -4,26 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import shlex
+import time
 
 import pytest
 
-from tests.core.lifecycle.driver import Driver
-from tests.ui.hosts import GIB, Host, send
+from tests.core.replicas.cluster import hosts, work
+from tests.ui.hosts import send
 from volstore.cli.common.names import FIRST_SCREENS
-from volstore.core.cluster_commands import AdoptLevel
-from volstore.core.store.levels import LEVEL
 
 
 @pytest.mark.parametrize("group", ["", "volume"])
-async def test_the_first_example_creates_a_volume_in_the_cluster_of_the_quick_start(
-    group, registries, monkeypatch, cli
-):
+async def test_the_first_example_creates_a_volume_in_the_cluster_of_the_readme(group, registries, monkeypatch, cli):
     registry, url = await registries()
-    registry.apply(AdoptLevel(LEVEL))
     monkeypatch.setenv("VOLSTORE_ADDR", url)
-    host = await asyncio.to_thread(Host, url, 1, "a", "nfs", Driver())
-    await asyncio.to_thread(send, url, "class/nfs", {"PluginID": "nfs", "DefaultSize": GIB})
+    machine = hosts()
+    registry.fsm.restore(list(machine.fsm.capture().chunks()))
+    machine.fsm = registry.fsm
+    await asyncio.to_thread(send, url, "class/replicated", {"PluginID": "p"})
     result = await cli(*shlex.split(FIRST_SCREENS[group].example[0])[1:], "--detach")
     assert result.code == 0, result.stderr
-    await asyncio.to_thread(host.answer)
-    assert registry.state.volume("default", "db1") is not None
+    machine.clock = time.time_ns()
+    work(machine)
+    assert registry.state.replicas.of(machine.volume("db1")) is not None
