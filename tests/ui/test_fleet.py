@@ -69,8 +69,14 @@ def test_the_list_tells_holder_class_use_and_snapshot_and_finds_stuck_and_full_v
     for chip, id in ("Stuck 1", "orders"), ("Nearly full 1", "logs"):
         page.get_by_role("link", name=chip).click()
         expect(rows.locator(".id")).to_have_text([id])
-    page.get_by_role("link", name=re.compile("^All")).click()
-    page.get_by_role("combobox", name="Class").select_option("safe")
+    page.get_by_role("link", name=re.compile("^All")).evaluate(  # The class is chosen before the page is drawn again.
+        """(all, classes) => {
+            all.click()
+            classes.value = 'safe'
+            for (const kind of ['input', 'change']) classes.dispatchEvent(new Event(kind, {bubbles: true}))
+        }""",
+        page.get_by_role("combobox", name="Class").element_handle(),
+    )
     expect(rows.locator(".id").first).to_have_text("orders")
     expect(page.get_by_role("row", name="logs")).to_have_count(0)
     page.set_viewport_size({"width": 390, "height": 600})

@@ -11,6 +11,9 @@ export function read(hash) {
   return { path: path.split('/').filter(Boolean).map(decoded), query: Object.fromEntries(new URLSearchParams(query)) }
 }
 
+/** A control must start from this address, because the page may still show what was drawn for the previous one. */
+export const present = () => read(location.hash)
+
 /** @param {string} text */
 function decoded(text) {
   try {

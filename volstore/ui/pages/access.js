@@ -1,6 +1,6 @@
 /** Who may do what, and by which rule? */
 
-import { to } from '../address.js'
+import { present, to } from '../address.js'
 import { ask, attempt, get, Refused, segment } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
@@ -105,7 +105,7 @@ function draw({ policies, roles, tokens, why, opened, asked }, at) {
 /** @param {Token[]} tokens @param {Address} at */
 function tester(tokens, { query }) {
   const set = (/** @type {string} */ name) => (/** @type {Event} */ event) =>
-    adjust(to(['access'], { ...query, [name]: /** @type {HTMLInputElement} */ (event.target).value }))
+    adjust(to(['access'], { ...present().query, [name]: /** @type {HTMLInputElement} */ (event.target).value }))
   return h(
     'div',
     { class: 'find' },

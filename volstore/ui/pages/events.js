@@ -1,6 +1,6 @@
 /** What is happening now? */
 
-import { to } from '../address.js'
+import { present, to } from '../address.js'
 import { get, Refused, session, signedIn, streamed } from '../api.js'
 import { h, madeOf } from '../dom.js'
 import { icon } from '../icons.js'
@@ -174,7 +174,7 @@ async function load(_, signal) {
 
 /** @param {null} _ @param {import('../address.js').Address} at */
 function draw(_, { query }) {
-  const address = (/** @type {Record<string, string>} */ change) => to(['events'], { ...query, ...change })
+  const address = (/** @type {Record<string, string>} */ change) => to(['events'], { ...present().query, ...change })
   const text = (query.search ?? '').toLowerCase()
   const shown = (held ?? seen).filter(
     (event) =>

@@ -3,7 +3,7 @@
  * a list that may have a million rows.
  */
 
-import { to, volumeAddress } from '../address.js'
+import { present, to, volumeAddress } from '../address.js'
 import { attempt, get, session } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
@@ -259,7 +259,7 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
         'access_mode',
         ACCESS_MODES.map((mode) => [mode, modeInWords(mode)]),
       ),
-      columns(offers, query.columns, (chosen) => adjust(to(['volumes'], { ...query, columns: chosen }))),
+      columns(offers, query.columns, (chosen) => adjust(to(['volumes'], { ...present().query, columns: chosen }))),
     ),
     chips(
       'State',
@@ -293,7 +293,7 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
 
   /** @param {Event} event */
   function type(event) {
-    adjust(changed(at, { search: /** @type {HTMLInputElement} */ (event.target).value }))
+    adjust(changed(present(), { search: /** @type {HTMLInputElement} */ (event.target).value }))
   }
 
   /** @param {string} label @param {string} name @param {string[][]} options */
@@ -307,7 +307,7 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
         class: value ? 'chosen' : '',
         value,
         onchange: (/** @type {Event} */ event) =>
-          adjust(changed(at, { [name]: /** @type {HTMLSelectElement} */ (event.target).value })),
+          adjust(changed(present(), { [name]: /** @type {HTMLSelectElement} */ (event.target).value })),
       },
       h('option', { value: '' }, `${label}: any`),
       options.map(([choice, text]) => h('option', { value: choice, key: choice }, text)),

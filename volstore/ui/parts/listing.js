@@ -19,7 +19,7 @@
  *   `problems` loads the problems that are shown above the list.
  */
 
-import { to } from '../address.js'
+import { present, to } from '../address.js'
 import { ask } from '../api.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
@@ -48,7 +48,7 @@ export function listing(list) {
 
   /** @param {{rows: Row[], next: string, problems: Cause[]}} data @param {Address} at */
   function draw({ rows, next, problems }, { query }) {
-    const address = (/** @type {Record<string, string>} */ change) => to([path], { ...query, ...change })
+    const address = (/** @type {Record<string, string>} */ change) => to([path], { ...present().query, ...change })
     const narrowed = query.search || query.state
     return [
       head(
