@@ -79,7 +79,7 @@ def save(client: SyncClient, file: str | None, stale: bool, from_log: bool, mome
     with placing():
         place, name = located(file or ".")
     name = name or new_name(datetime.now(UTC))
-    with failing("saving the backup"), progress("Fetching the state"):
+    with failing("saving the snapshot"), progress("Fetching the state"):
         content, meta, lacks = fetch(client, moment, stale=stale, from_log=from_log)
     with placing(), progress(f"Writing {bytes_text(len(content))}"):
         place.write(name, content)
@@ -115,7 +115,7 @@ def fetch(
     else:
         content, headers = client.transfer("GET", path, headers=_NEWEST)
     if headers.get("Digest", "") != digest_header(content):
-        raise Failed("Error saving the backup: it was damaged in transit; try again")
+        raise Failed("Error saving the snapshot: it was damaged in transit; try again")
     return content, _checked(content, "what the server sent"), _lacks(headers)
 
 
@@ -247,13 +247,13 @@ def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     meta = _checked(content, file)
     query = "&".join(f"{name}=true" for name, given in said.items() if given)
     asks = not yes and is_typed_by_hand()
-    with failing("restoring the backup"), progress("Comparing the backup with the present state"):
+    with failing("restoring the snapshot"), progress("Comparing the backup with the present state"):
         preview = _preview(client, query, content)
     if preview is not None:
         _show(preview)
     if asks:
         _ask(meta, preview)
-    with failing("restoring the backup"), progress(f"Restoring {bytes_text(len(content))}"):
+    with failing("restoring the snapshot"), progress(f"Restoring {bytes_text(len(content))}"):
         _, headers = client.transfer("PUT", f"/v1/operator/snapshot?{query}".rstrip("?"), content)
     echo(f"State of index {meta.index} restored, at index {headers.get('X-Nomad-Index', '')}")
     if not said["keep_tokens"]:

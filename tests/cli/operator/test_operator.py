@@ -272,7 +272,7 @@ async def test_a_file_that_is_no_backup_is_not_sent(server: RecordedServer, cli:
 async def test_an_answer_that_was_damaged_on_its_way_leaves_no_file(server: RecordedServer, cli: Cli) -> None:
     server.will_answer("GET", "/v1/operator/snapshot", text="half of it")
     result = await cli("operator", "snapshot", "save", "x.snap")
-    assert (result.code, result.stderr) == (1, "Error saving the backup: it was damaged in transit; try again\n")
+    assert (result.code, result.stderr) == (1, "Error saving the snapshot: it was damaged in transit; try again\n")
     assert files() == []
 
 
