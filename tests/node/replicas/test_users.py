@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import os
 import signal
 import subprocess
@@ -18,7 +19,7 @@ from tests.csi.agent_process import FileReports
 from tests.csi.world import PLUGIN, attachment, claim, needs_root, until
 from tests.node.host.helpers import disk, frozen, write_note
 from tests.node.reconcile.helpers import MAPS
-from volstore.linux import block_devices, cgroups, proc_stat, processes, syscalls
+from volstore.linux import block_devices, cgroups, namespaces, proc_stat, processes, syscalls
 from volstore.node.host.host import Host
 from volstore.node.plugins.plugins import Plugins
 from volstore.node.reconcile.paths import VolumeKey
@@ -125,7 +126,13 @@ class Lab:
 
 @pytest.fixture
 async def lab(world, monkeypatch):
-    """The searches see only this process and its children, so a mistake can kill nothing else on the machine."""
+    """The searches see only this process and its children, so a mistake can kill nothing else on the machine, and
+    unmount nothing in the namespaces of other tests."""
+
+    def cannot_list():
+        raise OSError(errno.ENOTTY, "as with a kernel before 6.12")
+
+    monkeypatch.setattr(syscalls, "mount_namespaces", cannot_list)
     every, own = processes.every, os.getpid()
     monkeypatch.setattr(
         processes, "every", lambda: [each for each in every() if own in (int(each.name), proc_stat.parent_of(each))]
@@ -167,6 +174,24 @@ async def test_an_idle_container_is_killed_and_a_copy_of_the_mounts_is_only_unmo
     assert monitor.poll() is None
     assert f"{lab.device} " not in Path(f"/proc/{monitor.pid}/mountinfo").read_text()  # noqa: ASYNC240
     assert not lab.world.mounts(lab.world.staging(lab.key.external_id))
+
+
+@pytest.mark.parametrize("namespace_ends", [True, False])
+async def test_a_process_that_ends_after_the_search_leaves_no_mount_behind(lab, monkeypatch, namespace_ends):
+    await lab.mount()
+    first = lab.shell("true", "unshare", "-m")
+    second = lab.shell("true", *(("unshare", "-m") if namespace_ends else ("nsenter", "-m", "-t", str(first.pid))))
+    every = namespaces.every
+
+    async def ending_the_first():
+        async for namespace in every():
+            first.kill()
+            first.wait()
+            yield namespace
+
+    monkeypatch.setattr(namespaces, "every", ending_the_first)
+    await lab.users.unmount(lab.device, lab.key)
+    assert f"{lab.device} " not in Path(f"/proc/{second.pid}/mountinfo").read_text()  # noqa: ASYNC240
 
 
 async def test_a_block_volume_loses_its_user_and_its_binds(lab):

@@ -100,13 +100,13 @@ class DeviceUsers:
         """
         if (disk := self._describe(device)) is None:
             return
-        remove = partial(in_child, timeout_seconds=UNMOUNT_SECONDS, about=f"unmount {device}")
         if disk.points:
             self._reconciler.abandon(key)
-            await remove(partial(_unmount_all, disk, None))  # Most copies in other namespaces go with these mounts.
-        async for namespace in namespaces.every():
-            if any(_shows(disk, mount) for mount in namespace.mounts()):
-                await remove(partial(_unmount_all, disk, namespace))
+            await _unmount_in(disk, None)  # Most copies in other namespaces go with these mounts.
+        # The process through which a namespace was found may end at any time. Only a new search shows whether the
+        # namespace has ended too.
+        if await _unmount_everywhere(disk) and (missed := await _unmount_everywhere(disk)):
+            raise missed[0]
 
     def _describe(self, device: Path) -> Device | None:
         """Return None if the kernel has no such device."""
@@ -145,6 +145,23 @@ async def _ask(call: Callable[[], T], result: type[T], disk: Device) -> T:
     except OSError as error:
         raise OSError(error.errno, f"{about} can't be found: {error.strerror}") from None
     return msgspec.json.decode(answer, type=result)
+
+
+async def _unmount_everywhere(disk: Device) -> list[OSError]:
+    """Return the errors of the namespaces that were no longer where the search had found them."""
+    missed: list[OSError] = []
+    async for namespace in namespaces.every():
+        if any(_shows(disk, mount) for mount in namespace.mounts()):
+            try:
+                await _unmount_in(disk, namespace)
+            except (FileNotFoundError, ProcessLookupError) as error:
+                missed.append(error)
+    return missed
+
+
+async def _unmount_in(disk: Device, namespace: Namespace | None) -> None:
+    about = f"unmount /dev/{disk.name}"
+    await in_child(partial(_unmount_all, disk, namespace), timeout_seconds=UNMOUNT_SECONDS, about=about)
 
 
 def _shows(disk: Device, mount: Mount) -> bool:
