@@ -80,7 +80,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--most-mounts", type=int, default=1000, help="the mounts that are held against a tenth as many")
     add("--fleet-seconds", type=int, default=300, help="the length of the fleet's load")
     add("--nomad", default="nomad", metavar="PROGRAM", help="default: the one on PATH")
-    add("--etcd", action="append", default=[], metavar="PROGRAM", help="default: the one on PATH, and version 3.5")
+    add("--etcd", action="append", default=[], metavar="PROGRAM", help="default: the one on PATH")
     add("--hostpath", metavar="PROGRAM", help="the driver of mounts and creates; default: volstore plugin dir")
     add("--here", choices=PARTS, help=argparse.SUPPRESS)
     return parser

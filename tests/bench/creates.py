@@ -65,9 +65,14 @@ class Creates:
         await self._ask("DELETE", f"{name}/delete")
 
     async def _ask(self, method: str, path: str, body: object = None) -> None:
-        async with self._session.request(method, f"{self._url}/v1/volume/csi/{path}", json=body) as response:
-            text = await response.text()
-            assert response.status == 200, text
+        """The servers hear of an unmount's end just after its client does. Like the command line, this waits."""
+        for _ in range(200):
+            async with self._session.request(method, f"{self._url}/v1/volume/csi/{path}", json=body) as response:
+                text = await response.text()
+            if "is unmounting it" not in text:
+                break
+            await asyncio.sleep(0.05)
+        assert response.status == 200, text
 
 
 async def _measure(host: RealHost, options: Options) -> list[Row]:

@@ -25,7 +25,7 @@ def rows(options: Options) -> Iterator[Row]:
         median(run["restart_to_first_answer_s"] for run in of_single),
         " s",
     )
-    for source in ("the log", "a snapshot"):
+    for source in ("the log", "a copy of the registry"):
         runs = [asyncio.run(catch_up.run(volumes, by_snapshot=source != "the log")) for _ in rounds]
         yield Row(f"a server catches up from {source}, under load", median(run["seconds"] for run in runs), " s")
     for who, found in (

@@ -29,7 +29,7 @@ from tests.bench.loads import apart, grpc_puts, wrk
 from tests.bench.nomad import NomadAgent, nomad, nomad_version, run_plugin
 from tests.bench.options import Options
 from tests.bench.processes import resident_mib
-from tests.bench.programs import ensure, etcds
+from tests.bench.programs import ensure
 from tests.bench.report import Figures, Row, short
 from tests.process.agents import Agent, add_plugin, get, until
 
@@ -179,7 +179,7 @@ def against_etcd(options: Options) -> Iterator[Row]:
     """Each case is held against the fastest of etcd's versions, over JSON or gRPC."""
     if ensure("wrk", "h2load", *(() if options.etcd else ("etcd",))):
         sys.exit(2)
-    yield from asyncio.run(_against_etcd(options, options.etcd or etcds()))
+    yield from asyncio.run(_against_etcd(options, options.etcd or ["etcd"]))
 
 
 def _json_puts(url: str, clients: int, seconds: int) -> Figures:

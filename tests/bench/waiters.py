@@ -85,7 +85,8 @@ async def measure(waiters: int, rounds: int) -> dict[str, float]:
                     await every_one
                 last.append(time.perf_counter() - start)
                 cpu.append(processor_seconds(pids) - used)
-                assert {connection.index for connection in connections} == {index}
+                # An answer has the server's newest index, and an election may add an entry after the register.
+                assert min(connection.index for connection in connections) >= index, "an answer lacks the change"
             for connection in connections:
                 connection.close()
     return {
