@@ -484,7 +484,8 @@ def _invite(client: SyncClient) -> None:
         with failing("making a join token"):
             token = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
         echo(f"\nOn {where}, within {TTLS[role]}:\n  volstore setup {role} --join {token}{more}")
-    echo("\nFor other storage than NFS, such as --lvm VG or --plugin dir: volstore setup node --help")
+    echo("\nFor copies on the hosts' own disks, write --replicated 50GiB in place of --nfs HOST:/PATH")
+    echo("For other storage than NFS, such as --lvm VG or --plugin dir: volstore setup node --help")
     echo("For new tokens: volstore setup token create --help")
 
 
