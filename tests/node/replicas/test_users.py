@@ -12,6 +12,7 @@ import sys
 import uuid
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -181,15 +182,15 @@ async def test_a_process_that_ends_after_the_search_leaves_no_mount_behind(lab, 
     await lab.mount()
     first = lab.shell("true", "unshare", "-m")
     second = lab.shell("true", *(("unshare", "-m") if namespace_ends else ("nsenter", "-m", "-t", str(first.pid))))
-    every = namespaces.every
 
     async def ending_the_first():
-        async for namespace in every():
+        async for namespace in namespaces.every():
             first.kill()
             first.wait()
             yield namespace
 
-    monkeypatch.setattr(namespaces, "every", ending_the_first)
+    # Only this search is changed, because the reconciler searches too.
+    monkeypatch.setattr("volstore.node.replicas.users.namespaces", SimpleNamespace(every=ending_the_first))
     await lab.users.unmount(lab.device, lab.key)
     assert f"{lab.device} " not in Path(f"/proc/{second.pid}/mountinfo").read_text()  # noqa: ASYNC240
 
