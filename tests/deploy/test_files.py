@@ -72,6 +72,15 @@ def test_systemd_takes_every_unit(path: Path, tmp_path: Path) -> None:
     assert verified.returncode == 0, verified.stderr
 
 
+def test_a_copy_of_the_folder_has_every_unit_that_its_units_want(tmp_path: Path) -> None:
+    """An installation by hand copies deploy/ to a machine that has no checkout."""
+    copy = shutil.copytree(DEPLOY / "systemd", tmp_path / "deploy/systemd", symlinks=True)
+    units = {unit.name: unit.read_text() for unit in copy.iterdir()}
+    wanted = " ".join(re.findall(r"^(?:Wants|Requires)=(.+)$", "".join(units.values()), re.MULTILINE)).split()
+    assert "volstore-disks.service" in wanted
+    assert {name for name in wanted if name.startswith("volstore")} <= set(units)
+
+
 def test_the_unit_is_told_when_the_node_is_ready_and_hardened() -> None:
     text = (DEPLOY / "systemd/volstore.service").read_text()
     for line in ("Type=notify", "NoNewPrivileges=yes", "ProtectSystem=strict", "UMask=0077", "Restart=on-failure"):

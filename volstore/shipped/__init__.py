@@ -1,7 +1,8 @@
 """The files that belong on a host beside the program: units, mount helpers, and podman's entry for the volume plugin.
 
 They are written in deploy/, and the links in this folder bring them into the wheel. The units of a plugin are in that
-plugin's folder. deploy/systemd has links to three of those, for scripts that have copied them from there since 0.3.0.
+plugin's folder. Those that users also install by hand are links into deploy/systemd, because users copy deploy/ to
+machines without the rest of the checkout.
 """
 
 from __future__ import annotations
