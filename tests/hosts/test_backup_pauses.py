@@ -186,8 +186,14 @@ def test_the_manual_takes_over_a_docker_volume(backups):
     filling = "echo kept >/data/.file; ln /data/.file /data/link; chown -R 70:71 /data; chmod 750 /data"
     a.container("docker", "-v", "app-data:/data", "bb", "sh", "-ec", filling)
     a.sh("docker run -d --init --name app --network=none -v app-data:/data bb sleep 3000")
-    a.sh(recipe("Take over a Docker volume").replace("IMAGE", "--network=none bb sleep 3000"))
+    taking_over = recipe("Take over a Docker volume").replace("IMAGE", "--network=none bb sleep 3000")
+    a.sh(taking_over)
     assert a.sh("docker exec app stat -c '%u:%g %a %h' /data /data/.file") == "70:71 750 2\n70:71 644 2\n"
     assert "container" in a.sh("volstore mounts")
     assert backups.make("app") == ""
-    a.sh("docker rm -f app")
+
+    a.sh("docker exec app sh -c 'echo newer >/data/.file'")
+    again = a.run(f"set -e\n{taking_over}")
+    assert (again.returncode, "app isn't empty" in again.stdout) == (1, True), again.stdout
+    assert a.sh("cat /mnt/app/.file") == "newer\n"
+    a.sh("volstore unmount app; docker rm -f app")
