@@ -111,6 +111,7 @@ async def test_the_whole_help_lists_every_command_and_only_it_lists_second_names
     ("typed", "meant"),
     [
         ("volume rm", "volume delete"),
+        ("volume remove", "volume delete"),
         ("volume inspect", "volume status"),
         ("volume snapshot rm", "volume snapshot delete"),
         ("node rm", "node remove"),
@@ -128,6 +129,7 @@ async def test_the_habits_of_docker_lead_to_the_command(typed: str, meant: str, 
     [
         ("volume craete", "volume create"),
         ("volume lsit", "volume status"),
+        ("volume mvoe", "volume move"),
         ("volumes", "volume"),
         ("helth", "operator health"),
         ("snapshot", "volume snapshot"),

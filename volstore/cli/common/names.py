@@ -71,6 +71,7 @@ SAME_AS = {
     "server list": "members",
     "umount": "unmount",
     "volume list": "status",
+    "volume remove": "delete",
 }
 """People often type these words, which are no commands. The last word of each key stands for the words of its value."""
 
