@@ -67,6 +67,8 @@ test-hosts: $(READY)
 
 # Guests of qemu with Debian's own kernel, NFS, iSCSI and IPMI; as root on Debian 12. The first run builds their disk
 # (3 GB) beside that of test-hosts. `make test-machines ARGS="-m short_scenario"` runs the short scenarios of .ci/run.
+# All scenarios take about three hours on two cores. Those that need other CSI drivers or csi-sanity are skipped, unless
+# LAB_DRIVERS names a folder with these programs.
 test-machines: export PYTHONDONTWRITEBYTECODE =
 test-machines: $(READY)
 	$(BIN)/python -m tests.machines.image

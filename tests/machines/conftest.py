@@ -71,7 +71,7 @@ def pytest_collection_modifyitems(items):
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item):
     """A failure shows the end of the server's log, and of each guest's journal. Its traceback is also printed at once,
-    because pytest's own report comes only at the end of the run, which takes more than an hour."""
+    because pytest's own report comes only at the end of the run, which takes hours."""
     report = yield
     if report.failed:
         print(f"\n{report.longreprtext}", flush=True)  # noqa: T201
