@@ -31,6 +31,10 @@ _DISABLED = (
     " multipathd.service multipathd.socket docker.service docker.socket containerd"
 )
 _MASKED = "getty.target systemd-logind timers.target e2scrub_reap systemd-pstore"
+_UNUSED_GENERATORS = (
+    "postgresql systemd-cryptsetup systemd-getty systemd-gpt-auto systemd-hibernate-resume systemd-integritysetup"
+    " systemd-rc-local systemd-run systemd-system-update systemd-veritysetup"
+)
 _BOOT_MODULES = "virtio_pci virtio_blk virtio_net virtio_console virtio_rng crc32c_generic ext4 9pnet_virtio 9p"
 
 # Runs the lab's commands. It listens on a serial port, so it works while the guest's cable is pulled.
@@ -92,6 +96,14 @@ _FILES = {
     ),
     "etc/systemd/system.conf.d/lab.conf": "[Manager]\nDefaultTimeoutStartSec=15min\nDefaultDeviceTimeoutSec=15min\n",
     "etc/sysctl.d/lab.conf": "kernel.soft_watchdog = 0\n",
+    # At each boot, udev would spend many seconds on terminals and other devices that no scenario uses. The watchdog
+    # is a PCI device.
+    "etc/systemd/system/systemd-udev-trigger.service.d/lab.conf": (
+        "[Service]\nExecStart=\nExecStart=udevadm trigger --action=add -s block -s net -s misc -s pci\n"
+    ),
+    "etc/modprobe.d/lab.conf": "blacklist ata_piix\nblacklist ata_generic\nblacklist i2c_piix4\n",
+    # systemd runs its generators at each boot and each reload. An empty file masks a generator.
+    **{f"etc/systemd/system-generators/{name}-generator": "" for name in _UNUSED_GENERATORS.split()},
 }
 _INSTALL = f"""
 printf '#!/bin/sh\\nexit 101\\n' > /usr/sbin/policy-rc.d; chmod 755 /usr/sbin/policy-rc.d
