@@ -30,8 +30,10 @@ def at_once(*functions):
 
 
 class Lab:
-    def __init__(self, image):
+    def __init__(self, image, processors=1):
         self.image = image
+        self.processors = processors
+        """Of each guest. A second processor speeds up a guest that works alone, but slows down several busy guests."""
         self.work = Path(tempfile.mkdtemp(prefix="lab-", dir=cache_folder()))
         """For this lab's files; it is removed when the lab closes."""
         mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]

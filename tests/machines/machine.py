@@ -1,4 +1,4 @@
-"""One qemu guest with one emulated processor, 1 GiB of memory and a watchdog (i6300esb).
+"""One qemu guest with emulated processors, 1 GiB of memory and a watchdog (i6300esb).
 
 Python is about ten times slower in a guest than outside, so only node agents, drivers and services run there.
 """
@@ -88,7 +88,7 @@ class Machine:
             -netdev tap,id=net,ifname=tap{self.number},script=no,downscript=no
             -device virtio-net,netdev=net,romfile=,mac=02:00:00:00:00:{self.number:02x}
             -chardev socket,id=port,fd={port} -device virtio-serial -device virtserialport,chardev=port
-            -device virtio-rng -device i6300esb"""
+            -device virtio-rng -device i6300esb -smp {self.lab.processors}"""
         for index, source in enumerate(self.binds):
             options += f" -virtfs local,path={source},mount_tag=bind{index},security_model=none,readonly=on"
             options += ",multidevs=remap"

@@ -44,7 +44,7 @@ def new_cluster(image, target, *, with_nas=True):
     for program in ("restic", "rclone"):
         if shutil.which(program) is None:
             pytest.skip(f"there is no {program}")
-    with Lab(image) as lab:
+    with Lab(image, processors=2) as lab:
         cluster = Cluster(lab)
         lab.start_in_hub(["rclone", "serve", "restic", f"--addr={HUB}:8000", target], stderr=subprocess.DEVNULL)
         a, *_ = at_once(partial(cluster.guest, "a"), *[cluster.nas] * with_nas)
