@@ -96,8 +96,8 @@ _FILES = {
     ),
     "etc/systemd/system.conf.d/lab.conf": "[Manager]\nDefaultTimeoutStartSec=15min\nDefaultDeviceTimeoutSec=15min\n",
     "etc/sysctl.d/lab.conf": "kernel.soft_watchdog = 0\n",
-    # At each boot, udev would spend many seconds on terminals and other devices that no scenario uses. The watchdog
-    # is a PCI device.
+    # At each boot, udev would spend many seconds on terminals and other devices that no scenario uses. udev still
+    # looks at the PCI devices, because it must load the watchdog's driver.
     "etc/systemd/system/systemd-udev-trigger.service.d/lab.conf": (
         "[Service]\nExecStart=\nExecStart=udevadm trigger --action=add -s block -s net -s misc -s pci\n"
     ),

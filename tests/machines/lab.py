@@ -33,7 +33,8 @@ class Lab:
     def __init__(self, image, processors=1):
         self.image = image
         self.processors = processors
-        """Of each guest. A second processor speeds up a guest that works alone, but slows down several busy guests."""
+        """How many processors each guest has. With two, a single guest boots faster, but three busy guests are
+        slower on a machine with two cores."""
         self.work = Path(tempfile.mkdtemp(prefix="lab-", dir=cache_folder()))
         """For this lab's files; it is removed when the lab closes."""
         mounts = [line.split() for line in Path("/proc/mounts").read_text().splitlines()]
