@@ -10,7 +10,7 @@ import pytest
 
 from tests.core.replicas.cluster import hosts, work
 from tests.ui.hosts import send
-from volstore.cli.common.names import FIRST_SCREENS
+from volstore.cli_common.names import FIRST_SCREENS
 
 
 @pytest.mark.parametrize("group", ["", "volume"])

@@ -11,8 +11,8 @@ import pytest
 
 from tests.cli.conftest import Cli
 from volstore.cli import volstore
-from volstore.cli.common import contexts
-from volstore.cli.common.names import FIRST_SCREENS, INSTEAD, SECOND_NAMES
+from volstore.cli_common import contexts
+from volstore.cli_common.names import FIRST_SCREENS, INSTEAD, SECOND_NAMES
 
 
 def commands(group: click.Group, context: click.Context) -> Iterator[tuple[str, click.Command, click.Context]]:

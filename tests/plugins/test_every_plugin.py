@@ -13,13 +13,14 @@ from pathlib import Path
 import pytest
 
 from tests.plugins.replicated.model import ADDRESS
-from volstore import plugins, shipped
+from volstore import shipped
 from volstore.cli.setup import node as setup_node
 from volstore.csi import messages
 from volstore.csi.serving import Refusal
 from volstore.protocol import plugin_properties
 from volstore.setup.machine import Machine
 from volstore.setup.storage import storages_of
+from volstore.shipped import plugins
 
 MIB = 2**20
 MOUNT = {"mount": {}, "access_mode": {"mode": "SINGLE_NODE_WRITER"}}
@@ -47,13 +48,13 @@ async def create(calls, name="db", size=32 * MIB, **more):
 
 
 def test_the_list_names_every_folder():
-    here = Path(plugins.__file__).parent
+    here = plugins.FOLDER
     assert sorted(plugins.PLUGINS) == sorted(file.parent.name for file in here.glob("*/__init__.py"))
 
 
 def test_the_verbs_load_nothing_slow():
     """`volstore setup` and `volstore plugin` load all verbs, even to print their help."""
-    code = "import sys, volstore.plugins as p; p.modules('verb'); print(*sys.modules)"
+    code = "import sys, volstore.shipped.plugins as p; p.modules('verb'); print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
     assert not {"asyncio", "grpclib", "cryptography", "structlog"} & set(loaded)
 

@@ -16,7 +16,7 @@ import aiohttp
 import pytest
 
 from tests.process.agents import Agent, add_plugin, agents, formed, until, volume
-from volstore.cli.common.watching import _Watch
+from volstore.cli_common.watching import _Watch
 from volstore.client import Connection, SyncClient, members_of
 
 WATCH = [sys.executable, "-m", "volstore", "volume", "status", "-watch"]

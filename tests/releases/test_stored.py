@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from tests.releases import trees
-from volstore.cli.common import contexts
+from volstore.cli_common import contexts
 from volstore.core.codec import decode, encode
 from volstore.core.fsm import Fsm
 from volstore.linux.mountinfo import MountTable

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 import click
 from click.shell_completion import get_completion_class, shell_complete
 
-from volstore.cli.common.arguments import HELP_OPTIONS, LazyGroup, SingleDash
-from volstore.cli.common.output import CanNotPrint, complain, echo
+from volstore.cli_common.arguments import HELP_OPTIONS, LazyGroup, SingleDash
+from volstore.cli_common.output import CanNotPrint, complain, echo
 from volstore.client import ClientError
 
 PROGRAM = "volstore"

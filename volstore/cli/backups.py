@@ -17,11 +17,11 @@ import click
 from volstore.backup.archive import LAYOUT, LAYOUT_HEADER, BackupMeta, BadBackup, digest_header, unpack
 from volstore.backup.destinations import DestinationError, StoredBackup, destination_at, located, new_name
 from volstore.backup.pruning import prune, survey
-from volstore.cli.common import arguments
-from volstore.cli.common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
-from volstore.cli.common.paging import Paging, choice_options
-from volstore.cli.common.questions import is_typed_by_hand
-from volstore.cli.common.terminal import progress
+from volstore.cli_common import arguments
+from volstore.cli_common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
+from volstore.cli_common.paging import Paging, choice_options
+from volstore.cli_common.questions import is_typed_by_hand
+from volstore.cli_common.terminal import progress
 from volstore.client import ClientError, Headers, HttpError, SyncClient, members_of
 from volstore.common.units import format_duration
 

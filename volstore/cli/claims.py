@@ -9,9 +9,9 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, complete_volume, connected
-from volstore.cli.common.output import echo, failing, print_json, table
-from volstore.cli.common.short_ids import find_allocation, id_if_named, only_one, with_whole_id
+from volstore.cli_common.arguments import SingleDash, complete_volume, connected
+from volstore.cli_common.output import echo, failing, print_json, table
+from volstore.cli_common.short_ids import find_allocation, id_if_named, only_one, with_whole_id
 from volstore.client import SyncClient, segment
 
 _MODES = ("read", "write", "release")

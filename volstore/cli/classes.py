@@ -9,10 +9,10 @@ from typing import Any, NoReturn
 
 import click
 
-from volstore.cli.common import output
-from volstore.cli.common.arguments import Group, connected, output_options, read_file, reading
-from volstore.cli.common.verbs import add_list
 from volstore.cli.volumes.views import schedule_text
+from volstore.cli_common import output
+from volstore.cli_common.arguments import Group, connected, output_options, read_file, reading
+from volstore.cli_common.verbs import add_list
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import printable
 

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.shell_completion import CompletionItem
 
-from volstore.cli.common.arguments import SingleDash
-from volstore.cli.common.output import Failed, complain, echo, print_json, table
+from volstore.cli_common.arguments import SingleDash
+from volstore.cli_common.output import Failed, complain, echo, print_json, table
 from volstore.common.units import format_duration
 from volstore.drill.hosts.scenarios import SCENARIOS as HOST_SCENARIOS
 from volstore.drill.hosts.scenarios import HostScenario
@@ -301,7 +301,7 @@ def _two_hosts(given: str | None) -> tuple[str, str]:
 
 
 def _run_replicated(hosts: tuple[str, str], folder: Path, *, dry_run: bool, as_json: bool) -> int:
-    from volstore.cli.common import contexts
+    from volstore.cli_common import contexts
     from volstore.client import ClientError, from_environment
     from volstore.drill.replicated import rehearse
     from volstore.drill.targets.target import TargetError

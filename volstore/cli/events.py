@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, connected
-from volstore.cli.common.output import complain, echo
+from volstore.cli_common.arguments import SingleDash, connected
+from volstore.cli_common.output import complain, echo
 from volstore.client import SyncClient
 from volstore.common.text import json_text, printable
 from volstore.protocol.topics import TOPICS

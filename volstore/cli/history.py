@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import MOMENT, SingleDash, complete_volume, output_options, read_moment, reading
-from volstore.cli.common.output import Form, echo, failing
+from volstore.cli_common.arguments import MOMENT, SingleDash, complete_volume, output_options, read_moment, reading
+from volstore.cli_common.output import Form, echo, failing
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import printable
 

@@ -8,11 +8,11 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from volstore.cli.common.arguments import Group, SingleDash, connected, output_options, reading
-from volstore.cli.common.output import Failed, Form, complain, echo, failing, show_warnings, table
-from volstore.cli.common.paging import Paging, list_options
-from volstore.cli.common.short_ids import only_one, with_whole_id
 from volstore.cli.volumes.views import show_host_volume
+from volstore.cli_common.arguments import Group, SingleDash, connected, output_options, reading
+from volstore.cli_common.output import Failed, Form, complain, echo, failing, show_warnings, table
+from volstore.cli_common.paging import Paging, list_options
+from volstore.cli_common.short_ids import only_one, with_whole_id
 from volstore.client import SyncClient, segment
 
 _HOST = "/v1/volume/host"

@@ -8,8 +8,8 @@ from http.client import HTTPException
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, connected
-from volstore.cli.common.output import Failed, echo, failing
+from volstore.cli_common.arguments import SingleDash, connected
+from volstore.cli_common.output import Failed, echo, failing
 from volstore.client import SyncClient
 from volstore.client.blocking import members_of
 from volstore.client.members import MEMBERS

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from volstore.cli.common.arguments import Group, connected, output_options, reading
-from volstore.cli.common.output import Form, describe, echo, failing, print_json, read_form
-from volstore.cli.common.verbs import add_delete, add_list
+from volstore.cli_common.arguments import Group, connected, output_options, reading
+from volstore.cli_common.output import Form, describe, echo, failing, print_json, read_form
+from volstore.cli_common.verbs import add_delete, add_list
 from volstore.client import SyncClient, segment
 
 

@@ -18,14 +18,14 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Duration, Group, connected, output_options, read_file, reading
-from volstore.cli.common.output import Failed, Form, NotFound, complain, echo, failing, table
-from volstore.cli.common.paging import Paging, choice_options
-from volstore.cli.common.setup_options import SetupOptions
+from volstore.cli_common.arguments import Duration, Group, connected, output_options, read_file, reading
+from volstore.cli_common.output import Failed, Form, NotFound, complain, echo, failing, table
+from volstore.cli_common.paging import Paging, choice_options
+from volstore.cli_common.setup_options import SetupOptions
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import bare_token
-from volstore.plugins import modules
 from volstore.protocol.join_token import ROLES, TTLS, JoinToken, parse_join_token
+from volstore.shipped.plugins import modules
 
 _TYPE = "join-"
 """The type of a join token begins with this, and ends with the role, as in "join-node"."""

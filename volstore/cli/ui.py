@@ -6,8 +6,8 @@ import webbrowser
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, connected
-from volstore.cli.common.output import echo, failing
+from volstore.cli_common.arguments import SingleDash, connected
+from volstore.cli_common.output import echo, failing
 from volstore.client import SyncClient
 from volstore.client.connection import servers_of
 

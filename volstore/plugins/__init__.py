@@ -1,4 +1,4 @@
-"""The list of volstore's own CSI plugins. CONTRIBUTING.md has the recipe for a new plugin.
+"""volstore's own CSI plugins. `volstore/shipped/plugins.py` lists them, and CONTRIBUTING.md has a recipe.
 
 Each plugin is a folder with these parts:
 
@@ -8,15 +8,3 @@ Each plugin is a folder with these parts:
 - `setup.py` has the functions of `volstore.setup.storage.PluginSetup`.
 - `units/` has the plugin's units of systemd.
 """
-
-from __future__ import annotations
-
-from importlib import import_module
-from types import ModuleType
-
-PLUGINS = ("dir", "lvm", "replicated")
-
-
-def modules(part: str) -> dict[str, ModuleType]:
-    """Import the module `part`, such as "verb", of each plugin. The keys are the names of the plugins' folders."""
-    return {folder: import_module(f"{__name__}.{folder}.{part}") for folder in PLUGINS}

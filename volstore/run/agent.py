@@ -12,7 +12,7 @@ import os
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
 
-from volstore.cli.common.output import Failed
+from volstore.cli_common.output import Failed
 from volstore.linux import pause_notes
 from volstore.protocol import control_socket
 from volstore.protocol.control_socket import Line

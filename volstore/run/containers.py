@@ -14,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
-from volstore.cli.common.output import complain
+from volstore.cli_common.output import complain
 from volstore.linux import containers, mountinfo, proc_stat, processes
 from volstore.linux.containers import Container, Place, Running
 from volstore.linux.workload import Child

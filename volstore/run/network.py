@@ -10,7 +10,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Sequence
 
-from volstore.cli.common.output import Failed, complain
+from volstore.cli_common.output import Failed, complain
 from volstore.common.tasks import wait_for
 from volstore.linux import addresses
 from volstore.linux.addresses import Address

@@ -14,7 +14,7 @@ import sys
 import uuid
 from pathlib import Path
 
-from volstore.cli.common.output import Failed, complain
+from volstore.cli_common.output import Failed, complain
 from volstore.linux import cgroups, systemd
 from volstore.linux.workload import Children
 from volstore.protocol.control_socket import Line

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequenc
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from volstore.cli.common.output import complain
+from volstore.cli_common.output import complain
 from volstore.linux import systemd
 from volstore.linux.addresses import Address
 from volstore.linux.workload import Account

@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from volstore.cli.common.output import Failed, complain
+from volstore.cli_common.output import Failed, complain
 from volstore.common.tasks import Supervisor, wait_for
 from volstore.linux import addresses, cgroups, systemd
 from volstore.linux.storage_ways import ways_to

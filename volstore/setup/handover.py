@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from volstore.backup.destinations import S3, has_s3_variables
-from volstore.cli.common.output import Failed, echo
+from volstore.cli_common.output import Failed, echo
 from volstore.server.config.keys import keys_text, new_key
 from volstore.setup.machine import Machine, write_once
 

@@ -18,8 +18,8 @@ from typing import Any
 
 from cryptography import x509
 
-from volstore.cli.common import contexts
-from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli_common import contexts
+from volstore.cli_common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, HttpError, SyncClient
 from volstore.common import paths
 from volstore.common.units import format_duration

@@ -12,8 +12,8 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-from volstore.cli.common import contexts
-from volstore.cli.common.output import Failed, complain, failing
+from volstore.cli_common import contexts
+from volstore.cli_common.output import Failed, complain, failing
 from volstore.client import ClientError, Connection, HttpError, SyncClient, segment
 from volstore.common.quorum import majority
 from volstore.common.text import command_line

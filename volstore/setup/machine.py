@@ -15,7 +15,7 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from volstore.cli.common.output import Failed, echo
+from volstore.cli_common.output import Failed, echo
 from volstore.common.private_files import replace_private
 from volstore.common.text import host_and_port
 from volstore.common.text_files import Unreadable, parse_token, read_text

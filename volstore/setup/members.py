@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from volstore.cli.common.output import complain, echo
+from volstore.cli_common.output import complain, echo
 from volstore.client import HttpError, SyncClient, members_of, segment
 
 PATIENCE = 30.0

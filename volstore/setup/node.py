@@ -14,8 +14,8 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.node_socket import NoAgent, answer
-from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli_common.node_socket import NoAgent, answer
+from volstore.cli_common.output import Failed, complain, echo
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import Unreadable, parse_toml, read_text

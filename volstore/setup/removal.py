@@ -16,8 +16,8 @@ from functools import partial
 from pathlib import Path
 
 from volstore.backup.destinations import SUFFIX
-from volstore.cli.common import contexts
-from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli_common import contexts
+from volstore.cli_common.output import Failed, complain, echo
 from volstore.common import paths
 from volstore.common.settings import ConfigError
 from volstore.common.text_files import read_text

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from volstore.backup.destinations import S3
-from volstore.cli.common.output import Failed, complain, echo, failing
+from volstore.cli_common.output import Failed, complain, echo, failing
 from volstore.client import ClientError, Connection, HttpError, SyncClient, Unreachable, segment
 from volstore.common import paths
 from volstore.common.private_files import replace_private

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Protocol
 
 from volstore import shipped
-from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.private_files import replace_private
 from volstore.linux.proc_stat import life_of, parse_life
 from volstore.setup.machine import Machine

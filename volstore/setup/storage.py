@@ -12,16 +12,16 @@ from pathlib import Path
 from typing import Any, Protocol, cast
 from urllib.parse import urlsplit
 
-from volstore.cli.common.output import Failed, complain, echo
-from volstore.cli.common.setup_options import SetupOptions
+from volstore.cli_common.output import Failed, complain, echo
+from volstore.cli_common.setup_options import SetupOptions
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.node.host import state_dir
 from volstore.node.settings import load
-from volstore.plugins import modules
 from volstore.protocol import refusals
 from volstore.protocol.join_token import JoinToken
 from volstore.setup.machine import Machine, Step, address_towards
 from volstore.setup.services import Service
+from volstore.shipped.plugins import modules
 
 _REPORT_SECONDS = 60.0
 """How long the servers may take to hear of a plugin that is healthy on its node."""

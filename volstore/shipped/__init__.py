@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from volstore import plugins
+from volstore.shipped import plugins
 
 HOME = "/opt/volstore"
 """The virtual environment that the files name."""
@@ -24,8 +24,7 @@ class File:
 
 
 def plugin_units() -> list[Path]:
-    folder = Path(plugins.__file__).parent
-    return [unit for name in plugins.PLUGINS for unit in sorted((folder / name).glob("units/*"))]
+    return [unit for name in plugins.PLUGINS for unit in sorted((plugins.FOLDER / name).glob("units/*"))]
 
 
 def files(units: str = "/etc/systemd/system", home: str = HOME) -> list[File]:

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from volstore.cli.common.output import Failed
 from volstore.cli.operator import init
 from volstore.cli.volumes import apply
+from volstore.cli_common.output import Failed
 
 
 def test_an_export_replaces_the_link(tmp_path: Path) -> None:

@@ -415,7 +415,7 @@ async def test_a_folder_of_backups_is_watched(cli: Cli, monkeypatch: pytest.Monk
             raise KeyboardInterrupt
         write(names.pop(0), "")
 
-    monkeypatch.setattr("volstore.cli.common.watching.time", SimpleNamespace(sleep=meanwhile))
+    monkeypatch.setattr("volstore.cli_common.watching.time", SimpleNamespace(sleep=meanwhile))
     shown = await cli("operator", "backup", "list", ".", "-watch", "-sort=name", "-t", "{{range .}}{{.Name}} {{end}}")
     assert (shown.code, shown.stdout) == (130, "\na.snap \na.snap b.snap \n")
 

@@ -11,7 +11,7 @@ from tests.cli.volumes.helpers import block
 from tests.core.machine import allocation, volume
 from tests.http.registry import InProcessRegistry
 from tests.saved import SAVED
-from volstore.cli.common import contexts
+from volstore.cli_common import contexts
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.commands import RegisterVolumesV1

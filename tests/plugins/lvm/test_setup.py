@@ -3,7 +3,7 @@
 import click
 import pytest
 
-from volstore.cli.common.output import Failed
+from volstore.cli_common.output import Failed
 from volstore.plugins.lvm.controller import LOCAL_KEY, SHARED_KEY
 from volstore.plugins.lvm.setup import from_options
 from volstore.setup.machine import Machine

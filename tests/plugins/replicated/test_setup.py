@@ -10,7 +10,7 @@ import pytest
 
 from tests.plugins.lvm.model import Volume
 from tests.plugins.replicated.model import ADDRESS, MIB
-from volstore.cli.common.output import Failed
+from volstore.cli_common.output import Failed
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import setup as lvm_setup
 from volstore.plugins.lvm.group import POOL

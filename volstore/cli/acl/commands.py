@@ -12,10 +12,10 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Group, connected, output_options, read_file, read_parsed, reading
-from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, print_json, table
-from volstore.cli.common.short_ids import find_token, only_one, with_whole_id
-from volstore.cli.common.verbs import add_delete, add_list
+from volstore.cli_common.arguments import Group, connected, output_options, read_file, read_parsed, reading
+from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, print_json, table
+from volstore.cli_common.short_ids import find_token, only_one, with_whole_id
+from volstore.cli_common.verbs import add_delete, add_list
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.private_files import create_private
 from volstore.common.text import printable

@@ -15,8 +15,8 @@ from urllib.parse import parse_qs, urlsplit
 import click
 
 from volstore.cli.acl.commands import show_token
-from volstore.cli.common.arguments import SingleDash, connected, output_options, read_parsed
-from volstore.cli.common.output import Failed, Form, complain, failing
+from volstore.cli_common.arguments import SingleDash, connected, output_options, read_parsed
+from volstore.cli_common.output import Failed, Form, complain, failing
 from volstore.client import SyncClient
 from volstore.common.text import host_and_port
 from volstore.common.text_files import parse_token

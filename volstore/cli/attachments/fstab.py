@@ -18,9 +18,9 @@ from typing import Any, NoReturn
 import click
 
 from volstore.cli.attachments.mount import first_use, socket_option
-from volstore.cli.common.arguments import Duration, SingleDash
-from volstore.cli.common.node_socket import NoAgent, ask
-from volstore.cli.common.output import Failed, complain
+from volstore.cli_common.arguments import Duration, SingleDash
+from volstore.cli_common.node_socket import NoAgent, ask
+from volstore.cli_common.output import Failed, complain
 from volstore.common.settings import ConfigError
 from volstore.linux import mount_points, mountinfo, syscalls
 from volstore.protocol.volume_options import OF_ONE_VOLUME, first_use_fields

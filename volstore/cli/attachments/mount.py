@@ -10,11 +10,11 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Duration, SingleDash, output_options, polled
-from volstore.cli.common.node_socket import answer, ask
-from volstore.cli.common.output import Form, complain, echo, inodes_text, space_text, table
-from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.volumes import overview
+from volstore.cli_common.arguments import Duration, SingleDash, output_options, polled
+from volstore.cli_common.node_socket import answer, ask
+from volstore.cli_common.output import Form, complain, echo, inodes_text, space_text, table
+from volstore.cli_common.paging import Paging, choice_options
 from volstore.protocol.volume_users import SERVICE, USED_BY, listed, reported_users
 
 SOCKET_VARIABLE = "VOLSTORE_NODE_SOCKET"

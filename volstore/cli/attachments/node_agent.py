@@ -13,14 +13,14 @@ from typing import Any
 import click
 
 from volstore.cli.attachments.mount import socket_option
-from volstore.cli.common import arguments
-from volstore.cli.common.node_socket import answer, ask
-from volstore.cli.common.output import Failed, Form, complain, echo, table
-from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.nodes.drain import whole_node_id
 from volstore.cli.nodes.fences import fence
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.cli.volumes import overview
+from volstore.cli_common import arguments
+from volstore.cli_common.node_socket import answer, ask
+from volstore.cli_common.output import Failed, Form, complain, echo, table
+from volstore.cli_common.paging import Paging, choice_options
 from volstore.client import ClientError, SyncClient, segment
 from volstore.common.text import command_line
 from volstore.common.text_files import parse_json

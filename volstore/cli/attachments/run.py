@@ -19,8 +19,8 @@ from typing import Any
 import click
 
 from volstore.cli.attachments.mount import first_use, namespace_option, socket_option
-from volstore.cli.common.arguments import Duration, SingleDash
-from volstore.cli.common.output import Failed, complain
+from volstore.cli_common.arguments import Duration, SingleDash
+from volstore.cli_common.output import Failed, complain
 from volstore.linux import mountinfo
 from volstore.protocol.service_events import MOST_VOLUMES
 

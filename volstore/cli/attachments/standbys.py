@@ -7,10 +7,10 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Duration, SingleDash, complete_volume, connected
-from volstore.cli.common.output import Failed, ago, complain, echo, failing, table
-from volstore.cli.common.short_ids import only_one
 from volstore.cli.volumes import from_backup
+from volstore.cli_common.arguments import Duration, SingleDash, complete_volume, connected
+from volstore.cli_common.output import Failed, ago, complain, echo, failing, table
+from volstore.cli_common.short_ids import only_one
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import command_line
 

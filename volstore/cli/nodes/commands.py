@@ -14,11 +14,6 @@ import click
 from volstore.cli.attachments.fstab import mount_helper, seal, umount_helper
 from volstore.cli.attachments.mount import own_node, own_node_id, release, socket_option
 from volstore.cli.attachments.node_agent import COMMANDS, node_wait
-from volstore.cli.common.arguments import Group, complete_ids, output_options, reading
-from volstore.cli.common.node_socket import answer
-from volstore.cli.common.output import Failed, Form, echo, failing, fields, only_match, print_json, table
-from volstore.cli.common.paging import Paging, list_options
-from volstore.cli.common.short_ids import matching_nodes
 from volstore.cli.nodes.drain import COMMANDS as DRAINS
 from volstore.cli.nodes.fence_devices import fence_device
 from volstore.cli.nodes.plugins import node_plugins
@@ -26,6 +21,11 @@ from volstore.cli.nodes.pools import pool
 from volstore.cli.nodes.removal import remove
 from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import show_allocations
+from volstore.cli_common.arguments import Group, complete_ids, output_options, reading
+from volstore.cli_common.node_socket import answer
+from volstore.cli_common.output import Failed, Form, echo, failing, fields, only_match, print_json, table
+from volstore.cli_common.paging import Paging, list_options
+from volstore.cli_common.short_ids import matching_nodes
 from volstore.client import SyncClient, segment
 from volstore.protocol.volume_users import MOUNT_JOB
 

@@ -8,10 +8,10 @@ from typing import Any
 import click
 
 from volstore.cli.attachments.mount import own_node, own_node_id
-from volstore.cli.common.arguments import Duration, SingleDash, connected
-from volstore.cli.common.output import Failed, complain, echo, failing, only_match
-from volstore.cli.common.short_ids import matching_nodes
 from volstore.cli.volumes import copy_states
+from volstore.cli_common.arguments import Duration, SingleDash, connected
+from volstore.cli_common.output import Failed, complain, echo, failing, only_match
+from volstore.cli_common.short_ids import matching_nodes
 from volstore.client import SyncClient, segment
 from volstore.common.text import command_line
 

@@ -10,10 +10,10 @@ import time
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, connected
-from volstore.cli.common.output import Failed, complain, echo, failing
-from volstore.cli.common.questions import is_typed_by_hand
 from volstore.cli.nodes.drain import whole_node_id
+from volstore.cli_common.arguments import SingleDash, connected
+from volstore.cli_common.output import Failed, complain, echo, failing
+from volstore.cli_common.questions import is_typed_by_hand
 from volstore.client import SyncClient, segment
 from volstore.common.text import command_line
 

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable
 from http import HTTPStatus
 
-from volstore.cli.common.output import complain
+from volstore.cli_common.output import complain
 from volstore.client import ClientError, HttpError, SyncClient, segment
 
 _AGAIN = 2.0

@@ -9,13 +9,13 @@ from typing import Any
 
 import click
 
-from volstore.cli.common import output
-from volstore.cli.common.arguments import Group, SingleDash, complete_ids, output_options, reading
-from volstore.cli.common.paging import NOT_PAGED, Paging, list_options
 from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import show_allocations
+from volstore.cli_common import output
+from volstore.cli_common.arguments import Group, SingleDash, complete_ids, output_options, reading
+from volstore.cli_common.paging import NOT_PAGED, Paging, list_options
 from volstore.client import HttpError, SyncClient, segment
-from volstore.plugins import modules
+from volstore.shipped.plugins import modules
 
 _Nodes = dict[str, dict[str, Any]]
 

@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Group, connected, output_options, read_file, reading
-from volstore.cli.common.output import Failed, Form, describe, echo, failing, table, write_example
-from volstore.cli.common.paging import Paging, list_options
+from volstore.cli_common.arguments import Group, connected, output_options, read_file, reading
+from volstore.cli_common.output import Failed, Form, describe, echo, failing, table, write_example
+from volstore.cli_common.paging import Paging, list_options
 from volstore.client import SyncClient, segment
 
 _SAMPLE_HCL = """\

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from volstore.cli.common.arguments import Group, connection_option
-from volstore.cli.common.contexts import in_use
-from volstore.cli.common.output import Failed, complain, echo
-from volstore.cli.common.terminal import progress
+from volstore.cli_common.arguments import Group, connection_option
+from volstore.cli_common.contexts import in_use
+from volstore.cli_common.output import Failed, complain, echo
+from volstore.cli_common.terminal import progress
 from volstore.client import ClientError, SyncClient, from_environment
 from volstore.client.connection import servers_of
 

@@ -18,10 +18,10 @@ from threading import Event, Lock, Thread
 from typing import Any, NamedTuple, NoReturn
 from urllib.parse import urlencode
 
-from volstore.cli.common.output import Failed, complain
 from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.cli.volumes.bulk import Outcome, batches, deregister, register
 from volstore.cli.volumes.definitions import SAME, Change, Key, change, each, listed, read_volume
+from volstore.cli_common.output import Failed, complain
 from volstore.client import BadAnswer, ClientError, HttpError, SyncClient, Unreachable, segment
 from volstore.core.volumes.rows import REDACTED
 from volstore.formats.hcl.volume_file import definition

@@ -14,8 +14,8 @@ from urllib.parse import parse_qs, quote, urlsplit
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, connected, read_file
-from volstore.cli.common.output import Failed, complain, echo, failing
+from volstore.cli_common.arguments import SingleDash, connected, read_file
+from volstore.cli_common.output import Failed, complain, echo, failing
 from volstore.client import Connection, SyncClient
 from volstore.client.connection import servers_of
 from volstore.client.exchange import Request, request_of

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.common.arguments import Group
-from volstore.cli.common.output import Failed, echo, fields, print_json
+from volstore.cli_common.arguments import Group
+from volstore.cli_common.output import Failed, echo, fields, print_json
 from volstore.common import audit_file
 
 

@@ -10,9 +10,9 @@ import time
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from volstore.cli.common.output import ago, echo, failing, fields, table
 from volstore.cli.operator.storage import show_storage
 from volstore.cli.volumes import copy_states
+from volstore.cli_common.output import ago, echo, failing, fields, table
 from volstore.client import HttpError, SyncClient
 from volstore.common.text import printable, without_node_ids
 from volstore.protocol.volume_users import listed

@@ -9,13 +9,13 @@ from typing import Any
 import click
 
 from volstore.cli.backups import backup, diff, snapshot
-from volstore.cli.common.arguments import Duration, Group, connected, key_file_option, output_options, reading
-from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, table
-from volstore.cli.common.paging import Paging, choice_options
-from volstore.cli.common.terminal import progress
 from volstore.cli.operator.api import api
 from volstore.cli.operator.failover import failover
 from volstore.cli.operator.health import debug, health, restart_plan
+from volstore.cli_common.arguments import Duration, Group, connected, key_file_option, output_options, reading
+from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, table
+from volstore.cli_common.paging import Paging, choice_options
+from volstore.cli_common.terminal import progress
 from volstore.client import HttpError, SyncClient
 
 # `volstore operator history` shows and sets how much of the volumes' histories is kept.

@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Group, connected, output_options, reading
-from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, table
-from volstore.cli.common.paging import Paging, choice_options
-from volstore.cli.common.questions import is_typed_by_hand
+from volstore.cli_common.arguments import Group, connected, output_options, reading
+from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, table
+from volstore.cli_common.paging import Paging, choice_options
+from volstore.cli_common.questions import is_typed_by_hand
 from volstore.client import HttpError, SyncClient
 
 _PATH = "/v1/operator/failover"

@@ -19,10 +19,10 @@ from urllib.parse import urlsplit
 
 import click
 
-from volstore.cli.common.arguments import Duration, SingleDash, connected, output_options, reading
-from volstore.cli.common.output import Failed, Form, complain, echo, failing, fields, table, write_private
 from volstore.cli.operator.cluster_status import show_causes
 from volstore.cli.volumes import copy_states, overview
+from volstore.cli_common.arguments import Duration, SingleDash, connected, output_options, reading
+from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, table, write_private
 from volstore.client import ClientError, SyncClient, members_of
 from volstore.common.quorum import in_restart_order, majority
 from volstore.common.text import host_and_port, printable, without_node_ids

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.common.arguments import Group
-from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli_common.arguments import Group
+from volstore.cli_common.output import Failed, complain, echo
 from volstore.common import paths
 from volstore.common.private_files import create_private
 from volstore.common.text import bare_token, host_and_port, join_address

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.common.arguments import Group, key_file_option
-from volstore.cli.common.output import Failed, echo, fields, print_json, table
+from volstore.cli_common.arguments import Group, key_file_option
+from volstore.cli_common.output import Failed, echo, fields, print_json, table
 
 
 @click.group(cls=Group, short_help="Check and print the log of a stopped server.")

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.common.arguments import Group, output_options, polled
-from volstore.cli.common.output import Failed, Form, echo
-from volstore.cli.common.paging import Paging, choice_options
+from volstore.cli_common.arguments import Group, output_options, polled
+from volstore.cli_common.output import Failed, Form, echo
+from volstore.cli_common.paging import Paging, choice_options
 
 
 @click.group(cls=Group, short_help="Create and rotate the keys of a server's data and of registry backups.")

@@ -9,9 +9,6 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Group, SingleDash, output_options, reading
-from volstore.cli.common.output import Failed, Form, ago, echo, failing, fields, table
-from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.history import show_latest
 from volstore.cli.nodes.commands import show_node
 from volstore.cli.nodes.plugins import find_plugin, show_plugin
@@ -20,6 +17,9 @@ from volstore.cli.operator.server_removal import remove
 from volstore.cli.operator.storage import show_storage
 from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import find_volume, show_host_volume, show_problems, show_volume
+from volstore.cli_common.arguments import Group, SingleDash, output_options, reading
+from volstore.cli_common.output import Failed, Form, ago, echo, failing, fields, table
+from volstore.cli_common.paging import Paging, choice_options
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.common.text import join_address, printable
 from volstore.protocol.volume_users import listed

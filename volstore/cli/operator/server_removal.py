@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, connected
-from volstore.cli.common.output import Failed, NotFound, complain, echo, failing
 from volstore.cli.nodes.removal import tokens_of_machines
+from volstore.cli_common.arguments import SingleDash, connected
+from volstore.cli_common.output import Failed, NotFound, complain, echo, failing
 from volstore.client import SyncClient
 from volstore.common.text import command_line
 from volstore.setup.members import backup_keys_of_servers, end_token, remove_member, without

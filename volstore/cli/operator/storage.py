@@ -7,8 +7,8 @@ import time
 from contextlib import redirect_stdout
 from typing import Any
 
-from volstore.cli.common.output import ago, bytes_text, echo, failing, table
 from volstore.cli.volumes import overview
+from volstore.cli_common.output import ago, bytes_text, echo, failing, table
 from volstore.client import HttpError, SyncClient
 
 _NOT_OFFERED = (403, 404, 405)

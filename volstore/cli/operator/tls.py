@@ -7,8 +7,8 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.common.arguments import Group
-from volstore.cli.common.output import Failed, echo
+from volstore.cli_common.arguments import Group
+from volstore.cli_common.output import Failed, echo
 from volstore.common.private_files import create_private
 
 _FOLDER = click.option(

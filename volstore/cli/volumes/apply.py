@@ -15,9 +15,6 @@ from typing import Any, NoReturn
 
 import click
 
-from volstore.cli.common.arguments import LARGEST_FILE_BYTES, SingleDash, complete_volume, connected, read_file
-from volstore.cli.common.output import FORMS, Failed, complain, echo, failing, write_private
-from volstore.cli.common.terminal import progress
 from volstore.cli.volumes.bin_table import kept_volumes, show_choice
 from volstore.cli.volumes.definitions import (
     CHANGED,
@@ -31,6 +28,9 @@ from volstore.cli.volumes.definitions import (
     listed,
     read_definitions,
 )
+from volstore.cli_common.arguments import LARGEST_FILE_BYTES, SingleDash, complete_volume, connected, read_file
+from volstore.cli_common.output import FORMS, Failed, complain, echo, failing, write_private
+from volstore.cli_common.terminal import progress
 from volstore.client import ClientError, SyncClient
 from volstore.common.text import printable
 

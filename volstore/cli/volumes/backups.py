@@ -10,11 +10,11 @@ from typing import Any, TypeVar
 
 import click
 
-from volstore.cli.common import arguments
-from volstore.cli.common.output import Failed, Form, ago, complain, echo, failing, fields, table
-from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.volumes.kept import asks, confirm, yes_option
 from volstore.cli.volumes.operations import begin, detach_option, follow, wait_for
+from volstore.cli_common import arguments
+from volstore.cli_common.output import Failed, Form, ago, complain, echo, failing, fields, table
+from volstore.cli_common.paging import Paging, list_options
 from volstore.client import HttpError, OperationFailed, SyncClient, segment
 from volstore.common.text import bytes_text, command_line
 from volstore.common.units import format_duration, parse_duration

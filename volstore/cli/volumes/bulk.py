@@ -12,9 +12,9 @@ from http import HTTPStatus
 from itertools import groupby
 from typing import NamedTuple, TypeVar
 
-from volstore.cli.common.output import show_warnings
 from volstore.cli.volumes.definitions import CHANGED, CREATED, Change, Key, change
 from volstore.cli.volumes.operations import wait_for
+from volstore.cli_common.output import show_warnings
 from volstore.client import HttpError, OperationFailed, SyncClient, segment
 from volstore.formats.hcl.volume_file import definition
 from volstore.http.json.reader import weight_at_most

@@ -12,10 +12,6 @@ import click
 
 from volstore.cli.attachments.standbys import move, show_standbys
 from volstore.cli.claims import claim, detach, release
-from volstore.cli.common import output
-from volstore.cli.common.arguments import complete_volume, connected, output_options, read_file, reading
-from volstore.cli.common.paging import Paging, list_options
-from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.history import history, show_latest
 from volstore.cli.host_volumes import COMMANDS as HOST_VOLUME_COMMANDS
 from volstore.cli.host_volumes import VolumeGroup, host_volume_id, policy_override, register_host_volume
@@ -31,6 +27,10 @@ from volstore.cli.volumes.operations import operation
 from volstore.cli.volumes.samples import HOST_HCL, HOST_JSON, SAMPLE_HCL, SAMPLE_JSON
 from volstore.cli.volumes.snapshots import snapshot
 from volstore.cli.volumes.waits import once_unmounted
+from volstore.cli_common import output
+from volstore.cli_common.arguments import complete_volume, connected, output_options, read_file, reading
+from volstore.cli_common.paging import Paging, list_options
+from volstore.cli_common.short_ids import id_if_named
 from volstore.client import ClientError, SyncClient, segment
 from volstore.client.exchange import CREATE_ONLY
 

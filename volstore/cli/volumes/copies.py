@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Group, complete_volume, connected, output_options, reading
-from volstore.cli.common.output import Failed, Form, complain, echo, failing, table
-from volstore.cli.common.paging import Paging, choice_options
 from volstore.cli.volumes import copy_states
+from volstore.cli_common.arguments import Group, complete_volume, connected, output_options, reading
+from volstore.cli_common.output import Failed, Form, complain, echo, failing, table
+from volstore.cli_common.paging import Paging, choice_options
 from volstore.client import SyncClient, segment
 from volstore.common.text import printable
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from volstore.cli.common.output import table
+from volstore.cli_common.output import table
 from volstore.client import HttpError, SyncClient
 from volstore.protocol.volume_users import listed
 

@@ -14,7 +14,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any, TypeVar
 
-from volstore.cli.common.output import Failed
+from volstore.cli_common.output import Failed
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import shortened
 from volstore.core.volumes.rows import READER_AS_INIT_WRITES, READER_ONLY, REDACTED, Topology, Volume, registered_modes

@@ -7,8 +7,8 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, complete_volume, connected, output_options
-from volstore.cli.common.output import Form, echo, failing, fields
+from volstore.cli_common.arguments import SingleDash, complete_volume, connected, output_options
+from volstore.cli_common.output import Form, echo, failing, fields
 from volstore.client import HttpError, SyncClient, segment
 from volstore.protocol.volume_facts import BACKUP_PAUSE, BACKUP_SCHEDULE, FACTS, FAILOVER, PROTECTED, SCHEDULE
 

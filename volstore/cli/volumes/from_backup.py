@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from volstore.cli.common.output import complain, echo, failing
-from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.volumes.operations import begin, follow
 from volstore.cli.volumes.overview import read_overview
 from volstore.cli.volumes.waits import once_unmounted
+from volstore.cli_common.output import complain, echo, failing
+from volstore.cli_common.short_ids import id_if_named
 from volstore.client import SyncClient, segment
 
 

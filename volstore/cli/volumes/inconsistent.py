@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from volstore.cli.common.output import complain
+from volstore.cli_common.output import complain
 
 MEANING = "files changed while they were copied, so a database among them may be damaged"
 _CURE = "For a sound copy, stop the service first, keep the volume in an LVM thin pool, or back it up with a pause"

@@ -13,15 +13,15 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Group, SingleDash, complete_volume, connected, output_options, reading
-from volstore.cli.common.output import Failed, Form, complain, echo, failing
-from volstore.cli.common.paging import Paging, choice_options
-from volstore.cli.common.questions import is_typed_by_hand
 from volstore.cli.volumes import bin_table, from_backup
 from volstore.cli.volumes.inconsistent import warn_of_snapshots
 from volstore.cli.volumes.operations import begin, detach_option, follow, secret_option
 from volstore.cli.volumes.overview import on_terminal
 from volstore.cli.volumes.waits import once_unmounted
+from volstore.cli_common.arguments import Group, SingleDash, complete_volume, connected, output_options, reading
+from volstore.cli_common.output import Failed, Form, complain, echo, failing
+from volstore.cli_common.paging import Paging, choice_options
+from volstore.cli_common.questions import is_typed_by_hand
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.client.exchange import WARNING
 from volstore.common.text import printable

@@ -8,9 +8,6 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import SingleDash, Size, complete_volume, connected, read_file
-from volstore.cli.common.output import Failed, bytes_text, complain, echo, failing, fields
-from volstore.cli.common.short_ids import id_if_named
 from volstore.cli.host_volumes import create_host_volume, delete_host_volume, host_volume_id, policy_override
 from volstore.cli.volumes import backups, from_backup
 from volstore.cli.volumes.bin_table import kept_volumes
@@ -22,6 +19,9 @@ from volstore.cli.volumes.overview import read_overview
 from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table, volume_of
 from volstore.cli.volumes.views import show_volume
 from volstore.cli.volumes.waits import once_unmounted, read_disk, why_not_grown
+from volstore.cli_common.arguments import SingleDash, Size, complete_volume, connected, read_file
+from volstore.cli_common.output import Failed, bytes_text, complain, echo, failing, fields
+from volstore.cli_common.short_ids import id_if_named
 from volstore.client import ClientError, HttpError, OperationFailed, SyncClient, segment
 from volstore.common.text import command_line
 from volstore.common.units import format_duration, parse_duration

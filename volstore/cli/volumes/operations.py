@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from volstore.cli.common.arguments import Group, complete_volume, connected, output_options, reading
-from volstore.cli.common.output import Failed, Form, ago, complain, echo, failing, fields, show_warnings, table
-from volstore.cli.common.paging import Paging, list_options
+from volstore.cli_common.arguments import Group, complete_volume, connected, output_options, reading
+from volstore.cli_common.output import Failed, Form, ago, complain, echo, failing, fields, show_warnings, table
+from volstore.cli_common.paging import Paging, list_options
 from volstore.client import SyncClient, Unreachable, segment
 from volstore.common.text import command_line, printable
 
@@ -109,7 +109,7 @@ def _steps() -> Iterator[Callable[[Operation], None]]:
         return printable(f"{subject}: {operation.step}{error}")
 
     if sys.stderr.isatty():
-        from volstore.cli.common.terminal import spinner
+        from volstore.cli_common.terminal import spinner
 
         with spinner() as say:
             yield lambda operation: say(words(operation))

@@ -13,9 +13,9 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any
 
-from volstore.cli.common.output import ago, bytes_text, echo, failing, fields, table
 from volstore.cli.volumes.copy_states import copies_table, summary
 from volstore.cli.volumes.inconsistent import MEANING
+from volstore.cli_common.output import ago, bytes_text, echo, failing, fields, table
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import printable
 

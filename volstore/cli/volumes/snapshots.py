@@ -9,13 +9,13 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import Duration, Group, complete_volume, connected, output_options, reading
-from volstore.cli.common.output import Failed, Form, ago, bytes_text, complain, echo, failing, fields, table
-from volstore.cli.common.paging import Paging, list_options
 from volstore.cli.volumes.inconsistent import MEANING, warn_of_snapshots
 from volstore.cli.volumes.kept import for_each
 from volstore.cli.volumes.operations import begin, detach_option, follow, pairs, secret_option, secrets_header
 from volstore.cli.volumes.views import find_volume, schedule_text
+from volstore.cli_common.arguments import Duration, Group, complete_volume, connected, output_options, reading
+from volstore.cli_common.output import Failed, Form, ago, bytes_text, complain, echo, failing, fields, table
+from volstore.cli_common.paging import Paging, list_options
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import command_line
 

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from volstore.cli.claims import show_claims
-from volstore.cli.common import output
-from volstore.cli.common.paging import NOT_PAGED, Paging
 from volstore.cli.volumes.overview import COLUMNS, Overview, cells
+from volstore.cli_common import output
+from volstore.cli_common.paging import NOT_PAGED, Paging
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import printable
 

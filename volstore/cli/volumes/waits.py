@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from volstore.cli.common.output import complain
+from volstore.cli_common.output import complain
 from volstore.client import HttpError, SyncClient, segment
 
 UNMOUNT_SECONDS = 60.0

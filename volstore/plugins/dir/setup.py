@@ -14,7 +14,7 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli_common.output import Failed, complain, echo
 from volstore.formats.toml import toml
 from volstore.linux import mountinfo
 from volstore.plugins.dir import NAME, files, identity, local_folder, nfs, shared_folder

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from volstore.cli.common.arguments import SingleDash
-from volstore.cli.common.output import Failed, complain, echo
-from volstore.cli.common.setup_options import SetupOptions
+from volstore.cli_common.arguments import SingleDash
+from volstore.cli_common.output import Failed, complain, echo
+from volstore.cli_common.setup_options import SetupOptions
 
 if TYPE_CHECKING:
     from volstore.plugins.dir.plugin import DirPlugin

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.common.output import Failed, complain
+from volstore.cli_common.output import Failed, complain
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import NAME, declaration
 from volstore.plugins.lvm import group as groups

@@ -8,7 +8,7 @@ import socket
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 
-from volstore.cli.common.output import Failed, complain
+from volstore.cli_common.output import Failed, complain
 from volstore.csi.serving import Refusal
 from volstore.plugins.lvm import programs
 from volstore.protocol.replicas import PORTS

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 
-from volstore.cli.common.output import Failed
+from volstore.cli_common.output import Failed
 from volstore.common.text_files import Unreadable, parse_toml, read_text
 
 

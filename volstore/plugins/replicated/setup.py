@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import click
 import msgspec
 
-from volstore.cli.common.output import Failed, complain, echo
+from volstore.cli_common.output import Failed, complain, echo
 from volstore.common.units import parse_size
 from volstore.csi.serving import Refusal
 from volstore.formats.toml import toml

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import click
 
-from volstore.cli.common.arguments import SingleDash
-from volstore.cli.common.output import Failed, echo
-from volstore.cli.common.setup_options import SetupOptions
+from volstore.cli_common.arguments import SingleDash
+from volstore.cli_common.output import Failed, echo
+from volstore.cli_common.setup_options import SetupOptions
 from volstore.plugins.replicated import PLUGIN_ID
 
 SETUP = SetupOptions(

@@ -1,4 +1,4 @@
-"""What `volstore setup node` says while it waits. tests/process/test_unfinished.py has the same for a server."""
+"""What `volstore setup node` says while it waits. test_unfinished.py has the same for a server."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ from typing import Any, NoReturn, Protocol
 
 import click
 
-from volstore.cli.common.output import Captured, complain, echo
+from volstore.cli_common.output import Captured, complain, echo
 from volstore.client import ClientError, Connection, Headers, HttpError, SyncClient, Unreachable, members_of
 from volstore.client.members import pause_after
 
@@ -279,7 +279,7 @@ class _Lines:
 def _surface() -> AbstractContextManager[Surface]:
     """Choose how to show the output. On a terminal that can move its cursor, each state replaces the last."""
     if sys.stdout.isatty() and os.environ.get("TERM") not in (None, "", "dumb"):
-        from volstore.cli.common.terminal import Screen
+        from volstore.cli_common.terminal import Screen
 
         return Screen()
     return nullcontext(_Lines())

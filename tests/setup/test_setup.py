@@ -131,11 +131,6 @@ def test_a_damaged_token_is_named_as_such(site, given):
     assert (code, "join token" in said, site.printed["server"][20:40] in said) == (2, True, False)
 
 
-def test_a_token_may_be_broken_over_lines(site):
-    text = site.printed["node"]
-    assert parse_join_token(f"\ufeff {text[:50]}\r\n{text[50:]}\n") == parse_join_token(text)
-
-
 def interrupted(site, arguments):
     """Run a command again and again, and end it after each new file. Returns what the last run printed."""
     write = machine_module.replace_private

@@ -10,9 +10,9 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.arguments import connected, output_options, reading
-from volstore.cli.common.output import Form, complain, echo, failing, table
-from volstore.cli.common.paging import Paging, list_options
+from volstore.cli_common.arguments import connected, output_options, reading
+from volstore.cli_common.output import Form, complain, echo, failing, table
+from volstore.cli_common.paging import Paging, list_options
 from volstore.client import SyncClient, segment
 
 Column = str | Callable[[Any], object]

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from volstore.cli.common.output import complain
+from volstore.cli_common.output import complain
 from volstore.client import SyncClient
 
 

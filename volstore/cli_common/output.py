@@ -26,7 +26,7 @@ from volstore.common.text import bytes_text as bytes_text
 from volstore.common.text import in_quotes, json_text, printable
 
 if TYPE_CHECKING:
-    from volstore.cli.common.template import Template
+    from volstore.cli_common.template import Template
 
 
 NONE = "<none>"
@@ -196,7 +196,7 @@ class Form:
                 echo(to_yaml(value))
             case "template":
                 assert self.template is not None
-                from volstore.cli.common.template import TemplateError
+                from volstore.cli_common.template import TemplateError
 
                 try:
                     # Nothing is escaped here, because scripts need the exact values.
@@ -214,7 +214,7 @@ def read_form(name: str | None, as_json: bool, template: str | None) -> Form:
     if asked == {"template"}:
         if template is None:
             raise click.UsageError("--output template needs a template: -t TEMPLATE")
-        from volstore.cli.common.template import Template, TemplateError
+        from volstore.cli_common.template import Template, TemplateError
 
         try:
             return Form("template", Template(template))

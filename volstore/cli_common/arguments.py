@@ -20,9 +20,9 @@ from typing import Any, TypeVar
 import click
 from click.shell_completion import CompletionItem
 
-from volstore.cli.common import contexts
-from volstore.cli.common.names import FIRST_SCREENS, INSTEAD, INSTEAD_OF_FLAGS, SAME_AS, SECOND_NAMES, SYNONYMS
-from volstore.cli.common.output import FORMS, Failed, complain, echo, read_form, show_warnings
+from volstore.cli_common import contexts
+from volstore.cli_common.names import FIRST_SCREENS, INSTEAD, INSTEAD_OF_FLAGS, SAME_AS, SECOND_NAMES, SYNONYMS
+from volstore.cli_common.output import FORMS, Failed, complain, echo, read_form, show_warnings
 from volstore.client import ClientError, Connection, SyncClient, from_environment
 from volstore.common.text_files import Unreadable, decode
 
@@ -413,11 +413,11 @@ def reading(function: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(function)
     def command(*args: Any, client: SyncClient, watch: bool, **kwargs: Any) -> Any:
         if watch:
-            from volstore.cli.common import watching
+            from volstore.cli_common import watching
 
             return watching.watch(lambda client: function(*args, client=client, **kwargs), client.connection)
         if sys.stdout.isatty():
-            from volstore.cli.common.output import paged
+            from volstore.cli_common.output import paged
 
             with paged():
                 return function(*args, client=client, **kwargs)
@@ -432,7 +432,7 @@ def polled(function: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(function)
     def command(*args: Any, watch: bool, **kwargs: Any) -> Any:
         if watch:
-            from volstore.cli.common import watching
+            from volstore.cli_common import watching
 
             watching.poll(lambda: function(*args, **kwargs))
         return function(*args, **kwargs)

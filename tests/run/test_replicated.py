@@ -11,8 +11,8 @@ import pytest
 
 from tests.csi.world import needs_root, until
 from tests.node.frontends.helpers import run_hold
-from tests.node.frontends.runs import Service, pair, service  # noqa: F401  # fixtures
 from tests.node.host.helpers import frozen, write_note
+from tests.run.runs import Service, pair, service  # noqa: F401  # fixtures
 from volstore.linux import proc_stat
 from volstore.node import doctor
 from volstore.protocol.replica_notes import CLOSED, directory_of

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from volstore.cli.common.template import Template, TemplateError
+from volstore.cli_common.template import Template, TemplateError
 
 VOLUME = {
     "ID": "v",

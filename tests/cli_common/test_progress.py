@@ -6,7 +6,7 @@ import io
 
 import pytest
 
-from volstore.cli.common.terminal import progress
+from volstore.cli_common.terminal import progress
 
 
 class Terminal(io.StringIO):

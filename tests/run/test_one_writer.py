@@ -4,8 +4,8 @@ import pytest
 
 from tests.csi.fleet import fleet_of
 from tests.csi.world import needs_root, until
-from tests.node.frontends.runs import Service, pair
 from tests.node.reconcile.helpers import container, told
+from tests.run.runs import Service, pair
 
 __all__ = ["pair"]
 pytestmark = [needs_root, pytest.mark.slow]

@@ -15,8 +15,8 @@ import pytest
 from tests.csi.driver import Fault
 from tests.csi.world import PLUGIN, needs_root, until
 from tests.node.frontends.helpers import steps
-from tests.node.frontends.runs import pair, service  # noqa: F401  # fixtures
 from tests.process.builds import release
+from tests.run.runs import pair, service  # noqa: F401  # fixtures
 from volstore.node.holds.hold_users import process
 
 pytestmark = [needs_root, pytest.mark.slow]

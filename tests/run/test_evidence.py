@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from tests.csi.world import needs_root, until
-from tests.node.frontends.runs import pair, service  # noqa: F401  # fixtures
+from tests.run.runs import pair, service  # noqa: F401  # fixtures
 
 pytestmark = [needs_root, pytest.mark.slow]
 # ruff: noqa: F811

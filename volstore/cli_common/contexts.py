@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from volstore.cli.common.output import Failed, write_private
+from volstore.cli_common.output import Failed, write_private
 from volstore.client import Connection
 
 FIELDS = tuple(Connection.__dataclass_fields__)

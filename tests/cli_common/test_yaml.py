@@ -8,7 +8,7 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from volstore.cli.common.output import to_yaml
+from volstore.cli_common.output import to_yaml
 
 MEANINGFUL = [
     "yes",

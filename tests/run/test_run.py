@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.csi.world import PLUGIN, needs_root, until
-from tests.node.frontends.runs import pair, service
+from tests.run.runs import pair, service
 from volstore.client import Connection, SyncClient
 from volstore.node.holds.hold_users import process
 

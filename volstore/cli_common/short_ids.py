@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
-from volstore.cli.common.output import Failed
+from volstore.cli_common.output import Failed
 from volstore.client import HttpError, SyncClient
 
 T = TypeVar("T")

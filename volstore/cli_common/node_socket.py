@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from volstore.cli.common.output import Failed
+from volstore.cli_common.output import Failed
 from volstore.protocol import control_socket
 
 _SILENT_SECONDS = 1.7

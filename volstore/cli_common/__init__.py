@@ -1,0 +1,1 @@
+"""What the command line, `volstore run`, `volstore setup` and the plugins share: arguments, contexts and output."""
