@@ -21,6 +21,8 @@ README = (CHECKOUT / "README.md").read_text().split("\n## A real cluster\n")[1].
 STEPS = re.split(r"^\*\*\d\. ", README, flags=re.M)
 ADDRESS = "10.0.0.50"
 _PLACES = {"each host": ["abc"], "a": ["a"], "c": ["c"], "b, then on c": ["b", "c"]}
+_PATIENT_SERVER = "[Service]\nEnvironment=VOLSTORE_RAFT_MULTIPLIER=5\n"
+"""With shorter time-outs, emulated servers elect one leader after another."""
 _PROGRAMS, _DATA = "/usr/lib/postgresql/15/bin", "/var/lib/postgresql/data"
 _AS_POSTGRES = "/usr/bin/setpriv --reuid postgres --regid postgres --clear-groups"
 _IMAGE = "".join(f"-v {path}:{path}:ro " for path in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group")) + "pg"
@@ -92,6 +94,7 @@ class ThreeHosts:
     def boot(self):
         def boot_one(name):
             self.hosts[name] = self.cluster.guest(name)
+            self.hosts[name].write("/etc/systemd/system/volstore.service.d/lab.conf", _PATIENT_SERVER)
             own_disk.install(self.hosts[name])
 
         self.cluster.kill_server()
