@@ -6,6 +6,7 @@ wrk sends the same request for a set time. Comparing costs per request needs a s
 from __future__ import annotations
 
 import asyncio
+import ssl
 import time
 from collections.abc import Callable, Iterator
 from typing import cast
@@ -71,19 +72,24 @@ def header(head: bytes, name: bytes) -> bytes:
     return head.partition(name)[2].partition(b"\r\n")[0]
 
 
-def request(method: str, target: str, body: str = "") -> bytes:
+def request(method: str, target: str, body: str = "", token: str = "") -> bytes:
     """A whole request, as small clients send it."""
     length = f"Content-Length: {len(body)}\r\n" if body else ""
-    return f"{method} {target} HTTP/1.1\r\nHost: volstore\r\n{length}\r\n{body}".encode()
+    caller = f"X-Nomad-Token: {token}\r\n" if token else ""
+    return f"{method} {target} HTTP/1.1\r\nHost: volstore\r\n{caller}{length}\r\n{body}".encode()
 
 
-async def connect(address: str, count: int, answered: Answered, failed: Failed) -> list[Connection]:
+async def connect(
+    address: str, count: int, answered: Answered, failed: Failed, tls: ssl.SSLContext | None = None
+) -> list[Connection]:
     """`address` is HOST:PORT."""
     host, _, port = address.rpartition(":")
     loop = asyncio.get_running_loop()
     made = []
     for _ in range(count):
-        _transport, connection = await loop.create_connection(lambda: Connection(answered, failed), host, int(port))
+        _transport, connection = await loop.create_connection(
+            lambda: Connection(answered, failed), host, int(port), ssl=tls
+        )
         made.append(connection)
     return made
 
