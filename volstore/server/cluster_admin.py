@@ -307,6 +307,7 @@ class LogAdmin:
             safeguards=safeguards_of(self._config, self.tls),
             heartbeat_interval=self._config.heartbeat_interval,
             election_timeout_min=self._config.election_timeout_min,
+            election_timeout_max=self._config.election_timeout_max,
             revoked_callers=() if self.tls is None else self.tls.revocations.refused(),
             data_key=data_key,
             backup_key=backup_key,

@@ -27,7 +27,7 @@ from volstore.common.text import command_line, host_and_port, join_address
 from volstore.formats.toml import toml, toml_line
 from volstore.http.auth.caller import hash_secret
 from volstore.protocol.join_token import TTLS, JoinToken
-from volstore.server.config.config import AgentConfig, ConfigError, load
+from volstore.server.config.config import SETUP_RAFT_MULTIPLIER, AgentConfig, ConfigError, load
 from volstore.server.config.safeguards import why_not_join
 from volstore.server.config.settings import is_loopback
 from volstore.server.offline import REMOVED_MARKER
@@ -55,9 +55,6 @@ _DIAGNOSIS_SECONDS = 3.0
 """While this server isn't ready, setup asks the other servers for the reason at this interval."""
 _STARTING_SECONDS = 30.0
 """For so long, a server that doesn't answer counts as starting, and the other servers aren't asked why it is silent."""
-_RAFT_MULTIPLIER = 5
-"""These servers usually share their processors and disks with services. With Raft's short default times, busy hosts
-elect one leader after another, and no leader lasts long enough to notice a dead host."""
 _BOOTSTRAP_HASH = re.compile(rb"^acl_bootstrap_hash = .*$", re.MULTILINE)
 
 
@@ -244,7 +241,7 @@ class ServerSetup:
             write_once(self._machine.ca, lambda: pem_of(certificates.new_authority(key, now=_now())))
         return {
             "region": "global",
-            "raft_multiplier": _RAFT_MULTIPLIER,
+            "raft_multiplier": SETUP_RAFT_MULTIPLIER,
             "acl_bootstrap_hash": hash_secret(secret).hex(),
         }
 

@@ -77,7 +77,7 @@ class ServerStatus:
       and `started` is when its process began.
     - `safeguards` has the state of each safeguard that the other fields don't cover, under the name of its setting. The
       state is "" if the safeguard is off.
-    - `heartbeat_interval` and `election_timeout_min` are its settings of these names, or 0 if it doesn't say.
+    - `heartbeat_interval` and the two election time-outs are its settings of these names, or 0 if it doesn't say.
     """
 
     name: str
@@ -123,6 +123,7 @@ class ServerStatus:
     safeguards: dict[str, str] = field(default_factory=dict)
     heartbeat_interval: float = 0.0
     election_timeout_min: float = 0.0
+    election_timeout_max: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
