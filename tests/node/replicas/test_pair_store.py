@@ -1,6 +1,10 @@
 """A host's stored pairs outlast power cuts, and need no free space."""
 
+import os
+from pathlib import Path
+
 import pytest
+from msgspec.structs import replace
 
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.replicas import pair_store
@@ -28,6 +32,53 @@ def test_a_torn_write_leaves_the_pair_before_it(tmp_path, last):
     file = store(tmp_path, *range(101, last + 1))
     file.write_bytes(file.read_bytes().replace(b",%d," % last, b",999,"))
     assert PairStore(tmp_path).pairs[KEY].epoch == last - 1
+
+
+def test_a_pair_is_synced_before_it_counts(tmp_path, monkeypatch):
+    synced = []
+
+    def sync(descriptor):
+        if (path := Path(f"/proc/self/fd/{descriptor}")).is_file():
+            synced.append(path.read_bytes())
+
+    monkeypatch.setattr(os, "fsync", sync)
+    monkeypatch.setattr(os, "fdatasync", sync)
+    for epoch in (1, 2, 3):
+        assert [store(tmp_path, epoch).read_bytes()] == synced[-1:]
+
+
+def test_a_pair_whose_sync_has_failed_does_not_count(tmp_path, monkeypatch):
+    def fail(descriptor):
+        raise OSError("the disk has failed")
+
+    store(tmp_path, 1)
+    pairs = PairStore(tmp_path)
+    monkeypatch.setattr(os, "fdatasync", fail)
+    with pytest.raises(OSError, match="has failed"):
+        pairs.store(KEY, replace(pairs.pairs[KEY], epoch=2))
+    assert pairs.pairs[KEY].epoch == 1
+
+
+def test_a_copy_may_have_holes_until_it_is_noted_otherwise(tmp_path):
+    assert PairStore(tmp_path).may_have_holes(KEY)
+    store(tmp_path, 1)
+    assert PairStore(tmp_path).may_have_holes(KEY)
+    for epoch, possible in ((2, False), (3, True)):
+        PairStore(tmp_path).note_holes(KEY, possible=possible)
+        store(tmp_path, epoch)
+        assert PairStore(tmp_path).may_have_holes(KEY) == possible
+
+
+def test_each_disk_has_its_own_pair_and_a_lost_file_is_written_again(tmp_path):
+    file, other = store(tmp_path, 1), VolumeKey("replicated", "db2")
+    pairs = PairStore(tmp_path)
+    first, second = pairs.pairs[KEY], replace(pairs.pairs[KEY], epoch=2)
+    file.unlink()
+    pairs.store(KEY, second)
+    pairs.store(other, first)
+    assert PairStore(tmp_path).pairs == {KEY: second, other: first}
+    pairs.remove(KEY)
+    assert PairStore(tmp_path).pairs == pairs.pairs == {other: first}
 
 
 def test_a_damaged_file_counts_as_lost(tmp_path):

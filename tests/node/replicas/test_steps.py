@@ -1,17 +1,114 @@
-"""The decisions that the search in tests/simulation/replicas/ doesn't reach."""
+"""A host's decisions, case by case. The numbers are those of the rules in volstore/core/replicas/README.md."""
 
 import pytest
 from msgspec.structs import replace
 
+from tests.node.replicas.scripted import FROZEN, LONE, PRIMARY, SEEKING, SOURCE, STANDBY, STOPPED, TARGET, orders
+from volstore.core.replicas.requests import RULES
 from volstore.node.replicas import drbd
-from volstore.node.replicas.drbd import Seen
+from volstore.node.replicas.drbd import CONSISTENT, DISKLESS, INCONSISTENT, OUTDATED, Seen
 from volstore.node.replicas.steps import Ask, Do, next_step
-from volstore.protocol.replicas import BEHIND, CURRENT, RESYNC, TAKE_OVER, UNPROVEN, Copy, Orders, Pair
+from volstore.protocol.replicas import BEHIND, CURRENT, RESYNC, TAKE_OVER, UNPROVEN
 
 
-def orders(own, other, **roles):
-    copies = Copy("own", "a", "vg0", "10.0.0.1", own), Copy("other", "b", "vg0", "10.0.0.2", other)
-    return Orders("a", Pair(copies, **roles), wanted=True)
+def owner(*states, **more):
+    return orders(*states, owner="own", **more)
+
+
+def idle(*states, **more):
+    return orders(*states, wanted=False, **more)
+
+
+WRITING_ALONE = replace(LONE, primary=True)
+NO_DISK = replace(PRIMARY, disk=DISKLESS, disk_works=False, users=True)
+BROKEN = replace(STOPPED, disk_works=False)
+NEW = replace(STANDBY, disk=INCONSISTENT, peer_disk=INCONSISTENT)
+BLANK = orders(UNPROVEN, UNPROVEN, blank=True)
+
+CASES = {
+    "the owner serves": (owner(), PRIMARY, Do.SERVE),
+    "an unwanted owner waits for its users": (owner(wanted=False), replace(PRIMARY, users=True), Do.WAIT),
+    "and for the kernel": (owner(wanted=False), replace(PRIMARY, kernel_uses=True), Do.WAIT),
+    "and then steps down": (owner(wanted=False), PRIMARY, Do.DEMOTE),
+    "and lets go": (owner(wanted=False), STANDBY, "let-go"),
+    "a primary without a disk tells the log": (owner(), NO_DISK, "detached"),
+    "and serves from the other copy": (owner(UNPROVEN), NO_DISK, Do.SERVE),
+    "unless that isn't current": (owner(UNPROVEN, UNPROVEN), NO_DISK, Do.KILL),
+    "or is behind": (owner(CURRENT, BEHIND), NO_DISK, Do.KILL),
+    "or isn't up to date": (owner(UNPROVEN), replace(NO_DISK, peer_disk=INCONSISTENT), Do.KILL),
+    "or its own disk works again": (owner(UNPROVEN), replace(NO_DISK, disk_works=True), Do.KILL),
+    "a primary is never overwritten": (owner(UNPROVEN), replace(TARGET, primary=True, users=True), Do.KILL),
+    "a secondary without a disk stops": (idle(), replace(STANDBY, disk=DISKLESS), Do.DOWN),
+    "only one host skips the first sync": (replace(BLANK, node_id="b"), NEW, Do.WAIT),
+    "and not beside a written disk": (BLANK, replace(NEW, peer_disk=drbd.UP_TO_DATE), Do.WAIT),
+    "nor without a connection": (BLANK, replace(NEW, connection=drbd.CONNECTING), Do.WAIT),
+    "2: a takeover disconnects first": (orders(owner="other"), SEEKING, Do.DISCONNECT),
+    "2: a connected owner keeps the volume": (orders(owner="other"), STANDBY, Do.WAIT),
+    "2: an unwanted copy takes nothing": (idle(), SEEKING, Do.WAIT),
+    "3: an ousted primary kills first": (orders(owner="other"), replace(FROZEN, users=True), Do.KILL),
+    "3: also if nobody is the owner": (orders(), replace(PRIMARY, users=True), Do.KILL),
+    "3: also before a resync": (orders(), replace(SOURCE, primary=True, users=True), Do.KILL),
+    "4: the owner's copy isn't overwritten": (idle(owner="other"), SOURCE, Do.WAIT),
+    "5: doubted orders get a recall": (replace(orders(), doubted_since=1), FROZEN, Do.RECALL),
+    "5: and no step": (replace(owner(), doubted_since=1, recalled=True), FROZEN, Do.WAIT),
+    "7: a failed disk is reported": (orders(), BROKEN, "detached"),
+    "7: also beside an unproven copy": (orders(CURRENT, UNPROVEN), BROKEN, "detached"),
+    "7: but only once": (orders(UNPROVEN), BROKEN, Do.WAIT),
+    "7: and not if it has every write": (orders(CURRENT, BEHIND), BROKEN, Do.WAIT),
+    "9: the new owner stays away": (owner(CURRENT, BEHIND, ousted="other"), WRITING_ALONE, Do.SERVE),
+    "9: also as a secondary": (idle(CURRENT, BEHIND, ousted="other"), LONE, Do.WAIT),
+    "9: until the ousted owner lets go": (idle(BEHIND, owner="other", ousted="own"), STOPPED, "let-go"),
+    "9: and then connects": (owner(CURRENT, BEHIND), WRITING_ALONE, Do.CONNECT),
+    "10: the other copy speaks first": (idle(UNPROVEN, owner="other"), STANDBY, "in-step"),
+    "10: and only once": (idle(UNPROVEN, witness="own"), STANDBY, Do.WAIT),
+    "10: the owner waits for that": (owner(CURRENT, UNPROVEN), PRIMARY, Do.SERVE),
+    "10: and speaks last": (owner(CURRENT, UNPROVEN, witness="other"), PRIMARY, "in-step"),
+    "10: not during a resync": (idle(UNPROVEN), replace(STANDBY, connection=drbd.TARGET), Do.WAIT),
+    "10: not with an old disk": (idle(UNPROVEN), replace(STANDBY, disk=OUTDATED), Do.WAIT),
+    "10: not beside a failed disk": (idle(UNPROVEN), replace(STANDBY, peer_disk=DISKLESS), Do.WAIT),
+    "10: not if this copy is behind": (idle(BEHIND), STANDBY, Do.WAIT),
+    "10: not if the other is behind": (idle(CURRENT, BEHIND), STANDBY, Do.WAIT),
+    "11: a primary that writes alone has parted": (owner(CURRENT, UNPROVEN), WRITING_ALONE, "parted"),
+    "11: so has the peer of an outdated disk": (idle(), replace(SEEKING, peer_disk=OUTDATED), "parted"),
+    "11: and of a partly written disk": (idle(), replace(SEEKING, peer_disk=INCONSISTENT), "parted"),
+    "11: not while connected": (idle(), replace(STANDBY, peer_disk=INCONSISTENT), Do.WAIT),
+    "11: not with an old disk": (idle(), replace(SEEKING, disk=CONSISTENT, peer_disk=OUTDATED), Do.WAIT),
+    "11: not if unproven": (idle(UNPROVEN), replace(SEEKING, peer_disk=OUTDATED), Do.WAIT),
+    "11: not from the owner": (idle(owner="other"), replace(SEEKING, peer_disk=OUTDATED), Do.WAIT),
+}
+"""The orders, the look at DRBD, and the step or request that follows."""
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_next_step(case):
+    told, seen, step = CASES[case]
+    assert next_step(told, seen) == (step if isinstance(step, Do) else Ask(step))
+
+
+@pytest.mark.parametrize(
+    ("told", "seen", "step", "grants"),
+    [
+        (owner(), FROZEN, Do.AGREE, ["alone", "take-over"]),
+        (owner(wanted=False), replace(FROZEN, handler=""), Do.RESUME, ["alone", "take-over"]),
+        (idle(), SOURCE, Do.AGREE, ["resync"]),
+        (owner(), replace(SOURCE, primary=True), Do.AGREE, ["resync"]),
+        (owner(), STANDBY, Do.PROMOTE, ["promote", "take-over"]),
+        (owner(), LONE, Do.PROMOTE, ["take-over", "promote"]),
+        (orders(), STOPPED, Do.ATTACH, ["detached"]),
+        (orders(BEHIND), STOPPED, Do.ATTACH, ["detached"]),
+    ],
+)
+def test_a_step_that_can_lose_writes_needs_its_own_grant(told, seen, step, grants):
+    for granted in ("", *RULES):
+        assert next_step(told, seen, granted) == (step if granted in grants else Ask(grants[0])), granted
+
+
+@pytest.mark.parametrize("state", [UNPROVEN, BEHIND])
+@pytest.mark.parametrize("chosen", ["own", ""])
+def test_a_copy_that_is_not_current_is_never_promoted(state, chosen):
+    for granted in ("", *RULES):
+        for disk in (drbd.UP_TO_DATE, OUTDATED):
+            assert next_step(orders(state, chosen=chosen), replace(LONE, disk=disk), granted) is Do.CONNECT
 
 
 def test_an_ousted_owner_stays_frozen_while_the_kernel_uses_its_mount():
@@ -23,7 +120,7 @@ def test_an_ousted_owner_stays_frozen_while_the_kernel_uses_its_mount():
 
 
 @pytest.mark.parametrize("disk", [drbd.CONSISTENT, drbd.OUTDATED, drbd.INCONSISTENT])
-@pytest.mark.parametrize("chosen", ["own", ""])
+@pytest.mark.parametrize("chosen", ["own", "other", ""])
 def test_only_a_whole_disk_that_an_operator_has_chosen_is_promoted_by_force(disk, chosen):
     step = next_step(orders(CURRENT, BEHIND, chosen=chosen), Seen(drbd.STANDALONE, disk=disk), TAKE_OVER)
     assert (step is Do.PROMOTE_BY_FORCE) == (chosen == "own" and disk != drbd.INCONSISTENT)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from tests.core.replicas.cluster import DISK
 from tests.simulation.loop import NodeLoop, Scheduler
 from tests.simulation.replicas import drbd
+from tests.simulation.replicas.options import check_options
 from tests.simulation.replicas.servers import NODES, Log, Pressure
 from tests.simulation.replicas.world import Model, with_writes
 from volstore.core.replicas.commands import OUTDATED
@@ -26,7 +27,7 @@ from volstore.node.replicas.pair_store import PairStore
 from volstore.node.replicas.rounds import Surroundings
 from volstore.node.work import RegistryUnavailable
 from volstore.protocol.replica_notes import SERVING
-from volstore.protocol.replicas import Granted, Replica
+from volstore.protocol.replicas import IN_STEP, Granted, Replica
 from volstore.protocol.work import Work
 
 MINOR, SIZE = 7800, 2**30
@@ -47,7 +48,7 @@ class Computer:
     def __init__(self, simulation, me, folder):
         self.simulation, self.me, self.name, self.folder = simulation, me, NODES[me], folder
         self.is_cut_off, self.agreeing, self.reported, self.work = False, "", None, None
-        self.is_shutting_down, self.full_syncs = False, 0
+        self.is_shutting_down, self.has_flushed, self.full_syncs = False, False, 0
         folder.mkdir(parents=True)
 
     @property
@@ -116,6 +117,8 @@ class Computer:
                     await copies.take_work(last := work, 0)
 
     async def ask(self, replica, copy_id, request):
+        assert self.has_flushed or request != IN_STEP, "the copy may have blocks that a power cut would lose"
+        self.has_flushed = False
         await self._travel()
         simulation, epoch = self.simulation, replica.orders.pair.epoch
         status, log = simulation.model.servers.ask(simulation.world.log, self.name, self._pressure(), request, epoch)
@@ -156,6 +159,10 @@ class Computer:
         assert program == self.folder
 
     async def run(self, program, verb, *arguments, lock):
+        options = check_options(verb, *arguments)
+        if verb == "connect":
+            self.simulation.secrets.add(options["shared-secret"])
+            assert len(self.simulation.secrets) == 1, "the copies have different secrets"
         await self.simulation.delay()
         if verb == "primary":
             self.change(drbd.promote, handler_agrees=self.agreeing == FENCE_PEER, force="--force=yes" in arguments)
@@ -166,6 +173,7 @@ class Computer:
 
     async def flush(self, minor):
         await self.simulation.delay()
+        self.has_flushed = True
 
     async def call_plugin(self, plugin_id, name, request):
         self.simulation.calls.append(name)
@@ -210,7 +218,7 @@ class Simulation:
 
     def __init__(self, seed, folder):
         Simulation.model = self.model or Model()
-        self.random, self.world, self.calls = random.Random(seed), self.model.first(), []
+        self.random, self.world, self.calls, self.secrets = random.Random(seed), self.model.first(), [], set()
         self.computers = [Computer(self, me, folder / NODES[me]) for me in (0, 1)]
         self.link_works, self._errors, self._scheduler = True, [], Scheduler()
         self._loop = NodeLoop(self._scheduler, failed=self._fail)
