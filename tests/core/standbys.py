@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.core.attachments.helpers import managed, report
 from tests.core.machine import Machine, allocation, volume
-from volstore.core.attachments.problems import of_volume
+from tests.problems import of_volume
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE

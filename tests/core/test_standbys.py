@@ -11,8 +11,8 @@ from tests.core.attachments.sharing import restored
 from tests.core.backups.helpers import backup_of, restore
 from tests.core.machine import Machine, drain_node, fingerprint, node, put_managed_node, volume
 from tests.core.standbys import KEY, NODES, claim, fleet, join, states
+from tests.problems import of_registry, of_volume
 from volstore.backup.differences import differences
-from volstore.core.attachments import problems
 from volstore.core.attachments.commands import FenceNode, ReportOutcome
 from volstore.core.attachments.rows import ASSIGNED
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
@@ -173,11 +173,11 @@ def test_a_queue_waits_for_its_disk_under_another_name():
 def test_a_service_that_can_run_nowhere_is_a_problem():
     machine = fleet(queued="ab")
     machine.done(drain_node("a", True))
-    assert not list(problems.of_volume(machine.state, machine.volume("v"), 0))
+    assert not list(of_volume(machine.state, machine.volume("v"), 0))
     machine.done(SetNodeStatus("b", "down"))
-    (found,) = problems.of_volume(machine.state, machine.volume("v"), 0)
+    (found,) = of_volume(machine.state, machine.volume("v"), 0)
     assert found.text == "no standby can take volume v (a: its node is drained; b: its node is down)"
-    assert found in problems.of_registry(machine.state, 0)
+    assert found in of_registry(machine.state, 0)
 
 
 def test_a_restored_queue_follows_the_present_fences():

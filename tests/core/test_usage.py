@@ -5,9 +5,10 @@ import time
 import pytest
 
 from tests.core.attachments.helpers import fleet, release, report, take
+from tests.problems import of_registry, of_volume
 from volstore.api.attachments.usage import families
 from volstore.api.events.summaries import change_words
-from volstore.core.attachments.problems import VOLUME_ABNORMAL, of_registry, of_volume
+from volstore.core.attachments.problems import VOLUME_ABNORMAL
 from volstore.core.attachments.rows import Condition
 from volstore.core.history.reading import as_of, changes_of
 from volstore.core.usage.board import KEPT_SECONDS, MOST_AT_ONCE, Board, Usage

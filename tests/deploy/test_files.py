@@ -22,7 +22,9 @@ import yaml
 from tests.core.attachments.helpers import fleet
 from tests.http.cluster_admin import ONE_NODE
 from tests.http.routes import API
-from volstore.api.attachments import health, storage, usage
+from tests.problems import seen
+from volstore.api.attachments import storage, usage
+from volstore.api.health import metrics as health
 from volstore.api.operator.cluster import metrics_route
 from volstore.api.operator.endpoints import operator_routes
 from volstore.api.operator.metrics import Figures, as_text, families
@@ -77,7 +79,7 @@ def series() -> set[str]:
     figures = Figures(RequestFigures(), certificate_expires=1.0)
     figures.requests.answered(None, "GET", 200, 0.1)
     text = as_text(families(replace(ONE_NODE.status(), last_backup=1.0), State(), 0, figures)).decode()
-    text += as_text(health.families(fleet().state, health.Flapping())).decode()
+    text += as_text(health.families(seen(fleet().state))).decode()
     text += as_text(usage.families(Board(b""), State(), named=True)).decode()
     text += as_text(storage.families(StorageBoard(b""), State(), named=True)).decode()
     return set(re.findall(r"^(?:# TYPE )?(volstore_[a-z_]+)", text, re.MULTILINE))

@@ -10,7 +10,9 @@ from prometheus_client.core import Metric
 
 from tests.core.attachments.helpers import fleet
 from tests.core.replicas.troubles import catching_up
-from volstore.api.attachments import health, storage, usage
+from tests.problems import seen
+from volstore.api.attachments import storage, usage
+from volstore.api.health import metrics as health
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.metrics import Figures, families
 from volstore.common.settings import Setting
@@ -102,7 +104,7 @@ def _metrics() -> list[Metric]:
         *storage.families(stored, state, named=True),
         *usage.families(Board(b""), state, named=True),
         *families(leader, state, 0, figures),
-        *health.families(catching_up().state, health.Flapping()),
+        *health.families(seen(catching_up().state)),
     ]
     return sorted(found, key=lambda metric: metric.name)
 

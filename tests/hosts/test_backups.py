@@ -202,7 +202,7 @@ def test_backups_give_way_to_a_service_and_outlast_their_volume_and_the_registry
     flip_a_byte(largest(storage / new["Folder"] / "data"))
     assert "damaged" in a.run("volstore volume create db2 --from-backup db1").stdout
     assert states(lab, "db1") == ["good", "good", "damaged"]
-    assert "db1" in a.run("volstore operator health").stdout
+    assert "* the backups of volume db1" in a.run("volstore operator health").stdout
     until(lambda: not lab.api("GET", "/v1/volume/csi/db1").get("Attachments"), "the volume is unused")
     a.sh(f"volstore volume revert db1 --from-backup db1/{old['ID']}")
     assert inside(b, "db1") == first

@@ -11,7 +11,6 @@ import time
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from itertools import islice
 from typing import Any
 
 from cryptography import x509
@@ -19,15 +18,14 @@ from cryptography import x509
 from volstore.api.acl.bodies import LONGEST_TTL, TtlSchema, UuidSchema
 from volstore.api.acl.tokens import draw
 from volstore.api.acl.views import go_time
-from volstore.api.attachments.health import MOST_SHOWN
 from volstore.api.common.views import View, encode
 from volstore.common.text import command_line, printable, shortened
 from volstore.core.acl.policy import parse_policy
 from volstore.core.acl.rows import GrantedToken
-from volstore.core.attachments.problems import Problem
 from volstore.core.joining import commands as joining_commands
 from volstore.core.joining.storage_class import AddStorageClass, may_add
 from volstore.core.nodes.rows import Node, ReportedNode
+from volstore.core.problem import PROBLEM, Problem, declare
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.http import toolkit as http
@@ -346,12 +344,20 @@ def check_name(state: State, node: Node) -> None:
         raise ApiError(409, f"another machine has joined as {printable(node.name)}: choose another name")
 
 
+NODE_CERTIFICATE = declare(
+    "node-certificate",
+    PROBLEM,
+    "A node can't renew its certificate.",
+    "Mend the cause before the certificate expires; the node agent keeps trying.",
+)
+
+
 def renewal_problems(state: State) -> Iterator[Problem]:
     """Yield a problem for each node that reports that it can't renew its certificate."""
     failing = (node for node in state.nodes() if isinstance(node, ReportedNode) and RENEWAL_FAULT in node.attributes)
-    for node in islice(failing, MOST_SHOWN):
+    for node in failing:
         why = printable(shortened(node.attributes[RENEWAL_FAULT], 300))
-        yield Problem("node-certificate", f"node {printable(node.name)} can't renew its certificate: {why}", node.id)
+        yield Problem(NODE_CERTIFICATE, f"node {printable(node.name)} can't renew its certificate: {why}", node.id)
 
 
 def _node_rules(call: http.Call) -> str:

@@ -10,14 +10,15 @@ from __future__ import annotations
 import time
 from functools import partial
 
-from volstore.api.attachments.health import ProblemView, problem_view
 from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import Order, PageRequest, answer, wanted
 from volstore.api.common.views import View
+from volstore.api.health.views import ProblemView, problem_view
 from volstore.api.standbys import StandbyView, standby_view
-from volstore.core.attachments.problems import STANDBYS_BLOCKED, Problem, of_queue
+from volstore.core.attachments.problems import STANDBYS_BLOCKED, of_queue
 from volstore.core.classes.rows import AUTOMATIC, MANUAL
 from volstore.core.failover.rules import is_automatic
+from volstore.core.problem import Problem
 from volstore.core.standbys.problems import SERVICE_DOWN, SERVICE_FAILING, of_service
 from volstore.core.standbys.queue import volumes_of
 from volstore.core.standbys.rows import HOLDING, Standby, standing_of
@@ -64,7 +65,7 @@ def _state_of(state: State, queue: list[Standby], problems: list[Problem]) -> st
 
 def _view(state: State, key: Key) -> ServiceView:
     queue, service = state.standbys.of_volume(*key), state.standbys.service(key)
-    problems = [*of_queue(state, key), *(Problem(*found) for found in of_service(state, key, time.time_ns()))]
+    problems = [*of_queue(state, key), *of_service(state, key, time.time_ns())]
     volume = state.volume(*key)
     claims = list(volume.write_claims.values())[:1] if volume is not None else []
     return ServiceView(

@@ -20,6 +20,7 @@ from cluster.storage.disk import RealDisk, Room
 from cluster.storage.sealing import Keyring
 from volstore.api.operator.cluster_admin import NewPeer, Past, PeerView, Reach, ServerStatus
 from volstore.api.operator.endpoints import Compacted
+from volstore.api.operator.health import SLOW_SYNC
 from volstore.common.quorum import majority
 from volstore.common.tasks import Supervisor
 from volstore.common.text import bare_token
@@ -255,6 +256,7 @@ class LogAdmin:
         self._renews, self._renewal_fault = False, ""
         self._keys = keys
         self._started = clock.time()
+        self._slow_syncs = 0
         self._last_backup: float | None = None
         self.scheduled: ScheduledBackups | None = None
         self._joining = Obstacles()
@@ -286,6 +288,7 @@ class LogAdmin:
             last_contact=status.last_contact,
             last_sync_seconds=status.last_sync_seconds,
             last_sync_age=status.last_sync_age,
+            slow_syncs=self._slow_syncs,
             disk_free_bytes=room.free_bytes,
             fault=status.fault or fault,
             peers=tuple(_peer(member, status.leader) for member in status.members),
@@ -315,6 +318,9 @@ class LogAdmin:
             last_backup=self._last_backup,
             schedule=None if self.scheduled is None else self.scheduled.view(),
         )
+
+    def note_sync(self, seconds: float) -> None:
+        self._slow_syncs = self._slow_syncs + 1 if seconds > SLOW_SYNC else 0
 
     def note_renewal(self, renews: bool, fault: str) -> None:
         self._renews, self._renewal_fault = renews, fault

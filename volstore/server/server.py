@@ -23,11 +23,14 @@ from cluster.storage import identity, snapshots
 from cluster.storage.disk import RealDisk
 from cluster.storage.disk_decorators import TimedDisk
 from cluster.storage.kept import KeepingDisk
-from volstore.api.attachments import health, storage, usage
+from volstore.api.attachments import storage, usage
 from volstore.api.backups import make_backup
 from volstore.api.events.buffer import EventBuffer
 from volstore.api.failover import audit as fence_audit
-from volstore.api.joining import joining_routes, renewal_problems
+from volstore.api.health import checks
+from volstore.api.health import metrics as health
+from volstore.api.health.flapping import Flapping
+from volstore.api.joining import joining_routes
 from volstore.api.operator.cluster import metrics_route, monitor_route
 from volstore.api.operator.endpoints import compact_route, gc_route, operator_routes
 from volstore.api.operator.metrics import Figures, families
@@ -45,6 +48,7 @@ from volstore.core.codec import Stamped
 from volstore.core.commands import DECLARATIONS, Command, known_form, level_of
 from volstore.core.events import Event
 from volstore.core.fsm import Fsm
+from volstore.core.problem import Problem
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader, NotKnownToAll, Overloaded
 from volstore.core.store.levels import FLOOR, LEVEL, KnownMember, lacking
@@ -70,7 +74,7 @@ from volstore.server.config.tls import (
     tls_of,
     warn_of_expiry,
 )
-from volstore.server.leader import usage_sharing
+from volstore.server.leader import status_sharing, usage_sharing
 from volstore.server.leader.cluster_keys import KeySharing
 from volstore.server.leader.duties import Leading, hear
 from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings, since_boot
@@ -218,13 +222,14 @@ class RunningServer:
         self._members = members_client(config, tls)
         self.watch = VolumeWatch()
         self._clock = LogClock(asyncio.get_running_loop().time, time.time_ns)
-        self._flapping = health.Flapping()
+        self._flapping = Flapping()
+        self._statuses = status_sharing.StatusBoard()
         self.usage, self.storage = Board(os.urandom(8)), StorageBoard(os.urandom(8))
         self.events = EventBuffer(config.event_buffer_indexes, config.event_buffer_bytes)
         self._machine = WatchedFsm(self.watch, self._clock, self.events)
         self._machine.replaced = lambda state: gc_policy.free_in_slices(state.containers())
         self._disk = disk = RealDisk(config.data_dir)
-        syncs, log = Histogram(), CountedLog(structlog.get_logger("cluster"))
+        self._syncs, log = Histogram(), CountedLog(structlog.get_logger("cluster"))
         self._network = TcpNetwork(log, tls.raft if tls else None)
         self._retention = Retention(
             config.data_dir,
@@ -238,7 +243,7 @@ class RunningServer:
         self.log = ReplicatedLog(
             log_options(config, cluster_id, self._keys),
             self._machine,
-            disk=keeping(TimedDisk(disk, syncs.observe)),
+            disk=keeping(TimedDisk(disk, self._synced)),
             snapshot_disk=keeping(RealDisk(config.data_dir)),
             network=self._network,
             random=random.SystemRandom(),
@@ -268,11 +273,7 @@ class RunningServer:
                 owner=lambda: Owner(cluster_id, self.state.timers.origin, self.state.index),
             )
         more = (
-            *operator_routes(
-                self.admin,
-                sealing,
-                lambda: [*health.details(self.state, self._flapping), *renewal_problems(self.state)],
-            ),
+            *operator_routes(self.admin, sealing, self._flapping),
             *joining_routes(
                 lambda: authority_of(self._reloaded) if config.tls_http else None,
                 self._pin,
@@ -286,7 +287,7 @@ class RunningServer:
         self.http = api_server(self, http_settings(config, self._members, self._secrets, self._keys), more)
         self._figures = Figures(
             self.http.requests,
-            syncs,
+            self._syncs,
             self._machine.applies,
             log.counts,
             admission=self.http.admission,
@@ -435,7 +436,11 @@ class RunningServer:
         return cluster_view(self.config, self.log.status(), self.state.index)
 
     def _answer(self, question: bytes) -> bytes | None:
-        for subject, board in ((usage_sharing.USAGE, self.usage), (usage_sharing.STORAGE, self.storage)):
+        for subject, board in (
+            (usage_sharing.USAGE, self.usage),
+            (usage_sharing.STORAGE, self.storage),
+            (status_sharing.STATUS, self._statuses),
+        ):
             if question.startswith(subject.mark):
                 return usage_sharing.answer(subject, board, question)
         return self._leading.answer(question)
@@ -450,13 +455,26 @@ class RunningServer:
         self._leading.applied(events)
         self._flapping.follow(events)
 
+    def _synced(self, seconds: float) -> None:
+        self._syncs.observe(seconds)
+        self.admin.note_sync(seconds)
+
+    def _seen(self) -> checks.Seen:
+        own = self.admin.status()
+        reports = self._statuses.reports(own, time.monotonic())
+        return checks.Seen(self.state, self.usage, self.storage, self._flapping, own, reports)
+
+    def problems(self) -> list[Problem]:
+        """Return all problems and notices that this server knows of. This needs no leader, and asks nobody."""
+        return list(checks.of_cluster(self._seen()))
+
     def _families(self) -> Iterable[Metric]:
         self._figures.certificate_expires = self._tls.expires.timestamp() if self._tls is not None else None
         cluster = families(self.admin.status(), self.state, len(self.watch), self._figures)
         named = self.config.metrics_require_token or not self.config.acl_enabled
         used = usage.families(self.usage, self.state, named=named)
         stored = storage.families(self.storage, self.state, named=named)
-        return chain(cluster, health.families(self.state, self._flapping), used, stored)
+        return chain(cluster, health.families(self._seen()), used, stored)
 
     # Starting, reloading and stopping.
 
@@ -480,6 +498,14 @@ class RunningServer:
             self._adopt_level(),
             usage_sharing.share(usage_sharing.USAGE, self.usage, self.log.ask_leader, self._shares_usage),
             usage_sharing.share(usage_sharing.STORAGE, self.storage, self.log.ask_leader, self._shares_storage),
+            self._statuses.keep_noting(self.admin.status),
+            usage_sharing.share(
+                status_sharing.STATUS,
+                self._statuses,
+                self.log.ask_leader,
+                lambda: self._led_term() is None,
+                status_sharing.EVERY,
+            ),
             sample_delays(self._figures.delays),
             keep_snapshot(self._disk, self.log),
         ]

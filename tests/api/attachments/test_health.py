@@ -8,7 +8,10 @@ import pytest
 
 from tests.core.attachments.helpers import call, end, fleet, release, report, take
 from tests.core.machine import Machine, allocation, controller, fingerprint, node, put_managed_node, put_node, volume
-from volstore.api.attachments.health import LOSSES, MOST_SHOWN, WINDOW_SECONDS, Flapping, details, families, problems
+from tests.problems import details, of_registry, of_volume, seen
+from volstore.api.health.flapping import LOSSES, WINDOW_SECONDS, Flapping
+from volstore.api.health.metrics import families
+from volstore.api.health.report import MOST_SHOWN
 from volstore.core.attachments import problems as troubles
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
@@ -16,8 +19,12 @@ from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 
 
+def problems(state, flapping):
+    return [problem.text for problem in details(state, flapping)]
+
+
 def figures(machine: Machine, flapping: Flapping) -> dict[str, float]:
-    found = families(machine.state, flapping)
+    found = families(seen(machine.state, flapping))
     return {
         family.name.removeprefix("volstore_"): sample.value
         for family in found
@@ -79,7 +86,9 @@ def test_a_plugin_that_is_lost_often_within_the_window_flaps(apart: float, flaps
         flapping.follow(machine.fsm.take_events())
         now[0] += apart / 2
     assert flapping.losses == LOSSES
-    assert any("plugin p on node n1 comes and goes" in one.text for one in flapping.problems()) is flaps
+    assert (
+        any("plugin p on node n1 (up) comes and goes" in one.text for one in flapping.problems(machine.state)) is flaps
+    )
 
 
 def test_many_problems_are_told_shortly() -> None:
@@ -97,7 +106,7 @@ def test_many_problems_are_told_shortly() -> None:
 def kinds(machine):
     """The kinds of problems in health. The volume's own list must agree."""
     found = details(machine.state, Flapping())
-    own = troubles.of_volume(machine.state, machine.state.volume("default", "v"), time.time_ns())
+    own = of_volume(machine.state, machine.state.volume("default", "v"), time.time_ns())
     assert list(own) == found
     return [one.kind for one in found]
 
@@ -144,7 +153,7 @@ def test_a_mount_that_has_just_begun_is_no_problem_unless_it_fails() -> None:
     taken = machine.state.volume("default", "v").write_claims["a1"].taken_at
 
     def count(seconds):
-        return len(list(troubles.of_registry(machine.state, taken + seconds * 10**9)))
+        return len(list(of_registry(machine.state, taken + seconds * 10**9)))
 
     assert [count(seconds) for seconds in (-3600, -1, 1, troubles.MOUNT_SECONDS)] == [1, 0, 0, 1]
     says(machine, "waiting", error="no such disk")
@@ -165,10 +174,11 @@ def test_a_node_that_is_down_with_volumes_is_a_problem_until_it_is_fenced() -> N
     assert figures(machine, Flapping())["host_down_with_volumes"] == 0
 
 
-def test_a_node_that_is_down_without_volumes_is_no_problem() -> None:
+def test_a_node_that_is_down_without_volumes_is_a_problem_after_a_minute() -> None:
     machine = mounted()
     machine.done(SetNodeStatus("n2", "down"))
-    assert kinds(machine) == []
+    found = [[one.id for one in of_registry(machine.state, machine.clock + later * 10**9)] for later in (50, 70)]
+    assert found == [[], ["node-silent/n2"]]
 
 
 def test_a_node_without_an_agent_is_not_to_be_fenced() -> None:

@@ -89,16 +89,14 @@ class Node:
             return response.status, await response.text()
 
 
-async def serving(
-    backup_keys: BackupKeys | None = None, *, acl_enabled: bool = False, problems=()
-) -> AsyncIterator[Node]:
+async def serving(backup_keys: BackupKeys | None = None, *, acl_enabled: bool = False) -> AsyncIterator[Node]:
     registry, operations = Registry(), OneNode()
     figures: list[Figures] = []
     metrics = metrics_route(lambda: families(operations.status(), registry.state, len(registry.watch), figures[0]))
     server = api_server(
         registry,
         HttpSettings(deadline=0.3, acl_enabled=acl_enabled),
-        (*operator_routes(operations, backup_keys, lambda: problems), metrics),
+        (*operator_routes(operations, backup_keys), metrics),
     )
     figures.append(Figures(server.requests))
     address = await server.start("127.0.0.1", 0)

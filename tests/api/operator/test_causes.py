@@ -6,24 +6,27 @@ from tests.api.attachments.helpers import fleet, put
 from tests.api.helpers import join
 from tests.api.operator.helpers import judged, status
 from tests.http.guarded import MANAGEMENT
-from volstore.api.attachments.health import Flapping, details
+from tests.problems import details
+from volstore.api.health.flapping import Flapping
 from volstore.api.operator.causes import causes_of
-from volstore.core.attachments.problems import PLUGIN_UNHEALTHY, SERVER, Problem
+from volstore.api.operator.health import SERVER, silent_server
+from volstore.core.attachments.problems import PLUGIN_UNHEALTHY
 from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.problem import Problem
 from volstore.core.wording import node_name
 
 __all__ = ["fleet"]
 
 
-def grouped(state, problems, silent):
-    causes = causes_of(state, problems, silent)
+def grouped(state, problems):
+    causes = causes_of(state, problems)
     return [(cause.text, [problems[position].kind for position in cause.effects]) for cause in causes]
 
 
 def test_the_problems_of_a_silent_server_are_known_as_its_own():
     found = judged(status("s1", fault="its disk fails"), status("s2"), "s3")
     assert len(found.problems) == 3
-    assert found.silent == {text: "s3" for text in found.problems if "its disk fails" not in text}
+    assert [silent_server(problem) for problem in found.problems] == ["", "s3", "s3"]
 
 
 async def test_a_dead_host_explains_the_problems_of_its_server_its_node_and_its_service(fleet):
@@ -32,8 +35,8 @@ async def test_a_dead_host_explains_the_problems_of_its_server_its_node_and_its_
     assert (await put(fleet, "/v1/node/n1/status", {"Status": "down"}, MANAGEMENT))[0] == 200
     state = fleet.registry.state
     name, of_node = node_name(state, "n1"), details(state, Flapping())
-    problems = [Problem(SERVER, "slow disk"), Problem(SERVER, "no answer"), *of_node]
-    (text, kinds), alone = grouped(state, problems, {"no answer": name})
+    problems = [Problem(SERVER, "slow disk"), Problem(SERVER, "no answer", subject=f"{name}/silent"), *of_node]
+    (text, kinds), alone = grouped(state, problems)
     assert text == f"host {name} is down"
     assert {SERVER, "node-down", "service-down"} <= set(kinds)
     assert len(kinds) == len(problems) - 1
@@ -46,9 +49,9 @@ async def test_a_server_and_a_plugin_are_causes_too_and_nothing_is_left_out(flee
         Problem(PLUGIN_UNHEALTHY, "nfs mounts nothing", plugin_id="nfs"),
         Problem(PLUGIN_UNHEALTHY, "more aren't listed"),
         Problem("mount-broken", "broken", "n1", "lvm"),
-        Problem(SERVER, "no answer"),
+        Problem(SERVER, "no answer", subject="s3/silent"),
     ]
-    assert grouped(fleet.registry.state, problems, {"no answer": "s3"}) == [
+    assert grouped(fleet.registry.state, problems) == [
         ("server s3 does not answer", [SERVER]),
         ("nfs mounts nothing", ["mount-missing"]),
         ("more aren't listed", []),
@@ -58,8 +61,8 @@ async def test_a_server_and_a_plugin_are_causes_too_and_nothing_is_left_out(flee
 
 async def test_failing_backups_of_several_volumes_are_one_cause(fleet):
     failed, late, damaged = Problem("backup-fails", "a"), Problem("backup-old", "b"), Problem("backup-damaged", "c")
-    assert grouped(fleet.registry.state, [failed, damaged], {}) == [("a", []), ("c", [])]
-    assert grouped(fleet.registry.state, [failed, damaged, late], {}) == [
+    assert grouped(fleet.registry.state, [failed, damaged]) == [("a", []), ("c", [])]
+    assert grouped(fleet.registry.state, [failed, damaged, late]) == [
         ("several backups of volumes have failed or are late", ["backup-fails", "backup-old"]),
         ("c", []),
     ]

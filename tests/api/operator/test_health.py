@@ -12,6 +12,10 @@ from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.health import ClusterHealth
 
 
+def texts(found):
+    return tuple(problem.text for problem in found.problems)
+
+
 def test_a_whole_cluster_is_well_and_may_lose_one() -> None:
     assert judged(status("s1"), status("s2"), status("s3")) == ClusterHealth(True, 1, ())
 
@@ -21,7 +25,7 @@ def test_a_single_server_is_well_and_may_lose_none() -> None:
 
 
 def test_a_member_that_does_not_answer_leaves_no_room() -> None:
-    assert judged(status("s1"), status("s2"), "s3").problems == (
+    assert texts(judged(status("s1"), status("s2"), "s3")) == (
         "s3 does not answer: no answer",
         "no other voter may be lost: 2 of 3 can be asked, 2 are needed",
     )
@@ -30,7 +34,7 @@ def test_a_member_that_does_not_answer_leaves_no_room() -> None:
 def test_without_a_leader_the_missing_majority_is_named() -> None:
     alone = status("s2", role="candidate", leader="")
     found = judged("s1", alone, "s3", asked=1)
-    assert found.problems[0] == "no server leads: 1 of 3 voters can be asked, 2 are needed"
+    assert texts(found)[0] == "no server leads: 1 of 3 voters can be asked, 2 are needed"
     assert (found.healthy, found.tolerance) == (False, 0)
 
 
@@ -55,7 +59,7 @@ def with_peer(**changes: Any) -> list[ServerStatus | str]:
         ),
         (changed("s2", certificate_days=12.3), "the certificate of s2 is valid for 12 more days: renew it"),
         (changed("s2", log_fault="Broken pipe"), "the log of s2 can't be written to stderr as it comes: Broken pipe"),
-        (changed("s2", last_sync_seconds=0.25), "the disk of s2 is slow: its last sync took 250ms"),
+        (changed("s2", last_sync_seconds=0.25, slow_syncs=5), "the disk of s2 is slow: its last sync took 250ms"),
         (changed("s3", disk_free_bytes=5 << 20), "the disk of s3 is nearly full: 5 MiB are free"),
         (changed("s3", disk_bytes=1000 << 30), "the disk of s3 is nearly full: 81920 of 1024000 MiB are free"),
         (
@@ -83,12 +87,12 @@ def with_peer(**changes: Any) -> list[ServerStatus | str]:
 def test_each_problem_has_its_words(servers: list[ServerStatus | str], text: str) -> None:
     found = judged(*servers)
     assert not found.healthy
-    assert any(problem.startswith(text) for problem in found.problems), found.problems
+    assert any(problem.startswith(text) for problem in texts(found)), texts(found)
 
 
 def test_one_slow_sync_does_not_keep_an_idle_cluster_unhealthy() -> None:
-    assert not judged(*changed("s2", last_sync_seconds=0.25, last_sync_age=14.0)).healthy
-    assert judged(*changed("s2", last_sync_seconds=0.25, last_sync_age=16.0)).healthy
+    assert not judged(*changed("s2", last_sync_seconds=0.25, slow_syncs=5, last_sync_age=14.0)).healthy
+    assert judged(*changed("s2", last_sync_seconds=0.25, slow_syncs=5, last_sync_age=16.0)).healthy
 
 
 def test_states_at_different_indexes_say_nothing_of_each_other() -> None:
@@ -98,7 +102,7 @@ def test_states_at_different_indexes_say_nothing_of_each_other() -> None:
 def test_a_member_that_answers_without_a_connection_to_the_leader_is_named_and_counts_as_away() -> None:
     cut_off = PeerView(server("s3", status="failed"), 3, 6, 20.0)
     found = judged(status("s1", peers=(*PEERS[:2], cut_off)), status("s2"), status("s3", leader=""))
-    assert found.problems == (
+    assert texts(found) == (
         "s3 answers, but has no connection to the leader s1, which looks for it at s3:4647",
         "no other voter may be lost: 2 of 3 can be asked, 2 are needed",
     )
@@ -108,10 +112,10 @@ def test_a_member_that_answers_without_a_connection_to_the_leader_is_named_and_c
 def test_a_member_that_is_cut_off_at_another_address_gets_the_command_that_moves_it() -> None:
     cut_off = PeerView(server("s3", status="failed"), 3, 6, 20.0)
     found = judged(status("s1", peers=(*PEERS[:2], cut_off)), status("s2"), status("s3", leader="", advertised="new:1"))
-    assert found.problems[0].endswith("run `volstore operator move-peer -- s3 new:1`")
+    assert texts(found)[0].endswith("run `volstore operator move-peer -- s3 new:1`")
 
 
 def test_a_member_that_listens_elsewhere_than_it_advertises_is_told_so() -> None:
     leader, second, _ = with_peer(server=server("s3", status="failed"))
     found = judged(leader, second, status("s3", leader="", advertised="s3:4647", listens="new:1"))
-    assert found.problems[0].endswith("it listens at new:1; if it has moved, set its raft_advertise")
+    assert texts(found)[0].endswith("it listens at new:1; if it has moved, set its raft_advertise")

@@ -14,12 +14,14 @@ from cluster.storage.sealing import Keyring, key_id_of, key_name
 from tests.api.operator.helpers import Node, serving
 from tests.core.machine import grant_token, put_node
 from tests.http.cluster_admin import NODE, cut_off
+from volstore.api.health import checks
 from volstore.api.operator.cluster_admin import NewPeer
 from volstore.backup.archive import digest_header, pack, unpack
 from volstore.backup.sealed import BackupKeys
-from volstore.core.attachments.problems import MOUNT_BROKEN, VOLUME_ABNORMAL, Problem
+from volstore.core.attachments.problems import MOUNT_BROKEN, VOLUME_ABNORMAL
 from volstore.core.nodes.commands import DeleteNode
 from volstore.core.nodes.rows import Node as NodeRow
+from volstore.core.problem import Problem
 
 NEW_PEER = {"Name": "s4", "Address": "127.0.0.1:4677", "Incarnation": "00ff"}
 
@@ -344,9 +346,10 @@ async def test_bounded_age_is_asked_as_a_duration(node: Node) -> None:
     assert text.startswith("Invalid max_stale")
 
 
-async def test_a_drivers_opinion_of_a_mount_is_only_a_warning():
+async def test_a_drivers_opinion_of_a_mount_is_only_a_warning(monkeypatch):
     problems = [Problem(VOLUME_ABNORMAL, "it looks odd")]
-    async for node in serving(problems=problems):
+    monkeypatch.setattr(checks, "CHECKS", [checks.Check(lambda seen: problems)])
+    async for node in serving():
         health = (await node.do("GET", "/v1/operator/health"))[1]
         assert (health["Healthy"], health["Problems"], health["Warnings"]) == (True, [], ["it looks odd"])
         problems.append(Problem(MOUNT_BROKEN, "it is broken"))

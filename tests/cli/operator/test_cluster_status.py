@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-from functools import partial
 
 import pytest
 
@@ -12,8 +11,6 @@ from tests.cli.conftest import Cli
 from tests.core.lifecycle.driver import Driver
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from tests.ui.hosts import GIB, Host, send
-from volstore.api.attachments.health import Flapping, details
-from volstore.api.operator.endpoints import operator_routes
 from volstore.cli.volumes import overview
 from volstore.client import HttpError, SyncClient
 from volstore.core.cluster_commands import AdoptLevel
@@ -42,7 +39,11 @@ async def shown(cli: Cli) -> list[str]:
 
 async def test_a_healthy_cluster_says_so_and_says_that_nothing_is_backed_up(fleet, cli):
     lines = await shown(cli)
-    assert lines[:3] == ["No problems.", "", "Host Server Node Volumes"]
+    assert lines[:3] == [
+        "No problems, 2 notices:",
+        "* notice: 2 volumes (v, w) have no backup, because no target is set up",
+        "To choose a target, see `volstore volume backup setup --help`.",
+    ]
     assert lines[-2:] == [
         "Volume backups = none; see volstore volume backup setup --help",
         "Registry backup = none since the servers started",
@@ -52,7 +53,9 @@ async def test_a_healthy_cluster_says_so_and_says_that_nothing_is_backed_up(flee
 async def test_the_oldest_backup_is_the_last_one_of_the_volume_that_was_saved_longest_ago(fleet, cli):
     fleet.set_up()
     fleet.save("first", "v")
-    assert {"Volume backups = 1 of 2 volumes backed up", "No backup yet = w"} <= set(await shown(cli))
+    assert {"Volume backups = 1 of 2 volumes backed up", "* notice: volume w has no backup yet"} <= set(
+        await shown(cli)
+    )
     for id in ("w", "v"):
         fleet.pass_(60)
         fleet.save("later", id)
@@ -64,8 +67,6 @@ async def test_the_oldest_backup_is_the_last_one_of_the_volume_that_was_saved_lo
 @pytest.fixture
 async def url(registries, monkeypatch):
     """The address of a server whose health has the problems of volumes and nodes."""
-    with_problems = partial(operator_routes, more_problems=lambda: details(registry.state, Flapping()))
-    monkeypatch.setattr("tests.cli.conftest.operator_routes", with_problems)
     registry, url = await registries()
     registry.apply(AdoptLevel(LEVEL))
     monkeypatch.setenv("VOLSTORE_ADDR", url)
@@ -88,31 +89,45 @@ async def test_a_dead_host_comes_first_with_its_effects_and_its_service(url, cli
 
     await asyncio.to_thread(build)
     lines = await shown(cli)
-    assert lines[:2] == ["1 problem, 1 warning:", "* host db-b is down"]
+    assert lines[:2] == ["1 problem, 4 notices:", "* host db-b is down"]
     assert lines[2].endswith("volstore node fence -- db-b")
     assert lines[3] == "- the service on volume orders was on node db-b, which is down"
-    assert "* warning: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
+    assert "* notice: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
     assert lines[lines.index("Host Server Node Volumes") + 1] == "db-b - down 1"
     assert lines[lines.index("Service on volume State Host Standbys") + 1] == "orders down db-b db-a"
 
 
-async def test_a_full_volume_is_a_warning_unless_its_plugin_warns_of_it_already(url, cli):
+async def test_a_full_volume_is_a_problem_also_in_a_pipe(url, cli, monkeypatch):
     def build() -> None:
         host = Host(url, 1, "db-a", "san", Driver())
         send(url, "class/plain", {"PluginID": "san", "DefaultSize": GIB})
-        for number, id in enumerate(("half", "full", "outgrown")):
+        for number, id in enumerate(("half", "full", "nearly")):
             host.create(id, "plain")
             host.mount(id, 100 + number, User(CONTAINER, id))
         host.measure("half", 0.5)
         host.measure("full", 0.99)
-        host.measure("outgrown", 1.0, "it holds more than its capacity")
+        host.measure("nearly", 0.92)
 
     await asyncio.to_thread(build)
-    assert (await shown(cli))[:3] == [
-        "No problems, 2 warnings:",
-        "* warning: volume outgrown is abnormal on node db-a (up), says its plugin: it holds more than its capacity",
-        "* warning: volume full is at least 90% full: delete files, or see volstore volume expand --help",
+    lines = (await shown(cli))[:4]
+    assert lines == [
+        "1 problem, 3 notices:",
+        "* volume full is 98% full, with 10 MiB and 633,880 inodes free",
+        "Delete files in the volume, or grow it with `volstore volume expand --size SIZE -- full`.",
+        "* notice: volume nearly is at least 90% full",
     ]
+    monkeypatch.setattr(overview, "on_terminal", lambda: False)
+    piped = await cli("status")
+    assert piped.code == 0
+    assert [line.split()[0] for line in piped.stdout.splitlines()] == [
+        "Asked",
+        "Region",
+        "Datacenter",
+        "Leader",
+        "Servers",
+    ]
+    assert all(line in piped.stderr for line in lines)
+    assert (await cli("health")).code == 1
 
 
 async def test_a_token_that_may_not_read_health_is_never_told_that_all_is_well(fleet, cli, monkeypatch):

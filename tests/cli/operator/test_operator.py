@@ -144,11 +144,12 @@ async def test_health_is_one_table_and_words(node: InProcessRegistry, cli: Cli) 
     assert " ".join(lines[0].split()) == "Node Role Term Applied Lag Index Digest Disk free Sync Version"
     assert " ".join(lines[1].split()) == "server1 leader 2 9 0 7 abababababab 80.0 GiB 1ms 0.1.0"
     assert lines[-1] == "No problems; no voter may fail. The cluster can't survive the loss of a server."
-    assert lines[3:7] == [
+    assert lines[3:8] == [
         "Certificates end = there are none",
         "Key of data      = not encrypted",
         "Key of backups   = not encrypted",
         "Last backup      = none since the servers started",
+        "Backup of        = the registry; for volumes, see volstore volume backup list",
     ]
     assert (await cli("operator", "snapshot", "save", "b.snap")).code == 0
     assert re.search(

@@ -9,8 +9,6 @@ import pytest
 
 from tests.core.replicas import troubles
 from tests.core.replicas.cluster import KEY, ask, create, hosts, replicated, sees, shown, work
-from volstore.api.attachments.health import Flapping, details
-from volstore.api.operator.endpoints import operator_routes
 from volstore.cli.nodes import drain, removal
 from volstore.cli.operator import health
 from volstore.cli.volumes import overview
@@ -24,8 +22,6 @@ from volstore.protocol.replicas import DETACHED, IN_STEP, LET_GO, PARTED, TAKE_O
 @pytest.fixture
 async def serve(registries, monkeypatch):
     """Gives a function after which the server and a machine share that machine's state."""
-    with_problems = partial(operator_routes, more_problems=lambda: details(registry.state, Flapping()))
-    monkeypatch.setattr("tests.cli.conftest.operator_routes", with_problems)
     registry, url = await registries()
     monkeypatch.setenv("VOLSTORE_ADDR", url)
     monkeypatch.setattr(overview, "on_terminal", lambda: True)
@@ -49,7 +45,7 @@ async def test_a_volume_is_created_on_the_chosen_hosts_and_raises_no_alarm(serve
     machine.clock = time.time_ns()
     work(machine)
     assert lines(await cli("volume", "copy", "list"))[1:] == ["v b: catching up; c: catching up"]
-    assert lines(await cli("status"))[0] == "No problems."
+    assert lines(await cli("status"))[0] == "No problems, 2 notices:"
 
 
 @pytest.mark.parametrize("wrong", ["--hosts=a", "--hosts=a,a", "--hosts=a,", "--hosts=", "--node=a", "--from-backup=w"])
@@ -68,7 +64,7 @@ async def test_every_status_shows_the_progress(serve, cli):
 @pytest.mark.parametrize("command", ["status", "health"])
 async def test_a_dead_host_with_many_volumes_is_one_cause(serve, cli, command):
     serve(troubles.many_on_a_dead_host(50))
-    cause, effect = (line for line in lines(await cli(command)) if line.startswith(("*", "-")))
+    cause, effect = (line for line in lines(await cli(command)) if line.startswith(("*", "-")) and "notice" not in line)
     assert (cause, effect[:12]) == ("* host b is down", "- 50 volumes")
 
 

@@ -6,9 +6,10 @@ import pytest
 
 from tests.core.attachments.helpers import call, fleet, managed, release, report, row, take, the
 from tests.core.machine import Machine, volume
+from tests.problems import of_registry
 from volstore.api.attachments.endpoints import _attachment
 from volstore.core.attachments.commands import CancelOperation, FenceNode, ReportOutcome
-from volstore.core.attachments.problems import UNMOUNT_STUCK, of_registry
+from volstore.core.attachments.problems import UNMOUNT_STUCK
 from volstore.core.attachments.rows import ASSIGNED, ATTACHED, QUEUED
 from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.fall_backs import ClaimVolumeV3, FenceNodeV2, ReportOutcomeV4

@@ -1,7 +1,7 @@
 """A volume that no node can reach is a problem, also while its plugin is healthy on other nodes."""
 
 from tests.core.machine import Machine, fingerprint, node, put_node, put_volumes, volume
-from volstore.core.attachments.problems import of_registry, of_volume
+from tests.problems import of_registry, of_volume
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.nodes.rows import NodeInfo
 from volstore.core.volumes.rows import Topology

@@ -12,6 +12,7 @@ from tests.core.attachments.helpers import fleet, row, take
 from tests.core.backups.helpers import FENCE, MOUNT, tell
 from tests.core.machine import SECOND, Machine, fingerprint, node, put_managed_node, volume
 from tests.core.store.helpers import begin_restore
+from tests.problems import of_registry
 from tests.simulation.machine import RegistryFlavour
 from volstore.core.attachments import problems
 from volstore.core.attachments.commands import ReportAttachments
@@ -62,7 +63,7 @@ def test_a_claim_waits_for_the_operator_and_for_each_known_host(lose: Lose) -> N
     machine = lose(fleet())
     assert machine.restored().fsm.digest() == machine.fsm.digest()
     assert "volstore node hosts-checked" in take(machine, "a2")[1]
-    assert "volstore node hosts-checked" in next(problems.of_registry(machine.state, NO_CLOCK)).text
+    assert "volstore node hosts-checked" in next(of_registry(machine.state, NO_CLOCK)).text
     machine.done(ConfirmNodes())
     assert "node n1 hasn't said yet" in take(machine, "a2")[1]
     tell(machine, "n1", MOUNT)
@@ -111,7 +112,7 @@ def test_a_restore_does_not_end_the_wait() -> None:
 def test_a_registry_without_agents_goes_on_as_before(lose: Lose) -> None:
     machine = lose(Machine().measured())
     assert machine.state.index < 10
-    assert not list(problems.of_registry(machine.state, NO_CLOCK))
+    assert not list(of_registry(machine.state, NO_CLOCK))
 
 
 @pytest.mark.parametrize("writes", [1, 100])

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from tests.core.classes.helpers import minutes, schedule, taken
 from tests.core.classes.storage import Storage
-from volstore.core.attachments.problems import of_registry, of_volume
+from tests.problems import of_registry, of_volume
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.lifecycle.commands import ReportCall, TakeSnapshots, WantedSnapshot
 from volstore.core.lifecycle.rows import is_inconsistent

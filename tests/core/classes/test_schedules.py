@@ -9,7 +9,7 @@ from tests.core.backups.helpers import backup_of, restore
 from tests.core.classes.helpers import minutes, schedule, taken
 from tests.core.classes.storage import Storage, create
 from tests.core.machine import fingerprint, volume
-from volstore.core.attachments.problems import of_registry, of_volume
+from tests.problems import of_registry, of_volume
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.legacy.fall_backs import DeleteVolumeV1
 from volstore.core.lifecycle.commands import DeleteSnapshot, TakeSnapshots, WantedSnapshot

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from tests.core.attachments.helpers import managed, report
 from tests.core.failover import backup, restore
 from tests.core.machine import Machine
+from tests.problems import of_registry
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.attachments.problems import of_registry
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.group_locks.commands import MOST_ON_NODE, DrawTicket, ReturnTicket
 from volstore.core.group_locks.problems import LOCK_STUCK, obstacle

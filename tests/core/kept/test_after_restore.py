@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.core.kept.conftest import HOUR, WITH_BIN, Site
 from tests.core.lifecycle.fleet import wanted
-from volstore.core.attachments.problems import of_registry
+from tests.problems import of_registry
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import RestoreBackup
 from volstore.core.claims.commands import ReleaseClaim

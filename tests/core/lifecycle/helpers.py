@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.core.lifecycle.fleet import wanted
-from volstore.core.attachments.problems import of_registry
+from tests.problems import of_registry
 from volstore.core.legacy.fall_backs import DeleteVolumeV1
 from volstore.core.lifecycle.commands import CreateVolumes, TakeSnapshots, WantedSnapshot
 

@@ -7,14 +7,15 @@ import pytest
 from tests.core.attachments.helpers import report
 from tests.core.replicas import troubles
 from tests.core.replicas.cluster import DISK, KEY, pair, sees
-from volstore.api.attachments.health import Flapping, families
+from tests.problems import of_registry, of_volume, seen
+from volstore.api.health.metrics import families
 from volstore.api.operator.causes import causes_of
 from volstore.core.attachments.commands import FenceNode
-from volstore.core.attachments.problems import Problem, of_registry, of_volume
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import SetFailover
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.problem import Problem
 from volstore.core.replicas import cures, problems
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.replicas.condition import conditions
@@ -147,12 +148,12 @@ def test_a_service_that_lacks_a_copy_has_that_problem_alone():
 def test_a_full_storage_is_the_cause_only_of_copies_that_have_failed(fault, effects):
     machine = troubles.peer_is_back(fault=fault)
     stored = [Problem(kind, kind, "b", "p") for kind in ("storage-full", "storage-fault")]
-    causes = causes_of(machine.state, [*stored, *of_registry(machine.state, machine.clock)], {})
+    causes = causes_of(machine.state, [*stored, *of_registry(machine.state, machine.clock)])
     assert [cause.effects for cause in causes] == effects
 
 
 def metrics(machine):
-    samples = (sample for family in families(machine.state, Flapping()) for sample in family.samples)
+    samples = (sample for family in families(seen(machine.state)) for sample in family.samples)
     return {" ".join([one.name, *one.labels.values()]): one.value for one in samples if "cop" in one.name and one.value}
 
 

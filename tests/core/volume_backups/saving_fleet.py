@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from tests.core.lifecycle.fleet import Fleet
 from tests.core.volume_backups.restic import Restic
+from tests.problems import of_registry
 from volstore.api.lifecycle.work import assigned, result_of
-from volstore.core.attachments.problems import of_registry
 from volstore.core.lifecycle.commands import ReportCall
 from volstore.core.volume_backups import catalogue, schedules
 from volstore.core.volume_backups.commands import BackUpVolume, RunBackups, SetUpBackups

@@ -7,10 +7,15 @@ carry, never their sentences. No problem is left out: a problem without a known 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.structs import asdict
 
 from volstore.api.common.views import View
-from volstore.core.attachments.problems import PLUGIN_UNHEALTHY, SERVER, STANDBYS_BLOCKED, Problem
+from volstore.api.health.views import problem_view
+from volstore.api.operator.health import silent_server
+from volstore.core.attachments.problems import PLUGIN_UNHEALTHY, STANDBYS_BLOCKED
+from volstore.core.problem import NOTICE, PROBLEM, Problem
 from volstore.core.replicas.access import damage
 from volstore.core.replicas.problems import NO_COPY, ONE_COPY
 from volstore.core.standbys.problems import NO_STANDBY
@@ -28,24 +33,27 @@ class CauseView(View):
     either a problem of `Details` itself, or of the kind host-down or backups-fail. The other fields are those of a
     problem."""
 
+    count: int
+    cure: str
     effects: list[int]
+    id: str
     kind: str
     namespace: str
     node_id: str
     plugin_id: str
     text: str
     volume_id: str
+    weight: str
 
 
-def causes_of(state: State, problems: Sequence[Problem], silent: Mapping[str, str]) -> list[CauseView]:
-    """Group the problems, with dead hosts first. If a problem is due to a server that doesn't answer, `silent` has the
-    server's name under the problem's text."""
+def causes_of(state: State, problems: Sequence[Problem]) -> list[CauseView]:
+    """Group the problems, with dead hosts first."""
     down = {node.id for node in state.nodes() if node.status == "down"}
     down_by_name = {node_name(state, node_id): node_id for node_id in sorted(down)}
     hosts: dict[tuple[str, str], list[int]] = {}
     others: list[int] = []
     for position, problem in enumerate(problems):
-        if problem.kind == SERVER and (server := silent.get(problem.text)):
+        if server := silent_server(problem):
             hosts.setdefault((server, down_by_name.get(server, "")), []).append(position)
         elif node_id := _dead_node_behind(state, problem, down):
             hosts.setdefault((node_name(state, node_id), node_id), []).append(position)
@@ -54,12 +62,13 @@ def causes_of(state: State, problems: Sequence[Problem], silent: Mapping[str, st
     causes = []
     for (name, node_id), effects in hosts.items():
         text = f"host {name} is down" if node_id else f"server {name} does not answer"
-        causes.append(_view(Problem(HOST_DOWN, text, node_id), effects))
+        causes.append(_heading(HOST_DOWN, f"{HOST_DOWN}/{name}", text, node_id, problems, effects))
     # A target that is away or full fails the backup of every volume.
     backups = [position for position in others if problems[position].kind in (BACKUP_FAILS, BACKUP_OLD)]
     if len(backups) > 1:
-        causes.append(_view(Problem(BACKUPS_FAIL, "several backups of volumes have failed or are late"), backups))
-        others = [position for position in others if position not in backups]
+        text = "several backups of volumes have failed or are late"
+        causes.append(_heading(BACKUPS_FAIL, BACKUPS_FAIL, text, "", problems, backups))
+        others = sorted(set(others) - set(backups))
     for cause, *effects in _by_failed_storage(state, problems, others):
         causes.append(_view(problems[cause], effects))
         others = [position for position in others if position not in (cause, *effects)]
@@ -83,7 +92,25 @@ def _by_failed_storage(state: State, problems: Sequence[Problem], positions: lis
 
 
 def _view(problem: Problem, effects: list[int]) -> CauseView:
-    return CauseView(effects=effects, **problem._asdict())
+    return CauseView(effects=effects, **asdict(problem_view(problem)))
+
+
+def _heading(kind: str, id: str, text: str, node_id: str, problems: Sequence[Problem], effects: list[int]) -> CauseView:
+    """Make a cause that no check finds by itself. Its effects have the cures, and give it its weight."""
+    weight = NOTICE if all(problems[position].is_notice for position in effects) else PROBLEM
+    return CauseView(
+        count=1,
+        cure="",
+        effects=effects,
+        id=id,
+        kind=kind,
+        namespace="",
+        node_id=node_id,
+        plugin_id="",
+        text=text,
+        volume_id="",
+        weight=weight,
+    )
 
 
 def _by_plugin(problems: Sequence[Problem], positions: list[int]) -> list[CauseView]:

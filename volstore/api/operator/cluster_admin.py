@@ -66,6 +66,7 @@ class ServerStatus:
     - `caught_up` is true once the server has caught up with the leader, and while it isn't receiving a snapshot.
     - `disk_bytes` and `disk_inodes` are the file system's totals, or 0 if unknown. `has_reserve` is true if the log has
       its reserve of disk space. `last_sync_age` is how long the log has had nothing to sync.
+    - `slow_syncs` is how many of the log's latest syncs in a row were slow.
     - `certificate_days` is how long the certificate and all its authorities stay valid, or None without TLS. If an
       authority ends first, `expiring_authority` names it.
     - `renews` is true if the server renews its certificate by itself, and `renewal_fault` says why it can't.
@@ -123,6 +124,7 @@ class ServerStatus:
     safeguards: dict[str, str] = field(default_factory=dict)
     heartbeat_interval: float = 0.0
     election_timeout_min: float = 0.0
+    slow_syncs: int = 0
     election_timeout_max: float = 0.0
 
 

@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 
 import msgspec
 
-from volstore.api.attachments.health import WARNINGS, problem_view, storage_details
 from volstore.api.backups import backup_endpoints
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import ZERO_TIME, View, encode
-from volstore.api.operator.causes import causes_of
+from volstore.api.health.checks import Seen
+from volstore.api.health.flapping import Flapping
+from volstore.api.health.report import health_view
 from volstore.api.operator.cluster_admin import ClusterAdmin, NewPeer, PeerView, ServerStatus
-from volstore.api.operator.health import Report, judge, waiting
+from volstore.api.operator.health import Report, waiting
 from volstore.api.volumes.restoring import restore_volume
 from volstore.backup.sealed import BackupKeys
 from volstore.common.quorum import majority
 from volstore.common.text import command_line, host_and_port
-from volstore.core.attachments.problems import SERVER, Problem
 from volstore.core.history.commands import BoundHistory
 from volstore.core.history.table import HistoryBounds, refusal_of
 from volstore.core.state import State
@@ -87,9 +88,6 @@ SET_BOUNDS = http.Write(
 # The part below serves the members, the leader and the cluster's health.
 
 
-MoreProblems = Callable[[], Sequence[Problem | str]]
-"""This supplies problems besides those of the members. A plain text stands for a problem of the servers themselves."""
-
 CHANGE_DEADLINE = 30.0
 """A request waits so many seconds for a change of members. A new member that needs longer stays without a vote, and
 goes on catching up."""
@@ -144,11 +142,11 @@ _AUTOPILOT_BODY: http.Object[dict[str, Any]] = http.Object(
 
 
 def operator_routes(
-    admin: ClusterAdmin, backup_keys: BackupKeys | None = None, more_problems: MoreProblems = list
+    admin: ClusterAdmin, backup_keys: BackupKeys | None = None, flapping: Flapping | None = None
 ) -> tuple[http.Route, ...]:
-    """Make the operators' routes of a server. `backup_keys` encrypt and decrypt its backups, and `more_problems`
-    supplies the problems that don't come from the members' status."""
-    on = _On(admin, more_problems)
+    """Make the operators' routes of a server. `backup_keys` encrypt and decrypt its backups, and `flapping`
+    remembers the plugins that it has seen come and go."""
+    on = _On(admin, flapping or Flapping())
     backups = backup_endpoints(admin, backup_keys or BackupKeys())
     return http.routes_of((*vars(on).values(), *backups, restore_volume(admin)))
 
@@ -156,9 +154,9 @@ def operator_routes(
 class _On:
     """Holds the endpoints that need a running server's `ClusterAdmin`. Each attribute that is an endpoint is served."""
 
-    def __init__(self, admin: ClusterAdmin, more_problems: MoreProblems) -> None:
+    def __init__(self, admin: ClusterAdmin, flapping: Flapping) -> None:
         self._admin = admin
-        self._more_problems = more_problems
+        self._flapping = flapping
         self.configuration = http.Local(
             route="GET /v1/operator/raft/configuration",
             name="raftConfiguration",
@@ -377,27 +375,10 @@ class _On:
     async def _health(self, call: http.Call) -> http.Reply:
         asked = self._admin.status()
         reports = await asyncio.gather(*(self._ask(call, asked, peer.server) for peer in asked.peers))
-        found, registry = judge(asked, reports), call.service.registry
-        stored = storage_details(registry.state, registry.storage, call.caller.rights(registry.state).acl)
-        more = (*stored, *self._more_problems())
-        problems = [
-            Problem(SERVER, problem) if isinstance(problem, str) else problem for problem in (*found.problems, *more)
-        ]
-        faults = [problem.text for problem in problems if problem.kind not in WARNINGS]
-        servers = [{"Name": report.name, "Node": report.status, "Why": report.why} for report in reports]
-        return _json(
-            msgspec.to_builtins(
-                {
-                    "Causes": causes_of(call.service.registry.state, problems, found.silent),
-                    "Details": [problem_view(problem) for problem in problems],
-                    "FailureTolerance": found.tolerance,
-                    "Healthy": not faults,
-                    "Nodes": servers,
-                    "Problems": faults,
-                    "Warnings": [problem.text for problem in problems if problem.kind in WARNINGS],
-                }
-            )
-        )
+        registry = call.service.registry
+        may_read = partial(call.caller.rights(registry.state).acl.allows_one, http.READ_VOLUME)
+        seen = Seen(registry.state, registry.usage, registry.storage, self._flapping, asked, reports, may_read)
+        return _json(msgspec.to_builtins(health_view(seen)))
 
     async def _ask(self, call: http.Call, asked: ServerStatus, server: http.ServerView) -> Report:
         if server.name == asked.name:

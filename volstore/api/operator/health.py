@@ -6,23 +6,40 @@ itself knows that its disk is full.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 
-from msgspec import Struct, field
+from msgspec import Struct
 
 from volstore.api.operator import safeguards
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.common.quorum import majority
 from volstore.common.text import command_line
 from volstore.common.units import format_duration
+from volstore.core.problem import NOTICE, PROBLEM, Problem, declare
+from volstore.core.state import State
+
+SERVER = declare(
+    "server",
+    PROBLEM,
+    "A server, its certificate or its registry backups need attention.",
+    "For more, see `journalctl -u volstore` on the server's host.",
+)
+NO_REGISTRY_BACKUP = declare(
+    "no-registry-backup",
+    NOTICE,
+    "The servers of a cluster with hosts know of no registry backup.",
+    "Give the servers the setting backup_to, or run `volstore operator backup save FILE` regularly.",
+)
+_SILENT = "/silent"
+"""All problems that follow from a server's silence have its name and this ending as their subject."""
 
 LAG = 1000
 """A member that lacks more log entries than this is reported as lagging."""
-SLOW_SYNC = 0.1
-"""A disk counts as slow if a sync takes so many seconds or more."""
+SLOW_SYNC, SLOW_SYNCS = 0.1, 5
+"""A disk counts as slow if SLOW_SYNCS syncs in a row each took more than SLOW_SYNC seconds."""
 SLOW_SYNC_COUNTS = 15.0
-"""A slow sync counts as a problem for so many seconds. Without that limit it would count for ever in an idle cluster,
+"""A slow disk counts as a problem for so many seconds. Without that limit it would count for ever in an idle cluster,
 where no later sync follows."""
 CERTIFICATE_DAYS = 30
 """A certificate is reported if it expires within so many days."""
@@ -41,54 +58,69 @@ class Report(Struct, frozen=True):
 
 class ClusterHealth(Struct, frozen=True):
     """The verdict on a cluster. `tolerance` says how many more voters may fail before writes stop. `problems` is empty
-    in a healthy cluster. `silent` maps each problem that follows from a server's silence to that server's name."""
+    in a healthy cluster."""
 
     healthy: bool
     tolerance: int
-    problems: tuple[str, ...]
-    silent: dict[str, str] = field(default_factory=dict)
+    problems: tuple[Problem, ...]
 
 
 def judge(asked: ServerStatus, reports: Sequence[Report]) -> ClusterHealth:
-    """Judge the cluster. `asked` is the status of the server that got the request. `reports` has an entry for each
-    member, including those that didn't answer."""
+    """Judge the cluster. `asked` is the status of the server that got the request. `reports` also has the members that
+    didn't answer. A member without a report is taken to work."""
     if not asked.peers:
-        return ClusterHealth(False, 0, (f"{asked.name} {waiting(asked)}", *_of_server(asked)))
-    problems: list[str] = []
-    silent: dict[str, str] = {}
-    voters = [peer.server for peer in asked.peers if peer.server.voter]
+        return _verdict(0, [(f"{asked.name}/member", f"{asked.name} {waiting(asked)}"), *_of_server(asked)])
+    found: list[tuple[str, str]] = []
+    voters = [peer.server.name for peer in asked.peers if peer.server.voter]
     said = {report.name: report.status for report in reports if report.status is not None}
+    silent = {report.name for report in reports if report.status is None}
+
+    def about(name: str, what: str) -> str:
+        return name + _SILENT if name in silent else f"{name}/{what}"
+
     quorum = majority(len(voters))
-    leader = next((server for server in said.values() if server.role == "leader"), None)
+    leaders = (server for server in said.values() if server.role == "leader")
+    leader = max(leaders, key=lambda server: server.term, default=None)
+    is_led = leader is not None or asked.leader in set(voters) - said.keys() - silent
     cut_off = {peer.server.name for peer in leader.peers if peer.server.status != "alive"} if leader else set()
-    able = [name for name in (server.name for server in voters) if name in said and not said[name].fault]
-    able = [name for name in able if name not in cut_off]
+    able = set(voters) - silent - cut_off - {name for name, server in said.items() if server.fault}
     tolerance = len(able) - quorum
-    if leader is None:
-        problems.append(f"no server leads: {len(able)} of {len(voters)} voters can be asked, {quorum} are needed")
+    if not is_led:
+        text = f"no server leads: {len(able)} of {len(voters)} voters can be asked, {quorum} are needed"
+        found.append(("no-leader", text))
     for report in reports:
         if report.status is None:
-            problems.append(f"{report.name} does not answer: {report.why}")
-            silent[problems[-1]] = report.name
+            found.append((report.name + _SILENT, f"{report.name} does not answer: {report.why}"))
         else:
-            problems += _of_server(report.status)
+            found += _of_server(report.status)
     if leader is not None:
         for peer in leader.peers:
-            problems += (of_peer := _of_peer(peer))
-            if peer.server.name not in said:
-                silent |= dict.fromkeys(of_peer, peer.server.name)
-            if peer.server.name in said and not peer.refused and len(leader.peers) > 1:
-                problems += _of_address(said[peer.server.name], leader.name, peer)
-    links = _of_links(said, leader)
-    problems += links
-    silent |= {text: name for text, name in links.items() if name not in said}
-    problems += _differences(said)
-    problems += safeguards.differences(said.values())
-    if tolerance <= 0 and len(voters) > 1 and leader is not None:
-        problems.append(f"no other voter may be lost: {len(able)} of {len(voters)} can be asked, {quorum} are needed")
-        if missing := [server.name for server in voters if server.name not in said]:
-            silent[problems[-1]] = missing[0]
-    return ClusterHealth(not problems, max(tolerance, 0), tuple(problems), silent)
+            name = peer.server.name
+            found += [(about(name, "member"), text) for text in _of_peer(peer)]
+            if name in said and not peer.refused and len(leader.peers) > 1:
+                found += [(about(name, "link"), text) for text in _of_address(said[name], leader.name, peer)]
+    found += [(about(name, "link"), text) for text, name in _of_links(said, leader).items()]
+    found += _differences(said)
+    found += safeguards.differences(said.values())
+    if tolerance <= 0 and len(voters) > 1 and is_led:
+        text = f"no other voter may be lost: {len(able)} of {len(voters)} can be asked, {quorum} are needed"
+        found.append((next((name + _SILENT for name in voters if name in silent), "no-spare"), text))
+    return _verdict(max(tolerance, 0), found)
+
+
+def _verdict(tolerance: int, found: Sequence[tuple[str, str]]) -> ClusterHealth:
+    """`found` has the subject and the text of each problem."""
+    return ClusterHealth(not found, tolerance, tuple(Problem(SERVER, text, subject=subject) for subject, text in found))
+
+
+def silent_server(problem: Problem) -> str:
+    """Return the name of the server from whose silence the problem follows, or ""."""
+    return problem.subject.removesuffix(_SILENT) if problem.kind == SERVER and problem.subject.endswith(_SILENT) else ""
+
+
+def without_backup(state: State, servers: Sequence[ServerStatus]) -> Iterator[Problem]:
+    if servers and state.attachments.used and not any(server.schedule or server.last_backup for server in servers):
+        yield Problem(NO_REGISTRY_BACKUP, "the registry has had no backup since the servers started")
 
 
 def waiting(server: ServerStatus) -> str:
@@ -127,36 +159,41 @@ def _of_links(said: Mapping[str, ServerStatus], leader: ServerStatus | None) -> 
     return {f"no connection from {' and '.join(names)} to {to}: {why}": to for (to, why), names in found.items()}
 
 
-def _of_server(server: ServerStatus) -> list[str]:
-    found = []
+def _of_server(server: ServerStatus) -> list[tuple[str, str]]:
+    return [(f"{server.name}/{what}", text) for what, text in _own_troubles(server)]
+
+
+def _own_troubles(server: ServerStatus) -> Iterator[tuple[str, str]]:
+    """Yield a word that tells each trouble from the server's other troubles, and its text."""
     if server.fault:
-        found.append(f"{server.name} acknowledges nothing: {server.fault}")
+        yield "fault", f"{server.name} acknowledges nothing: {server.fault}"
     if server.snapshot_fault:
-        found.append(f"{server.name} couldn't write its last snapshot: {server.snapshot_fault}")
+        yield "snapshot", f"{server.name} couldn't write its last snapshot: {server.snapshot_fault}"
     if (unapplied := server.commit_index - server.applied_index) > LAG:
-        found.append(f"{server.name} has {unapplied} committed entries still to apply")
+        yield "applying", f"{server.name} has {unapplied} committed entries still to apply"
     if server.log_fault:
-        found.append(f"the log of {server.name} can't be written to stderr as it comes: {server.log_fault}")
-    if server.last_sync_seconds > SLOW_SYNC and server.last_sync_age < SLOW_SYNC_COUNTS:
-        found.append(
-            f"the disk of {server.name} is slow: its last sync took {format_duration(server.last_sync_seconds)}"
+        yield "log", f"the log of {server.name} can't be written to stderr as it comes: {server.log_fault}"
+    if server.slow_syncs >= SLOW_SYNCS and server.last_sync_age < SLOW_SYNC_COUNTS:
+        yield (
+            "slow-disk",
+            f"the disk of {server.name} is slow: its last sync took {format_duration(server.last_sync_seconds)}",
         )
     if server.renewal_fault:
-        found.append(f"{server.name} can't renew its certificate: {server.renewal_fault}")
+        yield "renewal", f"{server.name} can't renew its certificate: {server.renewal_fault}"
     is_looked_after = server.renews and not server.renewal_fault and not server.expiring_authority
     if server.certificate_days is not None and server.certificate_days < CERTIFICATE_DAYS and not is_looked_after:
-        found.append(_of_certificate(server, server.certificate_days))
+        yield "certificate", _of_certificate(server, server.certificate_days)
     if server.revoked_callers:
-        found.append(
+        yield (
+            "revoked",
             f"{server.name} refused revoked certificates in the last hour, those of "
-            f"{', '.join(server.revoked_callers)}: find out who uses them"
+            f"{', '.join(server.revoked_callers)}: find out who uses them",
         )
     if server.schedule is not None and server.schedule.fault:
-        found.append(f"{server.name} can't save or remove backups as its settings say: {server.schedule.fault}")
+        yield "backups", f"{server.name} can't save or remove backups as its settings say: {server.schedule.fault}"
     if server.schedule is not None:
-        found += [f"in {server.schedule.to}, {problem}" for problem in server.schedule.problems]
-    found += _of_disk(server)
-    return found
+        yield from (("old-backups", f"in {server.schedule.to}, {problem}") for problem in server.schedule.problems)
+    yield from (("full-disk", text) for text in _of_disk(server))
 
 
 def _of_certificate(server: ServerStatus, days: float) -> str:
@@ -209,18 +246,16 @@ def _sides(groups: Iterable[list[str]]) -> str:
     return f"there is one state on {sides}; stop and replace {' and '.join(sorted(chain(*others)))}"
 
 
-def _differences(said: Mapping[str, ServerStatus]) -> list[str]:
-    found = []
+def _differences(said: Mapping[str, ServerStatus]) -> Iterator[tuple[str, str]]:
     by_index: dict[int, dict[str, list[str]]] = {}
     for server in said.values():
         by_index.setdefault(server.fsm_index, {}).setdefault(server.digest, []).append(server.name)
     for index, digests in by_index.items():
         if len(digests) > 1:
-            found.append(f"the state at index {index} differs between the servers: {_sides(digests.values())}")
+            yield "states", f"the state at index {index} differs between the servers: {_sides(digests.values())}"
     versions = sorted({server.version for server in said.values()})
     if len(versions) > 1:
-        found.append(f"the servers run different versions: {', '.join(versions)}")
+        yield "versions", f"the servers run different versions: {', '.join(versions)}"
     clusters = sorted({server.cluster_id for server in said.values()})
     if len(clusters) > 1:
-        found.append(f"the servers say that they belong to different clusters: {', '.join(clusters)}")
-    return found
+        yield "clusters", f"the servers say that they belong to different clusters: {', '.join(clusters)}"

@@ -33,14 +33,17 @@ def states_of(servers: Iterable[ServerStatus]) -> dict[str, dict[str, list[str]]
     return found
 
 
-def differences(servers: Collection[ServerStatus]) -> Iterator[str]:
+def differences(servers: Collection[ServerStatus]) -> Iterator[tuple[str, str]]:
     """Describe each safeguard in which the servers differ, and time-outs that don't fit together, as problems for the
-    cluster's health."""
-    yield from _hasty(servers)
+    cluster's health. Each text follows the name of its setting."""
+    yield from (("election_timeout_min", text) for text in _hasty(servers))
     for setting, states in states_of(servers).items():
         if len(states) > 1:
             sides = (f"{state or 'not set'} on {' and '.join(sorted(names))}" for state, names in states.items())
-            yield f"the servers differ in {setting}, which protects only if all agree: {'; '.join(sorted(sides))}"
+            yield (
+                setting,
+                f"the servers differ in {setting}, which protects only if all agree: {'; '.join(sorted(sides))}",
+            )
 
 
 def _hasty(servers: Collection[ServerStatus]) -> Iterator[str]:

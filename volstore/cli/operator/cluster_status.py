@@ -5,26 +5,22 @@ Each part is left out if the token may not read it, or if the server is too old 
 
 from __future__ import annotations
 
-import re
+import sys
 import time
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
+from contextlib import redirect_stdout
 from typing import Any
 
+from volstore.cli.operator import problems
 from volstore.cli.operator.storage import show_storage
 from volstore.cli.volumes import copy_states
-from volstore.cli_common.output import ago, echo, failing, fields, table
+from volstore.cli_common.output import Failed, ago, complain, echo, failing, fields, table
 from volstore.client import HttpError, SyncClient
-from volstore.common.text import printable, without_node_ids
 from volstore.protocol.volume_users import listed
 
 _NOT_OFFERED = (403, 404, 405)
 _MOST_ROWS = 12
 """A table has at most so many rows. Those that need attention come first."""
-_MOST_EFFECTS = 4
-_MOST_NAMED = 3
-_ABNORMAL = "volume-abnormal"
-_SAME_ADVICE = re.compile(r": start that host again, or, if that host is off for good: .*")
-"""Each service of a dead host repeats the advice that the problem of its node gives."""
 
 Row = dict[str, Any]
 
@@ -32,7 +28,7 @@ Row = dict[str, Any]
 def show_cluster(client: SyncClient, servers: dict[str, str]) -> None:
     """`servers` has the state of each server in one word, by the server's name."""
     health = _offered(client, "health", "/v1/operator/health")
-    _show_problems(health, _offered(client, "usage", "/v1/volumes/usage", namespace="*"))
+    _show_problems(health)
     _show_hosts(servers, _offered(client, "nodes", "/v1/nodes", storage="true") or [])
     show_storage(client)
     _show_services(_offered(client, "services", "/v1/volumes/services", namespace="*") or [])
@@ -57,65 +53,28 @@ def _counted(count: int, noun: str) -> str:
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
-def _of_full_volumes(usage: Row | None, details: Sequence[Row]) -> list[str]:
-    """Word the warning about full volumes, for which health has no problem. As in the console, a volume that its plugin
-    calls abnormal has a warning already, and isn't counted again."""
-    if usage is None:
-        return []
-    abnormal = {(problem["Namespace"], problem["VolumeID"]) for problem in details if problem["Kind"] == _ABNORMAL}
-    full = [(volume["Namespace"], volume["ID"]) for volume in usage["Fullest"] if volume["NearlyFull"]]
-    names = [_name(*key) for key in full if key not in abnormal]
-    count = usage["NearlyFull"] - (len(full) - len(names))
-    if not count:
-        return []
-    some = ", ".join(names[:_MOST_NAMED]) + (", …" if count > _MOST_NAMED else "")
-    subject = f"volume {some} is" if count == 1 else f"{count} volumes ({some}) are"
-    return [f"{subject} at least 90% full: delete files, or see volstore volume expand --help"]
+def show_trouble(client: SyncClient) -> None:
+    """Name the problems and notices in a pipe. Scripts rely on stdout and on the exit code, so neither changes."""
+    try:
+        health = _offered(client, "health", "/v1/operator/health")
+    except Failed as error:
+        complain(f"Problems aren't shown. {error}")
+        return
+    if health is not None and (health["Problems"] or problems.notices_in(health)):
+        with redirect_stdout(sys.stderr):
+            echo()
+            _show_problems(health)
 
 
-def _show_problems(health: Row | None, usage: Row | None) -> None:
+def _show_problems(health: Row | None) -> None:
     if health is None:
         echo("Problems aren't shown, because your token may not read the cluster's health.")
         return
-    warnings = set(health.get("Warnings", ()))
-    # An older server doesn't group the problems by their causes.
-    causes = health.get("Causes") or [{"Text": text, "Effects": ()} for text in (*health["Problems"], *warnings)]
-    for text in _of_full_volumes(usage, health.get("Details", ())):
-        warnings.add(text)
-        causes.append({"Text": text, "Effects": ()})
-    warned = sum(cause["Text"] in warnings for cause in causes)
-    verdict = _counted(len(causes) - warned, "problem") if len(causes) > warned else "No problems"
-    echo(verdict + (f", {_counted(warned, 'warning')}" if warned else "") + (":" if causes else "."))
-    show_causes(health, sorted(causes, key=lambda cause: cause["Text"] in warnings), warnings, _MOST_EFFECTS)
-
-
-def show_causes(health: Row, causes: Sequence[Row], warnings: Collection[str] = (), most: int | None = None) -> None:
-    """Print each cause, and below it at most `most` lines of its effects."""
-    for cause in causes:
-        echo(f"* {'warning: ' if cause['Text'] in warnings else ''}{_plain(cause['Text'])}")
-        lines = _effect_lines([health["Details"][position] for position in cause["Effects"]])
-        for line in lines[:most]:
-            echo(f"  - {line}")
-        if most is not None and lines[most:]:
-            echo(f"  - {len(lines) - most} more: see volstore operator health")
-
-
-def _effect_lines(effects: Sequence[Row]) -> list[str]:
-    """What concerns data comes before what concerns servers. Many volumes with the same kind of effect get one line."""
-    has_advice = any(effect["Kind"] == "node-down" for effect in effects)
-    by_kind: dict[str, list[str]] = {}
-    for effect in sorted(effects, key=lambda effect: effect["Kind"] == "server"):
-        text = _SAME_ADVICE.sub("", effect["Text"]) if has_advice else effect["Text"]
-        by_kind.setdefault(effect["Kind"], []).append(_plain(text))
-    lines = []
-    for kind, texts in by_kind.items():
-        is_many = kind != "server" and len(texts) > _MOST_EFFECTS
-        lines += [f"{texts[0]} (more like this: see volstore operator health --json)"] if is_many else texts
-    return lines
-
-
-def _plain(text: str) -> str:
-    return printable(without_node_ids(text))
+    causes, notices = problems.causes_in(health), problems.notices_in(health)
+    verdict = _counted(len(causes), "problem") if causes else "No problems"
+    echo(verdict + (f", {_counted(len(notices), 'notice')}" if notices else "") + (":" if causes or notices else "."))
+    problems.show_causes(health, causes, problems.MOST_EFFECTS)
+    problems.show_notices(notices)
 
 
 def _short_table(headers: Sequence[str], rows: Sequence[Sequence[object]], whole_list: str) -> None:
@@ -171,14 +130,13 @@ def _name(namespace: str, volume_id: str) -> str:
 
 
 def _volume_backups(client: SyncClient) -> list[tuple[str, str]]:
-    """Say how old the data would be after a restore, at worst, and which volumes couldn't be restored at all."""
+    """Say how many volumes could be restored, and how old their data would be at worst."""
     plans = _offered(client, "backups", "/v1/volumes/backups/schedules", namespace="*")
     found = _offered(client, "volumes", "/v1/volumes/find", namespace="*", per_page="1")
     if plans is None or found is None or not (total := found["Counts"]["All"]):
         return []
     if not plans:
         return [("Volume backups", "none; see volstore volume backup setup --help")]
-    scheduled = [plan for plan in plans if plan["Every"]]
     saved = [plan for plan in plans if plan["Last"] and plan["Last"]["State"] != "damaged"]
     lines = [("Volume backups", f"{len(saved)} of {_counted(total, 'volume')} backed up")]
     # A single backup of a volume without a schedule would be the oldest for ever, and hide a schedule that is late.
@@ -186,15 +144,6 @@ def _volume_backups(client: SyncClient) -> list[tuple[str, str]]:
         oldest = min(regular, key=lambda plan: plan["Last"]["Time"])
         age = ago(oldest["Last"]["Time"] * 10**9, time.time())
         lines.append(("Oldest backup", f"{age} (the last one of {_label(oldest)})"))
-    for title, some in (
-        ("No backup yet", [plan for plan in scheduled if not plan["Last"]]),
-        ("Damaged", [plan for plan in plans if plan["Last"] and plan["Last"]["State"] == "damaged"]),
-        ("Inconsistent", [plan for plan in saved if plan["Last"]["State"] == "inconsistent"]),
-    ):
-        if some:
-            lines.append((title, listed([_label(plan) for plan in some])))
-    if total > len(scheduled):
-        lines.append(("No schedule", _counted(total - len(scheduled), "volume")))
     return lines
 
 

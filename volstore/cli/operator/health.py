@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from volstore.cli.operator.cluster_status import show_causes
+from volstore.cli.operator.problems import causes_in, notices_in, show_causes, show_notices
 from volstore.cli.volumes import copy_states, overview
 from volstore.cli_common.arguments import Duration, SingleDash, connected, output_options, reading
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, fields, table, write_private
@@ -37,7 +37,7 @@ def health(client: SyncClient, form: Form) -> None:
     """Show the state of every server and all problems (exit code 1 if there are any).
 
     The problems are those of servers, backups, nodes, plugins, storage and mounts. The console shows the same list. A
-    storage from 80% to 95% full, and a plugin's opinion that a mounted volume is abnormal, are only warnings.
+    notice, such as a volume without a backup or a storage that is 80% full, doesn't change the exit code.
 
     \b
     Applied  the last entry of the log that the server has applied
@@ -51,7 +51,7 @@ def health(client: SyncClient, form: Form) -> None:
     causes = []
     if not form.prints(found):
         if overview.on_terminal():
-            causes = [cause for cause in found.get("Causes", ()) if cause["Text"] not in found["Warnings"]]
+            causes = causes_in(found)
         _show_health(found, causes)
         for warning in found.get("Warnings", ()):
             complain(f"Warning: {without_node_ids(warning) if overview.on_terminal() else warning}")
@@ -61,7 +61,7 @@ def health(client: SyncClient, form: Form) -> None:
 
 
 def _show_health(found: dict[str, Any], causes: Sequence[dict[str, Any]]) -> None:
-    """If there are `causes`, they are shown in place of the plain list of problems."""
+    """On a terminal, the `causes` are shown in place of the plain list of problems."""
     lags = {
         peer["server"]["name"]: peer["lag"]
         for member in found["Nodes"]
@@ -93,10 +93,17 @@ def _show_health(found: dict[str, Any], causes: Sequence[dict[str, Any]]) -> Non
     if servers := [server["Node"] for server in found["Nodes"] if server["Node"]]:
         fields(_care(servers))
         echo()
+    notices = [notice for notice in notices_in(found) if notice["Text"] not in found.get("Warnings", ())]
+    if notices and not overview.on_terminal():
+        # Scripts read the verdict from the last line, and take each line that begins with a star for a problem.
+        for notice in notices:
+            echo(printable(f"Notice: {notice['Text']}. {notice['Cure']}".rstrip()))
+        echo()
     if found["Healthy"]:
         echo(_all_clear(found["FailureTolerance"]))
-    if causes:
+    if overview.on_terminal():
         show_causes(found, causes)
+        show_notices(notices)
         return
     for problem in found["Problems"]:
         echo(f"* {printable(problem)}")
@@ -119,11 +126,13 @@ def _care(servers: list[dict[str, Any]]) -> list[tuple[str, str]]:
         f"{datetime.fromtimestamp(when):%Y-%m-%d %H:%M:%S} (by {last})" if last else "none since the servers started"
     )
     end = f"in {days:.0f} days" if days > 0 else f"{-days:.0f} days ago"
+    # Scripts read the line "Last backup", so a line of its own says what that means.
+    in_a_pipe = [("Last backup", backup), ("Backup of", "the registry; for volumes, see volstore volume backup list")]
     return [
         ("Certificates end", f"{end} ({first})" if first else "there are none"),
         ("Key of data", _keys(servers, "data_key")),
         ("Key of backups", _keys(servers, "backup_key")),
-        ("Registry backup" if overview.on_terminal() else "Last backup", backup),
+        *([("Registry backup", backup)] if overview.on_terminal() else in_a_pipe),
     ]
 
 

@@ -1,13 +1,8 @@
-"""Finds the problems of volumes, nodes and plugins, and words them with a remedy.
-
-The health report, the console, the metrics and `volume status` all get their problems here, so that they agree. The
-texts are made when they are read and never stored, so they may change.
-"""
+"""Finds the problems of nodes, plugins and mounts, and words them with their cures."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import NamedTuple
 
 from volstore.common.text import command_line, shortened
 from volstore.core.attachments import unreachable
@@ -24,20 +19,14 @@ from volstore.core.attachments.rows import (
 from volstore.core.backups.restored import silence, unchecked, waits
 from volstore.core.claims.holders import claims_of
 from volstore.core.facts.values import advice
-from volstore.core.group_locks.problems import of_group_locks
 from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
-from volstore.core.lifecycle import problems as of_operations
-from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.lifecycle.problems import OPERATION_FAILS
 from volstore.core.nodes.rows import Plugin
-from volstore.core.replicas import problems as of_copies
+from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.core.replicas.cures import fence_frees
-from volstore.core.schedules.consistency import of_inconsistent_schedules
-from volstore.core.schedules.running import of_schedules
-from volstore.core.standbys import automatic
-from volstore.core.standbys.problems import is_being_stopped, of_service, of_services
+from volstore.core.standbys.problems import is_being_stopped
 from volstore.core.standbys.rows import WAITING
 from volstore.core.state import State
-from volstore.core.volume_backups import problems as of_backups
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import fence_advice, for_people, node_argument, node_name
@@ -46,6 +35,8 @@ FAILURES = 3
 """After this many failures in a row, an attach or detach is reported as a problem."""
 MOUNT_SECONDS = 30
 """How long a claimed volume may take to be mounted before that is a problem. An error is reported at once."""
+SILENT_SECONDS = 60
+"""How long a host without volumes may be down before that is a problem. A quick reboot is none."""
 _SHOWN = 300
 """How many characters of a message from a node or a driver are shown."""
 _HELD_BY_RUN = "it is in use by volstore run"
@@ -53,28 +44,75 @@ _HELD_BY_RUN = "it is in use by volstore run"
 _NAMED = 3
 """How many volumes or standbys one problem names."""
 
-SERVER, NODE_DOWN, NODE_UNCHECKED, NODE_MOUNTS = "server", "node-down", "node-unchecked", "node-mounts"
-PLUGIN_UNHEALTHY, PLUGIN_FLAPS, OPERATION_FAILS = "plugin-unhealthy", "plugin-flaps", "operation-fails"
-MOUNT_BROKEN, MOUNT_MISSING, UNMOUNT_STUCK = "mount-broken", "mount-missing", "unmount-stuck"
-HOST_VOLUME_UNAVAILABLE = "host-volume-unavailable"
-VOLUME_ABNORMAL, VOLUME_UNREACHABLE = "volume-abnormal", "volume-unreachable"
-STANDBYS_BLOCKED = "standbys-blocked"
+NODE_DOWN = declare("node-down", PROBLEM, "A node is down and still has volumes.", IN_TEXT)
+NODE_SILENT = declare(
+    "node-silent",
+    PROBLEM,
+    "A host that keeps no volume has been down for a minute.",
+    "Start that host and its node agent. If the host shall stay off, run `volstore node drain {node}`, or, if it is"
+    " gone for good, `volstore node remove {node}`.",
+)
+NODE_OFF = declare(
+    "node-off",
+    NOTICE,
+    "A host that is drained or fenced is down.",
+    "If that host is gone for good, run `volstore node remove {node}`.",
+)
+NODE_UNCHECKED = declare("node-unchecked", PROBLEM, "Nodes must be checked after a recovery.", IN_TEXT)
+NODE_MOUNTS = declare(
+    "node-mounts", PROBLEM, "A node has mounts that the registry doesn't list, or that a fence took.", IN_TEXT
+)
+PLUGIN_UNHEALTHY = declare(
+    "plugin-unhealthy",
+    PROBLEM,
+    "A plugin is unhealthy everywhere, or where it has volumes.",
+    "Start or mend the plugin on its hosts.",
+)
+MOUNT_BROKEN = declare(
+    "mount-broken",
+    PROBLEM,
+    "A mounted volume doesn't work.",
+    "Repair the storage, stop the volume's users, and then unmount and mount the volume again.",
+)
+MOUNT_MISSING = declare(
+    "mount-missing",
+    PROBLEM,
+    "A claimed volume isn't mounted.",
+    "The node agent keeps trying; `journalctl -u volstore-node` on that node shows each attempt.",
+)
+UNMOUNT_STUCK = declare(
+    "unmount-stuck",
+    PROBLEM,
+    "A volume can't leave its node.",
+    "Stop what keeps the volume; see `volstore mounts` on that node.",
+)
+HOST_VOLUME_UNAVAILABLE = declare("host-volume-unavailable", PROBLEM, "A node has lost a host volume.", IN_TEXT)
+VOLUME_UNREACHABLE = declare(
+    "volume-unreachable",
+    PROBLEM,
+    "No node can reach a volume's data.",
+    "Bring back a host that has the storage, and its plugin.",
+)
+STANDBYS_BLOCKED = declare(
+    "standbys-blocked",
+    PROBLEM,
+    "A service has no host that can run it.",
+    "Remove the obstacle of one standby, or start the service on another host.",
+)
+# This is only a notice, because a driver may be wrong about a mount, as the driver hostpath always is.
+VOLUME_ABNORMAL = declare(
+    "volume-abnormal",
+    NOTICE,
+    "A plugin finds something wrong with a volume.",
+    "Check the volume's storage.",
+    is_warning=True,
+)
 
 
-class Problem(NamedTuple):
-    """One entry of the health report. `text` says what is wrong, with a remedy if there is one. Programs decide by
-    `kind`, and the other fields name what the problem is about."""
-
-    kind: str
-    text: str
-    node_id: str = ""
-    plugin_id: str = ""
-    namespace: str = ""
-    volume_id: str = ""
+# The checks. `now` is a date, in nanoseconds since 1970.
 
 
-def of_registry(state: State, now: int) -> Iterator[Problem]:
-    """Yield all problems, with causes before their effects. `now` is a date, in nanoseconds since 1970."""
+def of_nodes(state: State, now: int) -> Iterator[Problem]:
     attachments = state.attachments
     if attachments.used and (why := unchecked(state)):
         yield Problem(NODE_UNCHECKED, why)
@@ -82,54 +120,68 @@ def of_registry(state: State, now: int) -> Iterator[Problem]:
         if is_lost(state, id):
             yield Problem(NODE_UNCHECKED, for_people(state, silence(state, id)), id)
     for node in state.nodes():
+        if node.status != "down":
+            continue
+        host, name = attachments.host(node.id), node_name(state, node.id)
         if is_lost(state, node.id) and (held := _held_by(state, node.id)):
             yield _node_down(state, node.id, held)
-    yield from (Problem(*found) for found in of_copies.of_all(state, now))
+        elif host is None or (host.fenced and host.revoked):
+            continue  # A node without a node agent is its scheduler's concern, and `of_hosts` reports the fence.
+        elif any(row.pair.is_on(node.id) for row in state.replicas):
+            continue  # The problem of its copies names the host.
+        elif host.draining or host.fenced:
+            yield Problem(NODE_OFF, f"node {name} is {'fenced' if host.fenced else 'drained'} and down", node.id)
+        elif abs(now // 10**9 - node.status_updated_at) >= SILENT_SECONDS:
+            yield Problem(NODE_SILENT, f"node {name} has stopped sending heartbeats", node.id)
+
+
+def of_volumes_nodes(state: State, volume: Volume) -> Iterator[Problem]:
+    key = volume.namespace, volume.id
+    for id in sorted({*state.claimed_nodes(volume), *(row.node_id for row in _attachments(state, volume))}):
+        if is_lost(state, id) and fence_frees(state, key, id):
+            yield _node_down(state, id, [key])
+
+
+def of_plugins(state: State) -> Iterator[Problem]:
     for _, plugin in sorted(state.plugin_rows().items()):
         yield from _of_plugin(state, plugin)
     yield from _unreachable(state, state.volumes(VolumeQuery()))
-    for row in attachments.rows:
+
+
+def of_volumes_plugin(state: State, volume: Volume) -> Iterator[Problem]:
+    if (plugin := state.plugin_row(volume.plugin_id)) is not None:
+        yield from _of_plugin(state, plugin)
+    yield from _unreachable(state, [volume])
+
+
+def of_mounts(state: State, now: int) -> Iterator[Problem]:
+    for row in state.attachments.rows:
         yield from _of_attachment(state, row, now)
-    for call in attachments.calls:
+    for call in state.attachments.calls:
         yield from _of_call(state, call)
-    yield from (Problem(*found) for found in of_operations.of_all(state))
-    yield from (Problem(*found) for found in of_schedules(state, state.schedules))
-    yield from (Problem(*found) for found in of_inconsistent_schedules(state, state.schedules))
-    yield from (Problem(*found) for found in of_backups.of_all(state, now))
-    yield from _of_hosts(state)
-    yield from (Problem(*found) for found in of_group_locks(state, now))
-    for key in state.standbys.queues():
-        yield from of_queue(state, key)
-    yield from (Problem(*found) for found in of_services(state, now))
-    yield from (Problem(*found) for found in automatic.of_automatic_volumes(state, now))
+
+
+def of_volumes_mounts(state: State, volume: Volume, now: int) -> Iterator[Problem]:
+    for row in _attachments(state, volume):
+        yield from _of_attachment(state, row, now, only=(volume.namespace, volume.id))
+        if (call := state.attachments.call(row.operation_id)) is not None:
+            yield from _of_call(state, call)
+
+
+def _attachments(state: State, volume: Volume) -> list[Attachment]:
+    rows = state.attachments.of_volume(volume.plugin_id, volume.external_id)
+    return [row for row in rows if (volume.namespace, volume.id) in row.volumes]
+
+
+def of_host_volumes(state: State) -> Iterator[Problem]:
     for volume in state.host_volumes.all():
         if volume.state == UNAVAILABLE and not volume.leaving and not is_lost(state, volume.node_id):
             yield _unavailable(state, volume)
 
 
-def of_volume(state: State, volume: Volume, now: int) -> Iterator[Problem]:
-    """Yield the problems that concern one volume. They name no other volume, because the reader may not be allowed to
-    see it."""
-    key = volume.namespace, volume.id
-    rows = [row for row in state.attachments.of_volume(volume.plugin_id, volume.external_id) if key in row.volumes]
-    for id in sorted({*state.claimed_nodes(volume), *(row.node_id for row in rows)}):
-        if is_lost(state, id) and fence_frees(state, key, id):
-            yield _node_down(state, id, [key])
-    yield from (Problem(*found) for found in of_copies.of_one(state, volume, now))
-    if (plugin := state.plugin_row(volume.plugin_id)) is not None:
-        yield from _of_plugin(state, plugin)
-    yield from _unreachable(state, [volume])
-    for row in rows:
-        yield from _of_attachment(state, row, now, only=key)
-        if (call := state.attachments.call(row.operation_id)) is not None:
-            yield from _of_call(state, call)
-    yield from of_queue(state, key)
-    yield from (Problem(*found) for found in of_service(state, key, now))
-    yield from (Problem(*found) for found in automatic.of_some(state, [key], now))
-    yield from (Problem(*found) for found in of_operations.of_one(state, volume))
-    yield from (Problem(*found) for found in of_backups.of_one(state, volume, now))
-    yield from (Problem(*found) for found in of_schedules(state, [state.schedules.of(*key)]))
-    yield from (Problem(*found) for found in of_inconsistent_schedules(state, [state.schedules.of(*key)]))
+def of_queues(state: State) -> Iterator[Problem]:
+    for key in state.standbys.queues():
+        yield from of_queue(state, key)
 
 
 def of_queue(state: State, key: Key) -> Iterator[Problem]:
@@ -137,7 +189,7 @@ def of_queue(state: State, key: Key) -> Iterator[Problem]:
     rows = state.standbys.of_volume(*key)
     if rows and all(row.state == WAITING and row.obstacle for row in rows):
         whys = "; ".join(f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows[:_NAMED])
-        yield Problem(STANDBYS_BLOCKED, f"no standby can take volume {_label(key)} ({whys})", "", "", *key)
+        yield Problem(STANDBYS_BLOCKED, f"no standby can take volume {label(key)} ({whys})", "", "", *key)
 
 
 # Nodes and plugins.
@@ -159,14 +211,15 @@ def _held_by(state: State, node_id: str) -> list[Key]:
 
 
 def _some_volumes(keys: Sequence[Key]) -> str:
-    names = ", ".join(map(_label, keys[:_NAMED])) + (", …" if len(keys) > _NAMED else "")
+    names = ", ".join(map(label, keys[:_NAMED])) + (", …" if len(keys) > _NAMED else "")
     return f"volume {names}" if len(keys) == 1 else f"{len(keys)} volumes ({names})"
 
 
 def _unreachable(state: State, volumes: Iterable[Volume]) -> Iterator[Problem]:
     for plugin_id, keys, why, node_id in unreachable.among(state, volumes):
         about = keys[0] if len(keys) == 1 else ("", "")
-        yield Problem(VOLUME_UNREACHABLE, f"no node can mount {_some_volumes(keys)}: {why}", node_id, plugin_id, *about)
+        text = f"no node can mount {_some_volumes(keys)}: {why}"
+        yield Problem(VOLUME_UNREACHABLE, text, node_id, plugin_id, *about, f"{plugin_id}/{node_id}", len(keys))
 
 
 def _node_down(state: State, id: str, held: Sequence[Key]) -> Problem:
@@ -229,7 +282,7 @@ def _way_to_list(state: State, mount: UnexpectedMount) -> str:
     )
 
 
-def _of_hosts(state: State) -> Iterator[Problem]:
+def of_hosts(state: State) -> Iterator[Problem]:
     """Yield the hosts that have mounts which they shouldn't have: unlisted ones, or those that a fence has taken."""
     for host in state.attachments.hosts:
         if host.unexpected:
@@ -260,10 +313,10 @@ def _of_attachment(state: State, row: Attachment, now: int, only: Key | None = N
     first = only or (row.namespace, row.volume_id)
     if is_stuck(row) and not _waits_for_its_service(state, row, now):
         why = row.error or next(claim.error for claim in row.claims if claim.error)
-        text = f"volume {_label(first)} ({row.external_id}) doesn't leave node {row.node_id}: {shortened(why, _SHOWN)}"
+        text = f"volume {label(first)} ({row.external_id}) doesn't leave node {row.node_id}: {shortened(why, _SHOWN)}"
         yield _about(state, UNMOUNT_STUCK, text, row, first)
     if (why := state.attachments.condition(row.key)) and not is_lost(state, row.node_id):
-        text = f"volume {_label(first)} is abnormal on node {row.node_id}, says its plugin: {why}"
+        text = f"volume {label(first)} is abnormal on node {row.node_id}, says its plugin: {why}"
         yield _about(state, VOLUME_ABNORMAL, text, row, first)
     told: set[Key] = set()
     for claim in row.claims:
@@ -297,13 +350,13 @@ def _of_claim(state: State, row: Attachment, claim: HostClaim, now: int) -> Prob
         return None
     place = f"on node {row.node_id}" + (f" at {claim.path}" if claim.path else "")
     if published:
-        text = f"volume {_label(key)} is mounted {place}, but doesn't work: {shortened(error, _SHOWN)}"
+        text = f"volume {label(key)} is mounted {place}, but doesn't work: {shortened(error, _SHOWN)}"
         return _about(state, MOUNT_BROKEN, text, row, key)
     if not error and _is_fresh(state, claim, now):
         return None
     silent = "it is still being attached" if row.state == ATTACHING else "its node agent hasn't reported the mount"
     why = waits(state, row) or shortened(error, _SHOWN) or silent
-    return _about(state, MOUNT_MISSING, f"volume {_label(key)} is claimed but not mounted {place}: {why}", row, key)
+    return _about(state, MOUNT_MISSING, f"volume {label(key)} is claimed but not mounted {place}: {why}", row, key)
 
 
 def _is_fresh(state: State, claim: HostClaim, now: int) -> bool:
@@ -329,19 +382,16 @@ def _unavailable(state: State, volume: HostVolume) -> Problem:
     """Word the problem of an unavailable host volume. Its `volume_id` stays empty, because programs would take that for
     the ID of a CSI volume."""
     text = (
-        f"host volume {_label((volume.namespace, volume.name))} ({volume.id}) is unavailable on node "
+        f"host volume {label((volume.namespace, volume.name))} ({volume.id}) is unavailable on node "
         f"{node_name(state, volume.node_id)}: keep its services from {shortened(volume.path, _SHOWN)} until it is back"
     )
-    return Problem(HOST_VOLUME_UNAVAILABLE, f"{text}; see volstore node wait on that node", volume.node_id)
+    return Problem(
+        HOST_VOLUME_UNAVAILABLE, f"{text}; see volstore node wait on that node", volume.node_id, subject=volume.id
+    )
 
 
 def _about(state: State, kind: str, text: str, row: Attachment, volume: Key) -> Problem:
     return Problem(kind, for_people(state, text), row.node_id, row.plugin_id, *volume)
-
-
-def _label(volume: Key) -> str:
-    namespace, id = volume
-    return id if namespace == DEFAULT_NAMESPACE else f"{namespace}/{id}"
 
 
 def _counted(number: int, thing: str) -> str:

@@ -10,19 +10,21 @@ from collections.abc import Iterator
 
 from volstore.common.text import command_line
 from volstore.core.attachments.operations import attaches
-from volstore.core.attachments.problems import Problem
 from volstore.core.backups import at_stake
 from volstore.core.failover import brakes, demand, devices, fencing
 from volstore.core.failover.brakes import paused
 from volstore.core.failover.rows import BROKEN, STALLED, STOPPED
 from volstore.core.failover.rules import can_execute, counted_hosts, needing_a_fence, too_many_silent
 from volstore.core.nodes.executors import can_call
+from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 from volstore.core.wording import fence_advice, for_people
 
-FAILOVER_PAUSED, FAILOVER_BLOCKED, FENCE_DEVICE = "failover-paused", "failover-blocked", "fence-device"
-DELETES_PAUSED = "deletes-paused"
+FAILOVER_PAUSED = declare("failover-paused", PROBLEM, "Automatic failover is paused.", IN_TEXT)
+FAILOVER_BLOCKED = declare("failover-blocked", PROBLEM, "Services wait for a fence that is held back.", IN_TEXT)
+FENCE_DEVICE = declare("fence-device", PROBLEM, "The next fence would fail.", IN_TEXT)
+DELETES_PAUSED = declare("deletes-paused", PROBLEM, "Pruning, the bin and clean-ups wait after a restore.", IN_TEXT)
 
 
 def of_failover(state: State) -> Iterator[Problem]:

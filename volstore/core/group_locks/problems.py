@@ -6,10 +6,11 @@ from collections.abc import Iterator
 
 from volstore.core.group_locks import granting
 from volstore.core.group_locks.rows import Ticket
+from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.core.state import State
 from volstore.core.wording import fence_advice, for_people, node_name
 
-LOCK_STUCK = "turn-stuck"
+LOCK_STUCK = declare("turn-stuck", PROBLEM, "A host doesn't finish its change of a shared volume group.", IN_TEXT)
 LONG_MINUTES = 2
 """After this many minutes, a group's lock is reported as stuck.
 
@@ -27,11 +28,11 @@ def obstacle(state: State, ticket: Ticket) -> str:
     return for_people(state, granting.unknown_holder(state))
 
 
-def of_group_locks(state: State, now: int) -> Iterator[tuple[str, str, str]]:
-    """Yield the kind, the text and the node of each problem. `now` is a date, in nanoseconds since 1970."""
+def of_group_locks(state: State, now: int) -> Iterator[Problem]:
+    """Yield a problem for each lock that is stuck. `now` is a date, in nanoseconds since 1970."""
     for ticket in state.tickets:
         if ticket.granted and (text := _why_stuck(state, ticket, now)):
-            yield LOCK_STUCK, text, ticket.node_id
+            yield Problem(LOCK_STUCK, text, ticket.node_id)
 
 
 def _why_stuck(state: State, ticket: Ticket, now: int) -> str:

@@ -13,10 +13,17 @@ from volstore.core.lifecycle import clean_ups, placement
 from volstore.core.lifecycle.kinds import job_kind, node_choice
 from volstore.core.lifecycle.rows import ASSIGNED, LEAKED, NEVER, SECOND, Disk, VolumeOperation, full_operation
 from volstore.core.nodes.executors import executors
+from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
-STORAGE_LEAKED, OPERATION_FAILS = "storage-leaked", "operation-fails"
+STORAGE_LEAKED = declare("storage-leaked", PROBLEM, "A failed operation may have left a disk behind.", IN_TEXT)
+OPERATION_FAILS = declare(
+    "operation-fails",
+    PROBLEM,
+    "An operation makes no progress.",
+    "Mend the cause, and the operation goes on by itself.",
+)
 FAILURES = 3
 """An operation is reported after this many failures in a row."""
 PENDING = 10
@@ -25,36 +32,33 @@ a half. ABORTED should mean "busy", but some drivers use it for every error that
 WAITED, RAN = 120 * SECOND, 3600 * SECOND
 """An operation is also reported if it has found no controller for `WAITED`, or has had no result for `RAN`."""
 
-Found = tuple[str, str, str, str, str, str]
-"""The fields of a `Problem`, in their order: kind, text, node ID, plugin ID, namespace and volume ID."""
 
-
-def of_all(state: State) -> Iterator[Found]:
+def of_all(state: State) -> Iterator[Problem]:
     lifecycle = state.lifecycle
     yield from _of(state, (*lifecycle.leaked(), *lifecycle.unfinished()), lifecycle.failing_expansions())
     for row in state.kept.failing():
         text = f"the bin can't destroy the disk of volume {row.volume.id}, and tries again later: {row.error}"
-        yield OPERATION_FAILS, text, "", row.volume.plugin_id, row.namespace, row.volume.id
+        yield Problem(OPERATION_FAILS, text, "", row.volume.plugin_id, row.namespace, row.volume.id)
 
 
-def of_one(state: State, volume: Volume) -> Iterator[Found]:
+def of_one(state: State, volume: Volume) -> Iterator[Problem]:
     disk = state.lifecycle.disk_of(volume)
     return _of(state, state.lifecycle.about(volume.namespace, volume.id), [disk] if disk and disk.expand_error else [])
 
 
-def _of(state: State, operations: Iterable[VolumeOperation], disks: Iterable[Disk]) -> Iterator[Found]:
+def _of(state: State, operations: Iterable[VolumeOperation], disks: Iterable[Disk]) -> Iterator[Problem]:
     for operation in operations:
         about = operation.plugin_id, operation.namespace, operation.volume_id
         if operation.state == LEAKED and not _is_listed(state, operation):
             dismiss = command_line("volume operation cancel", operation.id)
             remedy = f"look at it at the provider, remove it there if nobody needs it, then run {dismiss}"
-            yield STORAGE_LEAKED, f"volume {operation.volume_id}: {operation.error}; {remedy}", "", *about
+            yield Problem(STORAGE_LEAKED, f"volume {operation.volume_id}: {operation.error}; {remedy}", "", *about)
         elif not operation.ended and (why := _without_progress(state, operation)):
             text = f"operation {operation.id} ({operation.kind} of volume {operation.volume_id}) {why}"
-            yield OPERATION_FAILS, text, operation.executor, *about
+            yield Problem(OPERATION_FAILS, text, operation.executor, *about)
     for disk in disks:
         text = f"the disk of volume {disk.volume_id} has grown, but its file system hasn't: {disk.expand_error}"
-        yield OPERATION_FAILS, text, "", disk.plugin_id, disk.namespace, disk.volume_id
+        yield Problem(OPERATION_FAILS, text, "", disk.plugin_id, disk.namespace, disk.volume_id)
 
 
 def _is_listed(state: State, leak: VolumeOperation) -> bool:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from volstore.core.attachments.problems import Problem
+from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.core.refused.waiting import is_current
 from volstore.core.state import State
 from volstore.core.wording import node_name
 
-START_REFUSED = "start-refused"
+START_REFUSED = declare("start-refused", PROBLEM, "A container, a unit or fstab is refused its volume.", IN_TEXT)
 
 
 def of_refused_uses(state: State) -> Iterator[Problem]:

@@ -13,19 +13,26 @@ from typing import NamedTuple
 from volstore.common.text import command_line
 from volstore.core.lifecycle.lives import volume_on
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.core.replicas import condition, cures, demand, doubt
 from volstore.core.replicas.condition import BAD_DISK, CATCHING_UP, CURRENT, GONE, Condition
 from volstore.core.replicas.rows import ReplicatedDisk
-from volstore.core.standbys.problems import Found, label
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume, dated
 from volstore.core.wording import host_name, node_argument
 from volstore.protocol import replicas
 from volstore.protocol.volume_users import listed
 
-ONE_COPY, NO_COPY, COPIES_IN_DOUBT = "one-good-copy", "no-usable-copy", "copies-in-doubt"
-VOLUME_FROZEN, SPLIT_BRAIN, NEEDS_RESET = "volume-frozen", "split-brain", "copy-needs-reset"
-COPY_STUCK, COPY_LEFT_OVER = "copy-stuck", "copy-left-over"
+ONE_COPY = declare("one-good-copy", PROBLEM, "A replicated volume has only one current copy.", IN_TEXT)
+NO_COPY = declare("no-usable-copy", PROBLEM, "No copy of a replicated volume can be used.", IN_TEXT)
+COPIES_IN_DOUBT = declare("copies-in-doubt", PROBLEM, "After a restore, it isn't known which copy is newer.", IN_TEXT)
+VOLUME_FROZEN = declare("volume-frozen", PROBLEM, "A replicated volume holds all reads and writes.", IN_TEXT)
+SPLIT_BRAIN = declare("split-brain", PROBLEM, "Each copy has writes that the other lacks.", IN_TEXT)
+NEEDS_RESET = declare("copy-needs-reset", PROBLEM, "A copy's host must be reset.", IN_TEXT)
+COPY_STUCK = declare("copy-stuck", PROBLEM, "A host can't make a change to its copy.", IN_TEXT)
+COPY_LEFT_OVER = declare(
+    "copy-left-over", NOTICE, "A host has copies that the registry doesn't list.", IN_TEXT, is_warning=True
+)
 UNUSABLE = (NO_COPY, COPIES_IN_DOUBT, VOLUME_FROZEN, SPLIT_BRAIN)
 """A volume has at most one problem of these kinds, and can't be relied on while it does."""
 NEW_SECONDS = 120
@@ -48,8 +55,13 @@ class _Trouble(NamedTuple):
     node_id: str
     why: str
 
+    @property
+    def subject(self) -> str:
+        """The problem keeps its identity while volumes join it and leave it."""
+        return self.node_id or "both-copies"
 
-def of_all(state: State, now: int) -> Iterator[Found]:
+
+def of_all(state: State, now: int) -> Iterator[Problem]:
     """Yield the problems of all replicated disks. `now` is a date, in nanoseconds since 1970."""
     alike: dict[_Trouble, list[tuple[_Wording, int]]] = {}
     for disk in _troubled(state, now):
@@ -62,11 +74,11 @@ def of_all(state: State, now: int) -> Iterator[Found]:
         else:
             names = listed(sorted(disk.name for disk, _ in members))
             text = f"{len(members)} volumes ({names}) have {_VERDICTS[shared.kind]}: {shared.why}"
-            yield shared.kind, text, shared.node_id, "", "", ""
+            yield Problem(shared.kind, text, shared.node_id, subject=shared.subject, number=len(members))
     yield from _left_over(state)
 
 
-def of_one(state: State, volume: Volume, now: int) -> Iterator[Found]:
+def of_one(state: State, volume: Volume, now: int) -> Iterator[Problem]:
     row = state.replicas.of(volume)
     if row is not None and not is_being_made(state, row, volume, now):
         disk = _Wording(state, row, volume)
@@ -93,7 +105,7 @@ def _troubled(state: State, now: int) -> Iterator[_Wording]:
                 yield _Wording(state, row, volume, is_one_of_many=True)
 
 
-def _left_over(state: State) -> Iterator[Found]:
+def _left_over(state: State) -> Iterator[Problem]:
     known = {copy.id for row in state.replicas for copy in row.pair.copies} | state.replicas.retired.rows.keys()
     for report in state.replicas.reports:
         unlisted = [seen for seen in report.copies.values() if seen.fault == replicas.UNLISTED]
@@ -104,7 +116,7 @@ def _left_over(state: State) -> Iterator[Found]:
                 "that has them. To free their room, remove their logical volumes there with lvremove, after a reboot "
                 "if they are in use"
             )
-            yield COPY_LEFT_OVER, text, report.node_id, "", "", ""
+            yield Problem(COPY_LEFT_OVER, text, report.node_id)
 
 
 class _Wording:
@@ -124,9 +136,9 @@ class _Wording:
     def name(self) -> str:
         return label(self._key) + "".join(" in the bin" if kept.in_bin else " (kept)" for kept in self._kept[:1])
 
-    def problem(self, trouble: _Trouble) -> Found:
+    def problem(self, trouble: _Trouble) -> Problem:
         text = f"volume {self.name} has {_VERDICTS[trouble.kind]}: {trouble.why}"
-        return trouble.kind, text, trouble.node_id, "", *self._key
+        return Problem(trouble.kind, text, trouble.node_id, "", *self._key, trouble.subject)
 
     def troubles(self) -> Iterator[_Trouble]:
         worse, better = self._copies

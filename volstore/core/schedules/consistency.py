@@ -7,17 +7,23 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from volstore.core.lifecycle import lives
-from volstore.core.lifecycle.problems import Found
 from volstore.core.lifecycle.rows import is_inconsistent
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.problem import IN_TEXT, NOTICE, Problem, declare
 from volstore.core.schedules.rows import OFF, VolumeSchedule
 from volstore.core.state import State
 
-SNAPSHOTS_INCONSISTENT = "snapshots-inconsistent"
+SNAPSHOTS_INCONSISTENT = declare(
+    "snapshots-inconsistent",
+    NOTICE,
+    "The last three snapshots of a schedule are inconsistent.",
+    IN_TEXT,
+    is_warning=True,
+)
 _IN_A_ROW = 3
 
 
-def of_inconsistent_schedules(state: State, rows: Iterable[VolumeSchedule | None]) -> Iterator[Found]:
+def of_inconsistent_schedules(state: State, rows: Iterable[VolumeSchedule | None]) -> Iterator[Problem]:
     for row in rows:
         if row is None or row.schedule == OFF:
             continue
@@ -30,4 +36,4 @@ def of_inconsistent_schedules(state: State, rows: Iterable[VolumeSchedule | None
                 "changed during each copy: a database in them may be damaged. Keep the volume in an LVM thin pool, "
                 "or back it up with a pause: see `volstore volume backup schedule --help`"
             )
-            yield SNAPSHOTS_INCONSISTENT, text, "", "", row.namespace, row.volume_id
+            yield Problem(SNAPSHOTS_INCONSISTENT, text, "", "", row.namespace, row.volume_id)

@@ -17,9 +17,9 @@ from volstore.core.classes.use import volumes_of
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.kept.rows import REVERTED
 from volstore.core.lifecycle import lives, snapshots
-from volstore.core.lifecycle.problems import Found
 from volstore.core.lifecycle.rows import DONE, FAILED, SECOND, VolumeOperation, VolumeSnapshot, is_inconsistent
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.problem import PROBLEM, Problem, declare
 from volstore.core.rules import Refusal, short
 from volstore.core.schedules.giving import as_class, drop, own_schedule, store
 from volstore.core.schedules.rows import OFF, VolumeSchedule
@@ -200,11 +200,16 @@ def follow_restore(state: State) -> None:
 
 # Health.
 
-SCHEDULE_FAILS = "schedule-fails"
+SCHEDULE_FAILS = declare(
+    "schedule-fails",
+    PROBLEM,
+    "Scheduled snapshots fail or are late.",
+    "Mend the cause, and the schedule goes on by itself.",
+)
 
 
-def of_schedules(state: State, rows: Iterable[VolumeSchedule | None]) -> Iterator[Found]:
+def of_schedules(state: State, rows: Iterable[VolumeSchedule | None]) -> Iterator[Problem]:
     for row in rows:
         if row is not None and (why := trouble(state, row)):
             name = row.volume_id if row.namespace == DEFAULT_NAMESPACE else row.id
-            yield SCHEDULE_FAILS, f"the schedule of volume {name}: {why}", "", "", row.namespace, row.volume_id
+            yield Problem(SCHEDULE_FAILS, f"the schedule of volume {name}: {why}", "", "", row.namespace, row.volume_id)

@@ -8,29 +8,30 @@ from collections.abc import Collection, Iterable, Iterator
 
 from volstore.core.claims.rows import Claim
 from volstore.core.failover.rules import is_automatic
+from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
 from volstore.core.refused.waiting import could_mount, standing_by
 from volstore.core.replicas.cures import lacks_a_copy
 from volstore.core.standbys import queue
 from volstore.core.standbys.one_writer import writing_nodes
-from volstore.core.standbys.problems import HAND_OVER_SECONDS, NO_STANDBY, Found, label, set_manual
+from volstore.core.standbys.problems import HAND_OVER_SECONDS, NO_STANDBY, set_manual
 from volstore.core.standbys.rows import HOLDING
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import holder_words, node_name, users_behind
 from volstore.protocol.volume_users import CONTAINER, listed
 
-SEVERAL_WRITERS = "several-writers"
+SEVERAL_WRITERS = declare("several-writers", PROBLEM, "Two hosts write an automatic volume.", IN_TEXT)
 _SWARM_TASK = re.compile(r".+\.\d+\.[a-z0-9]{25}")
 """Swarm names the containers of a replicated service like this."""
 
 
-def of_automatic_volumes(state: State, now: int) -> Iterator[Found]:
+def of_automatic_volumes(state: State, now: int) -> Iterator[Problem]:
     """Yield the problems of all automatic volumes that are on hosts. `now` is a date, in nanoseconds since 1970."""
     if state.failover.volumes or state.classes:
         yield from of_some(state, sorted({key for row in state.attachments.rows for key in row.volumes}), now)
 
 
-def of_some(state: State, keys: Iterable[Key], now: int) -> Iterator[Found]:
+def of_some(state: State, keys: Iterable[Key], now: int) -> Iterator[Problem]:
     """Yield the problems of those of these volumes that are automatic."""
     waiting = standing_by(state)
     for key in keys:
@@ -42,7 +43,7 @@ def of_some(state: State, keys: Iterable[Key], now: int) -> Iterator[Found]:
                 f"volume {label(key)} is automatic, but the nodes {listed([node_name(state, id) for id in nodes])} "
                 f"write it: stop its users on all of them but one, or, if they shall share it: {set_manual(key)}"
             )
-            yield SEVERAL_WRITERS, text, "", "", *key
+            yield Problem(SEVERAL_WRITERS, text, "", "", *key)
         elif volume.write_claims:
             claim = min(volume.write_claims.values(), key=lambda claim: claim.taken_at)
             is_settled = abs(now - claim.taken_at) >= HAND_OVER_SECONDS * 10**9
@@ -52,7 +53,7 @@ def of_some(state: State, keys: Iterable[Key], now: int) -> Iterator[Found]:
                     f"nothing that could take it waits on another host: start the same service there too, or, if it "
                     f"needs no failover: {set_manual(key)}"
                 )
-                yield NO_STANDBY, text, claim.node_id, "", *key
+                yield Problem(NO_STANDBY, text, claim.node_id, "", *key)
 
 
 def _is_alone(state: State, volume: Volume, claim: Claim, waiting: Collection[str]) -> bool:

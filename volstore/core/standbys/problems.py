@@ -6,11 +6,12 @@ whenever a service is down for a reason that nobody thought of.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from volstore.common.text import command_line
 from volstore.core.failover.rules import is_automatic
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label, per_namespace
 from volstore.core.replicas.cures import fence_frees, lacks_a_copy
 from volstore.core.standbys import queue, sickness
 from volstore.core.standbys.rows import HOLDING, ReportedStandby, Service, Sickness, Standby, standing_of
@@ -20,24 +21,31 @@ from volstore.core.volumes.rows import Key
 from volstore.core.wording import fence_advice, node_name
 from volstore.protocol.volume_users import listed
 
-SERVICE_DOWN, SERVICE_FAILING, NO_STANDBY = "service-down", "service-failing", "no-standby"
-ADDRESS_SHARED, STANDBY_UNFIT = "address-shared", "standby-unfit"
+SERVICE_DOWN = declare("service-down", PROBLEM, "A service should run, and doesn't work.", IN_TEXT)
+SERVICE_FAILING = declare("service-failing", PROBLEM, "A service fails repeatedly.", IN_TEXT)
+NO_STANDBY = declare("no-standby", PROBLEM, "Nothing could take over an automatic volume.", IN_TEXT)
+ADDRESS_SHARED = declare("address-shared", PROBLEM, "Two services have one address.", IN_TEXT)
+STANDBY_UNFIT = declare(
+    "standby-unfit", PROBLEM, "A standby couldn't serve.", "Mend that on the standby's host, or stop the standby."
+)
+NO_FAILOVER = declare(
+    "no-failover",
+    NOTICE,
+    "A service wouldn't leave a dead host by itself.",
+    "Give the service a standby, and run `volstore volume failover {volume} automatic`.",
+)
 HAND_OVER_SECONDS = 30
 """How long a service may be without a holder, or take to start, before that is a problem."""
 
-Found = tuple[str, str, str, str, str, str]
-"""The fields of a `Problem`, in order. That class can't be imported here, because attachments/problems.py imports this
-module."""
 
-
-def of_services(state: State, now: int) -> Iterator[Found]:
+def of_services(state: State, now: int) -> Iterator[Problem]:
     """Yield the problems of all services. `now` is a date, in nanoseconds since 1970."""
     for service in state.standbys.services:
         yield from of_service(state, service.key, now)
     yield from _shared_addresses(state)
 
 
-def _shared_addresses(state: State) -> Iterator[Found]:
+def _shared_addresses(state: State) -> Iterator[Problem]:
     """Yield a problem for each IP address that several services have, because two hosts can then answer for it."""
     users: dict[str, set[Key]] = {}
     for row in state.standbys.rows:
@@ -49,11 +57,23 @@ def _shared_addresses(state: State) -> Iterator[Found]:
                 f"the services on the volumes {listed([label(key) for key in sorted(keys)])} have the same address "
                 f"{address}: give each its own --address, or make them one service with --volume"
             )
-            yield ADDRESS_SHARED, text, "", "", "", ""
+            yield Problem(ADDRESS_SHARED, text, subject=address)
 
 
-def label(key: Key) -> str:
-    return key[1] if key[0] == DEFAULT_NAMESPACE else "/".join(key)
+def without_failover(state: State, keys: Iterable[Key]) -> Iterator[Problem]:
+    """Yield notices for those of these volumes whose services would wait for a person if their hosts died."""
+
+    def is_manual(key: Key) -> bool:
+        first = state.standbys.queue_of(key)
+        is_served = bool(state.standbys.of_volume(*first))
+        return is_served and not any(is_automatic(state, volume) for volume in queue.volumes_of(state, first))
+
+    return per_namespace(
+        NO_FAILOVER,
+        filter(is_manual, keys),
+        "the service on {} wouldn't fail over, because its failover is manual",
+        "the services on {} wouldn't fail over, because their failover is manual",
+    )
 
 
 def set_manual(key: Key) -> str:
@@ -70,7 +90,7 @@ def is_being_stopped(state: State, key: Key, node_id: str, now: int) -> bool:
     return abs(now - service.since) < HAND_OVER_SECONDS * 10**9
 
 
-def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
+def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
     """Yield the problems of the service that uses this volume."""
     service = state.standbys.service(state.standbys.queue_of(key))
     if service is None:
@@ -83,36 +103,36 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Found]:
     if fails:
         host = node_name(state, service.failed_on)
         text = f"{name} has failed {failures} times in a row, last on node {host}: {service.failure}"
-        yield SERVICE_FAILING, f"{text}; see the log of volstore run there", service.failed_on, "", *key
+        yield Problem(SERVICE_FAILING, f"{text}; see the log of volstore run there", service.failed_on, "", *key)
     is_late = abs(now - service.since) >= HAND_OVER_SECONDS * 10**9
     if service.sickness is not None:
         why = _why_sick(state, service, service.sickness, automatic=automatic)
-        yield SERVICE_DOWN, f"{name} doesn't work {why}", service.sickness.node_id, "", *key
+        yield Problem(SERVICE_DOWN, f"{name} doesn't work {why}", service.sickness.node_id, "", *key)
     elif service.blocked_on:
         text = f"{name} doesn't start on node {node_name(state, service.blocked_on)}: {service.blocked}"
-        yield SERVICE_DOWN, f"{text}; see volstore mounts there", service.blocked_on, "", *key
+        yield Problem(SERVICE_DOWN, f"{text}; see volstore mounts there", service.blocked_on, "", *key)
     elif holder is not None and _is_down(state, holder.node_id):
         text = f"{name} was on node {node_name(state, holder.node_id)}, which is down: start that host again"
-        yield SERVICE_DOWN, text + _fence_advice(state, service, holder.node_id), holder.node_id, "", *key
+        yield Problem(SERVICE_DOWN, text + _fence_advice(state, service, holder.node_id), holder.node_id, "", *key)
     elif holder is not None and (why := standing_of(holder).obstacle or _why_unready(holder, now)):
         text = f"{name} doesn't work on node {node_name(state, holder.node_id)}: {why}"
-        yield SERVICE_DOWN, f"{text}; see the log of volstore run there", holder.node_id, "", *key
+        yield Problem(SERVICE_DOWN, f"{text}; see the log of volstore run there", holder.node_id, "", *key)
     elif failures and not fails and _is_recovering(service, rows, holder, now):
         text = f"{name} has failed on node {node_name(state, service.failed_on)}, and doesn't work again yet"
-        yield SERVICE_DOWN, f"{text}: {service.failure}", service.failed_on, "", *key
+        yield Problem(SERVICE_DOWN, f"{text}: {service.failure}", service.failed_on, "", *key)
     elif holder is None and rows and is_late and not fails and not all(row.obstacle for row in rows):
-        yield SERVICE_DOWN, f"{name} runs nowhere: {_why_waiting(state, service)}", "", "", *key
+        yield Problem(SERVICE_DOWN, f"{name} runs nowhere: {_why_waiting(state, service)}", "", "", *key)
     elif not rows and automatic and is_late and not queue.in_the_way_of(state, service.key):
         text = f"{name} runs nowhere: start volstore run on its hosts, or, if it shall stay off: {set_manual(key)}"
-        yield SERVICE_DOWN, text, "", "", *key
+        yield Problem(SERVICE_DOWN, text, "", "", *key)
     if automatic and holder is not None and queue.next_up(state, *service.key) is None:
         if not any(lacks_a_copy(state, volume) for volume in queue.volumes_of(state, service.key)):
-            yield NO_STANDBY, f"{name} can't fail over: {_why_alone(state, rows)}", holder.node_id, "", *key
+            yield Problem(NO_STANDBY, f"{name} can't fail over: {_why_alone(state, rows)}", holder.node_id, "", *key)
     elif holder is not None:
         for row in rows:
             if row is not holder and row.obstacle and row.obstacle == standing_of(row).obstacle:
                 text = f"{name} can't move to node {node_name(state, row.node_id)}: {row.obstacle}"
-                yield STANDBY_UNFIT, text, row.node_id, "", *key
+                yield Problem(STANDBY_UNFIT, text, row.node_id, "", *key)
 
 
 def _is_recovering(service: Service, rows: list[Standby], holder: Standby | None, now: int) -> bool:

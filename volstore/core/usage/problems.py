@@ -10,11 +10,11 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 
 from volstore.common.text import bytes_text, command_line
-from volstore.core.attachments.problems import Problem
 from volstore.core.facts.values import advice
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import VolumeSnapshot
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare
 from volstore.core.schedules.rows import OFF
 from volstore.core.schedules.running import NEWEST_KEPT
 from volstore.core.state import State
@@ -24,8 +24,17 @@ from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Volume
 from volstore.core.wording import node_name
 
-STORAGE_NEARLY_FULL, STORAGE_FULL = "storage-nearly-full", "storage-full"
-STORAGE_FAULT, STORAGE_UNMEASURED, DISK_GONE = "storage-fault", "storage-unmeasured", "disk-gone"
+STORAGE_NEARLY_FULL = declare("storage-nearly-full", NOTICE, "A storage is 80% full.", IN_TEXT, is_warning=True)
+STORAGE_FULL = declare("storage-full", PROBLEM, "A storage is 95% full.", IN_TEXT)
+STORAGE_FAULT = declare("storage-fault", PROBLEM, "A plugin finds a fault in its storage.", IN_TEXT)
+STORAGE_UNMEASURED = declare(
+    "storage-unmeasured",
+    NOTICE,
+    "A node can't measure its storage.",
+    "Check that node's way to the storage, and the plugin's log.",
+    is_warning=True,
+)
+DISK_GONE = declare("disk-gone", PROBLEM, "A volume's data is gone from its storage.", IN_TEXT)
 _NAMED = 3
 """How many nodes, namespaces or volumes one sentence names."""
 _LIMITS = {INODES: "inodes", POOL_METADATA: "thin pool's metadata", GROUP_METADATA: "metadata area"}
@@ -66,6 +75,10 @@ def _title(state: State, storage: storages.Storage) -> str:
     return f"{name} of plugin {storage.plugin_id}{place}"
 
 
+def _subject(storage: storages.Storage) -> str:
+    return f"{storage.plugin_id}/{storage.node_id}/{storage.name}"
+
+
 def _label(row: Volume | VolumeSnapshot) -> str:
     id = row.volume_id if isinstance(row, VolumeSnapshot) else row.id
     return id if row.namespace == DEFAULT_NAMESPACE else f"{row.namespace}/{id}"
@@ -94,7 +107,9 @@ def _faults(state: State, storage: storages.Storage) -> Iterator[Problem]:
         some = ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED} more" if names[_NAMED:] else "")
         seen = "" if storage.node_id else f", as seen from node{'s' * (len(nodes) > 1)} {some},"
         only = nodes[0] if len(nodes) == 1 else ""
-        yield Problem(kind, f"{_title(state, storage)}{seen} {text}", only, storage.plugin_id)
+        yield Problem(
+            kind, f"{_title(state, storage)}{seen} {text}", only, storage.plugin_id, subject=_subject(storage)
+        )
 
 
 def _disk_gone(state: State, volume: Volume, storage: storages.Storage) -> Problem:
@@ -123,7 +138,7 @@ def _fullness(state: State, storage: storages.Storage, may_read: Callable[[str],
         enlarge = f"To enlarge it, {limit.cure}" if limit.cure else ""
         text = ". ".join(filter(None, (f"{_title(state, storage)} {how}{what}, with {free} free", *ways, enlarge)))
         kind = STORAGE_FULL if limit.fullness >= FULL else STORAGE_NEARLY_FULL
-        yield Problem(kind, text, storage.node_id, storage.plugin_id)
+        yield Problem(kind, text, storage.node_id, storage.plugin_id, subject=_subject(storage))
 
 
 class _Ways:

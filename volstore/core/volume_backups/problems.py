@@ -7,9 +7,8 @@ from collections.abc import Iterator
 
 from volstore.common.units import format_duration, parse_duration
 from volstore.core.facts.values import facts_of
-from volstore.core.lifecycle.problems import Found
 from volstore.core.lifecycle.rows import SECOND
-from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, settings, upkeep
 from volstore.core.volume_backups.catalogue import advice
@@ -17,19 +16,35 @@ from volstore.core.volume_backups.rows import Plan, Repository, Saved
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.volume_facts import BACKUP_PAUSE, LONGEST_PAUSE, NEVER_PAUSE
 
-BACKUP_OLD, BACKUP_FAILS, BACKUP_DAMAGED = "backup-old", "backup-fails", "backup-damaged"
-BACKUP_EMPTY, BACKUPS_INCONSISTENT = "backup-empty", "backups-inconsistent"
+BACKUP_OLD = declare(
+    "backup-old",
+    PROBLEM,
+    "A volume has had no good backup for two periods.",
+    "Mend the cause, and run `volstore volume backup create {volume}`.",
+)
+BACKUP_FAILS = declare(
+    "backup-fails",
+    PROBLEM,
+    "A backup, its check or its pruning has failed.",
+    "Mend the cause, and wait for the next attempt. For a backup at once, run `volstore volume backup create "
+    "{volume}`.",
+)
+BACKUP_DAMAGED = declare("backup-damaged", PROBLEM, "A volume's backups are damaged.", IN_TEXT)
+BACKUP_EMPTY = declare("backup-empty", PROBLEM, "A volume's last backup is empty, unlike an earlier backup.", IN_TEXT)
+BACKUPS_INCONSISTENT = declare(
+    "backups-inconsistent", PROBLEM, "A volume's last three backups are inconsistent.", IN_TEXT
+)
 _GRACE = 10 * SECOND
 _IN_A_ROW = 3
 
 
-def of_all(state: State, now: int) -> Iterator[Found]:
+def of_all(state: State, now: int) -> Iterator[Problem]:
     """`now` is a date, in nanoseconds since 1970."""
     tables = state.volume_backups
     for target in tables.targets:
         if target.error and not catalogue.is_read(state, target):
             text = f"the backup target of namespace {target.namespace} can't be read: {target.error}"
-            yield BACKUP_FAILS, text, "", "", target.namespace, ""
+            yield Problem(BACKUP_FAILS, text, "", "", target.namespace)
     for plan in tables.plans:
         yield from _of_plan(state, plan, now)
     for repository in tables.repositories:
@@ -43,35 +58,31 @@ def _looks_fine(row: Repository) -> bool:
     return not (row.damage or row.error) and (last is None or (last.consistent and last.files > 0 and not last.leaving))
 
 
-def of_one(state: State, volume: Volume, now: int) -> Iterator[Found]:
+def of_one(state: State, volume: Volume, now: int) -> Iterator[Problem]:
     if (plan := state.volume_backups.plan_of(volume.namespace, volume.id)) is not None:
         yield from _of_plan(state, plan, now)
         for repository in catalogue.repositories_of(state, volume):
             yield from _of_repository(state, repository, volume)
 
 
-def _label(namespace: str, volume_id: str) -> str:
-    return volume_id if namespace == DEFAULT_NAMESPACE else f"{namespace}/{volume_id}"
-
-
-def _of_plan(state: State, plan: Plan, now: int) -> Iterator[Found]:
-    name, about = _label(plan.namespace, plan.volume_id), ("", "", plan.namespace, plan.volume_id)
+def _of_plan(state: State, plan: Plan, now: int) -> Iterator[Problem]:
+    name, about = label((plan.namespace, plan.volume_id)), ("", "", plan.namespace, plan.volume_id)
     if plan.is_uncovered:
         text = f"volume {name} has no recent backup in the target, because the target changed or backups were deleted"
         cure = f"Run {advice('create', plan.namespace, plan.volume_id)}, or wait for the schedule"
-        yield BACKUP_OLD, f"{text}. {f'The last backup failed: {plan.error}' if plan.error else cure}", *about
+        yield Problem(BACKUP_OLD, f"{text}. {f'The last backup failed: {plan.error}' if plan.error else cure}", *about)
     elif plan.every and plan.age(state.log_time, now) > 2 * plan.every + _GRACE:
         text = f"volume {name} has had no good backup for more than {format_duration(2 * plan.every / SECOND)}"
         why = plan.error or f"to see why, run {advice('create', plan.namespace, plan.volume_id)}"
-        yield BACKUP_OLD, f"{text}: {why}", *about
+        yield Problem(BACKUP_OLD, f"{text}: {why}", *about)
     # Without a schedule, there may never be a next backup to end the report.
     elif plan.error and (plan.every or state.log_time - plan.failed_at < settings.DAY):
-        yield BACKUP_FAILS, f"the last backup of volume {name} failed: {plan.error}", *about
+        yield Problem(BACKUP_FAILS, f"the last backup of volume {name} failed: {plan.error}", *about)
 
 
-def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iterator[Found]:
+def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iterator[Problem]:
     id = volume.id if volume is not None else row.volume_id
-    name, about = _label(row.namespace, id), ("", "", row.namespace, id)
+    name, about = label((row.namespace, id)), ("", "", row.namespace, id)
     if row.damage:
         address = f"{state.volume_backups.targets.rows[row.namespace].address}/{row.folder}"
         text = (
@@ -79,9 +90,9 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
             f"run {advice('check', row.namespace, id)}, or give them up with "
             f"{advice('delete --damaged', row.namespace, id)}"
         )
-        yield BACKUP_DAMAGED, text, *about
+        yield Problem(BACKUP_DAMAGED, text, *about)
     elif row.error:
-        yield BACKUP_FAILS, f"the backups of volume {name} couldn't be checked or pruned: {row.error}", *about
+        yield Problem(BACKUP_FAILS, f"the backups of volume {name} couldn't be checked or pruned: {row.error}", *about)
     if volume is None or row is not catalogue.present_repository(state, volume):
         return
     if upkeep.has_lost_its_files(row):
@@ -89,7 +100,7 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
             f"the last backup of volume {name} is empty and an earlier one isn't, so none is pruned. If the files "
             f"were meant to go, delete the earlier backups: see {advice('list', row.namespace, id)}"
         )
-        yield BACKUP_EMPTY, text, *about
+        yield Problem(BACKUP_EMPTY, text, *about)
     # An empty backup is consistent, but brings no database back.
     newest, pause = [saved for saved in row.staying if saved.files][-_IN_A_ROW:], settings.pause_of(state, volume)
     if newest and pause != NEVER_PAUSE and not any(saved.consistent for saved in newest):
@@ -98,7 +109,7 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
             f"{row.why_inconsistent.rstrip('.') or 'files changed while they were read'}. "
             f"{_cure(state, volume, newest[-1])}, or accept such backups with --pause {NEVER_PAUSE}"
         )
-        yield BACKUPS_INCONSISTENT, text, *about
+        yield Problem(BACKUPS_INCONSISTENT, text, *about)
 
 
 def _cure(state: State, volume: Volume, last: Saved) -> str:

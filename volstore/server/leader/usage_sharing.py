@@ -49,12 +49,13 @@ async def share(
     board: SharedBoard[Any, Any],
     ask: Callable[[bytes, float], Awaitable[bytes]],
     is_due: Callable[[], bool],
+    every: float = EVERY,
 ) -> None:
     """Exchange figures with the leader until cancelled. `is_due` returns whether there is a reason to: this server is a
     follower, and nodes may have something to report."""
     more = False
     while True:
-        await asyncio.sleep(0 if more else EVERY)
+        await asyncio.sleep(0 if more else every)
         more = False
         if is_due():
             question = subject.mark + msgspec.msgpack.encode(board.question(time.monotonic()))

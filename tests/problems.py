@@ -1,0 +1,27 @@
+"""Runs the list of checks on a bare state."""
+
+from __future__ import annotations
+
+from volstore.api.health import checks
+from volstore.api.health.flapping import Flapping
+from volstore.api.health.report import limited
+from volstore.core.usage.board import Board
+from volstore.core.usage.storage_board import StorageBoard
+
+
+def seen(state, flapping=None, **more):
+    return checks.Seen(state, Board(b""), StorageBoard(b""), flapping or Flapping(), **more)
+
+
+def of_registry(state, now):
+    """Yield the problems and warnings at this date."""
+    return filter(checks.is_detail, checks.of_cluster(seen(state, now=now)))
+
+
+def of_volume(state, volume, now):
+    return filter(checks.is_detail, checks.of_volume(seen(state, now=now), volume))
+
+
+def details(state, flapping=None):
+    """Return what health lists in `Details` now."""
+    return limited(state, filter(checks.is_detail, checks.of_cluster(seen(state, flapping))))

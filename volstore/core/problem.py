@@ -1,0 +1,107 @@
+"""What can be wrong: the type of a problem, and the declaration of each kind of problem.
+
+A kind is declared beside the check that finds it, and `volstore/api/health/checks.py` lists the checks. Problems are
+worked out when somebody asks and are never stored, so their texts may change. The names of the kinds are public.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator
+from typing import Final, Literal, NamedTuple
+
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.volumes.rows import Key
+from volstore.protocol.volume_users import listed
+
+Weight = Literal["problem", "notice"]
+PROBLEM: Final = "problem"
+"""A problem needs a person. It fails the check of health, and raises an alert."""
+NOTICE: Final = "notice"
+"""A notice states a risk that the owner may have chosen. It changes no exit code."""
+IN_TEXT = ""
+"""This stands for the cure of a kind whose check words a cure for each case, as a part of the problem's text."""
+_NAMED = 3
+
+
+class Kind(NamedTuple):
+    name: str
+    weight: Weight
+    meaning: str
+    cure: str
+    is_warning: bool
+
+
+KINDS: dict[str, Kind] = {}
+
+
+def declare(name: str, weight: Weight, meaning: str, cure: str, *, is_warning: bool = False) -> str:
+    """Declare a kind of problem, and return its name.
+
+    `meaning` is a sentence for the manual. `cure` says what to do, with each command between backticks. A command's
+    arguments may begin with {volume} or {node}, and its options may end with {namespace}; these are filled in and
+    quoted for the shell. A notice with `is_warning` is also listed where release 0.4.0 listed its warnings.
+    """
+    if name in KINDS:
+        raise ValueError(f"the kind of problem {name} is declared twice")
+    KINDS[name] = Kind(name, weight, meaning, cure, is_warning)
+    return name
+
+
+class Problem(NamedTuple):
+    """One problem or notice. `text` is for people. Programs decide by `kind`, and by the IDs of what it is about.
+
+    `subject` tells problems of one kind apart where those IDs don't. `number` is how many volumes, or other things, the
+    entry stands for.
+    """
+
+    kind: str
+    text: str
+    node_id: str = ""
+    plugin_id: str = ""
+    namespace: str = ""
+    volume_id: str = ""
+    subject: str = ""
+    number: int = 1
+
+    @property
+    def id(self) -> str:
+        """The identity, which is the same on all servers, and stays while the text changes. A volume's problem also
+        keeps its identity when the volume moves. Entries with the same identity describe the same trouble."""
+        if self.subject:
+            return f"{self.kind}/{self.subject}"
+        place = () if self.volume_id else (self.node_id, self.plugin_id)
+        return "/".join(filter(None, (self.kind, *place, self.namespace, self.volume_id)))
+
+    @property
+    def is_notice(self) -> bool:
+        return KINDS[self.kind].weight == NOTICE
+
+    @property
+    def cure(self) -> str:
+        """The declared cure with this problem's names in its commands, or "" if the text has the cure."""
+        where = [] if self.namespace in ("", DEFAULT_NAMESPACE) else [f"--namespace={self.namespace}"]
+        return KINDS[self.kind].cure.format(
+            namespace=shlex.quote(f"--namespace={self.namespace or DEFAULT_NAMESPACE}"),
+            volume=shlex.join([*where, "--", self.volume_id or "ID"]),
+            node=shlex.join(["--", self.node_id or "NODE"]),
+        )
+
+
+def label(key: Key) -> str:
+    """Name a volume for people."""
+    return key[1] if key[0] == DEFAULT_NAMESPACE else "/".join(key)
+
+
+def per_namespace(kind: str, volumes: Iterable[Key], one: str, many: str) -> Iterator[Problem]:
+    """Yield a single entry for all these volumes of each namespace, so that thousands of volumes stay readable.
+
+    `one` and `many` are the texts for one volume and for several. Their {} becomes "volume a" or "9 volumes (a, …)".
+    """
+    groups: dict[str, list[Key]] = {}
+    for key in volumes:
+        groups.setdefault(key[0], []).append(key)
+    for namespace, keys in sorted(groups.items()):
+        names = listed([label(key) for key in sorted(keys)[:_NAMED]], len(keys))
+        text = many.format(f"{len(keys)} volumes ({names})") if keys[1:] else one.format(f"volume {names}")
+        yield Problem(kind, text, "", "", namespace, "" if keys[1:] else keys[0][1], namespace, len(keys))

@@ -1,0 +1,78 @@
+"""Finds the volumes that backups don't protect. These are notices, because the owner may not need their data, or may
+save it by other means."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from volstore.core.problem import NOTICE, Problem, declare, per_namespace
+from volstore.core.state import State
+from volstore.core.volume_backups import catalogue, settings
+from volstore.core.volumes.rows import Key, Volume
+
+NO_TARGET = declare(
+    "no-backup-target",
+    NOTICE,
+    "A namespace has volumes, and no target for backups.",
+    "To choose a target, see `volstore volume backup setup --help`.",
+)
+NO_SCHEDULE = declare(
+    "no-backup-schedule",
+    NOTICE,
+    "A volume's scheduled backups are off.",
+    "For a backup each day, run `volstore volume backup schedule --every 24h --keep 30d {volume}`.",
+)
+NO_BACKUP = declare(
+    "no-backup",
+    NOTICE,
+    "A volume waits for its first scheduled backup.",
+    "Wait for the schedule, or run `volstore volume backup create {volume}`.",
+)
+IMPOSSIBLE = declare(
+    "backup-impossible",
+    NOTICE,
+    "A volume can be used as a block device, and so gets no backups.",
+    "Save the data by other means.",
+)
+LAST_INCONSISTENT = declare(
+    "last-backup-inconsistent",
+    NOTICE,
+    "Files changed while a volume's last backup read them.",
+    "If the volume has a database, allow a pause: see `volstore volume backup schedule --help`.",
+)
+_LACKS = {
+    NO_TARGET: "no backup, because no target is set up",
+    NO_SCHEDULE: "no schedule for backups",
+    NO_BACKUP: "no backup yet",
+    IMPOSSIBLE: "no backup, because volstore doesn't back up block devices",
+    LAST_INCONSISTENT: "an inconsistent last backup",
+}
+"""Each of these follows "volume db1 has"."""
+
+
+def of_volumes(state: State, volumes: Iterable[Volume]) -> Iterator[Problem]:
+    """Only a node agent makes backups, so the volumes of plugins that no node agent runs are left out."""
+    nodes = filter(None, (state.node(host.id) for host in state.attachments.hosts))
+    plugins = {plugin_id for node in nodes for plugin_id in node.node_plugins}
+    found: dict[str, list[Key]] = {kind: [] for kind in _LACKS}
+    for volume in volumes if plugins else ():
+        if volume.plugin_id in plugins and (kind := _risk(state, volume)):
+            found[kind].append((volume.namespace, volume.id))
+    for kind, lack in _LACKS.items():
+        yield from per_namespace(kind, found[kind], "{} has " + lack, "{} have " + lack)
+
+
+def _risk(state: State, volume: Volume) -> str:
+    """Return the kind of the volume's notice, or "" if it has none."""
+    if volume.namespace not in state.volume_backups.targets.rows:
+        return NO_TARGET
+    plan = state.volume_backups.plan_of(volume.namespace, volume.id)
+    if plan is None or not plan.every:
+        if not settings.has_files(volume):
+            return IMPOSSIBLE
+        return "" if settings.why_not_saved(state, volume) else NO_SCHEDULE
+    own = reversed(catalogue.repositories_of(state, volume))
+    last = next((saved for row in own for saved in reversed(row.backups) if not saved.leaving), None)
+    if last is None:
+        return NO_BACKUP
+    return "" if last.consistent else LAST_INCONSISTENT
