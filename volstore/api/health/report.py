@@ -29,7 +29,7 @@ class ServerHealthView(View):
     why: str
 
 
-class HealthView(View):
+class ClusterHealthView(View):
     """The cluster's health. It is `Healthy` if there is no problem, whatever the `Notices` say.
 
     `Details` has the problems, and those notices that are also warnings. `Problems` and `Warnings` have their texts,
@@ -46,10 +46,10 @@ class HealthView(View):
     warnings: list[str]
 
 
-def health_view(seen: Seen) -> HealthView:
+def health_view(seen: Seen) -> ClusterHealthView:
     found = limited(seen.state, of_cluster(seen))
     details = list(filter(is_detail, found))
-    return HealthView(
+    return ClusterHealthView(
         causes=causes_of(seen.state, details),
         details=[problem_view(problem) for problem in details],
         failure_tolerance=judge(seen.asked, seen.reports).tolerance if seen.asked else 0,
