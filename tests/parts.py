@@ -18,7 +18,7 @@ SLOW_FILES = {
     "api/common": "filters",
     "api/login": "login",
     "api/volumes": "lists register_forms",
-    "backup": "destinations pruning",
+    "backup": "destinations",
     "cli": "agent main",
     "cli/nomad": "import_nomad",
     "cli/operator": "operator",

@@ -347,3 +347,21 @@ def test_an_update_keeps_secrets_that_it_does_not_give() -> None:
     machine.done(RegisterVolumesV3((but(FULL, secrets={"password": "new"}),)))
     assert machine.volume("v").secrets == {"password": "new"}
     assert machine.do(RegisterVolumesV3((but(quiet, name="other"),))).status == 409
+
+
+@pytest.mark.parametrize("keeps", [True, False])
+@pytest.mark.parametrize("secrets", [{"password": "new"}, {}])
+def test_secrets_are_kept_only_on_request_and_if_none_are_given(keeps, secrets):
+    machine = registered(used=True)
+    machine.done(RegisterVolumes((but(FULL, secrets=secrets),), keep_secrets=keeps))
+    assert machine.volume("v").secrets == (FULL.secrets if keeps and not secrets else secrets)
+
+
+@pytest.mark.parametrize("ids", ["v", "vw", "wv", "uvw"])
+def test_a_volume_keeps_its_writer_in_a_batch_with_new_volumes(ids):
+    machine = registered(used=True)
+    before = machine.volume("v")
+    machine.done(RegisterVolumes(tuple(BARE if id == "v" else volume(id) for id in ids)))
+    after = machine.volume("v")
+    assert (list(after.write_claims), after.external_id, after.create_index) == (["a1"], "ext", before.create_index)
+    assert machine.state.volume_count() == len(ids)

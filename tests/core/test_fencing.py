@@ -1,0 +1,249 @@
+"""Each condition for a fence's beginning, its proof and its end, and each brake, at the present feature level."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.attachments.helpers import managed, report
+from tests.core.failover import KEY, answer, begin, begun, fence, fleet, holder
+from volstore.core.attachments.commands import FenceNode, ReportAttachments
+from volstore.core.attachments.rows import UnexpectedMount
+from volstore.core.backups.commands import NoteRecovery
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.failover import brakes, fencing
+from volstore.core.failover.commands import (
+    BeginFence,
+    DeleteFenceDevice,
+    PauseFailover,
+    ReportFence,
+    ReviewFence,
+    SetFailover,
+)
+from volstore.core.failover.host_commands import AwaitBoot, ReportAgent, RequestPowerOff
+from volstore.core.failover.rows import BROKEN, SHUT_DOWN, STOPPED
+from volstore.core.failover.rules import too_many_silent
+from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.store.levels import LEVEL
+from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
+
+DOWN, BACK = SetNodeStatus("a", "down"), SetNodeStatus("a", "ready")
+TWIN = PutFenceDevice("c", "fence_ipmilan", {"ip": "bmc-a"})
+SECOND = 10**9
+
+
+@pytest.fixture
+def machine():
+    machine = fleet()
+    machine.done(AdoptLevel(LEVEL))
+    machine.pass_(1)
+    return machine
+
+
+def reviewed(machine):
+    for _ in range(2):
+        machine.do(ReviewFence(fence(machine).id))
+    return fence(machine).state
+
+
+@pytest.mark.parametrize(
+    ("change", "why"),
+    [
+        (BACK, "isn't down"),
+        (FenceNode("a", True), "fenced already"),
+        (SetFailover(*KEY, "manual"), "no standby waits"),
+        (SetNodeStatus("b", "down"), "no standby waits"),
+        (DeleteFenceDevice("a"), "no fence device"),
+        (TWIN, "isn't used"),
+        (ReportAgent("a", STOPPED), "may still run"),
+        (ReportAgent("a", BROKEN), "may still run"),
+        (PauseFailover(True), "is paused"),
+        (SetNodeStatus("c", "down"), "can't run"),
+        (FenceNode("c", True, force=True), "can't run"),
+        (ReportAgent("c", BROKEN), "can't run"),
+        (managed("c", attaches=False), "can't run"),
+    ],
+)
+def test_no_fence_begins(machine, change, why):
+    machine.done(DOWN)
+    machine.done(change)
+    assert why in begin(machine, "c").text
+    assert not machine.state.failover.fences
+
+
+def test_no_fence_begins_if_the_node_was_heard_since_the_leader_decided(machine):
+    machine.done(DOWN)
+    late = BeginFence("a", machine.node("a").modify_index, "b")
+    machine.done(BACK)
+    machine.done(DOWN)
+    assert "has changed meanwhile" in machine.do(late).text
+
+
+@pytest.mark.parametrize("unanswered", [True, False])
+def test_only_one_host_is_switched_off_at_a_time(machine, unanswered):
+    begun(machine).done(RequestPowerOff("b"))
+    second = BeginFence("b", machine.node("b").modify_index, "c")
+    assert "comes first" in machine.do(second).text
+    answer(machine, "failed", unanswered=unanswered)
+    assert machine.do(second).status == (409 if unanswered else 200)
+
+
+@pytest.mark.parametrize("result", ["on", "failed", "unknown"])
+def test_only_off_frees_a_volume(machine, result):
+    answer(begun(machine), result)
+    assert (holder(machine), machine.state.attachments.host("a").fenced) == ("a", False)
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [[BACK], [BACK, DOWN], [TWIN], [PutFenceDevice("a", "fence_redfish")], [DeleteFenceDevice("a")], [NoteRecovery()]],
+)
+def test_an_off_does_not_count_after_a_change(machine, changes):
+    begun(machine)
+    for change in changes:
+        machine.done(change)
+    answer(machine)
+    assert (holder(machine), fence(machine).state) == ("a", "waiting")
+
+
+def test_an_off_does_not_count_if_the_host_has_read_of_the_attempt(machine):
+    report(begun(machine), "a", "a", staged=True)
+    answer(machine)
+    assert (holder(machine), fence(machine).state) == ("a", "waiting")
+
+
+def test_an_off_does_not_replace_an_operators_fence(machine):
+    begun(machine).done(FenceNode("a", True, "its disk is suspect"))
+    answer(machine)
+    assert (reviewed(machine), machine.state.attachments.host("a").reason) == ("cancelled", "its disk is suspect")
+
+
+def test_a_lease_outlasts_the_programs_and_its_end_is_no_proof(machine):
+    lease = fence(begun(machine)).lease_until - machine.state.log_time
+    assert lease - fencing.MARGIN > (OFF_SECONDS + 2 * STATUS_SECONDS) * SECOND
+    machine.pass_(lease / SECOND - 1)
+    assert reviewed(machine) == "running"
+    machine.pass_(1)
+    assert (reviewed(machine), answer(machine).status, holder(machine)) == ("waiting", 409, "a")
+    begin(machine)
+    assert (machine.do(ReportFence(fence(machine).id, 1, "off")).status, holder(machine)) == (409, "a")
+
+
+@pytest.mark.parametrize("falls_silent_first", [True, False])
+def test_a_host_that_was_heard_must_fall_silent_and_be_found_off_again(machine, falls_silent_first):
+    machine.done(RequestPowerOff("a"))
+    assert begin(machine).status == 200
+    if falls_silent_first:
+        machine.done(DOWN)
+    answer(machine)
+    assert (holder(machine), reviewed(machine)) == ("a", "waiting")
+    if not falls_silent_first:
+        assert "isn't down" in begin(machine).text
+    answer(begun(machine))
+    assert (holder(machine), machine.state.failover.notes_of("a").request) == ("", "")
+    assert brakes.of_host(machine.state, "b", machine.state.log_time) == ""
+
+
+@pytest.mark.parametrize("change", ["boot", "withdrawal"])
+def test_a_requested_attempt_is_called_off(machine, change):
+    machine.done(RequestPowerOff("a"))
+    begin(machine)
+    assert not fencing.outdated(machine.state, fence(machine))
+    if change == "boot":
+        report(machine, "a", boot="next")
+    else:
+        machine.done(RequestPowerOff("a", on=False))
+    assert fencing.outdated(machine.state, fence(machine))
+
+
+def test_the_off_of_one_device_says_nothing_about_its_successor(machine):
+    assert not fencing.has_cut(begun(machine).state, "a")
+    machine.done(BACK)
+    answer(machine)
+    assert fencing.has_cut(machine.state, "a")
+    machine.done(PutFenceDevice("a", "fence_redfish"))
+    assert not fencing.has_cut(machine.state, "a")
+
+
+@pytest.mark.parametrize("flaw", ["same boot", "old work", "unknown work", "staged", "other mount"])
+def test_a_fence_lifts_only_after_a_clean_report_of_a_new_boot(machine, flaw):
+    answer(begun(machine))
+    index = machine.state.index + {"old work": -1, "unknown work": 99}.get(flaw, 0)
+    machine.done(BACK)
+    if flaw == "other mount":
+        machine.done(ReportAttachments("a", "next", index, (), (UnexpectedMount("/mnt", "p", "ext-w", ""),)))
+    else:
+        report(machine, "a", boot="boot" if flaw == "same boot" else "next", index=index, staged=flaw == "staged")
+    assert (reviewed(machine), machine.state.attachments.host("a").fenced) == ("off", True)
+    report(machine, "a", boot="next")
+    assert (reviewed(machine), machine.state.attachments.host("a").fenced) == ("lifted", False)
+
+
+@pytest.mark.parametrize("doubt", ["this attempt", "earlier attempt", "lost executor"])
+def test_a_fence_stays_while_an_unanswered_program_may_cut_the_power(machine, doubt):
+    machine.done(DOWN)
+    begin(machine, "c")
+    until = fence(machine).lease_until
+    if doubt == "earlier attempt":
+        answer(machine, "failed", unanswered=True)
+    if doubt != "this attempt":
+        machine.done(SetNodeStatus("c", "down"))
+        assert begin(machine).status == 200
+    answer(machine, unanswered=doubt == "this attempt")
+    report(machine, "a", boot="next")
+    assert (holder(machine), reviewed(machine)) == ("", "off")
+    machine.pass_((until - machine.state.log_time) / SECOND)
+    assert reviewed(machine) == "lifted"
+
+
+# The brakes
+
+
+@pytest.mark.parametrize(("hosts", "most"), [(2, 1), (3, 1), (5, 1), (6, 2), (8, 2), (9, 3)])
+def test_one_host_or_a_third_of_them_may_be_silent(hosts, most):
+    assert not too_many_silent(most, hosts)
+    assert too_many_silent(most + 1, hosts)
+
+
+@pytest.mark.parametrize("excuse", [ReportAgent("c", STOPPED), ReportAgent("c", SHUT_DOWN), FenceNode("c", True)])
+def test_a_host_that_is_known_to_be_off_is_not_silent(machine, excuse):
+    machine.done(DOWN)
+    machine.done(SetNodeStatus("c", "down"))
+    assert brakes.many_silent(machine.state)
+    machine.done(excuse)
+    assert not brakes.many_silent(machine.state)
+
+
+def assert_holds_for(machine, node_id, seconds):
+    """A brake holds for so long, or until failover is resumed."""
+    end = machine.state.log_time + seconds * SECOND
+    assert brakes.of_host(machine.state, node_id, end - 1)
+    assert not brakes.of_host(machine.state, node_id, end)
+    machine.done(PauseFailover(False))
+    assert not brakes.of_host(machine.state, node_id, end - 1)
+
+
+def test_a_host_gets_time_to_boot(machine):
+    machine.done(AwaitBoot(("a",)))
+    assert_holds_for(machine, "a", 300)
+
+
+@pytest.mark.parametrize(("hosts", "most"), [(3, 1), (4, 1), (5, 2), (7, 2), (8, 3)])
+def test_fences_switch_off_about_a_third_of_the_hosts_in_an_hour(machine, hosts, most):
+    for number in range(3, hosts):
+        machine.done(managed(f"n{number}", attaches=False))
+    answer(begun(machine))
+    for number in range(1, most):
+        assert not brakes.of_host(machine.state, "b", machine.state.log_time)
+        machine.state.failover.put_fence(replace(fence(machine), id=f"other-{number}", node_id=f"n{number + 2}"))
+    assert_holds_for(machine, "b", 3600)
+
+
+def test_one_host_is_switched_off_three_times_in_an_hour(machine):
+    answer(begun(machine))
+    report(machine, "a", boot="next")
+    assert reviewed(machine) == "lifted"
+    for id in ("second", "third"):
+        assert not brakes.of_host(machine.state, "a", machine.state.log_time)
+        machine.state.failover.put_fence(replace(fence(machine), id=id))
+    assert not brakes.of_host(machine.state, "b", machine.state.log_time)
+    assert_holds_for(machine, "a", 3600)

@@ -1,0 +1,93 @@
+"""Which backups have expired, and what keeps them from being pruned."""
+
+import pytest
+from msgspec.structs import replace
+
+from volstore.core.lifecycle.commands import CancelVolumeOperation
+from volstore.core.volume_backups import catalogue, upkeep
+from volstore.core.volume_backups.commands import CheckBackups, CreateFromBackup, DeleteBackups
+from volstore.core.volume_backups.rows import Repository, Saved
+
+
+def repository(kinds):
+    """One backup for each letter, ten apart in log time: good, inconsistent, empty or leaving. The dates are wrong."""
+    same = {"volume": "v", "volume_class": "", "capacity": 0, "backup_pause": "", "size": 1}
+    backups = (
+        Saved(
+            id=str(n),
+            time=99 - n,
+            listed_at=10 * n,
+            files=int(kind != "e"),
+            consistent=kind != "i",
+            leaving=kind == "l",
+            **same,
+        )
+        for n, kind in enumerate(kinds)
+    )
+    return Repository(namespace="default", folder="v-0a", volume_id="v", edition=1, backups=tuple(backups))
+
+
+@pytest.mark.parametrize(
+    ("kinds", "keep", "expired"),
+    [
+        ("", 1, ""),
+        ("ggg", 1, ""),
+        ("gggggg", 1, "012"),
+        ("gggggg", 39, "01"),
+        ("gggggg", 40, "0"),
+        ("gggggg", 0, ""),
+        ("ggggll", 1, "0"),
+        ("ggggll", 30, ""),
+        ("ggggiiii", 1, "04"),
+        ("ggggeeei", 1, "04"),
+        ("iiiieeei", 1, "014"),
+        ("eeeee", 1, "01"),
+        ("ggggge", 1, ""),
+        ("gggggel", 1, ""),
+        ("geeeee", 1, ""),
+    ],
+)
+def test_a_backup_expires_only_if_it_is_old_and_three_as_good_are_newer(kinds, keep, expired):
+    assert "".join(saved.id for saved in upkeep.expired(repository(kinds), keep)) == expired
+    assert upkeep.expired(replace(repository(kinds), damage="a pack is missing"), keep) == []
+
+
+def the_repository(fleet):
+    (row,) = catalogue.repositories_of(fleet.state, fleet.volume("v"))
+    return row
+
+
+def test_a_backup_that_is_being_restored_is_not_pruned(fleet):
+    names = []
+    for content in "abcde":
+        names.append(fleet.save(content))
+        fleet.pass_(10)
+    fleet.done(CreateFromBackup("default", "w", names[0]))
+    upkeep.prune(fleet.state, the_repository(fleet), keep=1)
+    fleet.live()
+    assert (fleet.read("w"), fleet.saved_contents()) == ("a", [*"acde"])
+
+
+def test_a_check_prunes_nothing(fleet):
+    for content in "abcde":
+        fleet.save(content)
+        fleet.pass_(10)
+    fleet.finish(CheckBackups("default", "v"))
+    assert fleet.saved_contents() == [*"abcde"]
+
+
+def test_a_backup_stays_off_the_list_while_any_delete_may_have_harmed_it(fleet):
+    fleet.save("data")
+    running, waiting = (fleet.begun(DeleteBackups("default", "v")) for _ in range(2))
+    fleet.done(CancelVolumeOperation(waiting))
+    assert fleet.listed() == []
+    fleet.fail(running, "FAILED_PRECONDITION")
+    assert (fleet.listed(), fleet.problems()) == ([], ["backup-fails", "backup-old"])
+
+
+def test_the_weekly_checks_read_every_part_and_all_of_a_damaged_repository():
+    def subset(**fields):
+        return upkeep.check_job(replace(repository("g"), **fields), scheduled=True).parameters["subset"]
+
+    assert [subset(checks=n) for n in range(9)] == [f"{n}/8" for n in (*range(1, 9), 1)]
+    assert subset(damage="a pack is missing") == ""

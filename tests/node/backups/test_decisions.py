@@ -1,0 +1,232 @@
+"""Which snapshots count as backups, what a prune removes, and what a backup's record says. restic isn't needed."""
+
+import contextlib
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from volstore.node.backups import jobs, top_directory
+from volstore.node.backups.listing import DATA_TAG, RECORD_TAG, Listing, Record, Snapshot, tags_of
+from volstore.node.backups.repository import Repository
+from volstore.node.backups.restic import FAILED, INCOMPLETE, Output, ResticFailed
+from volstore.node.backups.top_directory import TopDirectory
+from volstore.node.lifecycle.jobs import JobFailed
+from volstore.node.moments.access import Yielded
+from volstore.node.moments.passes import PAUSED, SNAPSHOT, UNCHANGED, Pass, Reading
+from volstore.protocol.backup_jobs import Backup, Check, Prune, Restore, Save, Source
+
+A, B, C, NEW = (letter * 64 for letter in "abce")
+NOW, DAY = datetime(2020, 1, 1, tzinfo=UTC), 1440
+WHERE = {"target": "rest:unused", "namespace": "default", "folder": "db-0a"}
+JOB, TOP = SimpleNamespace(id="job", progress=None), TopDirectory(0, 0, "755")
+FULL = "no space left on device"
+
+
+def backup(id, **changes):
+    return replace(Backup(id=id, time=5, source=Source(volume="db"), size=7, files=2, consistent=True), **changes)
+
+
+def snapshot(id, *tags, minutes=DAY):
+    return Snapshot(id, NOW - timedelta(minutes=minutes), tags)
+
+
+def data(id, **age):
+    return snapshot(id, DATA_TAG, **age)
+
+
+def record(id, **age):
+    return snapshot(f"record-{id[0]}", RECORD_TAG, *tags_of(backup(id)), **age)
+
+
+def test_a_good_backup_has_both_its_data_and_its_record():
+    listing = Listing([record(A, minutes=1), data(A), data(B), record(B), data(C), record(NEW)])
+    assert list(listing.good.items()) == [(B, backup(B)), (A, backup(A))]
+    assert listing.records == {A: "record-a", B: "record-b"}
+
+
+@pytest.mark.parametrize("consistent", [True, False])
+def test_a_record_says_the_same_when_it_is_read_back(consistent):
+    made = backup(A, consistent=consistent, files=0, source=Source(volume="a,b=c.%41", capacity=9))
+    tags = ",".join(tags_of(made)).split(",")  # restic splits tags at commas.
+    assert Listing([data(A), snapshot("record", RECORD_TAG, *tags)]).good == {A: made}
+    assert Listing([data(A), snapshot("no record", *tags)]).good == {}
+
+
+@pytest.mark.parametrize(("minutes", "leftovers"), [(61, [B, "record-c"]), (59, []), (-DAY, [])])
+def test_only_old_halves_of_our_own_backups_are_leftovers(minutes, leftovers):
+    of_people = snapshot("by hand"), snapshot("same tag", RECORD_TAG, "size=large")
+    snapshots = data(A), record(A), *of_people, data(B, minutes=minutes), record(C, minutes=minutes)
+    assert sorted(Listing(snapshots).leftovers(NOW)) == leftovers
+    assert Listing(snapshots, is_complete=False).leftovers(NOW) == []
+
+
+class Site:
+    """Stands in for restic, its target, and the volume. The backups A and B are good, and C is a leftover."""
+
+    repository = place = WHERE["target"]
+
+    def __init__(self, folder):
+        self.snapshots, self.commands = [data(A), record(A), data(B), record(B), data(C)], []
+        self.failures, self.warnings, self.is_append_only = {}, [], False
+        self.reading, self.forces, self.folder = Reading(None, UNCHANGED), [False], folder
+        self.jobs = jobs.BackupJobs(self, folder, "a")
+
+    async def run(self, verb, *arguments, **how):
+        self.commands.append((verb, *arguments))
+        if verb in self.failures:
+            code, complaint = self.failures[verb]
+            raise ResticFailed(complaint, code, Output(complaints=[complaint]))
+        if verb == "forget" and not self.is_append_only:
+            self.snapshots = [one for one in self.snapshots if one.id not in arguments]
+        if verb == "backup":
+            tags = [word.removeprefix("--tag=") for word in arguments if word.startswith("--tag=")]
+            self.snapshots.append(made := snapshot(NEW if DATA_TAG in tags else "record-e", *tags))
+            counts = {"total_bytes_processed": 7, "total_files_processed": 2, "files_new": 0, "files_changed": 0}
+            return Output(summary={"snapshot_id": made.id, **counts})
+        shown = {"snapshots": [self.snapshots], "dump": [Record(backup(A), TOP, {})]}.get(verb, [])
+        return Output(lines=[msgspec.json.encode(one).decode() for one in shown], complaints=self.warnings)
+
+    def words(self, lines):
+        return " ".join(lines)
+
+    def ran(self, verb):
+        return [command[1:] for command in self.commands if command[0] == verb]
+
+    async def open(self, folder):
+        return Repository(self), await Repository(self).look()
+
+    async def open_for_backup(self, entry, *, may_create):
+        assert not may_create
+        return await self.open(entry.folder)
+
+    async def read(self, namespace, volume, one_pass, *, pause_seconds):
+        result = None
+        for force in self.forces:
+            result = await one_pass(Pass("/volume", result, force))
+        if self.reading is None:
+            raise Yielded
+        return Reading(**vars(self.reading) | {"result": result})
+
+    @contextlib.asynccontextmanager
+    async def held(self, namespace, volume):
+        yield str(self.folder)
+
+    def save(self, **fields):
+        return self.jobs._save(JOB, self, Save(**WHERE, source=Source(volume="db"), definition={}, **fields))
+
+    def prune(self, *ids, known=(A, B)):
+        return jobs._prune(JOB, self, Prune(**WHERE, forget=ids, known=known))
+
+    def restore(self, id):
+        return self.jobs._restore(JOB, self, Restore(**WHERE, id=id, mount="new"))
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    async def top(*_):
+        return TOP
+
+    monkeypatch.setattr(top_directory, "read", top)
+    monkeypatch.setattr(top_directory, "write", top)
+    return Site(tmp_path)
+
+
+@pytest.mark.parametrize("how", [SNAPSHOT, UNCHANGED, PAUSED, ""])
+@pytest.mark.parametrize("may_be_parent", [True, False])
+async def test_only_a_backup_of_one_moment_is_consistent(site, how, may_be_parent):
+    site.reading = Reading(None, how, "it changed", may_be_parent=may_be_parent)
+    report = await site.save(known=(A, C))
+    assert Listing(site.snapshots).good[NEW] == report.made == backup(NEW, time=report.made.time, consistent=how != "")
+    assert (report.why_inconsistent, report.may_be_parent) == ("" if how else "it changed", may_be_parent)
+    assert (report.gone, report.unknown) == ((C,), (backup(B),))
+
+
+@pytest.mark.parametrize(
+    ("given", "forces", "parents"),
+    [
+        ({"parent": A}, [False], [A]),
+        ({"parent": C}, [False], [""]),
+        ({"parent": A, "force": True}, [False, False], ["", NEW]),
+        ({"parent": A}, [True, True], ["", ""]),
+    ],
+)
+async def test_a_pass_skips_only_the_files_of_a_parent_that_it_can_trust(site, given, forces, parents):
+    site.forces = forces
+    await site.save(**given)
+    for arguments, parent in zip(site.ran("backup")[:-1], parents, strict=True):
+        assert (f"--parent={parent}" if parent else "--force") in arguments
+
+
+async def test_a_backup_that_has_lost_its_volume_gets_no_record(site):
+    site.reading = None
+    with pytest.raises(Yielded):
+        await site.save()
+    assert list(Listing(site.snapshots).good) == [A, B]
+
+
+@pytest.mark.parametrize(
+    ("failure", "known", "warnings", "frees"),
+    [
+        ((FAILED, FULL), (A, B), [], True),
+        ((FAILED, FULL), (A, B, C), [], False),
+        ((FAILED, FULL), (A, B), ["Ignoring a snapshot"], False),
+        ((INCOMPLETE, "permission denied"), (A, B), [], False),
+    ],
+)
+async def test_a_failed_backup_frees_room_only_if_it_sees_all_backups(site, failure, known, warnings, frees):
+    site.failures, site.warnings = {"backup": failure}, warnings
+    with pytest.raises(ResticFailed):
+        await site.save(known=known)
+    assert (len(site.ran("backup")), bool(site.ran("prune")), site.ran("forget")) == (1, frees, [])
+
+
+async def test_a_prune_removes_the_named_backup_and_the_leftovers(site):
+    report = await site.prune(A, NEW, known=(A, B, NEW))
+    assert (report.gone, site.snapshots) == ((A, NEW), [data(B), record(B)])
+    assert (site.ran("forget")[0][:2], len(site.ran("prune"))) == (("record-a", A), 1)
+
+
+async def test_a_prune_that_misses_a_listed_backup_spares_all_other_data(site):
+    await site.prune(A, known=(A, B, C))
+    assert (site.snapshots, site.ran("prune")) == ([data(B), record(B), data(C)], [])
+
+
+async def test_a_prune_that_can_not_read_a_snapshot_takes_nothing_for_a_leftover(site):
+    site.warnings = ["Ignoring a snapshot"]
+    await site.prune(A)
+    assert site.snapshots == [data(B), record(B), data(C)]
+
+
+async def test_backups_stay_listed_in_an_append_only_target(site):
+    site.is_append_only = True
+    assert ((await site.prune(A)).gone, site.ran("prune")) == ((), [])
+
+
+async def test_a_full_target_refuses_a_prune_only_if_the_backups_are_still_whole(site):
+    site.failures = {"forget": (FAILED, FULL)}
+    assert "needs a few MiB" in (await site.prune(A, B)).refusal
+    site.failures = {"prune": (FAILED, FULL)}
+    with pytest.raises(ResticFailed):
+        await site.prune(A)
+
+
+@pytest.mark.parametrize(("subset", "flag"), [("", "--read-data"), ("3/8", "--read-data-subset=3/8")])
+async def test_a_check_reads_data_and_reports_damage(site, subset, flag):
+    assert not (await jobs._check(JOB, site, Check(**WHERE, subset=subset))).damage
+    assert flag in site.ran("check")[0]
+    site.failures = {"check": (FAILED, "ciphertext verification failed")}
+    assert (await jobs._check(JOB, site, Check(**WHERE, subset=subset))).damage
+
+
+async def test_a_restore_needs_a_good_backup_and_an_empty_volume(site):
+    assert "has lost the backup" in (await site.restore(C)).damage
+    (older := site.folder / "older data").touch()
+    with pytest.raises(JobFailed, match="overwrites nothing"):
+        await site.restore(A)
+    assert site.ran("restore") == []
+    older.unlink()
+    assert not (await site.restore(A)).damage
+    assert {A, "--verify", "record-a"} <= {*site.ran("restore")[0], *site.ran("dump")[0]}
