@@ -16,7 +16,7 @@ from volstore.core.store.levels import LEVEL
 
 HERE = Path(__file__).parents[2]
 
-FIRST_RELEASE, LAST_RELEASE = "a31797f", "91cd7c68"
+FIRST_RELEASE, LAST_RELEASE = "a31797f", "9c88811d"
 
 _OFTEN = {"cluster/member/applier.py": [("MARK_EVERY = 1024", "MARK_EVERY = 16")]}
 """Members compare their states every few entries: a difference between builds can't hide in a short test."""

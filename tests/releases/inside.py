@@ -35,6 +35,12 @@ def module_of(name):
     return importlib.import_module(module)
 
 
+def feature_level():
+    """The first release had no module of levels."""
+    found = [name for name in modules_with(r"^LEVEL = ", "volstore") if name.endswith(".levels")]
+    return importlib.import_module(found[0]).LEVEL if found else 1
+
+
 def command_kinds():
     """The commands of the log, by their tags."""
     module_of("Fsm")
@@ -346,6 +352,49 @@ def node_files(directory):
     json.dump({"id": identity.id, "secret": identity.secret, "records": msgspec.to_builtins(written)}, sys.stdout)
 
 
+def replica_files(directory):
+    """Write the files that a host keeps beside a replicated copy, and print what `read_replica_files` finds in them."""
+    from volstore.formats.toml import toml
+    from volstore.node.reconcile.paths import VolumeKey
+    from volstore.plugins.replicated.settings import Settings
+    from volstore.protocol.replica_notes import Link, Note
+    from volstore.protocol.replicas import Copy, Pair
+
+    folder = Path(directory)
+    copies = Copy("c1", "n1", "pool1", "192.0.2.1", "current"), Copy("c2", "n2", "pool2", "2001:db8::2", "behind")
+    store = module_of("PairStore").PairStore(folder / "pairs")
+    store.store(VolumeKey("replicated", "new"), Pair(copies, blank=True))
+    for name, epochs in (("in-first-slot", 2), ("in-second-slot", 3)):
+        for epoch in range(1, epochs + 1):
+            store.store(VolumeKey("replicated", name), Pair(copies, epoch, "c1", "c2", "c1", "c2"))
+        store.note_holes(VolumeKey("replicated", name), possible=False)
+    link = Link("ipv4:192.0.2.1:7800", "ipv4:192.0.2.2:7800", "c2")
+    note = Note(minor=7800, copy_id="c1", content="ext4", state="serving", frozen=True, cut_off=True, link=link)
+    importlib.import_module("volstore.node.replicas.notes").Notes(folder / "notes").write("new", note)
+    settings = Settings(address="192.0.2.1", group="copies", pool="pool1", file="/var/lib/pool")
+    (folder / "replicated.toml").write_bytes(toml("", msgspec.to_builtins(settings)))
+    read_replica_files(directory)
+
+
+def read_replica_files(directory):
+    """Print the content of those files, and the names under which the plugin looks for a copy in its pool."""
+    from volstore.node.replicas.notes import Notes
+    from volstore.plugins.replicated import names, settings
+
+    folder = Path(directory)
+    store = module_of("PairStore").PairStore(folder / "pairs")
+    found = {
+        "pairs": {
+            key.external_id: [key, key.hash, pair, store.may_have_holes(key)] for key, pair in store.pairs.items()
+        },
+        "notes": Notes(folder / "notes").all,
+        "settings": settings.load(folder / "replicated.toml"),
+        "logical volumes": names.names_of(names.volume_id_for("Größe-1"), "c1"),
+    }
+    sys.stdout.buffer.write(msgspec.json.encode(found))
+
+
 if __name__ == "__main__":
-    programs = {one.__name__: one for one in (serve, serve_story, surface, lists, histories, node_files)}
+    functions = (serve, serve_story, surface, lists, histories, node_files, replica_files, read_replica_files)
+    programs = {one.__name__: one for one in functions}
     sys.exit(programs[sys.argv[1]](*sys.argv[2:]))

@@ -9,6 +9,8 @@ story.tar.xz      a plain and an encrypted data directory and backup with every 
                   digest after each command and the release's answers to reads
 histories.xz      short lists of commands from the release's own tests, with their outcomes, digests and states
 files.tar.xz      a node agent's state directory, and a contexts file
+replicas.tar.xz   the files that a host keeps beside a replicated copy
+backups.tar.xz    a target with backups of volumes, its password, and the files of each backup (backup_target.py)
 
 An archive with the layout of story.tar.xz may be added beside it, as requests.tar.xz is: clients wrote that over HTTP.
 """
@@ -21,7 +23,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.releases import surface, trees
+from tests.releases import backup_target, surface, trees
 
 FLAGS = ["--name", "s1", "--cluster-id", "recorded", "--raft-advertise", "127.0.0.1:1", "--acl-enabled"]
 FLAGS += ["--min-heartbeat-ttl", "24h", "--node-gc-threshold", "87600h"]
@@ -128,6 +130,19 @@ def record_files(tree, folder, target):
     _pack(folder, target / "files.tar.xz")
 
 
+def record_replicas(tree, folder, target):
+    if (tree / "volstore/node/replicas").exists():
+        (folder / "expected.json").write_text(trees.inside(tree, folder, "replica_files", "."))
+        _pack(folder, target / "replicas.tar.xz")
+
+
+def record_backups(tree, folder, target):
+    """This needs root and restic."""
+    if (tree / "volstore/node/backups").exists():
+        (folder / "expected.json").write_text(json.dumps({"backups": backup_target.write(tree, folder)}))
+        _pack(folder, target / "backups.tar.xz")
+
+
 def _pack(folder, archive):
     def unowned(member):
         member.uid = member.gid = member.mtime = 0
@@ -144,7 +159,8 @@ def main(commit):
     target.mkdir(parents=True)
     with tempfile.TemporaryDirectory() as scratch:
         tree = trees.check_out(commit, Path(scratch, "tree"))
-        for record in (record_surface, record_lists, record_story, record_files, record_histories):
+        of_hosts = (record_files, record_replicas, record_backups)
+        for record in (record_surface, record_lists, record_story, *of_hosts, record_histories):
             record(tree, Path(tempfile.mkdtemp(dir=scratch)), target)
 
 

@@ -6,7 +6,10 @@ import lzma
 import msgspec
 import pytest
 
-from tests.releases import trees
+from tests.csi.world import needs_root
+from tests.node.backups.servers import program
+from tests.releases import backup_target, trees
+from tests.releases.site import running
 from volstore.cli_common import contexts
 from volstore.core.codec import decode, encode
 from volstore.core.fsm import Fsm
@@ -16,9 +19,12 @@ from volstore.node.host.state_dir import load_identity
 from volstore.node.reconcile.record_store import RecordStore
 
 ARCHIVES = sorted(
-    str(one.relative_to(trees.RECORDS)) for one in trees.RECORDS.glob("*/*.tar.xz") if one.name != "files.tar.xz"
+    str(one.relative_to(trees.RECORDS))
+    for one in trees.RECORDS.glob("*/*.tar.xz")
+    if one.name in ("story.tar.xz", "requests.tar.xz")
 )
 WITH_FILES = [one for one in trees.RELEASES if (trees.RECORDS / one / "files.tar.xz").exists()]
+WITH_COPIES_AND_BACKUPS = sorted(set(trees.RELEASES) - {"a31797f", "1db1853f", "cc3796d3", "91cd7c68"})
 FILLED_SINCE = ("Hash", "AccessMode", "AttachmentMode")
 """Texts that a release left empty: a namespace's hash, and the modes of an unused volume."""
 MOVED_BY_A_RESTORE = ("ModifyIndex", "Epoch")
@@ -163,3 +169,25 @@ def test_contexts_stay(release, tmp_path, monkeypatch):
         name: {"address": f"https://{name}.example:4646", "namespace": name, "token": "throw-away"}
         for name in ("prod", "test")
     }
+
+
+@pytest.mark.parametrize("release", WITH_COPIES_AND_BACKUPS)
+def test_a_host_finds_its_replicated_copies_and_what_it_knew_of_them(release, tmp_path):
+    expected = unpacked(f"{release}/replicas.tar.xz", tmp_path)
+    assert len(expected["pairs"]) == 3
+    assert list(losses(expected, json.loads(trees.inside(trees.HERE, tmp_path, "read_replica_files", ".")), ())) == []
+
+
+@needs_root
+@pytest.mark.parametrize("release", WITH_COPIES_AND_BACKUPS)
+def test_a_new_cluster_lists_and_restores_each_backup_of_a_volume(release, tmp_path):
+    program("restic")
+    expected = unpacked(f"{release}/backups.tar.xz", tmp_path)["backups"]
+    assert len(expected) == 3
+    with running(trees.HERE, tmp_path / "server") as site:
+        backup_target.set_up(site, tmp_path)
+        assert list(losses([backup["listed"] for backup in expected], backup_target.listed(site), ())) == []
+        for number, backup in enumerate(expected):
+            site.node.done(site.tree, f"volume create new{number} --from-backup {backup['listed']['Name']}")
+            with backup_target.mounted(site, f"new{number}") as path:
+                assert backup_target.files_below(path) == backup["files"]
