@@ -3,7 +3,8 @@
     python deploy/local/cluster.py [--dir DIR] [--fresh] [--port PORT] [--secure]
 
 HTTP on 127.0.0.1:4646, :4656 and :4666, Raft on the next port of each. Data, configuration and logs are kept in --dir
-(.volstore-cluster) for the next time; --fresh begins again. The servers get the sample plugin of `make run`.
+(.volstore-cluster) for the next time; --fresh begins again. The servers get the sample plugin of `make run`, and the
+time-outs of `volstore setup`. While a server runs, its process ID is in NAME.pid.
 
 With --secure, `volstore setup` makes the servers, with TLS and access control, and as root also a node.
 """
@@ -28,6 +29,7 @@ from volstore.cli.nodes.heartbeats import Heartbeats
 from volstore.client import ClientError, Connection, SyncClient
 from volstore.common.text import host_and_port
 from volstore.linux import mountinfo
+from volstore.server.config.config import SETUP_RAFT_MULTIPLIER
 from volstore.server.sample import sample_report
 
 SERVERS = ("s1", "s2", "s3")
@@ -74,6 +76,9 @@ def main() -> int:
             [*volstore, "init", "cluster", f"--servers={len(SERVERS)}", f"--dir={folder}", *port]
         ):
             return code
+        for name in SERVERS:
+            with (folder / f"{name}.toml").open("a") as file:
+                file.write(f"# The time-outs of `volstore setup`.\nraft_multiplier = {SETUP_RAFT_MULTIPLIER}\n")
     settings = [tomllib.loads((folder / f"{name}.toml").read_text()) for name in SERVERS]
     urls = [f"http://{server['http_addr']}" for server in settings]
     if given.port not in (None, host_and_port(settings[0]["http_addr"])[1]):
@@ -91,6 +96,7 @@ def main() -> int:
                 command = [*volstore, "agent", "--config", str(folder / f"{name}.toml")]
                 # Its own session: Ctrl-C at the terminal is for this process, which stops the servers in order.
                 servers[name] = subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
+            (folder / f"{name}.pid").write_text(f"{servers[name].pid}\n")
             print(f"{name} runs as process {servers[name].pid}, its log is {folder / f'{name}.log'}")
         beats = _sample(",".join(urls))
         print(
@@ -108,7 +114,7 @@ def main() -> int:
     except KeyboardInterrupt:
         return 0
     finally:
-        _stop(servers)
+        _stop(servers, folder)
 
 
 def _why_not_listen(addresses: list[str]) -> str:
@@ -144,6 +150,7 @@ def _watch(servers: dict[str, subprocess.Popen[bytes]], folder: Path, beats: Hea
         for name, process in list(servers.items()):
             if (code := process.poll()) is not None:
                 del servers[name]
+                (folder / f"{name}.pid").unlink(missing_ok=True)
                 print(f"{name} ended with code {code}; the last lines of {folder / f'{name}.log'} say why", flush=True)
         if len(servers) > len(SERVERS) // 2:
             beats.beat()
@@ -151,7 +158,7 @@ def _watch(servers: dict[str, subprocess.Popen[bytes]], folder: Path, beats: Hea
     return 1
 
 
-def _stop(servers: dict[str, subprocess.Popen[bytes]]) -> None:
+def _stop(servers: dict[str, subprocess.Popen[bytes]], folder: Path) -> None:
     """Stop one server after the other, so that each leader can transfer its leadership."""
     for name, process in servers.items():
         process.terminate()
@@ -161,6 +168,7 @@ def _stop(servers: dict[str, subprocess.Popen[bytes]]) -> None:
             print(f"{name} did not stop within {STOP_WITHIN:g} s and is killed", file=sys.stderr)
             process.kill()
             process.wait()
+        (folder / f"{name}.pid").unlink(missing_ok=True)
     print("All stopped", flush=True)
 
 

@@ -96,6 +96,9 @@ def drill(
     a throw-away cluster on this machine (as root with its own network), or on the cluster in the file of --cluster. At
     the end it checks from every client's answers that nothing was lost, and writes a report.
 
+    A throw-away cluster has the time-outs, TLS and access control of `volstore setup`. Objectives that allow for an
+    election follow the cluster's own time-outs; --list shows them for the time-outs of `volstore setup`.
+
     The scenarios host-… need root. They run a service under `volstore run` on three throw-away hosts, and take its host
     away.
 
@@ -164,10 +167,11 @@ def _folder(scenario: str) -> Path:
 
 def _list() -> None:
     from volstore.drill.scenario import find, shipped
+    from volstore.drill.timeouts import INSTALLED, fitted
 
     rows = []
     for scenario in map(find, shipped()):
-        objective = scenario.objective
+        objective = fitted(scenario, INSTALLED).objective
         rows.append([scenario.name, *(_most(limit) for limit in (objective.write_outage, objective.read_outage))])
     rows += [[scenario.name, _most(scenario.outage), _most(None)] for scenario in HOST_SCENARIOS.values()]
     rows.append([REPLICATED, _most(None), _most(None)])
@@ -204,6 +208,8 @@ def _possible(scenario: Scenario, target: Target) -> Iterator[tuple[Step, list[F
 def _plan(scenario: Scenario, target: Target) -> None:
     """Print every command, for every server that a fault may affect."""
     echo(f"{scenario.name} on {target.describe()}: {scenario.about}")
+    if count := scenario.objective.election_timeouts:
+        echo(f"Faults of the leader last longer than shown, by up to {count} of the cluster's election time-outs.")
     for step, faults in _possible(scenario, target):
         lasts = f" for {format_duration(step.lasts)}" if step.lasts else ""
         if step.kind is None:

@@ -22,6 +22,7 @@ from volstore.drill.load import Load
 from volstore.drill.record import Check, Event, Moment, Request, Result
 from volstore.drill.scenario import Gauntlet, Scenario, Step, chosen, draw, fault_of
 from volstore.drill.targets.target import Fault, FaultKind, Target, TargetError, TargetServer
+from volstore.drill.timeouts import fitted, read_timeout
 
 # Waits until a cluster is healthy after a fault: all servers answer, are connected, agree, and have caught up.
 
@@ -123,7 +124,7 @@ def conclude(
         configuration={
             "objective": asdict(scenario.objective),
             "load": asdict(scenario.load) | {"mix": {kind.value: n for kind, n in scenario.load.mix.items()}},
-            "settings of the nodes": dict(scenario.settings) or "the defaults",
+            "settings of the nodes": dict(scenario.settings) or "none from the scenario",
             "machine of the drill": f"{os.cpu_count()} cores, load average {os.getloadavg()[0]:.1f} at the end",
         },
         versions={
@@ -263,6 +264,9 @@ class _Drill:
         self._phase("starting the cluster")
         await self.target.start()
         self._exchange = Exchange(self.target.access)
+        timeout = await read_timeout(self._exchange, self.target.nodes)
+        self.scenario = fitted(self.scenario, timeout)
+        self._happened(Event(self.now(), "note", f"the election time-out is {timeout.seconds:g} s ({timeout.source})"))
         self._load = load = Load(
             self.target.nodes,
             self.scenario.load,

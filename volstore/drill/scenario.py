@@ -58,13 +58,14 @@ class Objective:
     drill.
 
     None means that there is no limit, for example when all servers are down. `why` is the reason for these values,
-    which the verdict shows.
+    which the verdict shows. An outage may also last for `election_timeouts` times the cluster's election_timeout_max.
     """
 
     write_outage: float | None
     read_outage: float | None
     failed_requests: int | None
     why: str
+    election_timeouts: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -309,7 +310,9 @@ def _fault_kind(table: _Table, key: str, value: object) -> FaultKind:
 
 
 def _objective(table: _Table) -> Objective:
-    table.known("write_outage", "read_outage", "failed_requests", "why")
+    table.known("write_outage", "read_outage", "election_timeouts", "failed_requests", "why")
+    if table.given("election_timeouts") and not (table.given("write_outage") or table.given("read_outage")):
+        raise table.wrong("election_timeouts", "it raises write_outage and read_outage, so give one of them too")
     return Objective(
         write_outage=table.time("write_outage") if table.given("write_outage") else None,
         read_outage=table.time("read_outage") if table.given("read_outage") else None,
@@ -317,6 +320,7 @@ def _objective(table: _Table) -> Objective:
             table.count("failed_requests", 0, least=0, most=10**9) if table.given("failed_requests") else None
         ),
         why=table.text("why") if table.content else "the scenario has no [objective]",
+        election_timeouts=table.count("election_timeouts", 0, least=0, most=100),
     )
 
 

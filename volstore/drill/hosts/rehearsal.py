@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
+from volstore.common.private_files import replace_private
 from volstore.drill.exchange import Exchange
 from volstore.drill.hosts import disk, fence, records, writer
 from volstore.drill.hosts.host import PYTHON, Host
@@ -22,7 +23,8 @@ from volstore.drill.targets.cleanup import Place, remove_leftovers
 from volstore.drill.targets.local import HTTP_PORT, RAFT_PORT, START_WITHIN
 from volstore.drill.targets.local_server import LocalServer
 from volstore.drill.targets.namespaces import CLIENTS, Network, run
-from volstore.drill.targets.target import Access, TargetError, TargetServer
+from volstore.drill.targets.security import Security
+from volstore.drill.targets.target import TargetError, TargetServer
 
 T = TypeVar("T")
 
@@ -30,6 +32,7 @@ HOSTS = ("h1", "h2", "h3")
 _VOLUME = "drill"
 _PATH = "/run/volume"
 _FENCE_PROGRAM = "fence_drill"
+_NODE_RULES = 'namespace "*" { capabilities = ["csi-mount-volume"] }'
 _LOOK_EVERY = 0.1
 _WRITES_SECONDS = 2.0
 """Each holder of the volume writes for this many seconds, which is long enough to show whether an earlier holder is
@@ -102,7 +105,7 @@ async def rehearse(
 
 
 class _Fleet:
-    """The drill's hosts, with default settings.
+    """The drill's hosts, with the time-outs, TLS and access control that `volstore setup` installs.
 
     The volume is a directory that all of them see, or with `on_image` an ext4 file system in an image file. The methods
     raise TargetError if they fail.
@@ -116,9 +119,10 @@ class _Fleet:
         self._freezers: dict[str, asyncio.subprocess.Process] = {}
         self._network = Network(HOSTS)
         self._hosts = {name: Host(name, self._network.inside(name), self._logs) for name in HOSTS}
-        self._urls = [f"http://{self._network.address(name)}:{HTTP_PORT}" for name in HOSTS]
+        self._urls = [f"https://{self._network.address(name)}:{HTTP_PORT}" for name in HOSTS]
         self._servers: list[LocalServer] = []
-        self._exchange = Exchange(Access())
+        self._security = Security(self._folder)
+        self._exchange = Exchange(self._security.access)
         self._node_ids: dict[str, str] = {}
         self.fenced: set[str] = set()
 
@@ -153,7 +157,11 @@ class _Fleet:
             (own := self._folder / name).mkdir()
             address = self._network.address(name)
             addresses = {"http_addr": f"{address}:{HTTP_PORT}", "raft_addr": f"{address}:{RAFT_PORT}"}
-            settings: dict[str, str | list[str]] = {**addresses, "servers": members, "insecure_bind": "true"}
+            settings: dict[str, str | list[str]] = {
+                **addresses,
+                "servers": members,
+                **self._security.settings(name, address),
+            }
             server = LocalServer(TargetServer(name, url), own, own / "data", host.log("server"), settings, host.inside)
             self._servers.append(server)
             await server.start()
@@ -162,9 +170,12 @@ class _Fleet:
             else:
                 await host.start("plugin", "serve", f"{self._folder}/disks", str(self._image), module=disk.__name__)
         await self._until(self._leader, "no leader was elected")
+        await self._security.bootstrap(self._urls[0])
+        replace_private(token_file := self._folder / "token", self._security.access.token.encode())
         for name, host in self._hosts.items():
             await host.start(
                 *("node", "node", "run", f"--name={name}", f"--state-dir={self._folder}/{name}/node"),
+                *(f"--ca-cert={self._security.ca_file}", f"--token-file={token_file}"),
                 *("--base-dir=/run/csi", "--device-dir=/run/devices", f"--fence-dir={program.parent}"),
                 *("--plugin=dir=/run/volstore/plugins/dir/csi.sock", *(f"--server={url}" for url in self._urls)),
             )
@@ -178,6 +189,7 @@ class _Fleet:
         await self._until(has_plugins, "the node agents haven't reported their plugins")
         self._node_ids = {node["Name"]: node["ID"] for node in await self._ask("GET", "/v1/nodes")}
         for name, id in self._node_ids.items():
+            await self._ask("PUT", f"/v1/acl/policy/node-{id}", {"Name": f"node-{id}", "Rules": _NODE_RULES})
             await self._ask(
                 "PUT", f"/v1/node/{id}/fence-device", {"Program": _FENCE_PROGRAM, "Options": {"plug": name}}
             )

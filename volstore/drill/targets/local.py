@@ -5,10 +5,8 @@ from __future__ import annotations
 import asyncio
 import shutil
 import socket
-import ssl
 import time
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
-from datetime import UTC, datetime
 from pathlib import Path
 
 from volstore.drill.exchange import Answer, Exchange
@@ -21,8 +19,8 @@ from volstore.drill.targets import namespaces
 from volstore.drill.targets.cleanup import Place, in_memory, remove_leftovers
 from volstore.drill.targets.local_server import LocalServer
 from volstore.drill.targets.namespaces import Network
+from volstore.drill.targets.security import Security
 from volstore.drill.targets.target import Access, Fault, FaultKind, TargetError, TargetServer
-from volstore.tls.certificates import Role, create_authority, create_certificate
 
 HTTP_PORT, RAFT_PORT = 4646, 4647
 START_WITHIN = 60.0
@@ -31,7 +29,8 @@ _LOOK_EVERY = 0.05
 
 
 class LocalTarget:
-    """The `Target` for a throw-away cluster of `count` servers. `settings` are the servers' settings, by name.
+    """The `Target` for a throw-away cluster of `count` servers. `settings` are the servers' settings, by name,
+    in addition to the time-outs, TLS and access control that `volstore setup` installs.
 
     The servers' logs are written to the folder `logs`, which must exist. `faults` are the kinds that the drill may
     inject, and `start` prepares what they need.
@@ -88,9 +87,9 @@ class LocalTarget:
         return self._access
 
     def describe(self) -> str:
-        where = "each in a network namespace, with TLS" if self._network else f"on loopback ({self._no_network})"
+        where = "each in a network namespace" if self._network else f"on loopback ({self._no_network})"
         disks = "; their disks are in memory, like TMPDIR" if in_memory() else ""
-        return f"{len(self._names)} servers on this machine, {where}{disks}"
+        return f"{len(self._names)} servers on this machine, {where}, with TLS and access control{disks}"
 
     # Life cycle.
 
@@ -99,16 +98,18 @@ class LocalTarget:
         self._place = place = Place()
         if self._network is not None:
             await self._network.make()
+        security = Security(place.folder)
+        self._access, self._environment = security.access, security.variables
         addresses = self._addresses()
         for name, (http, _) in addresses.items():
             folder = place.folder / name
             folder.mkdir()
             self._servers[name] = LocalServer(
-                TargetServer(name, f"{'https' if self._network else 'http'}://{http}"),
+                TargetServer(name, f"https://{http}"),
                 folder,
                 (await self._disk(name, folder)) / "data",
                 self._logs / f"{name}.log",
-                self._settings_of(name, addresses),
+                self._settings_of(name, addresses, security),
                 prefix=self._network.inside(name) if self._network else (),
                 environment=faketime_environment(self._clock(name)) if FaultKind.CLOCK_JUMP in self._faults else {},
                 started=place.note,
@@ -118,8 +119,7 @@ class LocalTarget:
         for server in self._servers.values():
             await server.start()
         await self._ready()
-        if self._network is not None:
-            await self._bootstrap()
+        await security.bootstrap(self.nodes[0].url)
 
     async def _disk(self, name: str, folder: Path) -> Path:
         """Return the folder for a server's data.
@@ -154,42 +154,13 @@ class LocalTarget:
         ports = iter(_free_ports(2 * len(self._names)))
         return {name: (f"127.0.0.1:{next(ports)}", f"127.0.0.1:{next(ports)}") for name in self._names}
 
-    def _settings_of(self, name: str, addresses: Mapping[str, tuple[str, str]]) -> dict[str, str | list[str]]:
+    def _settings_of(
+        self, name: str, addresses: Mapping[str, tuple[str, str]], security: Security
+    ) -> dict[str, str | list[str]]:
         http, raft = addresses[name]
         servers = [f"{other}={address}" for other, (_, address) in addresses.items()]
         settings: dict[str, str | list[str]] = {"http_addr": http, "raft_addr": raft, "servers": servers}
-        if self._network is not None:
-            settings |= self._secured(name, http.partition(":")[0])
-        return settings | self._settings
-
-    def _secured(self, name: str, host: str) -> dict[str, str]:
-        """Create the server's certificate, and return the settings for TLS and access control, as in production."""
-        assert self._place is not None
-        folder, now = self._place.folder, datetime.now(UTC)
-        authority, key = folder / "ca.pem", folder / "ca-key.pem"
-        if not authority.exists():
-            create_authority(folder, now=now)
-            self._access = Access(tls=ssl.create_default_context(cafile=str(authority)))
-            self._environment["VOLSTORE_CACERT"] = str(authority)
-        made = create_certificate(folder, Role.SERVER, name, ca=authority, ca_key=key, hosts=[host], now=now)
-        files = {
-            "tls_ca_file": str(authority),
-            "tls_cert_file": str(made.certificate),
-            "tls_key_file": str(made.key),
-        }
-        return files | {"tls_http": "true", "acl_enabled": "true"}
-
-    async def _bootstrap(self) -> None:
-        """Create the first ACL token, which the drill's clients and operator commands use."""
-        exchange = Exchange(self._access)
-        try:
-            answer = await exchange.ask("PUT", self.nodes[0].url, "/v1/acl/bootstrap", within=30)
-        finally:
-            await exchange.close()
-        if answer.status != 200:
-            raise TargetError(f"the new cluster gave no token: {answer.text}")
-        self._environment["VOLSTORE_TOKEN"] = token = answer.json()["SecretID"]
-        self._access = Access(token, self._access.tls)
+        return settings | security.settings(name, http.partition(":")[0]) | self._settings
 
     async def _ready(self) -> None:
         """Wait until every server is ready. Raises TargetError if one ends, or isn't ready in time."""

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from volstore.drill.targets.target import TargetError, TargetServer
 from volstore.formats.toml import toml
+from volstore.server.config.config import SETUP_RAFT_MULTIPLIER
 from volstore.server.config.settings import BY_NAME
 
 STOP_WITHIN = 30.0
@@ -61,7 +62,12 @@ class LocalServer:
         """
         if self.runs:
             return
-        settings: dict[str, str | list[str]] = {"name": self.name, "data_dir": str(self.data), **self.settings}
+        settings: dict[str, str | list[str]] = {
+            "name": self.name,
+            "data_dir": str(self.data),
+            "raft_multiplier": str(SETUP_RAFT_MULTIPLIER),
+            **self.settings,
+        }
         if join:
             del settings["servers"]
             settings["join"] = list(join)
