@@ -48,6 +48,7 @@ class Part(NamedTuple):
 
 PARTS = {
     "nomad": Part(peers.against_nomad, "Nomad", offline=True),
+    "leaders": Part(peers.lost_leaders, "Nomad", offline=True),
     "etcd": Part(peers.against_etcd, "etcd"),
     "mounts": Part(mounts.rows, "against"),
     "storage": Part(storage.rows),

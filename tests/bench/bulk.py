@@ -21,8 +21,9 @@ from typing import Any
 import aiohttp
 
 from tests.bench.connections import request, send_all
+from tests.bench.installed import client_session, installed
 from tests.bench.processes import resident_mib
-from tests.process.agents import Agent, add_plugin, agents, get, leader, volume
+from tests.process.agents import Agent, add_plugin, get, leader, volume
 
 BODY = 1000
 _LIST = "/v1/volumes?type=csi"
@@ -44,11 +45,9 @@ async def fill(session: aiohttp.ClientSession, url: str, first: int, end: int) -
 async def run(count: int, nodes: int, snapshot: bool = False) -> dict[str, Any]:
     figures: dict[str, Any] = {"volumes": count, "nodes": nodes}
     flags = ["--snapshot-threshold", "1000"] if snapshot else []
-    with tempfile.TemporaryDirectory() as folder, agents(Path(folder), nodes, *flags) as group:
+    with tempfile.TemporaryDirectory() as folder, installed(Path(folder), nodes, *flags) as group:
         timeout = aiohttp.ClientTimeout(total=120)
-        async with aiohttp.ClientSession(timeout=timeout, connector=aiohttp.TCPConnector(limit=0)) as session:
-            for agent in group:
-                agent.start()
+        async with client_session(timeout=timeout) as session:
             lead = await leader(session, group)
             await add_plugin(session, lead.url)
             start = time.perf_counter()

@@ -16,12 +16,12 @@ import time
 from itertools import count, takewhile
 from pathlib import Path
 
-import aiohttp
 import uvloop
 
 from tests.bench.bulk import fill, volume_id
 from tests.bench.connections import request, send_all
-from tests.process.agents import add_plugin, agents, digests_agree, formed, get, until, volume
+from tests.bench.installed import client_session, installed
+from tests.process.agents import add_plugin, digests_agree, formed, get, until, volume
 
 
 def _register(id: str) -> bytes:
@@ -30,10 +30,8 @@ def _register(id: str) -> bytes:
 
 
 async def run(writes: int, *, by_snapshot: bool) -> dict[str, object]:
-    with tempfile.TemporaryDirectory() as folder, agents(Path(folder), 3, "--min-heartbeat-ttl=1h") as nodes:
-        async with aiohttp.ClientSession() as session:
-            for node in nodes:
-                node.start()
+    with tempfile.TemporaryDirectory() as folder, installed(Path(folder), 3, "--min-heartbeat-ttl=1h") as nodes:
+        async with client_session() as session:
             lead = await formed(session, nodes)
             await add_plugin(session, lead.url)
             absent = next(node for node in nodes if node is not lead)

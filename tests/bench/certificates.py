@@ -19,6 +19,7 @@ class Certificates:
         self._folder.mkdir()
         self._now = datetime.datetime.now(datetime.UTC)
         self._authority = create_authority(self._folder, now=self._now)
+        self._made: dict[str, Made] = {}
 
     @property
     def authority(self) -> Path:
@@ -26,10 +27,21 @@ class Certificates:
 
     def server(self, name: str) -> Made:
         """A certificate for 127.0.0.1, valid for servers and clients."""
-        made = self._authority
-        return create_certificate(
-            self._folder, Role.SERVER, name, ca=made.certificate, ca_key=made.key, days=2, now=self._now
-        )
+        if name not in self._made:
+            ca, key = self._authority.certificate, self._authority.key
+            self._made[name] = create_certificate(self._folder, Role.SERVER, name, ca=ca, ca_key=key, now=self._now)
+        return self._made[name]
+
+    def flags(self, name: str) -> list[str]:
+        own = self.server(name)
+        return [
+            "--tls-ca-file",
+            str(self.authority),
+            "--tls-cert-file",
+            str(own.certificate),
+            "--tls-key-file",
+            str(own.key),
+        ]
 
 
 @contextmanager
@@ -38,7 +50,5 @@ def secured_agents(folder: Path, count: int, *flags: str) -> Iterator[list[Agent
     certificates = Certificates(folder)
     with agents(folder, count, *flags) as nodes:
         for node in nodes:
-            own = certificates.server(node.name)
-            node.flags += ["--tls-ca-file", str(certificates.authority)]
-            node.flags += ["--tls-cert-file", str(own.certificate), "--tls-key-file", str(own.key)]
+            node.flags += certificates.flags(node.name)
         yield nodes

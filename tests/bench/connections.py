@@ -1,4 +1,4 @@
-"""A fixed number of requests over plain connections, at a cost to this process that leaves the rest to the node.
+"""A fixed number of requests over bare connections, at a cost to this process that leaves the rest to the node.
 
 wrk sends the same request for a set time. Comparing costs per request needs a set number of varying requests.
 """
@@ -10,6 +10,8 @@ import ssl
 import time
 from collections.abc import Callable, Iterator
 from typing import cast
+
+from tests.bench.installed import TOKEN, client_tls
 
 _END = b"\r\n\r\n"
 
@@ -72,7 +74,7 @@ def header(head: bytes, name: bytes) -> bytes:
     return head.partition(name)[2].partition(b"\r\n")[0]
 
 
-def request(method: str, target: str, body: str = "", token: str = "") -> bytes:
+def request(method: str, target: str, body: str = "", token: str = TOKEN) -> bytes:
     """A whole request, as small clients send it."""
     length = f"Content-Length: {len(body)}\r\n" if body else ""
     caller = f"X-Nomad-Token: {token}\r\n" if token else ""
@@ -82,13 +84,13 @@ def request(method: str, target: str, body: str = "", token: str = "") -> bytes:
 async def connect(
     address: str, count: int, answered: Answered, failed: Failed, tls: ssl.SSLContext | None = None
 ) -> list[Connection]:
-    """`address` is HOST:PORT."""
+    """`address` is HOST:PORT. `tls` is for a cluster with another authority than that of `installed`."""
     host, _, port = address.rpartition(":")
     loop = asyncio.get_running_loop()
     made = []
     for _ in range(count):
         _transport, connection = await loop.create_connection(
-            lambda: Connection(answered, failed), host, int(port), ssl=tls
+            lambda: Connection(answered, failed), host, int(port), ssl=tls or client_tls()
         )
         made.append(connection)
     return made

@@ -10,6 +10,7 @@ from statistics import median
 
 import aiohttp
 
+from tests.bench.installed import client_session
 from tests.bench.mounts import SIZE, Alone, RealHost, driver_name, real_host
 from tests.bench.options import Options
 from tests.bench.report import Row, short
@@ -78,7 +79,7 @@ class Creates:
 async def _measure(host: RealHost, options: Options) -> list[Row]:
     at_once = options.scaled(AT_ONCE)
     with contextlib.closing(Alone(host)) as alone:
-        async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as session:
+        async with client_session() as session:
             creates = Creates(host, alone, session, (await leader(session, host.fleet.servers)).url)
             single = [await creates.one_ms(f"one{number}") for number in range(3 * options.rounds)]
             many = [await creates.many_ms([f"r{turn}-{n}" for n in range(at_once)]) for turn in range(options.rounds)]

@@ -20,6 +20,7 @@ import ssl
 import sys
 import time
 from contextlib import ExitStack
+from itertools import chain
 from statistics import median
 from typing import Any
 
@@ -82,7 +83,9 @@ class Candidate:
 
         def all_wait() -> bool:
             gauges = client.get("/v1/metrics")["Gauges"]
-            return len(ended) + next(one["Value"] for one in gauges if "blocking_queries" in one["Name"]) >= count
+            return (
+                len(ended) + next(one["Value"] for one in gauges if one["Name"] == "volstore.blocking.queries") >= count
+            )
 
         for _ in range(_WAKES):
             ended.clear()
@@ -90,7 +93,8 @@ class Candidate:
             asked = request("GET", f"/v1/volume/csi/v?index={index}&wait=5m", token=client.connection.token)
             for number in range(count):
                 if number == len(connections):  # A server soon closes a new connection that asks nothing.
-                    connections += await connect(address, 1, ended.append, ended.append, tls)
+                    new = (connect(address, 1, ended.append, ended.append, tls) for _ in range(min(20, count - number)))
+                    connections += chain(*await asyncio.gather(*new))
                 connections[number].send(asked)
             await asyncio.sleep(1.5)  # This keeps the token below its limit of requests a second.
             await until(all_wait, what="all blocking queries")
@@ -124,7 +128,7 @@ class Candidate:
 
 def _endure(candidates: list[Candidate], minutes: int) -> tuple[list[int], list[float]]:
     """Return each cluster's elections, and the load average of each minute."""
-    before, elections, loads = [one.term() for one in candidates], [], []
+    before, elections, loads = [one.term() for one in candidates], [0] * len(candidates), [os.getloadavg()[0]]
     for minute in range(minutes):
         end = time.monotonic() + 60
         while (began := time.monotonic()) < end:
@@ -140,7 +144,7 @@ def _endure(candidates: list[Candidate], minutes: int) -> tuple[list[int], list[
 async def _measure(candidates: list[Candidate], minutes: int, waiters: int) -> None:
     with_waiters = []
     for candidate in candidates:
-        with_waiters.append(await candidate.elections_with_waiters(waiters))
+        with_waiters.append(await candidate.elections_with_waiters(waiters) if waiters else 0)
         print(f"blocking queries: load {os.getloadavg()[0]:.1f}, elections {with_waiters}", file=sys.stderr)
     in_time, loads = _endure(candidates, minutes)
     print(f"{report.machine()}; load average {min(loads):.0f} to {max(loads):.0f}, median {median(loads):.0f}.\n")
@@ -160,8 +164,6 @@ def main() -> None:
     parser.add_argument("--minutes", type=int, default=30)
     parser.add_argument("--waiters", type=int, default=5000)
     given = parser.parse_args()
-    if given.minutes < 1:
-        parser.error("--minutes must be at least 1")
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that it stops its servers
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))

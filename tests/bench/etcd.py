@@ -1,4 +1,4 @@
-"""Three etcd members on this machine, set up as volstore's nodes are: loopback, mutual TLS between them, real syncs."""
+"""Three etcd members on loopback, with TLS and real syncs as volstore's servers have, but without access control."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import aiohttp
 
-from tests.bench.certificates import Certificates
+from tests.bench.installed import certificates
 from tests.process.agents import free_ports, until
 
 
@@ -18,21 +18,21 @@ from tests.process.agents import free_ports, until
 def etcd(program: str, folder: Path) -> Iterator[list[str]]:
     """The members' client URLs."""
     ports = free_ports(6)
-    certificates = Certificates(folder)
     peers = [f"https://127.0.0.1:{port}" for port in ports[:3]]
-    clients = [f"http://127.0.0.1:{port}" for port in ports[3:]]
+    clients = [f"https://127.0.0.1:{port}" for port in ports[3:]]
     cluster = ",".join(f"e{n}={url}" for n, url in enumerate(peers))
     environment = {k: v for k, v in os.environ.items() if not k.startswith("ETCD_")}
     running: list[subprocess.Popen[bytes]] = []
     try:
         for n in range(3):
-            own = certificates.server(f"e{n}")
+            own = certificates().server(f"e{n}")
             command = [program, "--name", f"e{n}", "--data-dir", str(folder / f"e{n}")]
             command += ["--listen-peer-urls", peers[n], "--initial-advertise-peer-urls", peers[n]]
             command += ["--listen-client-urls", clients[n], "--advertise-client-urls", clients[n]]
             command += ["--initial-cluster", cluster, "--initial-cluster-state", "new", "--log-level", "error"]
-            command += ["--peer-client-cert-auth", "--peer-trusted-ca-file", str(certificates.authority)]
+            command += ["--peer-client-cert-auth", "--peer-trusted-ca-file", str(certificates().authority)]
             command += ["--peer-cert-file", str(own.certificate), "--peer-key-file", str(own.key)]
+            command += ["--cert-file", str(own.certificate), "--key-file", str(own.key)]
             with (folder / f"e{n}.log").open("wb") as log:
                 running.append(subprocess.Popen(command, stdout=log, stderr=log, env=environment))
         yield clients

@@ -26,7 +26,8 @@ from pathlib import Path
 import aiohttp
 
 from tests.bench import power
-from tests.process.agents import Agent, add_plugin, agents, digests_agree, get, leader, ready, until, volume
+from tests.bench.installed import client_session, installed
+from tests.process.agents import Agent, add_plugin, digests_agree, get, leader, ready, until, volume
 
 ANSWERS = 200
 
@@ -95,12 +96,9 @@ async def run(kills: int, how: str, writers: int, *, everybody: bool = False, cu
     with (
         tempfile.TemporaryDirectory() as folder,
         power.mounted(Path(folder)) if cut else nullcontext(Path(folder)) as disk,
-        agents(disk, 3, *flags) as nodes,
+        installed(disk, 3, "--min-heartbeat-ttl=1h", *flags) as nodes,
     ):
-        connector = aiohttp.TCPConnector(limit=0)
-        async with aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(total=15)) as session:
-            for node in nodes:
-                node.start()
+        async with client_session(timeout=aiohttp.ClientTimeout(total=15)) as session:
             await leader(session, nodes)
             await add_plugin(session, nodes[0].url)
             load = Load(session)

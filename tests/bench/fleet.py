@@ -35,8 +35,8 @@ import aiohttp
 import uvloop
 
 from tests.bench.bulk import fill, volume_id
-from tests.bench.certificates import secured_agents
 from tests.bench.connections import request, send_all
+from tests.bench.installed import client_session, installed
 from tests.bench.model_agents import ModelAgent, create, register, snapshot
 from tests.bench.open_loop import LOST, Client, Refused, percentiles
 from tests.bench.options import Options
@@ -294,10 +294,8 @@ class Fleet:
 
 async def run(seconds: float, scale: float) -> dict[str, Any]:
     # No host may time out while the others are still being loaded.
-    with tempfile.TemporaryDirectory() as folder, secured_agents(Path(folder), 3, "--min-heartbeat-ttl=10m") as nodes:
-        for node in nodes:
-            node.start()
-        async with aiohttp.ClientSession() as session, asyncio.timeout(2 * seconds + 900):
+    with tempfile.TemporaryDirectory() as folder, installed(Path(folder), 3, "--min-heartbeat-ttl=10m") as nodes:
+        async with client_session() as session, asyncio.timeout(2 * seconds + 900):
             return await Fleet(nodes, session, scale).run(seconds)
 
 

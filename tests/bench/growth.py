@@ -23,10 +23,11 @@ import uvloop
 from tests.bench import one_more
 from tests.bench.bulk import fill, volume_id
 from tests.bench.connections import request, send_all
+from tests.bench.installed import TOKEN, certificates, client_session, installed
 from tests.bench.options import Options
 from tests.bench.processes import processor_seconds, resident_mib
 from tests.bench.report import Row
-from tests.process.agents import Agent, add_plugin, agents, leader, volume
+from tests.process.agents import Agent, add_plugin, leader, volume
 
 KINDS = ("register", "register again", "deregister", "read", "claim", "release")
 PICKED = 1_000
@@ -45,10 +46,9 @@ async def measure(sizes: tuple[int, ...]) -> dict[int, Costs]:
     """By size: microseconds of processor time for each kind of request, and of a list for each volume; `rss_mib`. At
     the second size, instead: the seconds of `_commands`."""
     found: dict[int, Costs] = {}
-    with tempfile.TemporaryDirectory() as folder, agents(Path(folder), 1, *_PATIENT) as (node,):
-        node.start()
+    with tempfile.TemporaryDirectory() as folder, installed(Path(folder), 1, *_PATIENT) as (node,):
         timeout = aiohttp.ClientTimeout(total=120)
-        async with aiohttp.ClientSession(timeout=timeout) as session:
+        async with client_session(timeout=timeout) as session:
             await leader(session, [node])
             await add_plugin(session, node.url)
             stub = {"ID": _ALLOCATION, "NodeID": _NODE, "JobID": "job"}
@@ -98,6 +98,7 @@ def _commands(node: Agent) -> Costs:
     def cost(*arguments: str) -> float:
         before = used()
         command = [sys.executable, "-m", "volstore", "volume", *arguments, f"--address={node.url}"]
+        command += [f"--ca-cert={certificates().authority}", f"--token={TOKEN}"]
         subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
         return used() - before
 

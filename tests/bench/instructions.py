@@ -50,14 +50,14 @@ _ALLOCATION = "11111111-2222-3333-4444-555555555555"
 
 
 def _put(path: str, body: object) -> bytes:
-    return request("PUT", path, body.decode() if isinstance(body, bytes) else json.dumps(body))
+    return request("PUT", path, body.decode() if isinstance(body, bytes) else json.dumps(body), token="")
 
 
 def _kinds(prefix: str, count: int) -> dict[str, list[bytes]]:
     """`count` requests of each kind, in an order in which all succeed."""
     paths = {f"{prefix}-{number:06}": f"/v1/volume/csi/{prefix}-{number:06}" for number in range(count)}
     small = [_put(path, {"Volumes": [volume(id)]}) for id, path in paths.items()]
-    reads = [request("GET", path) for path in paths.values()]
+    reads = [request("GET", path, token="") for path in paths.values()]
 
     def claims(mode: str) -> list[bytes]:
         return [_put(f"{path}/claim", {"AllocationID": _ALLOCATION, "Mode": mode}) for path in paths.values()]
@@ -69,7 +69,7 @@ def _kinds(prefix: str, count: int) -> dict[str, list[bytes]]:
         "read again": reads,
         "claim": claims("write"),
         "release": claims("release"),
-        "deregister": [request("DELETE", path) for path in paths.values()],
+        "deregister": [request("DELETE", path, token="") for path in paths.values()],
         "register, as Go's client": [
             _put(f"{path}g", as_go_sends_it(f"{id}g", _FILLER + id)) for id, path in paths.items()
         ],

@@ -1,4 +1,4 @@
-"""The rows about 100,000 volumes, thousands of waiting clients, and killed leaders."""
+"""The rows about 100,000 volumes, thousands of waiting clients, and lost leaders."""
 
 from __future__ import annotations
 
@@ -34,12 +34,10 @@ def rows(options: Options) -> Iterator[Row]:
     ):
         yield Row(f"{waiting:,} {who}: from a change until the last client knows", found["last_ms"], " ms")
         yield Row(f"{waiting:,} {who}: memory for each client", found["kib_each"], " KiB")
-    kills = 3 * options.rounds
-    found = asyncio.run(failover.run(kills, "KILL", 2))
-    if found["failed_requests"] or any(found["lost"].values()):
-        raise RuntimeError(f"requests failed or were lost while leaders were killed: {found}")
-    case, note = (
-        f"the longest outage when {kills} leaders are killed under load",
-        f"median {short(found['outage_p50_s'])} s",
-    )
-    yield Row(case, found["outage_worst_s"], " s", note=note)
+    times = 3 * options.rounds
+    for signal, how in (("KILL", "are killed"), ("STOP", "fall silent")):
+        found = asyncio.run(failover.run(times, signal, 2))
+        if found["failed_requests"] or any(found["lost"].values()):
+            raise RuntimeError(f"requests fail or are lost when leaders {how}: {found}")
+        note = f"median {short(found['outage_p50_s'])} s"
+        yield Row(f"the longest outage when {times} leaders {how} under load", found["outage_worst_s"], " s", note=note)

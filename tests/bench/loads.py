@@ -14,6 +14,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from tests.bench.connections import Connection, connect
+from tests.bench.installed import TOKEN, client_tls
 from tests.bench.report import Figures
 
 _PUT = b"\x0a\x03key\x12\x90\x03" + b"x" * 400
@@ -22,7 +23,8 @@ _PUT = b"\x0a\x03key\x12\x90\x03" + b"x" * 400
 
 def wrk(script: str, url: str, clients: int, seconds: int, *arguments: str) -> Figures:
     file = str(Path(__file__).with_name(script))
-    command = ["wrk", "-t1", f"-c{clients}", f"-d{seconds}s", "--timeout", "10s", "-s", file, url, "--"]
+    command = ["wrk", "-t1", f"-c{clients}", f"-d{seconds}s", "--timeout", "10s", "-s", file]
+    command += ["-H", f"X-Nomad-Token: {TOKEN}", "-H", "Content-Type: application/json", url, "--"]
     done = subprocess.run([*command, *arguments], capture_output=True, text=True, check=True)
     figures: Figures = json.loads(done.stdout.strip().splitlines()[-1])
     if figures["bad"] or not figures["requests"]:
@@ -47,7 +49,7 @@ def grpc_puts(url: str, clients: int, seconds: int) -> Figures:
 
 
 def _revision(url: str) -> int:
-    with urllib.request.urlopen(f"{url}/v3/maintenance/status", b"{}", timeout=10) as response:
+    with urllib.request.urlopen(f"{url}/v3/maintenance/status", b"{}", timeout=10, context=client_tls()) as response:
         return int(json.load(response)["header"]["revision"])
 
 

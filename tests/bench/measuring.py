@@ -19,10 +19,9 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
-from tests.bench.mounts import RealHost
+from tests.bench.mounts import RealHost, installed_fleet, join
 from tests.bench.options import Options
 from tests.bench.report import Row
-from tests.csi.fleet import fleet_of
 from tests.csi.small_storage import DirHost, file_system
 from tests.csi.world import PLUGIN
 from volstore.csi.calls import Driver
@@ -97,19 +96,19 @@ async def mounts(host, folder, large):
 def rows(options: Options) -> Iterator[Row]:
     if os.geteuid() != 0:
         sys.exit("mounting needs root")
-    files, flags = options.scaled(FILES), ("--min-heartbeat-ttl", "10s", "--heartbeat-grace", "5m")
+    files = options.scaled(FILES)
     mkfs = ("mkfs.ext4", "-N", str(VOLUMES * files * 11 // 10 + 1000))
     with (
         tempfile.TemporaryDirectory() as temporary,
         file_system(Path(temporary, "disk"), 4 << 30, *mkfs) as disk,
-        fleet_of(Path(temporary), 1, flags) as fleet,
+        installed_fleet(Path(temporary)) as fleet,
     ):
         large = [disk / f"large{number}" for number in range(VOLUMES)]
         for directory in large:
             fill(directory, files)
         subprocess.run(["sync", "--file-system", disk], check=True)
         host = MeasuringHost(fleet, "n1", disk / "volumes")
-        host.start()
+        join(host)
         alone, beside, took = asyncio.run(mounts(host.ready(), disk / "volumes", large))
     yield Row(
         f"a mount while {VOLUMES} volumes of {files:,} files are measured",

@@ -20,11 +20,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.bench import processes
+from tests.bench.installed import TOKEN, certificates, installed
 from tests.bench.options import Options
 from tests.bench.report import Row
-from tests.csi.fleet import Host, fleet_of
+from tests.csi.fleet import Fleet, Host
 from tests.csi.world import PLUGIN, until
+from volstore.common.private_files import replace_private
 from volstore.csi.calls import Driver
+from volstore.node.host.state_dir import load_identity
 
 CAPABILITY = {"mount": {}, "access_mode": {"mode": 1}}
 CALLS_AT_ONCE = 8
@@ -127,13 +130,32 @@ class Alone:
 
 
 @contextlib.contextmanager
+def installed_fleet(folder, servers=1):
+    with (
+        installed(folder, servers, "--min-heartbeat-ttl=10s", "--heartbeat-grace=5m") as members,
+        contextlib.closing(Fleet(members)) as fleet,
+    ):
+        fleet.identity = {"token": TOKEN, "cacert": str(certificates().authority)}
+        yield fleet
+
+
+def join(host):
+    """Start a host of `installed_fleet`, with the rights that `volstore setup node` gives."""
+    name = f"node-{load_identity(host.root / 'state').id}"
+    rules = 'namespace "default" { capabilities = ["csi-mount-volume"] }\nplugin { policy = "write" }'
+    host.fleet.ask("PUT", f"/v1/acl/policy/{name}", {"Name": name, "Rules": rules})
+    replace_private(token_file := host.root / "token", TOKEN.encode())
+    host.start_driver()
+    host.start_agent(f"--token-file={token_file}", f"--ca-cert={certificates().authority}")
+
+
+@contextlib.contextmanager
 def real_host(hostpath=None, servers=1):
     if os.geteuid() != 0:
         sys.exit("mounting needs root")
-    flags = ("--min-heartbeat-ttl", "10s", "--heartbeat-grace", "5m")
-    with tempfile.TemporaryDirectory() as folder, fleet_of(Path(folder), servers, flags) as fleet:
+    with tempfile.TemporaryDirectory() as folder, installed_fleet(Path(folder), servers) as fleet:
         host = RealHost(fleet, "n1", hostpath)
-        host.start()
+        join(host)
         yield host.ready()
 
 

@@ -1,4 +1,4 @@
-"""Three Nomad servers, set up as volstore's are: loopback, mutual TLS between them, real syncs. Needs root.
+"""Three Nomad servers, set up as volstore's are: loopback, TLS, access control, real syncs. Needs root.
 
 Nomad registers volumes only for a plugin that runs, so a client runs `volstore plugin dir` as a job.
 """
@@ -18,7 +18,7 @@ from pathlib import Path
 
 import aiohttp
 
-from tests.bench.certificates import Certificates
+from tests.bench.installed import certificates
 from tests.process.agents import PLUGIN, free_ports, get, until
 
 _ASKS_OTHERS = "env_aws,env_gce,env_azure,env_digitalocean,consul,vault"
@@ -39,14 +39,14 @@ def nomad_version(program: str) -> str:
 class NomadAgent:
     """A server or a client, with the methods of volstore's `Agent`."""
 
-    def __init__(self, command: list[str], folder: Path, certificates: Certificates, role: dict[str, object]) -> None:
+    def __init__(self, command: list[str], folder: Path, role: dict[str, object]) -> None:
         http, rpc, serf = free_ports(3)
-        self.url, self.raft, self.serf = f"http://127.0.0.1:{http}", f"127.0.0.1:{rpc}", f"127.0.0.1:{serf}"
+        self.url, self.raft, self.serf = f"https://127.0.0.1:{http}", f"127.0.0.1:{rpc}", f"127.0.0.1:{serf}"
         self.process: subprocess.Popen[bytes] | None = None
         self._folder = folder
         self._command = [*command, "agent", f"-config={folder}.json"]
-        own = certificates.server(folder.name)
-        files = {"ca_file": certificates.authority, "cert_file": own.certificate, "key_file": own.key}
+        own = certificates().server(folder.name)
+        files = {"ca_file": certificates().authority, "cert_file": own.certificate, "key_file": own.key}
         settings = {
             "name": folder.name,
             "data_dir": folder,
@@ -57,7 +57,8 @@ class NomadAgent:
             "disable_update_check": True,
             "consul": dict.fromkeys(("auto_advertise", "server_auto_join", "client_auto_join"), False),
             "autopilot": {"cleanup_dead_servers": False},  # a killed server returns with its vote
-            "tls": {"rpc": True, **files},
+            "tls": {"rpc": True, "http": True, **files},
+            "acl": {"enabled": True},
             **role,
         }
         folder.with_suffix(".json").write_text(json.dumps(settings, default=str))
@@ -81,12 +82,11 @@ def nomad(program: str, folder: Path) -> Iterator[list[NomadAgent]]:
     """The servers, started. After an error, the ends of all logs are printed."""
     if [name for _, name in socket.if_nameindex() if _is_up(name)] != ["lo"]:
         raise RuntimeError("Nomad is started only in a network namespace with nothing but loopback")
-    certificates = Certificates(folder)
     servers: list[NomadAgent] = []
     for name in ("s1", "s2", "s3"):
         joining = {"server_join": {"retry_join": [servers[0].serf], "retry_interval": "1s"}} if servers else {}
         role = {"enabled": True, "bootstrap_expect": 3, **joining}
-        servers.append(NomadAgent([program], folder / name, certificates, {"server": role}))
+        servers.append(NomadAgent([program], folder / name, {"server": role}))
     role = {
         "enabled": True,
         "servers": [server.raft for server in servers],
@@ -94,7 +94,7 @@ def nomad(program: str, folder: Path) -> Iterator[list[NomadAgent]]:
         "options": {"fingerprint.denylist": _ASKS_OTHERS, "driver.allowlist": "raw_exec"},
     }
     drivers = [{"raw_exec": {"config": {"enabled": True}}}]
-    client = NomadAgent([*_CONTAINED, program], folder / "c1", certificates, {"client": role, "plugin": drivers})
+    client = NomadAgent([*_CONTAINED, program], folder / "c1", {"client": role, "plugin": drivers})
     with ExitStack() as running:
         for agent in (*servers, client):
             agent.start()

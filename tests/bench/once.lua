@@ -1,7 +1,6 @@
 -- wrk: send the same request again and again. Arguments: method, path, body.
 function init(args)
-  local headers = { ["Content-Type"] = "application/json" }
-  same = wrk.format(args[1], args[2], args[3] and headers or nil, args[3])
+  same = wrk.format(args[1], args[2], wrk.headers, args[3])
 end
 
 function request()

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable
 from itertools import count
 
 from tests.bench.connections import header
+from tests.bench.installed import client_tls
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 LOST = (OSError, asyncio.IncompleteReadError)
@@ -43,7 +44,7 @@ class Client:
 
     async def connect(self, address: str) -> Streams:
         host, _, port = address.rpartition(":")
-        return await asyncio.open_connection(host, int(port))
+        return await asyncio.open_connection(host, int(port), ssl=client_tls())
 
     async def ask(self, request: bytes) -> tuple[int, bytes]:
         """The answer's index and body. A request that loses its connection goes to the next node. Raises Refused."""

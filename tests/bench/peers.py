@@ -1,6 +1,6 @@
 """Three servers of volstore against three of Nomad, and against three members of etcd.
 
-All are on loopback, with mutual TLS between them, and sync on every disk. wrk asks over plain HTTP with JSON. A command
+All are on loopback, with mutual TLS between them, and sync on every disk. wrk asks over HTTPS with a token. A command
 carries about 400 bytes. The peers run side by side and get their load in turn, so that a ratio holds when the machine's
 speed drifts. Figures are medians of the rounds.
 """
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import signal
 import sys
 import tempfile
 import time
@@ -22,9 +23,9 @@ from statistics import median
 import aiohttp
 
 from tests.bench.bodies import as_go_sends_it
-from tests.bench.certificates import secured_agents
 from tests.bench.connections import request
 from tests.bench.etcd import etcd, etcd_leader, etcd_version
+from tests.bench.installed import bootstrap, client_session, installed
 from tests.bench.loads import apart, grpc_puts, wrk
 from tests.bench.nomad import NomadAgent, nomad, nomad_version, run_plugin
 from tests.bench.options import Options
@@ -37,6 +38,8 @@ FILLER = "x" * 280
 LISTED = 5000
 _LIST, _ONE = "/v1/volumes?type=csi", "/v1/volume/csi/listed-0"
 _BATCH = 250
+_SETTLES = 3.0
+"""Seconds between two faults. A server that has just started takes no part in a quick election."""
 _runs = count()
 
 Load = Callable[[], Figures]
@@ -84,23 +87,36 @@ class Servers:
         requests = (request("PUT", f"/v1/volume/csi/a{run}-{n}", body.replace("@", f"a{run}-{n}")) for n in count())
         return asyncio.run(apart(self.leader.url, clients, self._seconds, requests))
 
-    async def outage_ms(self) -> float:
-        """Kill the leader, and register through a follower until that succeeds. The killed one then returns."""
+    async def outage_ms(self, *, silent: bool) -> float:
+        """Kill or pause the leader, and register through a follower until that succeeds. The old leader then returns.
+
+        A client asks again every 100 ms without waiting for its earlier requests, because a follower may have passed
+        those on to the paused leader.
+        """
+        await asyncio.sleep(_SETTLES)
+        await self.find_leader()
         victim, id = self.leader, f"after-{next(_runs)}"
         path, began = f"/v1/volume/csi/{id}", time.perf_counter()
-        victim.kill()
+        victim.process.send_signal(signal.SIGSTOP if silent else signal.SIGKILL)
+        written = asyncio.Event()
 
-        async def is_written() -> bool:
+        async def write() -> None:
             async with self._session.put(self.follower.url + path, data=as_go_sends_it(id, id)) as response:
-                return response.status == 200
+                if response.status == 200:
+                    written.set()
 
         async def is_back() -> bool:
             with suppress(aiohttp.ClientError):
                 return (await get(self._session, f"{victim.url}{path}?stale"))[0] == 200
             return False
 
-        await until(is_written, what="a write after the kill")
-        took = time.perf_counter() - began
+        async with asyncio.timeout(120), asyncio.TaskGroup() as writes:
+            while not written.is_set():
+                writes.create_task(write())
+                with suppress(TimeoutError):
+                    await asyncio.wait_for(written.wait(), 0.1)
+            took = time.perf_counter() - began
+            victim.kill()
         victim.start()
         await until(is_back, what="the killed leader's return")
         await self.find_leader()
@@ -108,9 +124,7 @@ class Servers:
 
 
 async def _volstore(session: aiohttp.ClientSession, stack: ExitStack, seconds: int) -> Servers:
-    agents = stack.enter_context(secured_agents(_folder(stack), 3, "--min-heartbeat-ttl=1h"))
-    for agent in agents:
-        agent.start()
+    agents = stack.enter_context(installed(_folder(stack), 3, "--min-heartbeat-ttl=1h"))
     servers = Servers(session, agents, seconds)
     await servers.find_leader()
     await add_plugin(session, servers.leader.url)
@@ -139,17 +153,24 @@ def against_nomad(options: Options) -> Iterator[Row]:
     yield from asyncio.run(_against_nomad(options, version))
 
 
+async def _beside_nomad(session: aiohttp.ClientSession, stack: ExitStack, options: Options) -> tuple[Servers, Servers]:
+    """Our servers and Nomad's, with the same volumes."""
+    folder = _folder(stack)
+    theirs = Servers(session, stack.enter_context(nomad(options.nomad, folder)), options.seconds)
+    both = await _volstore(session, stack, options.seconds), theirs
+    await theirs.find_leader()
+    bootstrap(theirs.leader.url)
+    await run_plugin(session, theirs.leader.url, folder)
+    for servers in both:
+        await servers.fill(options.scaled(LISTED))
+    return both
+
+
 async def _against_nomad(options: Options, version: str) -> list[Row]:
     listed = options.scaled(LISTED)
     with ExitStack() as stack:
-        async with aiohttp.ClientSession() as session:
-            folder = _folder(stack)
-            theirs = Servers(session, stack.enter_context(nomad(options.nomad, folder)), options.seconds)
-            both = await _volstore(session, stack, options.seconds), theirs
-            await theirs.find_leader()
-            await run_plugin(session, theirs.leader.url, folder)
-            for servers in both:
-                await servers.fill(listed)
+        async with client_session() as session:
+            both = await _beside_nomad(session, stack, options)
 
             async def rate(case: str, load: Callable[..., Figures], *given: object, **more: bool) -> Row:
                 for servers in both:
@@ -158,21 +179,36 @@ async def _against_nomad(options: Options, version: str) -> list[Row]:
                 return _row(case, *found)
 
             case = f"memory of the largest server with {listed:,} volumes"
-            memory = Row(case, both[0].mib(), " MiB", theirs.mib(), note=f"Nomad {version}")
+            memory = Row(case, both[0].mib(), " MiB", both[1].mib(), note=f"Nomad {version}")
             reads = [
                 await rate("reads at the leader, 32 clients", Servers.reads, _ONE, 32),
                 await rate("reads through a follower, 32 clients", Servers.reads, _ONE, 32, at_follower=True),
                 await rate(f"lists of {listed:,} volumes, 8 clients", Servers.reads, _LIST, 8),
             ]
-            # Before the registers, after which the two have different numbers of volumes to load again.
-            ours, nomads = [median([await kind.outage_ms() for _ in range(options.rounds)]) for kind in both]
             return [
                 await rate("registers, 1 client", Servers.registers, 1),
                 await rate("registers, 32 clients", Servers.registers, 32),
                 *reads,
                 memory,
-                Row("from a killed leader to the next write", ours, " ms", nomads),
             ]
+
+
+def lost_leaders(options: Options) -> list[Row]:
+    return asyncio.run(_lost_leaders(options, nomad_version(options.nomad)))
+
+
+async def _lost_leaders(options: Options, version: str) -> list[Row]:
+    rows, times = [], 3 * options.rounds
+    with ExitStack() as stack:
+        async with client_session() as session:
+            both = await _beside_nomad(session, stack, options)
+            for how in ("killed", "silent"):
+                ours, theirs = [[await kind.outage_ms(silent=how == "silent") for _ in range(times)] for kind in both]
+                note = f"slowest of {times}: {short(max(ours))} and {short(max(theirs))} ms; Nomad {version}"
+                rows.append(
+                    Row(f"from a {how} leader to the next write", median(ours), " ms", median(theirs), note=note)
+                )
+    return rows
 
 
 def against_etcd(options: Options) -> Iterator[Row]:
@@ -189,7 +225,7 @@ def _json_puts(url: str, clients: int, seconds: int) -> Figures:
 async def _against_etcd(options: Options, programs: list[str]) -> list[Row]:
     rows = []
     with ExitStack() as stack:
-        async with aiohttp.ClientSession() as session:
+        async with client_session() as session:
             ours = await _volstore(session, stack, options.seconds)
             await ours.fill(1)
             puts = {}

@@ -28,7 +28,7 @@ end
 function request()
   count = count + 1
   local body = '{"key":"' .. prefix .. key(thread_number * 2 ^ 40 + count) .. '","value":"' .. value .. '"}'
-  return wrk.format("POST", "/v3/kv/put", { ["Content-Type"] = "application/json" }, body)
+  return wrk.format("POST", "/v3/kv/put", wrk.headers, body)
 end
 
 function done(summary, latency, _)

@@ -29,7 +29,7 @@ function request()
   count = count + 1
   local id = prefix .. "-" .. thread_number .. "-" .. count
   local body = before_id .. id .. before_name .. id .. before_filler .. filler .. id .. after_filler
-  return wrk.format("PUT", "/v1/volume/csi/" .. id, { ["Content-Type"] = "application/json" }, body)
+  return wrk.format("PUT", "/v1/volume/csi/" .. id, wrk.headers, body)
 end
 
 function done(summary, latency, _)

@@ -25,8 +25,9 @@ from typing import Any
 
 import aiohttp
 
+from tests.bench.installed import client_session, installed
 from tests.bench.processes import resident_mib
-from tests.process.agents import Agent, add_plugin, agents, digests_agree, leader, volume
+from tests.process.agents import Agent, add_plugin, digests_agree, leader, volume
 
 MOST = {"memory, MiB": 5.0, "descriptors": 5.0, "disk, MiB": 5.0}
 """The growth allowed as noise in the second half of ten minutes, with some 40,000 writes and as many watchers."""
@@ -114,12 +115,10 @@ async def _for_ever(work: Callable[[], Coroutine[Any, Any, None]]) -> None:
 
 async def soak(minutes: float) -> tuple[dict[str, Samples], Counter[str]]:
     """All samples by node and resource, and the number of the clients' answers of each kind."""
-    with tempfile.TemporaryDirectory() as folder, agents(Path(folder), 3, *_SMALL) as nodes:
+    with tempfile.TemporaryDirectory() as folder, installed(Path(folder), 3, *_SMALL) as nodes:
         found: dict[str, Samples] = {node.name: {what: [] for what in MOST} for node in nodes}
-        for node in nodes:
-            node.start()
         timeout = aiohttp.ClientTimeout(total=60)
-        async with aiohttp.ClientSession(timeout=timeout, connector=aiohttp.TCPConnector(limit=0)) as session:
+        async with client_session(timeout=timeout) as session:
             await add_plugin(session, (await leader(session, nodes)).url)
             clients, end = _Clients(session, nodes), time.monotonic() + 60 * minutes
             async with asyncio.TaskGroup() as group:

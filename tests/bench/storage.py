@@ -16,10 +16,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.bench import processes, storage_lvm
-from tests.bench.mounts import Alone, RealHost, registered
+from tests.bench.mounts import Alone, RealHost, installed_fleet, join, registered
 from tests.bench.options import Options
 from tests.bench.report import Row, short
-from tests.csi.fleet import fleet_of
 from tests.csi.world import until
 from tests.machines import image, lvm
 from tests.machines.cluster import Cluster
@@ -78,10 +77,9 @@ async def _mount_each(host: SharedFolderHost, count: int) -> tuple[list[float], 
 
 def shared_folder(options: Options) -> Iterator[Row]:
     count = options.scaled(50)
-    flags = ("--min-heartbeat-ttl", "10s", "--heartbeat-grace", "5m")
-    with tempfile.TemporaryDirectory() as folder, fleet_of(Path(folder), 1, flags) as fleet:
+    with tempfile.TemporaryDirectory() as folder, installed_fleet(Path(folder)) as fleet:
         host = SharedFolderHost(fleet, "n1")
-        host.start()
+        join(host)
         yield mount_row("shared folder: a mount", *asyncio.run(_mount_each(host.ready(), count)))
         yield memory_row(f"shared folder: the node agent's peak with {count} mounts", host.agent.pid, host.driver.pid)
 

@@ -19,11 +19,10 @@ import tempfile
 import time
 from pathlib import Path
 
-import aiohttp
 import uvloop
 
-from tests.bench.certificates import secured_agents
 from tests.bench.connections import Connection, connect, request
+from tests.bench.installed import client_session, installed
 from tests.bench.processes import processor_seconds, resident_mib
 from tests.process.agents import add_plugin, leader, until, volume
 
@@ -47,10 +46,8 @@ async def measure(waiters: int, rounds: int) -> dict[str, float]:
         if not every_one.done():
             every_one.set_exception(why)
 
-    with tempfile.TemporaryDirectory() as folder, secured_agents(Path(folder), 3) as nodes:
-        for node in nodes:
-            node.start()
-        async with aiohttp.ClientSession() as session:
+    with tempfile.TemporaryDirectory() as folder, installed(Path(folder), 3, "--min-heartbeat-ttl=1h") as nodes:
+        async with client_session() as session:
             lead = await leader(session, nodes)
             assert lead.process is not None
             pids = [lead.process.pid]
@@ -68,15 +65,15 @@ async def measure(waiters: int, rounds: int) -> dict[str, float]:
 
             index = await register()
             before = resident_mib(pids)
-            connections = await connect(lead.http, waiters, answered, failed)
+            connections: list[Connection] = []
             for _ in range(rounds):
-                # A heartbeat: without one the plugin is gone after a while, which wakes them too.
-                await add_plugin(session, lead.url)
                 answers = 0
                 every_one = asyncio.get_running_loop().create_future()
                 asked = request("GET", f"/v1/volume/csi/{_ID}?index={index}&wait=5m")
-                for connection in connections:
-                    connection.send(asked)
+                for number in range(waiters):
+                    if number == len(connections):  # A server soon closes a new connection that asks nothing.
+                        connections += await connect(lead.http, 1, answered, failed)
+                    connections[number].send(asked)
                 await until(all_wait, what="all waiters")
                 memory.append((resident_mib(pids) - before) * 1024 / waiters)
                 used, start = processor_seconds(pids), time.perf_counter()
