@@ -17,6 +17,7 @@ from tests.drill.helpers import left_of
 from volstore.cli import main
 from volstore.drill.targets import namespaces
 from volstore.drill.targets.cleanup import remove_leftovers
+from volstore.drill.timeouts import INSTALLED
 
 pytestmark = pytest.mark.xdist_group("drills")  # every drill removes what dead ones left on the machine
 LIMIT = 110.0
@@ -99,6 +100,7 @@ def test_a_killed_leader_costs_nothing_but_time_and_a_report_says_so(tmp_path: P
     assert process.returncode == 0, result
     assert result["passed"] is True
     assert result["seed"] == 7
+    assert f"election time-out is {INSTALLED.seconds:g} s (election_timeout_max)" in result["about"]
     folder = tmp_path / "report"
     assert json.loads((folder / "result.json").read_text()) == result
     assert (folder / "report.html").read_text().startswith("<!doctype html>")
@@ -115,6 +117,7 @@ def test_a_killed_leader_costs_nothing_but_time_and_a_report_says_so(tmp_path: P
 @pytest.mark.skipif(namespaces.missing() is not None, reason=namespaces.missing() or "")
 def test_a_partition_loses_nothing_and_an_objective_that_is_missed_is_told_by_the_code(tmp_path: Path) -> None:
     file = written(tmp_path, "partition", "1500ms", outage="1ms")
+    file.write_text(file.read_text() + "[settings]\nraft_multiplier = 1\n")  # so that an election fits into the fault
     process = subprocess.Popen(command(file, tmp_path), stdout=subprocess.PIPE, text=True)
     output, _ = process.communicate(timeout=LIMIT)
     assert process.returncode == 1

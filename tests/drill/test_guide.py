@@ -44,7 +44,7 @@ def test_the_table_has_every_scenario_with_its_objectives() -> None:
         objective = scenario.objective
         failed = "not judged" if objective.failed_requests is None else str(objective.failed_requests)
         outages = (outage(objective.write_outage), outage(objective.read_outage))
-        expected.append([scenario.name, str(scenario.nodes), *outages, failed])
+        expected.append([scenario.name, str(scenario.nodes), *outages, str(objective.election_timeouts), failed])
     assert [[name, *rest] for name, _, *rest in rows("Scenarios")] == expected
 
 
