@@ -9,6 +9,7 @@ from contextlib import aclosing
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from heapq import merge
+from itertools import islice, takewhile
 from typing import Any, NamedTuple
 
 from msgspec import Struct
@@ -17,11 +18,13 @@ from volstore.api.acl.views import go_time
 from volstore.api.common.paging import Order, PageRequest, answer
 from volstore.api.common.views import View, encode
 from volstore.api.events.summaries import change_words, holders_in, shown, who_words
+from volstore.api.volumes.catalog import TimeSlice
 from volstore.api.volumes.lists import VOLUME
 from volstore.api.volumes.views import nobody, volume_view
 from volstore.api.volumes.watch import VolumeTopic
 from volstore.core.facts.values import advice
-from volstore.core.history.changes import BINNED, DELETED, NODE, RESTORED, TOKEN, USERS, Change
+from volstore.core.history.changes import BINNED, DELETED, FAILURE, NODE, RESTORED, TOKEN, USERS, Change
+from volstore.core.history.incidents import FAILOVER, incident_of
 from volstore.core.history.reading import AllChanges, Forgotten, as_of, changes_of, end_of, index_at
 from volstore.core.history.table import RESTORES
 from volstore.core.state import State
@@ -40,6 +43,9 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 _NANOSECONDS = re.compile(r"[.,]\d{6}(\d{1,3})")
 MOST_CHANGES = 5_000
 """An answer about many volumes has at most so many changes, which is about 20 ms of work."""
+INCIDENT_DAYS, INCIDENT_VOLUMES = 3, 500
+"""The latest incidents are those of so many days, in the histories of so many volumes that changed last. Three days
+cover a weekend."""
 
 
 class WhoView(View):
@@ -62,12 +68,14 @@ class FieldView(View):
 class ChangeView(View):
     """A change of a volume. `By` and `Summary` describe it in words, with IDs. `PlainBy` and `PlainSummary` name
     hosts, containers, services and paths instead. `Holder` says whose claim it is about, as in "container pg on db-a";
-    "" if it is about none."""
+    "" if it is about none. `Incident` is failover, host-down, host-crashed, service-failed or backup-failed, and is
+    empty for an ordinary change, such as a planned move."""
 
     by: str
     fields: list[FieldView]
     holder: str
     id: str
+    incident: str
     index: int
     namespace: str
     plain_by: str
@@ -84,9 +92,12 @@ class VolumeChange(NamedTuple):
 
 def _view(state: State, entry: VolumeChange) -> ChangeView:
     change, who = entry.change, entry.change.who
+    incident, plain = incident_of(state, entry.key, change), change_words(change, state)
+    if incident is not None and incident.kind == FAILOVER:
+        plain = f"{incident.text}; {plain}"
     fields = []
     for moved in change.fields:
-        if moved.name != USERS:
+        if moved.name not in (USERS, FAILURE):
             old, new = shown(moved) or (None, None)
             fields.append(FieldView(moved.name, new, old))
     return ChangeView(
@@ -94,10 +105,11 @@ def _view(state: State, entry: VolumeChange) -> ChangeView:
         fields=fields,
         holder=holders_in(state, change),
         id=entry.key[1],
+        incident="" if incident is None else incident.kind,
         index=change.index,
         namespace=entry.key[0],
         plain_by=who_words(who, state),
-        plain_summary=change_words(change, state),
+        plain_summary=plain,
         summary=change_words(change),
         time=go_time(change.date),
         who=None
@@ -268,6 +280,23 @@ class ListHistory(Struct, frozen=True):
             index = changes.nearest(index - 1 if reverse else index + 1, reverse=reverse)
 
 
+class ListIncidents(http.AtOnce):
+    """A query for the latest incidents of all volumes, which the ordinary changes after them would soon hide."""
+
+    def __init__(self, namespace: str, want: PageRequest, caller: http.HttpCaller) -> None:
+        self._namespace, self._want, self._caller = namespace, want, caller
+
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
+        table, acl, time_slice = state.recorder.table, self._caller.rights(state).acl, TimeSlice()
+        since, found = time.time_ns() - INCIDENT_DAYS * 86400 * 10**9, list[VolumeChange]()
+        for key in list(islice(table.latest_first(), INCIDENT_VOLUMES)) if state.attachments.used else ():
+            if self._namespace in (http.EVERY, key[0]) and acl.allows_one(http.READ_VOLUME, key[0]):
+                recent = takewhile(lambda change: change.date > since, table.newest_first(key))
+                found += [VolumeChange(key, change) for change in recent if incident_of(state, key, change)]
+                await time_slice.share()
+        return await answer(sorted(found, key=_ORDER.key), self._want, _ORDER, partial(_view, state), VOLUME)
+
+
 class ReadPast(Struct, frozen=True):
     """A query for a volume as it was at an earlier moment. Its allocations and its plugin's health at that time are
     unknown, so they aren't shown."""
@@ -345,4 +374,14 @@ LIST = http.Read(
         *http.BLOCKING,
     ),
     ask=_list,
+)
+INCIDENTS = http.Read(
+    route="GET /v1/volumes/incidents",
+    name="listVolumeIncidents",
+    need=http.Need(http.READ_VOLUME),
+    summary=f"The failures and failovers of {INCIDENT_DAYS} days, of the {INCIDENT_VOLUMES} volumes that changed last",
+    answer=list[ChangeView],
+    parameters=(http.NAMESPACE, http.PER_PAGE, http.NEXT_TOKEN, http.REVERSE, *http.READS),
+    ask=lambda call: ListIncidents(call.query.namespace, _asked(call), call.caller),
+    blocking=False,
 )

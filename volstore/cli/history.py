@@ -25,6 +25,8 @@ _PAGE = "2500"
 def history(client: SyncClient, volume_id: str | None, everything: bool, since: str | None, form: Form) -> None:
     """Show a volume's changes, oldest first, also of one that was deregistered.
 
+    What nobody planned is marked as a warning: a host that went down, a failed service or backup, and a failover.
+
     \b
     Example: who deregistered what in the last two hours?
         volstore volume history --all --since 2h
@@ -64,7 +66,8 @@ def in_words(change: dict[str, Any], *, named: bool = False) -> str:
     # "by container pg on db-a, by node db-a" would say the same twice.
     is_told = caller.startswith("node ") and f" on {caller.removeprefix('node ')} " in f"{summary} "
     by = f", by {caller}" if caller and not is_told else ""
-    return printable(f"{at:%Y-%m-%d %H:%M:%S}  {volume}{summary}{by}")
+    warning = "warning: " if change.get("Incident") else ""
+    return printable(f"{at:%Y-%m-%d %H:%M:%S}  {warning}{volume}{summary}{by}")
 
 
 def show_latest(client: SyncClient, volume: dict[str, Any]) -> None:

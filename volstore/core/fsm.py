@@ -16,6 +16,7 @@ from volstore.core.codec import Stamped
 from volstore.core.commands import DECLARATIONS, level_of, may
 from volstore.core.events import Event
 from volstore.core.group_locks import granting
+from volstore.core.history import failures
 from volstore.core.kept import bin, keeping, older_disks
 from volstore.core.nodes.commands import end_drains
 from volstore.core.replicas import following as replicas
@@ -123,6 +124,8 @@ def apply(state: State, stamped: Stamped) -> Outcome:
             schedules.follow(state, state.events_from(earlier_events))
         if state.replicas.used:
             replicas.follow(state, state.events_from(earlier_events))
+        if state.attachments.used:
+            failures.follow(state, state.events_from(earlier_events))
     if result is None:
         outcome = Outcome(state.index)
     elif isinstance(result, Result):

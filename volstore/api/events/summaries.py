@@ -188,6 +188,8 @@ def change_words(change: history_changes.Change, state: State | None = None) -> 
 
     Without `state`, the text names allocations in place of their users, as programs know it from earlier releases.
     """
+    if failure := history_changes.failure_in(change):
+        return failure
     if change.cause in _BESIDE and not (change.fields or change.came or change.gone):
         return _BESIDE[change.cause]
     if (

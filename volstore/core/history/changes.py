@@ -50,11 +50,18 @@ MOST_CLAIMS = 32
     TAKEN_OVER,
     COPY_REPLACED,
     COPY_CHOSEN,
-) = range(24)
+    HOST_DOWN,
+    HOST_CRASHED,
+    SERVICE_FAILED,
+    BACKUP_FAILED,
+) = range(28)
 """The causes of a change. Some causes are a change by themselves, without any field: a plugin was lost or is back, a
 backup was restored, or the failover setting changed. DELETED means that the volume was removed with its disk, BINNED
 that it went to the bin, BROUGHT_BACK that `volume restore` registered it again, and FROM_BACKUP that it got its data
-from a backup. The last three are about the copies of a replicated volume."""
+from a backup. TAKEN_OVER and the next two are about the copies of a replicated volume. The last four are failures
+(failures.py)."""
+PLANNED = (MOVED, NODE_DRAINED)
+"""The causes by which an operator moves a volume off a working host."""
 
 ANYBODY, TOKEN, NODE, CLUSTER = range(4)
 """The kinds of callers: an anonymous caller, a token, a node by its secret, or the cluster itself."""
@@ -67,6 +74,8 @@ BACKUP_NAME = "backup"
 """The name of a text like those above: a backup of the volume's data that was made or deleted."""
 COPIES = "current_copies"
 """The name of another such text: the hosts on which a replicated volume has current copies."""
+FAILURE = "failure"
+"""The name of another such text: what has failed, and why."""
 USERS = "users"
 """The name of a field in changes from level 10 on, which says who was behind the allocations at the time. A reader
 couldn't look that up later, because a node uses one allocation for one container after another, and allocations are
@@ -75,7 +84,7 @@ Users = dict[str, tuple[str, list[User]]]
 """The value of the field USERS. It maps each allocation's ID to its node's ID and its users."""
 MOST_WITH_USERS = 3
 """For how many claims of one change the users are recorded."""
-_NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, BACKUP_NAME, COPIES, USERS, *BY_NAME))
+_NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, BACKUP_NAME, COPIES, FAILURE, USERS, *BY_NAME))
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """These fields aren't recorded as fields.
@@ -239,6 +248,11 @@ _decode_users = msgspec.msgpack.Decoder(Users | None).decode
 def users_in(change: Change) -> Users:
     """Return the users that were recorded with a change."""
     return next((_decode_users(moved.new) or {} for moved in change.fields if moved.name == USERS), {})
+
+
+def failure_in(change: Change) -> str:
+    """Return the text of the failure that the change records, or "" if it records none."""
+    return next((_reader(FAILURE)(moved.new) for moved in change.fields if moved.name == FAILURE), "")
 
 
 def _fields_moved(before: tuple[Any, ...], after: tuple[Any, ...]) -> Iterator[FieldMoved]:

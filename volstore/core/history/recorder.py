@@ -125,6 +125,14 @@ class Recorder:
         if not changes or changes[-1].index != state.index:
             self.table.add(key, history_changes.noted(context, moves), context.index, context.at)
 
+    def failure(self, state: Present, key: tuple[str, str], cause: int, text: str) -> None:
+        """Record a failure, unless the command has changed the volume already. The entry names no caller, because the
+        caller has only reported the failure."""
+        if self.table.last_index(key) != state.index:
+            context = replace(self._context_of(state), cause=cause, who=None)
+            change = history_changes.noted(context, {history_changes.FAILURE: ("", text)})
+            self.table.add(key, change, context.index, context.at)
+
     def users(self, state: Present, key: tuple[str, str], allocation_id: str) -> None:
         """Record that an allocation which claims the volume has new users, unless the command has changed the volume
         already. The caller checks `levels.USERS_IN_HISTORY`."""

@@ -9,6 +9,7 @@ recently changed volumes are dropped first.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import OrderedDict
 from collections.abc import Iterator
 from hashlib import blake2b
@@ -124,6 +125,13 @@ class Histories:
     def changes(self, key: Key) -> list[Change]:
         """A volume's changes, oldest first."""
         return list(map(decode, _changes(self.frames.get(_name(key), b""))))
+
+    def newest_first(self, key: Key, *, before: int | None = None) -> Iterator[Change]:
+        """A volume's changes, or those before an index, newest first. A change is decoded only when it is needed."""
+        encoded = list(_changes(self.frames.get(_name(key), b"")))
+        if before is not None:
+            del encoded[bisect_left(encoded, before, key=lambda change: decode(change).index) :]
+        return map(decode, reversed(encoded))
 
     def latest_first(self) -> Iterator[Key]:
         """The volumes that have a history, starting with the volume that changed last."""

@@ -13,6 +13,7 @@ from volstore.core.acl.callers import is_node_of_all
 from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.failover.rules import is_automatic
 from volstore.core.history.changes import REQUEST
+from volstore.core.history.failures import service_failed
 from volstore.core.legacy import service_failures
 from volstore.core.quota import LEAST_REWRITTEN
 from volstore.core.rules import Refusal, quoted
@@ -58,7 +59,10 @@ def _report(state: State, report: ReportService) -> Refusal | None:
     has_volume = report.node_id in queue.in_the_way_of(state, key)
     if service is None or state.attachments.host(report.node_id) is None or (row is None and not has_volume):
         return None
-    queue.put_service(state, _changed(state, service, replace(report, text=report.text[:LONGEST_TEXT])))
+    changed = _changed(state, service, replace(report, text=report.text[:LONGEST_TEXT]))
+    queue.put_service(state, changed)
+    if changed.failures and report.event in (events.FAILED, events.ENDED, events.PASSED):
+        service_failed(state, key, report.node_id, report.text)
     if row is not None:
         _reorder(state, service, row, report, has_volume=has_volume)
     queue.settle(state, key)

@@ -124,6 +124,9 @@ REPLICAS = 11
 RESTORE_PAUSE = 11
 """After a recovery, as after a restore, nothing is destroyed unasked until failover is resumed (backups/pause.py)."""
 
+FAILURES_IN_HISTORY = 12
+"""A volume's history says when its host, its service or its backup has failed (history/failures.py)."""
+
 
 @dataclass(frozen=True, slots=True)
 class KnownMember:

@@ -41,6 +41,7 @@ from volstore.http.limits.table import SLICE
 from volstore.http.server.registry import Heard, Registry
 from volstore.server.leader.fencing import FencePlanner
 from volstore.server.leader.heartbeats import TICK, Heartbeats
+from volstore.server.leader.incident_log import log_incidents
 from volstore.server.leader.witness import Predecessor
 
 # The sweep removes nodes that have been down for too long, and claims that nobody will release. The leader proposes
@@ -240,6 +241,7 @@ class Leading:
         """Take note of applied commands. A node's report counts as a heartbeat, whichever member has received it."""
         if not self._ready:
             return
+        log_incidents(self._registry.state)
         for event in events:
             if type(event) is NodeChanged and event.heard:
                 self._heartbeats.follow(event.old, event.new, self._registry.state.node_count())

@@ -1,0 +1,140 @@
+"""A history tells a crash from a planned move, and names what has failed."""
+
+import pytest
+from structlog.testing import capture_logs
+
+from tests.core import failover
+from tests.core.attachments.helpers import report
+from tests.core.replicas.cluster import ask, held
+from tests.core.standbys import KEY, claim, leave, running, takes, tell
+from tests.core.volume_backups.saving_fleet import SavingFleet
+from volstore.core.attachments.commands import FenceNode
+from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.history import failures, incidents
+from volstore.core.history.incidents import failovers_since, incidents_of
+from volstore.core.history.reading import as_of
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.standbys.commands import LeaveQueue, MoveVolume
+from volstore.core.state import State
+from volstore.core.volume_backups.commands import BackUpVolume
+from volstore.protocol import service_events as events
+from volstore.protocol.replicas import TAKE_OVER
+from volstore.server.leader.incident_log import log_incidents
+
+
+@pytest.fixture
+def machine():
+    made = running()
+    made.done(AdoptLevel(12))
+    return made
+
+
+def told(machine):
+    return list(incidents_of(machine.state, KEY, 0))[::-1]
+
+
+def kinds(machine):
+    return [incident.kind for incident in told(machine)]
+
+
+def logged(machine):
+    with capture_logs() as lines:
+        log_incidents(machine.state)
+    return [(line["log_level"], line["event"], line["volume"]) for line in lines]
+
+
+def test_a_takeover_is_one_failover_on_every_server():
+    machine = held()
+    before = machine.state.index
+    machine.done(SetNodeStatus("a", "down"))
+    assert logged(machine) == [("warning", "host_down", "v")]
+    ask(machine, "b", TAKE_OVER)
+    machine.done(claim("b"))
+    assert logged(machine) == [("warning", "failover", "v")]
+    machine.done(claim("b"))
+    down, moved = told(machine)
+    assert down.text == "host a, which had the volume, went down"
+    assert moved.text == "failed over from host a to host b, because host a was down, and the other copy took over"
+    assert failovers_since(State.restored(machine.state.capture().chunks()), before) == [moved]
+    assert failovers_since(machine.state, moved.index) == []
+    assert list(as_of(machine.state, *KEY, before).write_claims) == ["a"]
+
+
+def test_a_dead_host_shows_at_the_volumes_whose_copy_or_standby_it_had(machine):
+    for cluster, what in ((held(), "a copy"), (machine, "a standby")):
+        cluster.done(SetNodeStatus("b", "down"))
+        cluster.done(SetNodeStatus("b", "down"))
+        (down,) = told(cluster)
+        assert down.text.endswith(f"which had {what}, went down")
+
+
+def test_an_earlier_level_stores_no_failure_and_its_fence_is_still_a_failover():
+    machine = failover.begun()
+    failover.answer(machine)
+    machine.done(claim("b"))
+    (moved,) = told(machine)
+    assert moved.text.endswith("was switched off by its fence device")
+
+
+@pytest.mark.parametrize("successor", "ab")
+def test_a_failed_service_fails_over_only_if_it_changes_its_host(successor):
+    machine = running(queued="a" if successor == "a" else "ab")
+    machine.done(AdoptLevel(12))
+    tell(machine, "a", events.FAILED, "its command exited with 1")
+    leave(machine, "a")
+    takes(machine, successor)
+    assert kinds(machine) == ["service-failed"] + ["failover"] * (successor == "b")
+    assert told(machine)[-1].text.endswith(": its command exited with 1")
+
+
+def test_a_host_that_is_back_from_a_crash_before_it_was_missed(machine):
+    report(machine, "a", boot="next")
+    machine.done(ReleaseClaim(*KEY, "a", 3))
+    report(machine, "a", boot="next")
+    takes(machine, "b")
+    assert kinds(machine) == ["host-crashed", "failover"]
+
+
+def test_a_stop_with_a_reboot_is_no_incident(machine):
+    leave(machine, "a")
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    machine.done(SetNodeStatus("a", "down"))
+    takes(machine, "b")
+    report(machine, "a", boot="next")
+    assert told(machine) == []
+
+
+def test_a_move_is_no_failover_even_just_after_a_failure(machine):
+    tell(machine, "a", events.FAILED, "its check failed")
+    machine.done(MoveVolume(*KEY, "c"))
+    assert logged(machine) == [("info", "planned_move", "v")]
+    report(machine, "a")
+    takes(machine, "c")
+    assert kinds(machine) == ["service-failed"]
+
+
+def test_a_host_that_dies_during_a_move_makes_a_failover_and_the_next_stop_does_not(machine, monkeypatch):
+    machine.done(MoveVolume(*KEY, "b"))
+    machine.done(SetNodeStatus("a", "down"))
+    machine.done(FenceNode("a", on=True))
+    takes(machine, "b")
+    leave(machine, "b")
+    takes(machine, "c")
+    assert kinds(machine) == ["host-down", "failover"]
+    monkeypatch.setattr(incidents, "LONGEST_FAILOVER", -1)
+    assert kinds(machine) == ["host-down"]
+
+
+def test_a_backup_that_keeps_failing_is_recorded_once_a_day(monkeypatch):
+    monkeypatch.setattr(failures, "_DAY", 300)
+    fleet = SavingFleet()
+    fleet.done(AdoptLevel(12))
+    fleet.create()
+    fleet.set_up()
+    for seconds, is_away, entries in ((1, True, 1), (1, True, 1), (300, True, 2), (1, False, 2), (1, True, 3)):
+        fleet.live(seconds)
+        fleet.place.is_away = is_away
+        fleet.finish(BackUpVolume(*KEY))
+        assert kinds(fleet) == ["backup-failed"] * entries
+    assert told(fleet)[-1].text == f"backup failed: {fleet.state.volume_backups.plan_of(*KEY).error}"

@@ -1,0 +1,83 @@
+"""Records in the histories of volumes that a host, a service or a backup has failed.
+
+None of these failures changes a volume's row. Without an entry, a crash would read like a planned move, and a failure
+that has passed would leave no trace. The texts are stored, so they are part of the rule `levels.FAILURES_IN_HISTORY`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from volstore.core.events import Event, NodeChanged
+from volstore.core.history.changes import BACKUP_FAILED, HOST_CRASHED, HOST_DOWN, SERVICE_FAILED
+from volstore.core.nodes.rows import Node
+from volstore.core.rules import short
+from volstore.core.standbys.queue import volumes_of
+from volstore.core.standbys.rows import HOLDING, Standby
+from volstore.core.state import State
+from volstore.core.store import levels
+from volstore.core.store.rows import RowChanged
+from volstore.core.volume_backups.rows import Plan
+from volstore.core.volumes.rows import Key
+from volstore.core.wording import node_name
+
+_DAY = 24 * 3600
+
+
+def follow(state: State, events: Iterable[Event]) -> None:
+    """Record the failures that a command's events show. This must run after all other changes of the command, because a
+    history holds only one change for each index."""
+    for event in events if state.has(levels.FAILURES_IN_HISTORY) else ():
+        match event:
+            case NodeChanged(old=Node() as old, new=Node(status="down")) if old.status != "down":
+                _host_down(state, old.id)
+            case RowChanged(old=Standby() as standby, new=None) if standby.state == HOLDING:
+                _holder_gone(state, standby)
+            case RowChanged(old=Plan() as before, new=Plan() as plan) if plan.error:
+                _backup_failed(state, before, plan)
+
+
+def service_failed(state: State, service: Key, node_id: str, why: str) -> None:
+    if state.has(levels.FAILURES_IN_HISTORY):
+        text = f"its service failed on host {_name(state, node_id)}" + (f": {short(why)}" if why else "")
+        for key in _volumes_of(state, service):
+            state.recorder.failure(state, key, SERVICE_FAILED, text)
+
+
+def _name(state: State, node_id: str) -> str:
+    return short(node_name(state, node_id))
+
+
+def _volumes_of(state: State, service: Key) -> list[Key]:
+    return [(volume.namespace, volume.id) for volume in volumes_of(state, service)]
+
+
+def _host_down(state: State, node_id: str) -> None:
+    """If the host has several things of one volume, the entry names the most important thing."""
+    has = {(row.namespace, row.volume_id): "a standby" for row in state.standbys.on_node(node_id)}
+    replicated = (state.first_on_disk(*row.key) for row in state.replicas.on_node(node_id))
+    has |= {(volume.namespace, volume.id): "a copy" for volume in replicated if volume is not None}
+    has |= {key: "the volume" for row in state.attachments.on_node(node_id) if row.claims for key in row.volumes}
+    for key, what in sorted(has.items()):
+        if state.volume(*key) is not None:
+            state.recorder.failure(state, key, HOST_DOWN, f"host {_name(state, node_id)}, which had {what}, went down")
+
+
+def _holder_gone(state: State, holder: Standby) -> None:
+    """A host may crash and be back before it has missed a heartbeat. At an orderly shutdown, the holder would have left
+    its queue before the next boot."""
+    host = state.attachments.host(holder.node_id)
+    if host is not None and host.boot_id != holder.boot_id:
+        text = f"host {_name(state, host.id)} restarted without giving the volume up, as after a crash"
+        for key in _volumes_of(state, (holder.namespace, holder.volume_id)):
+            state.recorder.failure(state, key, HOST_CRASHED, text)
+
+
+def _backup_failed(state: State, before: Plan, plan: Plan) -> None:
+    """A backup that keeps failing gets one entry a day. Its retries would soon push all else out of the history."""
+    key = plan.namespace, plan.volume_id
+    if plan.failed_at != state.log_time or (plan.failed_at, plan.error) == (before.failed_at, before.error):
+        return  # The plan has changed for another reason.
+    today = (change for change in state.recorder.table.changes(key) if state.log_time // 10**9 - change.at < _DAY)
+    if not before.error or all(change.cause != BACKUP_FAILED for change in today):
+        state.recorder.failure(state, key, BACKUP_FAILED, f"backup failed: {plan.error}")
