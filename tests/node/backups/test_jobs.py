@@ -290,7 +290,7 @@ def test_a_full_target_makes_no_backup_and_still_gives_the_old_ones(node):
     with on_small_disk(node, "1m") as fill:
         (node.volume / "large").write_bytes(os.urandom(2 << 20))
         text = refusal(node.save)
-        assert (text.startswith("FAILED_PRECONDITION: restic backup failed"), "no space left" in text) == (True, True)
+        assert text.startswith("FAILED_PRECONDITION: the backup target is full. Give the target more room, or")
         (node.volume / "large").unlink()
         fill()
         assert node.do(Setup, may_create=False).repositories[0].backups == (node.first,)
@@ -318,10 +318,21 @@ def test_a_backup_that_fills_the_target_gives_the_room_back(node):
     with on_small_disk(node, "30m"):
         # restic uploads a pack of 16 MiB as soon as it is full, so the first fits, and a later one doesn't.
         (node.volume / "large").write_bytes(os.urandom(80 << 20))
-        assert "no space left" in refusal(node.save, known=(node.first.id,))
+        assert "the backup target is full" in refusal(node.save, known=(node.first.id,))
         assert shutil.disk_usage(node.place).used < 2 << 20
         (node.volume / "large").unlink()
         node.must_restore(node.first.id)
+
+
+@needs_root
+def test_a_full_disk_of_the_host_is_not_taken_for_a_full_target(node):
+    (node.volume / "large").write_bytes(os.urandom(2 << 20))
+    (node.folder / "home").mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=512k", "tmpfs", node.folder / "home"], check=True)
+    try:
+        assert "has no room for restic's temporary files" in refusal(node.save)
+    finally:
+        subprocess.run(["umount", node.folder / "home"], check=True)
 
 
 @needs_root

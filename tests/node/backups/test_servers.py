@@ -99,7 +99,7 @@ def test_a_full_server_fails_the_job_for_good_and_keeps_its_backups(node, monkey
     with on_small_disk(node, "1m") as fill, over_rest(node, monkeypatch):
         fill()
         text = refusal(node.save)
-        assert (text.startswith("FAILED_PRECONDITION"), "the server may be full" in text) == (True, True)
+        assert (text.startswith("FAILED_PRECONDITION"), "is probably full" in text) == (True, True)
         report = node.do(Prune, folder=FOLDER, known=(node.first.id,), forget=(node.first.id,))
         assert (report.gone, "needs a few MiB of room" in report.refusal) == ((), True)
         node.must_restore(node.first.id)

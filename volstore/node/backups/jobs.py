@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 import msgspec
 import structlog
 
+from volstore.common.text import command_line
 from volstore.node.backups import program, reserve
 from volstore.node.backups.listing import Listing
 from volstore.node.backups.new_disk import NotNew, being_filled
@@ -59,6 +60,7 @@ class BackupJobs:
             async with self._one_at_a_time:
                 result = await do(job, await self._target(given.target, job.secrets), given)
         except Damaged as damage:
+            log.warning("backups_damaged", operation=job.id, reason=str(damage))
             result = Report(damage=str(damage))
         except msgspec.ValidationError as error:
             raise JobFailed(f"node {self._node_name} doesn't understand the job: {error}", _REFUSED) from None
@@ -67,10 +69,24 @@ class BackupJobs:
         except WrongTarget as error:
             raise JobFailed(f"on node {self._node_name}: {error}", _REFUSED) from None
         except ResticFailed as error:
+            if error.is_full and isinstance(given, Save):
+                log.info("restic_ran_out_of_room", volume=given.source.volume, reason=str(error))
+                raise JobFailed(self._what_is_full(error, given), _REFUSED) from None
             raise JobFailed(str(error), _REFUSED if error.is_full else "INTERNAL") from None
         except Yielded as error:
             raise JobFailed(str(error), "ABORTED") from None
         return backup_jobs.reported(result)
+
+    def _what_is_full(self, error: ResticFailed, save: Save) -> str:
+        """restic's own words are mostly hashes. The text is short, because the servers store only 256 characters."""
+        if error.lacks_room_in(self._home):
+            return f"node {self._node_name} has no room for restic's temporary files: free some space in {self._home}"
+        is_full = "is full" if error.code is not None else "takes no more data, and is probably full"
+        elsewhere = {} if save.namespace == "default" else {"namespace": save.namespace}
+        return (
+            f"the backup target {is_full}. Give the target more room, or find old backups with "
+            f"`{command_line('volume backup list', **elsewhere)}` and remove them with `volstore volume backup delete`"
+        )
 
     async def _target(self, place: str, secrets: dict[str, str]) -> Target:
         if fault := target_fault(place) or secrets_fault(secrets):

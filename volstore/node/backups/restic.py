@@ -45,6 +45,9 @@ class ResticFailed(Exception):
         self.code, self.output = code, output
         self.is_full = any(map(_FULL.search, output.complaints)) or (code is None and output.stores_nothing())
 
+    def lacks_room_in(self, folder: Path) -> bool:
+        return any(_FULL.search(line) and f"{folder}/" in line for line in self.output.complaints)
+
 
 @dataclass
 class Output:

@@ -230,6 +230,10 @@ class LocalStandbys:
         if asked["Do"] == "turn-over" and run is not None and run.owner == owner:
             if event == ENDED and await run_refusals.is_restarted_after_success(run):
                 event, text = FAILED, f"{text}, although its unit expects it to stay in the foreground"
+            if event == FAILED:
+                log.warning("service_failed", volume=wanted.volume, reason=text)
+            else:
+                log.info("service_stopped", volume=wanted.volume)
             await self._turns.end(run, asked, event if is_heard else "", text)
         elif "Standing" in asked:
             if run is not None and run.owner == owner:

@@ -23,6 +23,7 @@ from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.requests import known_mode
 from volstore.node.reconcile.steps import NO_EXTERNAL_ID
 from volstore.node.work import RegistryUnavailable, Reports
+from volstore.protocol import backup_jobs
 from volstore.protocol.reports import Outcome
 from volstore.protocol.work import Operation
 
@@ -30,6 +31,9 @@ ATTACH, DETACH = "attach", "detach"
 CALLS = {ATTACH: "ControllerPublishVolume", DETACH: "ControllerUnpublishVolume"}
 GATE = "PUBLISH_UNPUBLISH_VOLUME"
 RETRY = Backoff(0.5, 10)
+
+_NO_FAILURES = ("OK", "ABORTED", "CANCELLED")
+"""A backup that gives way to a move ends as ABORTED, and deserves no warning."""
 
 log = structlog.get_logger()
 
@@ -161,9 +165,22 @@ def disowned(operation: Operation) -> Outcome:
     return Outcome(attempt=operation.attempt, code="UNKNOWN", message=text, unanswered=True)
 
 
+def _volume_of(operation: Operation) -> str:
+    """Return the name of a backup's volume. Other operations know only the ID of their disk."""
+    match operation.args:
+        case {backup_jobs.GIVEN: {"source": {"volume": str(volume)}}} | {"volume_id": str(volume)}:
+            return volume
+    return ""
+
+
 async def tell(reports: Reports, operation: Operation, outcome: Outcome) -> None:
     """Report an outcome, and repeat that until the servers have it."""
-    log.info("operation_ended", operation=operation.id, attempt=operation.attempt, code=outcome.code)
+    about = {"operation": operation.id, "attempt": operation.attempt, "code": outcome.code, "kind": operation.kind}
+    if volume := _volume_of(operation):
+        about["volume"] = volume
+    if outcome.message:
+        about["reason"] = outcome.message
+    (log.info if outcome.code in _NO_FAILURES else log.warning)("operation_ended", **about)
     await until_done(lambda: reports.outcome(operation.id, outcome), RegistryUnavailable, RETRY)
 
 
