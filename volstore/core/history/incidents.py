@@ -11,7 +11,6 @@ from itertools import takewhile
 from operator import attrgetter
 from typing import NamedTuple
 
-from volstore.core.claims.rows import WRITE
 from volstore.core.history import changes
 from volstore.core.history.changes import Change, ClaimMoved
 from volstore.core.state import State
@@ -86,27 +85,30 @@ def _claims(change: Change) -> list[ClaimMoved]:
 def _new_writer(change: Change) -> str:
     """Return the node that begins or resumes writing with this change, or ""."""
     for moved in _claims(change):
-        (_, wrote, was_released), (_, writes, is_released) = moved.old, moved.new
-        if writes is not None and is_released is None and (wrote is None or was_released is not None):
+        (_, wrote, _), (_, writes, _) = moved.old, moved.new
+        if writes is not None and wrote is None:
             return writes.node_id
     return ""
 
 
-def _former_writer(change: Change) -> str:
-    claims = (claim for moved in _claims(change) for claim in moved.old)
-    return next((claim.node_id for claim in claims if claim is not None and claim.mode == WRITE), "")
+def _leaving(some: Sequence[Change]) -> list[str]:
+    """Return the nodes whose claims these changes release or end. Writers come first, because a claim that was already
+    released doesn't say whether it wrote."""
+    before = [moved.old for change in some for moved in _claims(change)]
+    writers, released = [writes for _, writes, _ in before], [past for _, _, past in before]
+    return [claim.node_id for claim in (*writers, *released) if claim is not None]
 
 
 def _failover_words(state: State, node_id: str, between: Sequence[Change]) -> str:
     """Describe the failover to this node, or return "" if there was none. `between` has the changes since the previous
     writer's claim, newest first. The newest reason for which that writer left decides."""
-    former = next(filter(None, map(_former_writer, between)), node_id)
+    former = next(iter(_leaving(between)), node_id)
     if former == node_id:
         return ""
     moved = f"failed over from host {host_name(state, former)} to host {host_name(state, node_id)}"
     for change in takewhile(lambda change: change.cause not in changes.PLANNED, between):
         if change.cause in (changes.HOST_CRASHED, changes.SERVICE_FAILED):
             return f"{moved}, because {changes.failure_in(change)}"
-        if change.cause in _TAKEN_AWAY and _former_writer(change) == former:
+        if change.cause in _TAKEN_AWAY and former in _leaving([change]):
             return f"{moved}, because host {host_name(state, former)} {_TAKEN_AWAY[change.cause]}"
     return ""
