@@ -349,7 +349,9 @@ class Reconciler:
         self._desired = desired
         lost = self.work is None and (self._store.is_new or self._store.damaged)
         self._inherited = set(desired) if lost else self._inherited & desired.keys()
-        taken = (VolumeKey(revoked.plugin_id, revoked.external_id) for revoked in work.revoked)
+        taken = [VolumeKey(revoked.plugin_id, revoked.external_id) for revoked in work.revoked]
+        for key in set(taken) - self._revoked.keys():
+            log.warning("volume_taken_away", plugin=key.plugin_id, volume=key.external_id)
         self._revoked = {key: self._revoked.get(key, False) for key in taken}
         self._nesting = Nesting(desired, self.records, self._revoked)
         self.work = work
