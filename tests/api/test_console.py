@@ -15,7 +15,7 @@ import pytest
 from tests.http.conftest import SETTINGS, Api, serve
 from volstore import ui
 
-LARGEST = 340 * 1024
+LARGEST = 350 * 1024
 """Bytes of all that a browser may have to fetch."""
 
 

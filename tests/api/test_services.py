@@ -40,3 +40,23 @@ async def test_a_service_is_seen_only_by_those_who_may_read_its_volume(fleet):
     stranger = client(fleet, 2, elsewhere)
     assert await listed(fleet, "?namespace=*", stranger) == []
     assert (await fleet.get("/v1/volumes/services", **with_token(stranger)))[0] == 403
+
+
+async def test_figures_and_incidents_cover_only_what_the_token_may_read(fleet):
+    fleet.registry.apply(AdoptLevel(12))
+    await join(fleet, "n1", "n2")
+    await put(fleet, "/v1/node/n1/status", {"Status": "down"}, MANAGEMENT)
+    await put(fleet, "/v1/namespace/other", {}, MANAGEMENT)
+    stranger = client(fleet, 2, 'namespace "*" { policy = "read" } namespace "default" { policy = "deny" }')
+    for secret, seen in ((MANAGEMENT, 1), (stranger, 0)):
+        counts, incidents, found = [
+            (await fleet.get(f"/v1/volumes/{path}namespace=*", **with_token(secret)))[2]
+            for path in ("safety?", "incidents?", "find?safety=no-backup&")
+        ]
+        assert (counts["Services"], counts["Running"], counts["Volumes"]) == (seen, 0, found["Total"])
+        assert [row["Incident"] for row in incidents if row["Namespace"] == "default"] == ["host-down"] * seen
+    for path in ("safety", "incidents"):
+        assert (await fleet.get(f"/v1/volumes/{path}", **with_token(stranger)))[0] == 403
+    status, _, text = await fleet.get("/v1/volumes/find?safety=high", **with_token(MANAGEMENT))
+    assert status == 400
+    assert "expected two-copies" in text

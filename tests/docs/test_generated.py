@@ -7,12 +7,17 @@ import re
 import pytest
 
 from tests.docs.generate import DOCS, pages
+from tests.ui import answer_types
 from volstore.node.settings import SETTINGS
 
 
 @pytest.mark.parametrize("name", ["settings.md", "monitoring.md"])
 def test_the_page_is_current(name):
     assert (DOCS / name).read_text(encoding="utf-8") == pages()[name], "run `make docs`"
+
+
+def test_the_consoles_types_are_those_of_the_api():
+    assert answer_types.FILE.read_text(encoding="utf-8") == answer_types.declarations(), "run `make docs`"
 
 
 def test_every_setting_of_the_node_agent_has_a_row():

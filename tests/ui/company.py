@@ -44,7 +44,7 @@ _ON_THE_DEAD_HOST = ("billing-db", "ledger-db")
 _NEARLY_FULL = {"billing-logs": 0.94, "mail-uploads": 0.97}
 
 
-class _Restic(Restic):
+class DatedRestic(Restic):
     """Gives backups the present time and a plausible size."""
 
     def _save(self, place, folder, given):
@@ -56,7 +56,7 @@ class _Restic(Restic):
 def build(url: str) -> None:
     draw = random.Random(7)
     controller = Host(url, 100, "app-1", "san", Driver())
-    controller.restic = _Restic(controller.restic.disk_of)
+    controller.restic = DatedRestic(controller.restic.disk_of)
     send(url, "volumes/backups/target?detach=true", {"Target": "/mnt/backups"})
     controller.answer()
     app_hosts = controller, Host(url, 101, "app-2", "san"), Host(url, 102, "app-3", "san")

@@ -139,9 +139,9 @@ def test_a_volume_over_its_size_is_one_problem_without_an_id(page: Page, host: H
     host.measure("logs", 1, "it holds more than its capacity")
     page.goto("#/")
     expect(page.locator(".problems")).to_contain_text("Volume logs is abnormal on node db-a (up)")
-    expect(page.locator(".problems")).not_to_contain_text("90% full")
+    expect(page.locator(".problems")).not_to_contain_text("% full")
     host.measure("logs", 0.945)
-    expect(page.locator(".problems")).to_contain_text("1 volume is at least 90% full")
+    expect(page.locator(".notices")).to_contain_text("Volume logs is 94% full")
     expect(page.locator(".problems")).not_to_contain_text("abnormal")
 
 

@@ -27,7 +27,7 @@ def test_the_overview_says_what_is_wrong_and_shows_each_server(page: Page) -> No
     expect(page.locator(".problems").get_by_role("link", name=BROKEN)).to_be_visible()
     expect(page.locator(".member")).to_have_count(3)
     expect(page.locator(".member.leads")).to_have_count(1)
-    expect(page.locator(".figures")).to_contain_text("free")
+    expect(page.locator(".figures:not(.safety)")).to_contain_text("free")
 
 
 def test_volumes_are_found_as_one_types_and_the_address_says_so(page: Page) -> None:

@@ -19,6 +19,7 @@ from volstore.core.attachments.problems import STANDBYS_BLOCKED, of_queue
 from volstore.core.classes.rows import AUTOMATIC, MANUAL
 from volstore.core.failover.rules import is_automatic
 from volstore.core.problem import Problem
+from volstore.core.safety import why_no_failover
 from volstore.core.standbys.problems import SERVICE_DOWN, SERVICE_FAILING, of_service
 from volstore.core.standbys.queue import volumes_of
 from volstore.core.standbys.rows import HOLDING, Standby, standing_of
@@ -34,6 +35,7 @@ class ServiceView(View):
 
     `State` is running, starting, failing, down or stopped. `Holder` names the service on its present host, as in
     "service postgresql", and is empty if that isn't known. `Standbys` is the queue, including the holder.
+    `WhyNoFailover` is empty if the service runs, and a standby would take over by itself if the holder's host died.
     """
 
     failover: str
@@ -44,6 +46,7 @@ class ServiceView(View):
     standbys: list[StandbyView]
     state: str
     volume_id: str
+    why_no_failover: str
 
 
 _SCHEMA = schema_of(ServiceView, "Service")
@@ -63,11 +66,17 @@ def _state_of(state: State, queue: list[Standby], problems: list[Problem]) -> st
     return "starting" if queue else "stopped"
 
 
-def _view(state: State, key: Key) -> ServiceView:
+def service_keys(state: State) -> set[Key]:
+    """A queue that was made before level 10 has no row in the table of services."""
+    return {*state.standbys.queues(), *(service.key for service in state.standbys.services)}
+
+
+def service_view(state: State, key: Key) -> ServiceView:
     queue, service = state.standbys.of_volume(*key), state.standbys.service(key)
     problems = [*of_queue(state, key), *of_service(state, key, time.time_ns())]
     volume = state.volume(*key)
     claims = list(volume.write_claims.values())[:1] if volume is not None else []
+    condition = _state_of(state, queue, problems)
     return ServiceView(
         failover=AUTOMATIC if any(is_automatic(state, used) for used in volumes_of(state, key)) else MANUAL,
         holder=users_in_words([user for claim in claims for user in users_behind(state, claim)]),
@@ -75,8 +84,9 @@ def _view(state: State, key: Key) -> ServiceView:
         other_volume_ids=list(service.others) if service is not None else [],
         problems=[problem_view(problem) for problem in problems],
         standbys=[standby_view(state, standby) for standby in queue],
-        state=_state_of(state, queue, problems),
+        state=condition,
         volume_id=key[1],
+        why_no_failover=why_no_failover(state, key) if condition == "running" else f"it is {condition}",
     )
 
 
@@ -86,13 +96,12 @@ class ListServices(http.AtOnce):
 
     async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         acl = self._caller.rights(state).acl
-        # A queue that was made before level 10 has no row in the table of services.
-        keys = {*state.standbys.queues(), *(service.key for service in state.standbys.services)}
+        keys = service_keys(state)
 
         def is_listed(key: Key) -> bool:
             return self._namespace in (http.EVERY, key[0]) and acl.allows_one(http.READ_VOLUME, key[0])
 
-        return await answer(keys, self._want, _ORDER, partial(_view, state), _SCHEMA, only=is_listed)
+        return await answer(keys, self._want, _ORDER, partial(service_view, state), _SCHEMA, only=is_listed)
 
 
 LIST = http.Read(

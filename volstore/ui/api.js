@@ -143,7 +143,7 @@ export async function attempt(promise) {
 
 export const segment = encodeURIComponent
 
-/** @typedef {import('./answers.js').Member} Member */
+/** @typedef {import('./answers.js').ServerStatus} Member */
 /** @typedef {{events?: any[], whole?: boolean, lost?: string, refused?: boolean}} StreamMessage */
 
 const file = new URL('stream.js', import.meta.url).href

@@ -37,7 +37,7 @@ open([
   { name: 'services', icon: 'services', title: 'Services', page: services },
   { name: 'failover', under: 'services', icon: 'failover', title: 'Failover', page: failover },
   { name: 'snapshots', icon: 'snapshots', title: 'Snapshots', page: snapshots },
-  { name: 'backups', under: 'snapshots', icon: 'snapshots', title: 'Backups', page: backups },
+  { name: 'backups', icon: 'backups', title: 'Backups', page: backups },
   { name: 'classes', icon: 'classes', title: 'Classes', page: classes, detail: volumeClass },
   { name: 'nodes', icon: 'nodes', title: 'Nodes', page: nodes, detail: node },
   { name: 'holders', under: 'nodes', icon: 'holders', title: 'Who holds what', page: holders },

@@ -1,7 +1,7 @@
 /**
  * States in words, with their reasons. All pages use these, so that they say the same.
  *
- * @typedef {import('./answers.js').Health} Health
+ * @typedef {Omit<import('./answers.js').PluginItem, 'CreateIndex'> & {PluginID: string}} Health
  * @typedef {{tone: 'ok' | 'busy' | 'idle' | 'wait' | 'warn' | 'bad', word: string, why?: string}} State
  */
 
@@ -32,6 +32,13 @@ export const counted = (count, singular, many = `${singular}s`) => `${grouped(co
  */
 export const pluginHealth = (plugin) => ({ ...plugin, PluginID: plugin.ID })
 
+/**
+ * A volume embeds its allocations as they were reported, so its schema doesn't name their fields.
+ * @param {{Allocations?: unknown[]}} volume
+ */
+export const allocationsOf = (volume) =>
+  /** @type {import('./answers.js').AllocationView[]} */ (volume.Allocations ?? [])
+
 /** Why a plugin's volumes can't be mounted, to be shown beside its name; empty if they can. @param {Health} health */
 export function whyNot(health) {
   if (health.Schedulable) return ''
@@ -46,7 +53,7 @@ export function whyNot(health) {
 
 /**
  * A plugin on one node. The last report of a node that is down means nothing.
- * @param {import('./answers.js').Instance} instance @param {boolean} down @returns {State}
+ * @param {import('./answers.js').FingerprintView} instance @param {boolean} down @returns {State}
  */
 export const instanceState = ({ Healthy: healthy, HealthDescription: why }, down) =>
   healthy && !down

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+from types import SimpleNamespace
 
 import pytest
 
@@ -28,6 +29,7 @@ async def fleet(registries, monkeypatch):
     made.create("v")
     made.create("w")
     monkeypatch.setattr(type(registry), "state", property(lambda _: made.state))
+    monkeypatch.setattr("volstore.api.volumes.safety.time", SimpleNamespace(time_ns=lambda: made.state.stamp))
     return made
 
 
@@ -45,7 +47,7 @@ async def test_a_healthy_cluster_says_so_and_says_that_nothing_is_backed_up(flee
         "To choose a target, see `volstore volume backup setup --help`.",
     ]
     assert lines[-2:] == [
-        "Volume backups = none; see volstore volume backup setup --help",
+        "Volume backups = 0 of 2 volumes backed up recently",
         "Registry backup = none since the servers started",
     ]
 
@@ -53,14 +55,14 @@ async def test_a_healthy_cluster_says_so_and_says_that_nothing_is_backed_up(flee
 async def test_the_oldest_backup_is_the_last_one_of_the_volume_that_was_saved_longest_ago(fleet, cli):
     fleet.set_up()
     fleet.save("first", "v")
-    assert {"Volume backups = 1 of 2 volumes backed up", "* notice: volume w has no backup yet"} <= set(
+    assert {"Volume backups = 1 of 2 volumes backed up recently", "* notice: volume w has no backup yet"} <= set(
         await shown(cli)
     )
     for id in ("w", "v"):
         fleet.pass_(60)
         fleet.save("later", id)
     lines = await shown(cli)
-    assert "Volume backups = 2 of 2 volumes backed up" in lines
+    assert "Volume backups = 2 of 2 volumes backed up recently" in lines
     assert re.fullmatch(r"Oldest backup = \w+ ago \(the last one of w\)", lines[-2])
 
 
@@ -141,4 +143,4 @@ async def test_a_token_that_may_not_read_health_is_never_told_that_all_is_well(f
     monkeypatch.setattr(SyncClient, "get", refusing)
     lines = await shown(cli)
     assert lines[0] == "Problems aren't shown, because your token may not read the cluster's health."
-    assert lines[-1].startswith("Volume backups = none")
+    assert lines[-1].startswith("Volume backups = 0 of")

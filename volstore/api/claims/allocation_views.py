@@ -8,11 +8,32 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from operator import methodcaller
-from typing import Any
+from typing import Any, TypedDict
 
 from volstore.core.claims.rows import Allocation
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.formats.filter import schema as filter_schema
+
+
+class AllocationView(TypedDict):
+    """The fields that every allocation has. An answer also has all other fields that were reported, and a field that
+    was reported as null stays null."""
+
+    ClientDescription: str | None
+    ClientStatus: str
+    CreateIndex: int
+    CreateTime: int | None
+    DesiredStatus: str
+    ID: str
+    JobID: str
+    ModifyIndex: int
+    ModifyTime: int | None
+    Name: str | None
+    Namespace: str
+    NodeID: str
+    NodeName: str | None
+    TaskGroup: str | None
+
 
 _TRANSITION = {
     "ForceReschedule": None,

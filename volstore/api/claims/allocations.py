@@ -13,7 +13,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from volstore.api.claims.allocation_body import MANY, ONE, Listed, Malformed, read_allocation, read_allocations
-from volstore.api.claims.allocation_views import ALLOCATION, allocation_view, stub_of
+from volstore.api.claims.allocation_views import ALLOCATION, AllocationView, allocation_view, stub_of
 from volstore.api.common.paging import SORTED, answer, by_index_and, wanted
 from volstore.api.common.resource import Events, Resource, Right, Search, Watched
 from volstore.api.common.schemas import RESOURCES
@@ -325,7 +325,7 @@ LIST = http.Read(
     name="listAllocations",
     need=ALLOCATIONS.right,
     summary="List allocations",
-    answer=list[dict[str, Any]],
+    answer=list[AllocationView],
     parameters=(
         http.NAMESPACE,
         http.PREFIX,
@@ -342,7 +342,7 @@ READ = http.Read(
     need=_may_read,
     denial="read-job in its namespace",
     summary="Read one allocation",
-    answer=dict[str, Any],
+    answer=AllocationView,
     parameters=http.BLOCKING,
     statuses=(404,),
     ask=ALLOCATIONS.read,

@@ -9,12 +9,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter
-from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from volstore.api.claims.allocation_views import ALLOCATION, allocation_view
+from volstore.api.claims.allocation_views import ALLOCATION, AllocationView, allocation_view
 from volstore.api.claims.allocations import ALLOCATIONS
 from volstore.api.common.paging import Order, answer, by_index_and, itself, wanted
 from volstore.api.common.resource import Events, Resource, Right, Search, Watched, immediate
@@ -513,7 +512,7 @@ LIST_ALLOCATIONS = http.Read(
     name="listNodeAllocations",
     need=http.Need(area=("node", "read"), own_node=True),
     summary="List the allocations of a node, whole",
-    answer=list[dict[str, Any]],
+    answer=list[AllocationView],
     parameters=(*http.LISTING, *http.BLOCKING),
     ask=_allocations,
 )

@@ -14,7 +14,7 @@ from volstore.api.common.resource import immediate
 from volstore.api.common.views import ZERO_TIME, View, encode
 from volstore.api.health.checks import Seen
 from volstore.api.health.flapping import Flapping
-from volstore.api.health.report import health_view
+from volstore.api.health.report import ClusterHealthView, health_view
 from volstore.api.operator.cluster_admin import ClusterAdmin, NewPeer, PeerView, ServerStatus
 from volstore.api.operator.health import Report, waiting
 from volstore.api.volumes.restoring import restore_volume
@@ -227,7 +227,7 @@ class _On:
             name="operatorNode",
             need=http.Need(area=("operator", "read")),
             summary="This server's own figures",
-            answer=dict[str, Any],
+            answer=ServerStatus,
             reply=self._status,
         )
         self.health = http.Admin(
@@ -235,7 +235,7 @@ class _On:
             name="operatorHealth",
             need=http.Need(area=("operator", "read")),
             summary="The state of every server, and the problems in words",
-            answer=dict[str, Any],
+            answer=ClusterHealthView,
             reply=self._health,
         )
         self.live = _probe(

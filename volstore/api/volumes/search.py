@@ -6,6 +6,7 @@ and keeps only the requested page, so that the console can show 100,000 volumes 
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
@@ -21,6 +22,7 @@ from volstore.api.common.views import View, encode
 from volstore.api.volumes.catalog import Block, TimeSlice, VolumeCatalog, in_blocks, searched_text
 from volstore.api.volumes.lists import Page, rows_of_one_moment
 from volstore.api.volumes.overview import OverviewView, class_of, overview_of, usage_of, why_stuck
+from volstore.core import safety
 from volstore.core.nodes.rows import Plugin, shows_controller
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
@@ -52,6 +54,14 @@ SORTS: dict[str, Callable[[Volume], Any] | None] = {
 
 STUCK, FULL = "stuck", "full"
 """A search can also filter by these troubles. They aren't states, because counting them would slow every search."""
+SAFETY: dict[str, Callable[[State, Volume], bool]] = {
+    "two-copies": safety.has_two_copies,
+    "lacks-copy": safety.lacks_a_current_copy,
+    "not-replicated": lambda state, volume: state.replicas.of(volume) is None,
+    "backed-up": lambda state, volume: safety.has_recent_backup(state, volume, time.time_ns()),
+    "no-backup": lambda state, volume: not safety.has_recent_backup(state, volume, time.time_ns()),
+}
+"""These filters list the volumes that /v1/volumes/safety counts."""
 
 
 class Wanted(Struct, frozen=True):
@@ -65,6 +75,7 @@ class Wanted(Struct, frozen=True):
     access_mode: str = ""
     class_name: str = ""
     trouble: str = ""
+    safety: str = ""
     sort: str = "id"
     reverse: bool = False
     size: int = 50
@@ -276,7 +287,7 @@ class FindVolumes:
         visible = http.visible_namespaces(state, acl, http.LIST_VOLUMES) if namespace is None else (namespace,)
         readable = http.visible_namespaces(state, acl, http.READ_VOLUME)
         passes = None
-        if wanted.class_name or wanted.trouble:
+        if wanted.class_name or wanted.trouble or wanted.safety:
             passes = partial(self._passes, state)
             # Such a filter needs the right to read, because its result would reveal these facts to a caller that may
             # only list.
@@ -315,6 +326,8 @@ class FindVolumes:
     def _passes(self, state: State, volume: Volume) -> bool:
         wanted = self._wanted
         if wanted.class_name and class_of(state, volume) != wanted.class_name:
+            return False
+        if wanted.safety and not SAFETY[wanted.safety](state, volume):
             return False
         if wanted.trouble == FULL:
             return (usage := usage_of(state, self._board, volume)) is not None and usage.nearly_full
@@ -390,6 +403,8 @@ def _find(call: http.Call) -> FindVolumes:
         raise ApiError(400, f'validation: sort is "{http.printable(sort, 64)}"; expected one of {", ".join(SORTS)}')
     if (trouble := query.text("trouble")) not in ("", STUCK, FULL):
         raise ApiError(400, f'validation: trouble is "{http.printable(trouble, 64)}"; expected {STUCK} or {FULL}')
+    if (how_safe := query.text("safety")) not in ("", *SAFETY):
+        raise ApiError(400, f'validation: safety is "{http.printable(how_safe, 64)}"; expected {", ".join(SAFETY)}')
     return FindVolumes(
         Wanted(
             query=VolumeQuery(
@@ -403,6 +418,7 @@ def _find(call: http.Call) -> FindVolumes:
             access_mode=query.text("access_mode"),
             class_name=query.text("class"),
             trouble=trouble,
+            safety=how_safe,
             sort=sort,
             reverse=query.reverse,
             size=size,
@@ -439,6 +455,7 @@ FIND = http.Read(
         http.Parameter("access_mode", "Only volumes that may be used in this mode."),
         http.Parameter("class", "Only volumes of this class."),
         http.Parameter("trouble", "Only volumes that are stuck on a node (stuck), or at least 90% full (full)."),
+        http.Parameter("safety", f"Only volumes with such copies or recent backups: {', '.join(SAFETY)}."),
         PLUGIN_ID,
         NODE_ID,
         http.Parameter("allocation_id", "Only volumes that this allocation claims."),

@@ -1,4 +1,5 @@
-"""Prints what `volstore status` shows on a terminal: the problems, then hosts, storage, services, copies and backups.
+"""Prints what `volstore status` shows on a terminal: the problems, then hosts, storage, services, copies, the figures
+that say whether the data is safe, and the latest incidents.
 
 Each part is left out if the token may not read it, or if the server is too old to have it.
 """
@@ -11,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import redirect_stdout
 from typing import Any
 
+from volstore.cli.history import in_words
 from volstore.cli.operator import problems
 from volstore.cli.operator.storage import show_storage
 from volstore.cli.volumes import copy_states
@@ -21,6 +23,7 @@ from volstore.protocol.volume_users import listed
 _NOT_OFFERED = (403, 404, 405)
 _MOST_ROWS = 12
 """A table has at most so many rows. Those that need attention come first."""
+_MOST_INCIDENTS = 5
 
 Row = dict[str, Any]
 
@@ -33,9 +36,10 @@ def show_cluster(client: SyncClient, servers: dict[str, str]) -> None:
     show_storage(client)
     _show_services(_offered(client, "services", "/v1/volumes/services", namespace="*") or [])
     _show_copies(_offered(client, "copies", "/v1/volumes/copies", namespace="*") or [])
-    if lines := [*_volume_backups(client), *_registry_backup(health)]:
+    if lines := [*_safety(client), *_oldest_backup(client), *_registry_backup(health)]:
         echo()
         fields(lines)
+    _show_incidents(client)
 
 
 def _offered(client: SyncClient, what: str, path: str, **parameters: str) -> Any:
@@ -129,22 +133,38 @@ def _name(namespace: str, volume_id: str) -> str:
     return volume_id if namespace == "default" else f"{namespace}/{volume_id}"
 
 
-def _volume_backups(client: SyncClient) -> list[tuple[str, str]]:
-    """Say how many volumes could be restored, and how old their data would be at worst."""
-    plans = _offered(client, "backups", "/v1/volumes/backups/schedules", namespace="*")
-    found = _offered(client, "volumes", "/v1/volumes/find", namespace="*", per_page="1")
-    if plans is None or found is None or not (total := found["Counts"]["All"]):
-        return []
-    if not plans:
-        return [("Volume backups", "none; see volstore volume backup setup --help")]
+def _safety(client: SyncClient) -> list[tuple[str, str]]:
+    """Word the figures that the console's first page shows too."""
+    counts = _offered(client, "safety", "/v1/volumes/safety", namespace="*") or {}
+    return [
+        (title, f"{counts[good]} of {_counted(counts[total], noun)} {words}")
+        for title, good, total, noun, words in (
+            ("Failover", "CanFailOver", "Services", "service", "running and able to fail over"),
+            ("Copies", "TwoCopies", "Replicated", "replicated volume", "with two current copies"),
+            ("Volume backups", "BackedUp", "Volumes", "volume", "backed up recently"),
+        )
+        if counts.get(total)
+    ]
+
+
+def _oldest_backup(client: SyncClient) -> list[tuple[str, str]]:
+    """Say how old the data would be after a restore, at worst."""
+    plans = _offered(client, "backups", "/v1/volumes/backups/schedules", namespace="*") or []
     saved = [plan for plan in plans if plan["Last"] and plan["Last"]["State"] != "damaged"]
-    lines = [("Volume backups", f"{len(saved)} of {_counted(total, 'volume')} backed up")]
+    if not saved:
+        return []
     # A single backup of a volume without a schedule would be the oldest for ever, and hide a schedule that is late.
-    if regular := [plan for plan in saved if plan["Every"]] or saved:
-        oldest = min(regular, key=lambda plan: plan["Last"]["Time"])
-        age = ago(oldest["Last"]["Time"] * 10**9, time.time())
-        lines.append(("Oldest backup", f"{age} (the last one of {_label(oldest)})"))
-    return lines
+    oldest = min([plan for plan in saved if plan["Every"]] or saved, key=lambda plan: plan["Last"]["Time"])
+    return [("Oldest backup", f"{ago(oldest['Last']['Time'] * 10**9, time.time())} (the last one of {_label(oldest)})")]
+
+
+def _show_incidents(client: SyncClient) -> None:
+    """A failure that has passed is no problem any more, but the owner should still learn of it."""
+    latest = {"namespace": "*", "reverse": "true", "per_page": str(_MOST_INCIDENTS)}
+    if incidents := _offered(client, "incidents", "/v1/volumes/incidents", **latest):
+        echo("\nWhat happened last")
+        for change in reversed(incidents):
+            echo(in_words(change, named=True))
 
 
 def _registry_backup(health: Row | None) -> list[tuple[str, str]]:

@@ -48,6 +48,18 @@ def of_failover(state: State) -> Iterator[Problem]:
             yield Problem(FENCE_DEVICE, for_people(state, text), device.node_id)
 
 
+def would_be_fenced(state: State, node_id: str) -> bool:
+    """Whether a fence would free the node's automatic volumes if its host died now."""
+    device = state.failover.devices.get(node_id)
+    return device is not None and not (
+        devices.device_problem(state, device)
+        or _would_fail(state, node_id, needing_a_fence(state, node_id))
+        or any(_next_failure(state))
+        or brakes.many_switched_off(state, state.log_time)
+        or brakes.often_switched_off(state, node_id, state.log_time)
+    )
+
+
 def _would_fail(state: State, node_id: str, volumes: list[Volume]) -> str:
     """Return why the node's automatic volumes couldn't fail over if it died, or "". The text continues "node X"."""
     if node_id not in state.failover.devices.rows:

@@ -65,13 +65,17 @@ def of_one(state: State, volume: Volume, now: int) -> Iterator[Problem]:
             yield from _of_repository(state, repository, volume)
 
 
+def is_overdue(state: State, plan: Plan, now: int) -> bool:
+    return plan.every > 0 and plan.age(state.log_time, now) > 2 * plan.every + _GRACE
+
+
 def _of_plan(state: State, plan: Plan, now: int) -> Iterator[Problem]:
     name, about = label((plan.namespace, plan.volume_id)), ("", "", plan.namespace, plan.volume_id)
     if plan.is_uncovered:
         text = f"volume {name} has no recent backup in the target, because the target changed or backups were deleted"
         cure = f"Run {advice('create', plan.namespace, plan.volume_id)}, or wait for the schedule"
         yield Problem(BACKUP_OLD, f"{text}. {f'The last backup failed: {plan.error}' if plan.error else cure}", *about)
-    elif plan.every and plan.age(state.log_time, now) > 2 * plan.every + _GRACE:
+    elif is_overdue(state, plan, now):
         text = f"volume {name} has had no good backup for more than {format_duration(2 * plan.every / SECOND)}"
         why = plan.error or f"to see why, run {advice('create', plan.namespace, plan.volume_id)}"
         yield Problem(BACKUP_OLD, f"{text}: {why}", *about)

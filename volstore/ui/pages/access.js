@@ -11,8 +11,8 @@ import { adjust } from '../showing.js'
 import { short } from '../words.js'
 
 /** @typedef {import('../address.js').Address} Address */
-/** @typedef {import('../answers.js').Why} Why */
-/** @typedef {import('../answers.js').Token} Token */
+/** @typedef {import('../answers.js').WhyView} Why */
+/** @typedef {import('../answers.js').AclTokenView} Token */
 /** @typedef {{Name: string, Description: string, ID?: string, Policies?: {Name: string}[]}} Named */
 /** @template T @typedef {{value?: T, error?: Error}} Part */
 /** @typedef {{policies: Part<Named[]>, roles: Part<Named[]>, tokens: Part<{value: Token[], next: string}>, why: Part<Why>,

@@ -8,8 +8,8 @@ import { listing } from '../parts/listing.js'
 import { facts, head, namespaceTag, nodeLink, nothing, section, stateOf } from '../parts/pieces.js'
 import { capital, counted, short } from '../words.js'
 
-/** @typedef {import('../answers.js').Allocation} Allocation */
-/** @typedef {import('../answers.js').Found} Found */
+/** @typedef {import('../answers.js').AllocationView} Allocation */
+/** @typedef {import('../answers.js').FoundVolumesView} Found */
 
 /** @param {Allocation} allocation @returns {import('../words.js').State} */
 function allocationState({ ClientStatus: status, DesiredStatus: desired, ClientDescription: why }) {
@@ -20,7 +20,7 @@ function allocationState({ ClientStatus: status, DesiredStatus: desired, ClientD
   return {
     tone: status === 'pending' ? 'wait' : 'bad',
     word: word || 'Unknown',
-    why: status === 'lost' ? 'its node may still have its volumes' : why,
+    why: status === 'lost' ? 'its node may still have its volumes' : (why ?? ''),
   }
 }
 

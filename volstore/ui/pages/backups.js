@@ -12,8 +12,8 @@ import { withDenials } from '../rights.js'
 import { bytes, capital, counted, scheduleInWords } from '../words.js'
 import { INCONSISTENT } from './lifecycle_actions.js'
 
-/** @typedef {import('../answers.js').Backup & {denied: string}} Row `denied`: why the token may not restore it. */
-/** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').BackupSchedule}} OfVolume */
+/** @typedef {import('../answers.js').VolumeBackupView & {denied: string}} Row `denied`: why the token may not restore it. */
+/** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').BackupScheduleView}} OfVolume */
 
 /** A volume's page shows at most this many backups. */
 const LATEST = 5
@@ -96,7 +96,7 @@ export const backUpAction = ({ ID: id, Namespace: namespace }, denied, isUrgent)
 /** A failed backup has no row, so the list alone would look as if all were well. @param {AbortSignal} signal */
 async function problems(signal) {
   const { value: health } = await attempt(get('operator/health', {}, signal))
-  const isOfBackups = (/** @type {{Kind?: string}} */ problem) => /^backups?-/.test(problem.Kind ?? '')
+  const isOfBackups = (/** @type {{Kind?: string}} */ problem) => /backup/.test(problem.Kind ?? '')
   const causes = health ? byCause(health) : []
   return causes.flatMap((cause) => (isOfBackups(cause) ? [cause] : (cause.effects ?? []).filter(isOfBackups)))
 }
@@ -144,5 +144,5 @@ export const backupsCard = ({ rows, more, schedule }, id) =>
     more && h('p', {}, h('a', { href: to(['backups'], { search: id }) }, 'All its backups')),
   )
 
-/** @param {import('../answers.js').BackupSchedule} schedule */
+/** @param {import('../answers.js').BackupScheduleView} schedule */
 const scheduled = (schedule) => (schedule.Every ? `Schedule: ${scheduleInWords(schedule)}.` : 'No schedule.')

@@ -11,7 +11,7 @@ import { withDenials } from '../rights.js'
 import { bytes, counted } from '../words.js'
 import { DESPITE_SNAPSHOTS } from './lifecycle_actions.js'
 
-/** @typedef {import('../answers.js').KeptVolume & {denied: string}} Row */
+/** @typedef {import('../answers.js').KeptVolumeView & {denied: string}} Row */
 
 const DAMAGED = 'Files may be missing, as a delete of this disk was begun.'
 

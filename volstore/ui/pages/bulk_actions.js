@@ -16,8 +16,8 @@ import { beginSnapshot, DESPITE_SNAPSHOTS, snapshotName, timeInName } from './li
 import { scheduleFields, scheduleSetter } from './schedules.js'
 import { setProtected } from './volume_actions.js'
 
-/** @typedef {import('../answers.js').FoundVolume} FoundVolume */
-/** @typedef {import('../answers.js').VolumeOperation} VolumeOperation */
+/** @typedef {import('../answers.js').FoundVolumeView} FoundVolume */
+/** @typedef {import('../answers.js').OperationView} VolumeOperation */
 /** @typedef {import('../words.js').State} State */
 /** @typedef {Map<string, FoundVolume>} Selection */
 /** @typedef {(volume: FoundVolume) => Promise<VolumeOperation | void>} Act Returns the operation that was begun. */

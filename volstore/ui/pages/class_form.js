@@ -15,7 +15,7 @@ import { confirm } from '../parts/action.js'
 import { bytes, parseSize, period } from '../words.js'
 import { PRUNING } from './schedules.js'
 
-/** @typedef {import('../answers.js').VolumeClass} VolumeClass */
+/** @typedef {import('../answers.js').ClassView} VolumeClass */
 /** @typedef {import('../parts/action.js').Field & {value: string, set: (row: VolumeClass, text: string) => unknown}} Setting */
 
 const sizeText = (/** @type {number} */ size) => (size ? bytes(size) : '')

@@ -12,7 +12,7 @@ import { bytes, counted, period, scheduleInWords } from '../words.js'
 import { editClass } from './class_form.js'
 import { create } from './lifecycle_actions.js'
 
-/** @typedef {import('../answers.js').VolumeClass} VolumeClass */
+/** @typedef {import('../answers.js').ClassView} VolumeClass */
 
 /** @param {VolumeClass} row */
 const plugin = (row) => h('a', { href: to(['plugins', row.PluginID]) }, dotted(row.PluginID))

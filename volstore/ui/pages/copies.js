@@ -8,8 +8,8 @@ import { namespaceTag, nodeLink, section, stateOf } from '../parts/pieces.js'
 import { unlessManagement } from '../rights.js'
 import { capital } from '../words.js'
 
-/** @typedef {import('../answers.js').Copy} Copy */
-/** @typedef {import('../answers.js').Copies} Copies */
+/** @typedef {import('../answers.js').CopyView} Copy */
+/** @typedef {import('../answers.js').CopiesView} Copies */
 
 /** @param {string} namespace @param {string} id @param {AbortSignal} signal @returns {Promise<Copies | undefined>} */
 export const loadCopies = async (namespace, id, signal) =>

@@ -10,12 +10,12 @@ import { ago } from '../parts/time_ago.js'
 import { denial } from '../rights.js'
 import { capital, short } from '../words.js'
 
-/** @typedef {import('../answers.js').Fence} Fence */
-/** @typedef {import('../answers.js').FenceDevice} FenceDevice */
-/** @typedef {import('../answers.js').Pause} Pause */
-/** @typedef {import('../answers.js').PausedDeletes} PausedDeletes */
-/** @typedef {import('../answers.js').Standby} Standby */
-/** @typedef {import('../answers.js').Volume} Volume */
+/** @typedef {import('../answers.js').FenceView} Fence */
+/** @typedef {import('../answers.js').FenceDeviceView} FenceDevice */
+/** @typedef {import('../answers.js').FailoverView} Pause */
+/** @typedef {import('../answers.js').PausedDeletesView} PausedDeletes */
+/** @typedef {import('../answers.js').StandbyView} Standby */
+/** @typedef {import('../answers.js').AttachedVolumeView} Volume */
 /** @typedef {import('../words.js').State} State */
 /** @typedef {{pause: Pause, deletes: PausedDeletes, fences: Fence[], devices: FenceDevice[], denied: string}} Data */
 /** @typedef {{standbys: Standby[], setting?: {Failover: string, Own: string}, pause?: Pause}} OfVolume */

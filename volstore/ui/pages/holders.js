@@ -12,8 +12,8 @@ import { head, nothing } from '../parts/pieces.js'
 import { draw as redraw } from '../showing.js'
 import { counted, short, used } from '../words.js'
 
-/** @typedef {import('../answers.js').FoundVolume} FoundVolume */
-/** @typedef {import('../answers.js').Found} Found */
+/** @typedef {import('../answers.js').FoundVolumeView} FoundVolume */
+/** @typedef {import('../answers.js').FoundVolumesView} Found */
 
 const MOST = 500
 const NAMED = 240

@@ -19,9 +19,9 @@ import {
   stateOf,
 } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
-import { bytes, capital, counted, requestedSize, short } from '../words.js'
+import { allocationsOf, bytes, capital, counted, requestedSize, short } from '../words.js'
 
-/** @typedef {import('../answers.js').HostVolume & {NodeName?: string}} HostVolume */
+/** @typedef {import('../answers.js').HostVolumeView & {NodeName?: string}} HostVolume */
 
 /** @param {HostVolume} row @returns {import('../words.js').State} */
 const hostVolumeState = ({ State: state, Error: why }) => ({
@@ -105,7 +105,7 @@ async function load({ path }, signal) {
 
 /** @param {HostVolume} found */
 function draw(found) {
-  const users = (found.Allocations ?? []).map((allocation) =>
+  const users = allocationsOf(found).map((allocation) =>
     h(
       'li',
       { key: allocation.ID },

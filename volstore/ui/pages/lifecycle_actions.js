@@ -9,10 +9,10 @@ import { h } from '../dom.js'
 import { confirm, tell } from '../parts/action.js'
 import { bytes, parseSize, period } from '../words.js'
 
-/** @typedef {import('../answers.js').Volume} Volume */
-/** @typedef {import('../answers.js').Snapshot} Snapshot */
-/** @typedef {import('../answers.js').VolumeClass} VolumeClass */
-/** @typedef {import('../answers.js').VolumeOperation} VolumeOperation */
+/** @typedef {import('../answers.js').AttachedVolumeView} Volume */
+/** @typedef {import('../answers.js').SnapshotView} Snapshot */
+/** @typedef {import('../answers.js').ClassView} VolumeClass */
+/** @typedef {import('../answers.js').OperationView} VolumeOperation */
 
 const b = (/** @type {string} */ text) => h('b', {}, text)
 const pathOf = (/** @type {string} */ id) => `volume/csi/${segment(id)}`

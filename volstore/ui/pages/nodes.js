@@ -16,11 +16,11 @@ import { hostVolumesCard } from './host_volumes.js'
 import { pending } from './operations.js'
 
 /** @typedef {import('../answers.js').NodeItem} NodeItem */
-/** @typedef {import('../answers.js').Node} Node */
-/** @typedef {import('../answers.js').HostStatus} HostStatus */
-/** @typedef {import('../answers.js').Found} Found */
+/** @typedef {import('../answers.js').NodeView} Node */
+/** @typedef {import('../answers.js').HostStatusView} HostStatus */
+/** @typedef {import('../answers.js').FoundVolumesView} Found */
 
-/** @param {NodeItem} node @param {{Fenced: boolean, Plugins: Record<string, boolean>}} [storage]
+/** @param {Omit<NodeItem, 'Address' | 'Version'>} node @param {{Fenced: boolean, Plugins: Record<string, boolean>}} [storage]
  * @returns {import('../words.js').State} */
 function nodeState(node, storage = node.Storage) {
   const health = Object.values(storage?.Plugins ?? {})
@@ -99,8 +99,8 @@ export const nodes = listing({
 export const node = { title: 'Node', load, draw }
 
 /** @typedef {{found: Node, host: HostStatus | undefined, held: Found | undefined, denied: Record<string, string>,
- *   local: import('../answers.js').HostVolume[], device?: import('../answers.js').FenceDevice,
- *   fences: import('../answers.js').Fence[], replicated: import('../answers.js').Copies[]}} Data
+ *   local: import('../answers.js').HostVolumeView[], device?: import('../answers.js').FenceDeviceView,
+ *   fences: import('../answers.js').FenceView[], replicated: import('../answers.js').CopiesView[]}} Data
  *   `local`: its host volumes. */
 
 const WRITE = 'node:write'

@@ -9,8 +9,8 @@ import { ago } from '../parts/time_ago.js'
 import { unlessManagement, withDenials } from '../rights.js'
 import { capital, counted, short } from '../words.js'
 
-/** @typedef {import('../answers.js').Operation} Operation */
-/** @typedef {import('../answers.js').VolumeOperation} VolumeOperation */
+/** @typedef {import('../answers.js').CallStatusView} Operation */
+/** @typedef {import('../answers.js').OperationView} VolumeOperation */
 /** @typedef {VolumeOperation & {denied: string}} Row `denied`: why the token may not cancel it. */
 /** @typedef {{leaked: Row[], running: Row[], ended: Row[],
  *   calls?: {Operations: Operation[], NodeNames: Record<string, string>, Total: number}}} Data */

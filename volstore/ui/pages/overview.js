@@ -1,11 +1,12 @@
-/** Is all well? First volumes, space, nodes and the last backup, then problems and changes, and last the servers. */
+/** Is all well? First whether the data is safe, then problems and notices, then figures, changes and the servers. */
 
 import { to, volumeAddress } from '../address.js'
 import { attempt, get } from '../api.js'
 import { h } from '../dom.js'
 import { lastIndex } from '../parts/cluster.js'
-import { failure, head, nothing, section, stateOf } from '../parts/pieces.js'
-import { byCause, ofFullVolumes, problemList } from '../parts/problems.js'
+import { failure, figure, head, nothing, section, some, stateOf } from '../parts/pieces.js'
+import { byCause, isNotice, problemList } from '../parts/problems.js'
+import { isSafe, safetyFigures } from '../parts/safety.js'
 import { storageCard } from '../parts/storage.js'
 import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
@@ -14,20 +15,21 @@ import { bytes, capital, counted, duration, grouped } from '../words.js'
 import { pauseWarning } from './failover.js'
 import { pluginState } from './plugins.js'
 
-/** @typedef {import('../answers.js').ClusterHealth} ClusterHealth */
-/** @typedef {import('../answers.js').Change} Change */
-/** @typedef {import('../answers.js').Found} Found */
+/** @typedef {import('../answers.js').ClusterHealthView} ClusterHealth */
+/** @typedef {import('../answers.js').ChangeView} Change */
+/** @typedef {import('../answers.js').FoundVolumesView} Found */
 /** @typedef {import('../answers.js').NodeItem} NodeItem */
 /** @typedef {import('../answers.js').PluginItem} PluginItem */
-/** @typedef {import('../answers.js').Storage} Storage */
-/** @typedef {import('../answers.js').TotalUsage} TotalUsage */
-/** @typedef {import('../dom.js').Child} Child */
+/** @typedef {import('../answers.js').StorageView} Storage */
+/** @typedef {import('../answers.js').TotalUsageView} TotalUsage */
 /** @template T @typedef {{value?: T, error?: Error}} Part */
 /** @typedef {{health: Part<ClusterHealth>, found: Part<Found>, plugins: Part<PluginItem[]>, changes: Part<Change[]>,
  *   usage: Part<TotalUsage>, nodes: Part<NodeItem[]>, local: Part<unknown[]>, storage: Part<Storage[]>,
- *   pause: Part<import('../answers.js').Pause>}} Data `local`: the host volumes. */
+ *   safety: Part<import('../answers.js').SafetyView>, incidents: Part<Change[]>,
+ *   pause: Part<import('../answers.js').FailoverView>}} Data `local`: the host volumes. */
 
 const LATEST = 8
+const INCIDENTS = 5
 const FULLEST = 5
 const RECENT = 1000
 /** The latest changes are searched in this many indexes. */
@@ -40,7 +42,7 @@ export const overview = { title: 'Overview', load, draw, fades: true }
 /** @param {unknown} _ @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load(_, signal) {
   const latest = { since: Math.max(lastIndex() - RECENT, 0), reverse: true, per_page: LATEST, restores: true }
-  const [health, found, plugins, changes, usage, nodes, local, pause, storage] = await Promise.all([
+  const [health, found, plugins, changes, usage, nodes, local, pause, storage, safety, incidents] = await Promise.all([
     attempt(get('operator/health', {}, signal)),
     attempt(get('volumes/find', { namespace: '*', per_page: 1 }, signal)),
     attempt(get('plugins', { type: 'csi' }, signal)),
@@ -50,29 +52,31 @@ async function load(_, signal) {
     attempt(get('volumes', { type: 'host', namespace: '*', per_page: COUNTED }, signal)),
     attempt(get('operator/failover', {}, signal)),
     attempt(get('volumes/storage', { namespace: '*' }, signal)),
+    attempt(get('volumes/safety', { namespace: '*' }, signal)),
+    attempt(get('volumes/incidents', { namespace: '*', reverse: true, per_page: INCIDENTS }, signal)),
   ])
   // Ask for a sign-in if the token may see nothing at all.
   if (health.error && found.error && plugins.error) throw found.error
-  return { health, found, plugins, changes, usage, nodes, local, pause, storage }
+  return { health, found, plugins, changes, usage, nodes, local, pause, storage, safety, incidents }
 }
 
 /** @param {Data} data */
-function draw({ health, found, plugins, changes, usage, nodes, local, pause, storage }) {
-  const full = ofFullVolumes(usage.value, health.value?.Details)
-  const problems = [...(health.value ? byCause(health.value) : []), ...full]
+function draw({ health, found, plugins, changes, usage, nodes, local, pause, storage, safety, incidents }) {
+  const problems = health.value ? byCause(health.value) : []
   const hostVolumes = local.value?.length ?? 0
   return [
-    head(verdict(problems.length, health.value), answer(health.value)),
+    head(health.value ? verdict(problems, safety.value) : 'Overview', answer(health.value)),
+    safety.value && safetyFigures(safety.value),
+    problemList(problems),
+    !problems.some((problem) => problem.Kind === 'failover-paused') && pauseWarning(pause.value),
     h(
       'div',
-      { class: 'figures' },
+      { class: 'figures', key: 'figures' },
       found.value && volumesFigure(found.value, hostVolumes),
       usage.value && spaceFigure(usage.value, storage.value ?? []),
       nodes.value && nodesFigure(nodes.value),
       health.value && backupFigure(health.value),
     ),
-    problemList(problems),
-    !problems.some((problem) => problem.Kind === 'failover-paused') && pauseWarning(pause.value),
     storageCard(storage.value ?? []),
     found.error && failure(found.error),
     found.value?.Counts.All === 0 &&
@@ -86,17 +90,19 @@ function draw({ health, found, plugins, changes, usage, nodes, local, pause, sto
     h(
       'div',
       { class: 'halves' },
-      changes.value && latest(changes.value),
+      changes.value && latest(changes.value, incidents.value ?? []),
       h('div', {}, usage.value && fullest(usage.value), plugins.value && pluginsNow(plugins.value)),
     ),
     health.value && [h('h2', { class: 'part' }, 'Servers'), h('div', { class: 'members' }, members(health.value))],
   ]
 }
 
-/** @param {number} problems @param {ClusterHealth | undefined} health */
-function verdict(problems, health) {
+/** @param {import('../parts/problems.js').Cause[]} all @param {Data['safety']['value']} safety */
+function verdict(all, safety) {
+  const problems = all.filter((cause) => !isNotice(cause)).length
   if (problems) return problems === 1 ? 'One thing needs attention' : `${problems} things need attention`
-  return health ? 'All is well' : 'Overview'
+  if (all.length) return `No problems, ${counted(all.length, 'notice')}`
+  return safety && isSafe(safety) ? 'All is well' : 'No problems'
 }
 
 /** @param {ClusterHealth | undefined} health */
@@ -164,14 +170,6 @@ function member({ Name: name, Node: server, Why: why }, newest) {
   )
 }
 
-/** @param {Child} label @param {Child} value @param {Child[]} details */
-const figure = (label, value, ...details) =>
-  h('section', {}, h('h2', {}, label), h('b', {}, value), h('p', {}, details))
-
-/** A count that leads to its rows; nothing if it is 0. @param {number} count @param {string} words @param {string} address */
-const some = (count, words, address, tone = '') =>
-  count > 0 && h('a', { href: address, class: tone }, `${grouped(count)} ${words}`)
-
 /** @param {Found} found @param {number} hostVolumes */
 function volumesFigure({ Counts: counts }, hostVolumes) {
   const inState = (/** @type {string} */ state) => to(['volumes'], { state })
@@ -236,7 +234,7 @@ function backupFigure({ Nodes: servers }) {
 /** @param {TotalUsage} usage */
 function fullest({ Fullest: all }) {
   const rows = all.filter((usage) => usage.UsedBytes > 0).slice(0, FULLEST)
-  const row = (/** @type {import('../answers.js').Usage} */ usage) =>
+  const row = (/** @type {import('../answers.js').UsageView} */ usage) =>
     h(
       'li',
       { key: `${usage.Namespace}/${usage.ID}` },
@@ -247,8 +245,12 @@ function fullest({ Fullest: all }) {
   return rows.length > 0 && section('Fullest volumes', h('ul', { class: 'rows' }, rows.map(row)))
 }
 
-/** @param {Change[]} changes */
-const latest = (changes) => changes.length > 0 && section('What happened last', timeline(changes, true))
+/** The night's incidents stay, however many changes followed. @param {Change[]} changes @param {Change[]} incidents */
+function latest(changes, incidents) {
+  const ordinary = changes.filter((change) => !incidents.some((incident) => incident.Index === change.Index))
+  const shown = [...incidents, ...ordinary].slice(0, LATEST).sort((one, other) => other.Index - one.Index)
+  return shown.length > 0 && section('What happened last', timeline(shown, true))
+}
 
 /** @param {PluginItem[]} plugins */
 const pluginsNow = (plugins) =>

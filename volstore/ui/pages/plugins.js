@@ -9,9 +9,9 @@ import { dash, dotted, facts, head, linkButton, nodeLink, section, stateOf } fro
 import { paged, table } from '../parts/table.js'
 import { counted, instanceState, pluginHealth, whyNot } from '../words.js'
 
-/** @typedef {import('../answers.js').Plugin} Plugin */
+/** @typedef {import('../answers.js').PluginView} Plugin */
 /** @typedef {import('../answers.js').PluginItem} PluginItem */
-/** @typedef {import('../answers.js').Instance} Instance */
+/** @typedef {import('../answers.js').FingerprintView} Instance */
 /** @typedef {import('../answers.js').NodeItem} NodeItem */
 
 /** @param {PluginItem} plugin @returns {import('../words.js').State} */

@@ -5,7 +5,7 @@ import { confirm } from '../parts/action.js'
 import { period } from '../words.js'
 
 /** @typedef {{ID: string, Namespace: string}} Named */
-/** @typedef {import('../answers.js').Schedule} Schedule */
+/** @typedef {import('../answers.js').VolumeScheduleView} Schedule */
 
 export const PRUNING = 'Older scheduled snapshots are destroyed, including those that exist already.'
 

@@ -11,7 +11,7 @@ import { capital, counted } from '../words.js'
 import { move, standbyState } from './failover.js'
 import { MOUNT } from './volume_actions.js'
 
-/** @typedef {import('../answers.js').Service & {denied: string}} Row `denied`: why the token may not move it. */
+/** @typedef {import('../answers.js').ServiceView & {denied: string}} Row `denied`: why the token may not move it. */
 
 /** @type {Record<string, import('../words.js').State['tone']>} */
 const TONES = { running: 'ok', starting: 'wait', failing: 'bad', down: 'bad', stopped: 'idle' }
@@ -23,9 +23,10 @@ const volumes = ({ Namespace: namespace, VolumeID: first, OtherVolumeIDs: others
 ]
 
 /** @param {Row} service */
-function state({ State: name, Problems: problems }) {
-  const tone = name === 'running' && problems.length ? 'warn' : (TONES[name] ?? 'warn')
-  return stateOf({ tone, word: capital(name), why: problems.map((problem) => capital(problem.Text)).join('. ') })
+function state({ State: name, Problems: problems, WhyNoFailover: risk }) {
+  const texts = problems.map((problem) => capital(problem.Text)).join('. ')
+  const why = texts || (name === 'running' && risk ? `It can’t fail over: ${risk}` : '')
+  return stateOf({ tone: name === 'running' && why ? 'warn' : (TONES[name] ?? 'warn'), word: capital(name), why })
 }
 
 /** @param {Row} service */
@@ -69,6 +70,8 @@ export const services = listing({
   states: {
     Running: 'State == "running"',
     'Not running': 'State != "running"',
+    'Can fail over': 'WhyNoFailover == ""',
+    'Can’t fail over': 'State == "running" and WhyNoFailover != ""',
     'With problems': 'Problems is not empty',
   },
   completed: (rows) => Promise.all(rows.map(async (row) => ({ ...row, denied: await denial(MOUNT, row.Namespace) }))),

@@ -12,8 +12,8 @@ import { bytes, counted, scheduleInWords } from '../words.js'
 import { INCONSISTENT, create, deleteSnapshot, revert } from './lifecycle_actions.js'
 import { editSchedule } from './schedules.js'
 
-/** @typedef {import('../answers.js').Snapshot & {denied: string}} Row `denied`: why the token may not use or delete it. */
-/** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').Schedule}} OfVolume */
+/** @typedef {import('../answers.js').SnapshotView & {denied: string}} Row `denied`: why the token may not use or delete it. */
+/** @typedef {{rows: Row[], more: boolean, schedule?: import('../answers.js').VolumeScheduleView}} OfVolume */
 
 const LATEST = 5
 /** The most that a volume's page shows. */
@@ -97,7 +97,7 @@ export async function loadSnapshots(namespace, id, signal) {
 }
 
 /**
- * @param {OfVolume} found @param {import('../answers.js').Volume | undefined} volume Its snapshots may outlive it.
+ * @param {OfVolume} found @param {import('../answers.js').AttachedVolumeView | undefined} volume Its snapshots may outlive it.
  * @param {string} denied Why the token may not change the schedule.
  */
 export function snapshotsCard({ rows, more, schedule }, volume, denied) {
@@ -122,7 +122,7 @@ export function snapshotsCard({ rows, more, schedule }, volume, denied) {
   )
 }
 
-/** @param {import('../answers.js').Schedule} schedule */
+/** @param {import('../answers.js').VolumeScheduleView} schedule */
 const scheduled = (schedule) => [
   `Schedule: ${scheduleInWords(schedule)}`,
   schedule.Class && [', from class ', classLink(schedule.Class)],

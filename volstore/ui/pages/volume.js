@@ -24,7 +24,7 @@ import { ago } from '../parts/time_ago.js'
 import { timeline } from '../parts/timeline.js'
 import { usageCard } from '../parts/usage.js'
 import { denials, lifecycleDenial, unlessManagement } from '../rights.js'
-import { bytes, capital, modeInWords, requestedSize, short, volumeState } from '../words.js'
+import { allocationsOf, bytes, capital, modeInWords, requestedSize, short, volumeState } from '../words.js'
 import { backUpAction, backupsCard, loadBackups } from './backups.js'
 import { keptCard, loadKept } from './bin.js'
 import { copiesCard, loadCopies } from './copies.js'
@@ -35,23 +35,23 @@ import { isOpen, operationList, pending } from './operations.js'
 import { loadSnapshots, snapshotsCard } from './snapshots.js'
 import { claimActions, LIFECYCLE, MOUNT, volumeActions, WRITE } from './volume_actions.js'
 
-/** @typedef {import('../answers.js').Volume} Volume */
-/** @typedef {import('../answers.js').Claim} Claim */
+/** @typedef {import('../answers.js').AttachedVolumeView} Volume */
+/** @typedef {import('../answers.js').ClaimView} Claim */
 /** @typedef {import('../address.js').Address} Address */
 
 /** @type {import('../showing.js').Page} */
 export const volume = { title: ({ path }) => path[2] ?? 'Volume', load, draw, fades: true }
 
-/** @typedef {import('../answers.js').Change} Change */
-/** @typedef {import('../answers.js').HostStatus} HostStatus */
-/** @typedef {import('../answers.js').VolumeOperation} VolumeOperation */
+/** @typedef {import('../answers.js').ChangeView} Change */
+/** @typedef {import('../answers.js').HostStatusView} HostStatus */
+/** @typedef {import('../answers.js').OperationView} VolumeOperation */
 /** @typedef {import('../words.js').State} State */
 /** @typedef {{volume?: Volume, gone?: string, changes: Change[], denied: Record<string, string>,
- *   steps: Map<string, State>, calls: HostStatus['Operations'], problems: import('../answers.js').Problem[],
- *   operations: VolumeOperation[], disk?: import('../answers.js').Disk, usage?: import('../answers.js').VolumeUsage,
+ *   steps: Map<string, State>, calls: HostStatus['Operations'], problems: import('../answers.js').ProblemView[],
+ *   operations: VolumeOperation[], disk?: import('../answers.js').DiskView, usage?: import('../answers.js').VolumeUsageView,
  *   snapshots: import('./snapshots.js').OfVolume, failover: import('./failover.js').OfVolume,
- *   backups: import('./backups.js').OfVolume, own?: import('../answers.js').Facts, kept: import('./bin.js').Row[],
- *   overview?: import('../answers.js').VolumeOverview, replicated?: import('../answers.js').Copies}} Data
+ *   backups: import('./backups.js').OfVolume, own?: import('../answers.js').FactsView, kept: import('./bin.js').Row[],
+ *   overview?: import('../answers.js').VolumeOverviewView, replicated?: import('../answers.js').CopiesView}} Data
  *   `gone`: the text for a volume that isn't there any more, and has a history. `steps`: by allocation, how far its
  *   node is with mounting or unmounting. `calls`: its attaches and detaches. `operations`: the newest first. */
 
@@ -73,7 +73,7 @@ async function load(at, signal) {
     await Promise.all([
       attempt(get(path, { namespace }, signal)),
       attempt(get(`${path}/history`, newest, signal)),
-      attempt(get(`${path}/problems`, { namespace }, signal)),
+      attempt(get(`${path}/problems`, { namespace, notices: true }, signal)),
       attempt(get('volumes/operations', { ...newest, volume_id: id }, signal)),
       attempt(get(`${path}/disk`, { namespace }, signal)),
       attempt(get(`${path}/usage`, { namespace }, signal)),
@@ -117,7 +117,7 @@ async function load(at, signal) {
 async function askNodes({ ID: id, Namespace: namespace, ExternalID: disk, ...volume }, at, signal) {
   const hosts = [...new Set(claimsOf(volume, at).rows.map((claim) => claim.NodeID))]
   const answers = await Promise.all(hosts.map((host) => attempt(get(`node/${segment(host)}/volumes`, {}, signal))))
-  /** @type {import('../answers.js').HostStatus['Attachments']} */
+  /** @type {import('../answers.js').HostStatusView['Attachments']} */
   const attached = answers.flatMap((answer) => answer.value?.Attachments ?? [])
   const steps = attached.flatMap((attachment) =>
     attachment.Claims.filter((claim) => claim.VolumeID === id && claim.Namespace === namespace).map(
@@ -268,7 +268,7 @@ const lastWord = (changes, name) =>
 function user(volume, claim, data) {
   const { denied, changes, steps, overview, problems } = data
   const dead = deadHosts(data).get(claim.NodeID)
-  const allocation = volume.Allocations.find((listed) => listed.ID === claim.AllocationID)
+  const allocation = allocationsOf(volume).find((listed) => listed.ID === claim.AllocationID)
   const holder = overview?.Holders.find((held) => held.AllocationID === claim.AllocationID)
   const words = holder?.Users.length ? holder.Words : ''
   // The last report of a node that is down says nothing about the present.
@@ -347,7 +347,9 @@ function described(volume, { disk, own, overview, replicated }) {
     [
       'Topology',
       !replicated &&
-        volume.Topologies.map((topology) => h('span', { class: 'line' }, pairs(topology.Segments ?? topology))),
+        volume.Topologies.map((topology) =>
+          h('span', { class: 'line' }, pairs({ ...(topology.Segments ?? topology) })),
+        ),
     ],
     ['Created', volume.CreateTime && ago(volume.CreateTime)],
     ['Changed', volume.ModifyTime && ago(volume.ModifyTime)],

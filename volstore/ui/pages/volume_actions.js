@@ -4,11 +4,11 @@ import { to } from '../address.js'
 import { ask, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
-import { short } from '../words.js'
+import { allocationsOf, short } from '../words.js'
 import { destroy, grow, takeSnapshot } from './lifecycle_actions.js'
 
-/** @typedef {import('../answers.js').Volume} Volume */
-/** @typedef {import('../answers.js').Claim} Claim */
+/** @typedef {import('../answers.js').AttachedVolumeView} Volume */
+/** @typedef {import('../answers.js').ClaimView} Claim */
 /** @typedef {Record<string, string>} Denials The reason why each right is missing; empty if it isn't. */
 
 export const WRITE = 'csi-write-volume'
@@ -18,7 +18,7 @@ export const LIFECYCLE = 'lifecycle'
 
 const b = (/** @type {string} */ text) => h('b', {}, text)
 
-/** @typedef {import('../answers.js').Facts} Facts */
+/** @typedef {import('../answers.js').FactsView} Facts */
 
 /** @param {Volume} volume @param {Denials} denied @param {Facts | undefined} facts */
 export function volumeActions(volume, denied, facts, hasSnapshots = true) {
@@ -90,7 +90,7 @@ function deregister(volume, held) {
  * @param {string} holder The container, service or mount behind the claim; empty under a scheduler.
  */
 export function claimActions(volume, claim, denied, holder) {
-  const allocation = volume.Allocations.find((listed) => listed.ID === claim.AllocationID)
+  const allocation = allocationsOf(volume).find((listed) => listed.ID === claim.AllocationID)
   const node = allocation?.NodeName || short(claim.NodeID)
   const path = `volume/csi/${segment(volume.ID)}`
   const query = { namespace: volume.Namespace }

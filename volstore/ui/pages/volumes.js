@@ -20,20 +20,23 @@ import { selectionBar } from './bulk_actions.js'
 import { lackingCopies } from './copies.js'
 import { create } from './lifecycle_actions.js'
 
-/** @typedef {import('../answers.js').FoundVolume} FoundVolume */
-/** @typedef {import('../answers.js').Found} Found */
+/** @typedef {import('../answers.js').FoundVolumeView} FoundVolume */
+/** @typedef {import('../answers.js').FoundVolumesView} Found */
 /** @typedef {import('../address.js').Address} Address */
-/** @typedef {import('../answers.js').Counts} Counts */
-/** @typedef {{stuck?: number, full?: number}} Troubles A number is missing if it wasn't counted. */
+/** @typedef {import('../answers.js').CountsView} Counts */
+/** @typedef {{stuck?: number, full?: number, lacking?: number, unsaved?: number}} Troubles A number is missing if it wasn't counted. */
 /** @typedef {{namespaces: string[], plugins: string[], classes: string[]}} Offered */
 /** @typedef {Offered & {found: Found, counts: Counts, troubles: Troubles, denied: string, readOnly: string}}
  *   Data `denied`: why the token may create no volume. `readOnly`: why it may change none. */
 
 const PAGE = 30
-/** Stuck and full volumes are counted up to this many volumes, because the server must look at each volume. */
+/** Volumes in trouble are counted up to this many volumes, because the server must look at each volume. */
 const MOST_COUNTED = 2000
 /** The parameters of the address that change how volumes are shown, but not which volumes. */
 const ARRANGING = ['sort', 'order', 'page', 'columns']
+const UNFILTERED = { state: '', trouble: '', safety: '' }
+/** Filters to which only the overview leads. @type {Record<string, string>} */
+const RARE = { 'two-copies': 'Two current copies', 'not-replicated': 'Not replicated', 'backed-up': 'Recent backup' }
 
 /**
  * The choices that the filters offer. `at` is the session and index at which they were read, so that they aren't read
@@ -51,27 +54,43 @@ export const volumes = { title: 'Volumes', load, draw, fades: true }
 
 /** @param {Address} at @param {AbortSignal} signal @returns {Promise<Data>} */
 async function load({ query }, signal) {
-  const { namespace = '*', page = '1', columns: _, order, sort, state, trouble, ...filters } = query
-  const among = JSON.stringify([session(), namespace, state, trouble, filters])
+  const { namespace = '*', page = '1', columns: _, order, sort, state, trouble, safety, ...filters } = query
+  const among = JSON.stringify([session(), namespace, state, trouble, safety, filters])
   if (selected.among !== among) selected = { among, rows: new Map() }
   /** @param {import('../api.js').Options['query']} more @returns {Promise<Found>} */
   const find = (more) => get('volumes/find', { ...filters, namespace, per_page: 1, ...more }, signal)
   const [found, untroubled] = await Promise.all([
-    find({ state, trouble, sort, reverse: order === 'down', per_page: PAGE, offset: (Number(page) - 1) * PAGE }),
-    trouble ? find({}) : undefined,
+    find({
+      state,
+      trouble,
+      safety,
+      sort,
+      reverse: order === 'down',
+      per_page: PAGE,
+      offset: (Number(page) - 1) * PAGE,
+    }),
+    trouble || safety ? find({}) : undefined,
     learnOffered(signal),
   ])
   const counts = (untroubled ?? found).Counts
   // A server of release 0.2.0 sends no overview, and would count all volumes as stuck.
-  const counting = !filters.search && counts.All <= MOST_COUNTED && found.Volumes[0]?.Overview !== undefined
+  const counting =
+    !filters.search && counts.All <= MOST_COUNTED && (untroubled ?? found).Volumes[0]?.Overview !== undefined
+  /** @param {Record<string, string>} filter */
+  const count = async (filter) => (counting ? (await attempt(find(filter))).value?.Total : undefined)
   const searched = namespace === '*' ? offered.namespaces : [namespace]
-  const [stuck, full, denied, readOnly] = await Promise.all([
-    counting ? find({ trouble: 'stuck' }) : undefined,
-    counting ? find({ trouble: 'full' }) : undefined,
+  const [stuck, full, lacking, unsaved, denied, readOnly] = await Promise.all([
+    count({ trouble: 'stuck' }),
+    count({ trouble: 'full' }),
+    count({ safety: 'lacks-copy' }),
+    count({ safety: 'no-backup' }),
     lifecycleDenialInAll(searched),
     writeDenialInAll(searched),
   ])
-  return { ...offered, found, counts, troubles: { stuck: stuck?.Total, full: full?.Total }, denied, readOnly }
+  // A server of release 0.4.0 ignores the filter `safety`, and so finds all volumes.
+  const isIgnored = lacking === counts.All && (await attempt(get('volumes/safety', { namespace }, signal))).error
+  const troubles = isIgnored ? { stuck, full } : { stuck, full, lacking, unsaved }
+  return { ...offered, found, counts, troubles, denied, readOnly }
 }
 
 /** @param {AbortSignal} signal */
@@ -112,8 +131,8 @@ const COLUMNS = [
       h('small', { class: 'narrow' }, [sizeOf(volume), volume.Overview?.Class].filter(Boolean).join(', ')),
     ],
   },
-  { name: 'State', always: true, width: '18%', cell: stateCell },
-  { name: 'Holder', sort: 'claims', width: '23%', cell: holder, wide: 1 },
+  { name: 'State', always: true, width: '17%', cell: stateCell },
+  { name: 'Holder', sort: 'claims', width: '18%', cell: holder, wide: 1 },
   { name: 'Class', width: '9%', cell: (volume) => classCell(volume), wide: 1 },
   {
     name: 'Size',
@@ -126,7 +145,7 @@ const COLUMNS = [
   },
   { name: 'Use', width: '100px', cell: (volume) => use(volume) || dash(), wide: 1 },
   { name: 'Last snapshot', right: true, width: '120px', cell: (volume) => lastSnapshot(volume), wide: 2 },
-  { name: 'Last backup', hidden: true, right: true, width: '110px', cell: (volume) => lastBackup(volume), wide: 2 },
+  { name: 'Last backup', right: true, width: '110px', cell: (volume) => lastBackup(volume), wide: 1 },
   {
     name: 'Plugin',
     sort: 'plugin',
@@ -201,14 +220,6 @@ function lastBackup({ Overview: overview }) {
   return last ? [ago(last.Time * 1e9), last.State !== 'good' && h('small', {}, last.State)] : dash()
 }
 
-/** The last backup gets its room only if a listed volume has one. @param {FoundVolume[]} rows */
-function columnsFor(rows) {
-  /** @type {Record<string, object>} */
-  const changes = { State: { width: '14%' }, Holder: { width: '18%' }, 'Last backup': { hidden: false } }
-  const isSaved = rows.some((row) => row.Overview?.LastBackup)
-  return isSaved ? COLUMNS.map((column) => ({ ...column, ...changes[column.name] })) : COLUMNS
-}
-
 /**
  * The key includes the disk, so that a new volume with the name of a deleted volume isn't selected in its place.
  * @param {FoundVolume} volume
@@ -219,9 +230,9 @@ const keyOf = (volume) => `${volume.Namespace}/${volume.ID} ${volume.ExternalID}
 function draw({ found, counts, troubles, namespaces, plugins, classes, denied, readOnly }, at) {
   const query = /** @type {Address['query']} */ ({ ...at.query, columns: renamed(at.query.columns) })
   const page = Number(query.page ?? '1')
-  const narrowed = Object.keys(query).some((name) => ![...ARRANGING, 'state', 'trouble'].includes(name))
+  const narrowed = Object.keys(query).some((name) => ![...ARRANGING, 'state', 'trouble', 'safety'].includes(name))
   const filters = ['class', 'namespace', 'plugin_id', 'access_mode'].filter((name) => query[name]).length
-  const offers = columnsFor(found.Volumes)
+  const rare = RARE[query.safety ?? '']
   const asOptions = (/** @type {string[]} */ names) => names.map((name) => [name, name])
   return [
     head(
@@ -259,21 +270,23 @@ function draw({ found, counts, troubles, namespaces, plugins, classes, denied, r
         'access_mode',
         ACCESS_MODES.map((mode) => [mode, modeInWords(mode)]),
       ),
-      columns(offers, query.columns, (chosen) => adjust(to(['volumes'], { ...present().query, columns: chosen }))),
+      columns(COLUMNS, query.columns, (chosen) => adjust(to(['volumes'], { ...present().query, columns: chosen }))),
     ),
     chips(
       'State',
       query.node_id && onNode(query.node_id),
-      states(counts, troubles).map(([label, { state = '', trouble = '' }, count]) => {
-        const on = (query.state ?? '') === state && (query.trouble ?? '') === trouble
-        return chip(label, changed(at, on ? { state: '', trouble: '' } : { state, trouble }), on, count)
+      rare && chip(rare, changed(at, UNFILTERED), true, found.Total),
+      states(counts, troubles).map(([label, filter, count]) => {
+        const wanted = { ...UNFILTERED, ...filter }
+        const on = Object.entries(wanted).every(([name, value]) => (query[name] ?? '') === value)
+        return chip(label, changed(at, on ? UNFILTERED : wanted), on, count)
       }),
     ),
     found.Volumes.length
       ? table({
           label: 'Volumes',
           kind: 'fleet',
-          columns: offers,
+          columns: COLUMNS,
           rows: found.Volumes,
           key: keyOf,
           query,
@@ -333,11 +346,13 @@ function toggleFilters() {
 
 /**
  * @param {Counts} counts @param {Troubles} troubles
- * @returns {[string, {state?: string, trouble?: string}, number | undefined][]}
+ * @returns {[string, Partial<typeof UNFILTERED>, number | undefined][]}
  */
 const states = (counts, troubles) => [
   ['All', {}, counts.All],
   ['Stuck', { trouble: 'stuck' }, troubles.stuck],
+  ['Lacking a copy', { safety: 'lacks-copy' }, troubles.lacking],
+  ['No recent backup', { safety: 'no-backup' }, troubles.unsaved],
   ['Nearly full', { trouble: 'full' }, troubles.full],
   ['In use', { state: 'in-use' }, counts.InUse],
   ['Free', { state: 'free' }, counts.Free],
@@ -346,11 +361,12 @@ const states = (counts, troubles) => [
 ]
 
 /** @param {Counts} counts @param {Troubles} troubles @param {boolean} narrowed */
-function summary(counts, { stuck, full }, narrowed) {
+function summary(counts, { stuck, full, lacking }, narrowed) {
   if (!counts.All) return narrowed ? 'Nothing found.' : 'There are none yet.'
   const parts = [
     narrowed ? `${counted(counts.All, 'volume')} found` : counted(counts.All, 'volume'),
     stuck && `${grouped(stuck)} stuck`,
+    lacking && `${grouped(lacking)} lacking a copy`,
     full && `${grouped(full)} nearly full`,
     counts.Unschedulable && `${grouped(counts.Unschedulable)} can’t be mounted now`,
   ]

@@ -11,8 +11,8 @@ import { icon } from '../icons.js'
 import { counted, duration } from '../words.js'
 import { clock } from './time_ago.js'
 
-/** @typedef {import('../answers.js').Member} Member */
-/** @typedef {import('../answers.js').Peer} Peer */
+/** @typedef {import('../answers.js').ServerStatus} Member */
+/** @typedef {import('../answers.js').PeerView} Peer */
 
 const EVERY = 500
 const YIELD = 120

@@ -27,6 +27,14 @@ export const head = (title, answer, ...actions) =>
 /** @param {string} title @param {Child[]} content */
 export const section = (title, ...content) => h('section', { class: 'card', key: title }, h('h2', {}, title), content)
 
+/** @param {Child} label @param {Child} value @param {Child[]} details */
+export const figure = (label, value, ...details) =>
+  h('section', {}, h('h2', {}, label), h('b', {}, value), h('p', {}, details))
+
+/** A count that leads to its rows; nothing if it is 0. @param {number} count @param {string} words @param {string} address */
+export const some = (count, words, address, tone = '') =>
+  count > 0 && h('a', { href: address, class: tone }, `${grouped(count)} ${words}`)
+
 /** Names and values. Empty values are left out. @param {[string, Child][]} pairs @param {string} [kind] */
 export const facts = (pairs, kind = '') =>
   h(
@@ -77,7 +85,7 @@ export const linkButton = (label, address, sign) =>
 /** A name that may wrap after its dots, because names of hosts and plugins are long. @param {string} name */
 export const dotted = (name) => name.split(/(?<=\.)/).map((part, place) => [place > 0 && h('wbr'), part])
 
-/** @param {string} id @param {string} [name] */
+/** @param {string} id @param {string | null} [name] */
 export const nodeLink = (id, name) => h('a', { href: to(['nodes', id]) }, dotted(name || short(id)))
 
 /** Marks what isn't in the default namespace. @param {string} namespace */
@@ -85,6 +93,9 @@ export const namespaceTag = (namespace) => namespace !== 'default' && h('span', 
 
 /** A link to a class. @param {string} name */
 export const classLink = (name) => h('a', { href: to(['classes', name]) }, name)
+
+/** A text of the server, which puts commands between backticks. @param {string} text */
+export const withCode = (text) => text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? h('code', {}, part) : part))
 
 /** A value that is missing. */
 export const dash = () => h('span', { class: 'none' }, '–')

@@ -4,8 +4,9 @@ import { to } from '../address.js'
 import { h } from '../dom.js'
 import { icon } from '../icons.js'
 import { capital, counted } from '../words.js'
+import { withCode } from './pieces.js'
 
-/** @typedef {import('../answers.js').Problem} Problem */
+/** @typedef {import('../answers.js').ProblemView} Problem */
 
 /** A cause with more effects than this is folded at first. */
 const OPEN = 6
@@ -16,18 +17,31 @@ const SAME_ADVICE = /: start that host again, or, if that host is off for good: 
 
 /** @typedef {Problem & {effects?: Problem[]}} Cause */
 
-/** @param {Cause[]} problems */
-export const problemList = (problems) => problems.length > 0 && h('ul', { class: 'problems' }, problems.map(item))
+/** A notice states a risk that the owner may have chosen. @param {Cause} cause */
+export const isNotice = (cause) => cause.Weight === 'notice'
+
+/** @param {string} name @param {Cause[]} causes */
+const list = (name, causes) =>
+  causes.length > 0 && h('ul', { class: name, key: name, 'aria-label': capital(name) }, causes.map(item))
+
+/** The problems, and below them the notices. @param {Cause[]} all */
+export function problemList(all) {
+  const problems = all.filter((cause) => !isNotice(cause))
+  return [list('problems', problems), list('notices', all.filter(isNotice))]
+}
 
 /**
- * The problems of health, each cause with its effects. An older server, in the middle of an upgrade, names no causes,
- * or has only the texts.
- * @param {import('../answers.js').ClusterHealth} health @returns {Cause[]}
+ * The problems of health, each cause with its effects, and then its notices. An older server, in the middle of an
+ * upgrade, has no notices, names no causes, or has only the texts.
+ * @param {import('../answers.js').ClusterHealthView} health @returns {Cause[]}
  */
-export const byCause = ({ Causes: causes, Details: details, Problems: texts }) =>
-  causes?.map((cause) => ({ ...cause, effects: cause.Effects.flatMap((position) => details?.[position] ?? []) })) ??
-  details ??
-  texts.map((text) => ({ Text: text }))
+export function byCause({ Causes: causes, Details: details, Problems: texts, Notices: notices = [] }) {
+  const all =
+    causes?.map((cause) => ({ ...cause, effects: cause.Effects.flatMap((position) => details[position] ?? []) })) ??
+    details ??
+    texts.map((text) => ({ Text: text }))
+  return [...all.filter((cause) => !isNotice(cause)), ...notices]
+}
 
 /**
  * The problems of one volume. A problem on a node that is down is listed as an effect of that node's being down,
@@ -48,7 +62,7 @@ export function belowDeadNodes(problems) {
 /** @param {Cause} cause */
 function item(cause) {
   const { effects = [] } = cause
-  if (!effects.length) return h('li', {}, icon('bad'), sentence(cause))
+  if (!effects.length) return h('li', {}, icon(isNotice(cause) ? 'warn' : 'bad'), sentence(cause))
   const hasAdvice = [cause, ...effects].some((problem) => problem.Kind === 'node-down')
   const brief = (/** @type {Problem} */ effect) => (hasAdvice ? effect.Text.replace(SAME_ADVICE, '') : effect.Text)
   const below = effects.map((effect) => h('li', {}, sentence({ ...effect, Text: brief(effect) }, cause.NodeID)))
@@ -80,29 +94,11 @@ function sentence(problem, linkedNode) {
     node && node !== linkedNode && link(to(['nodes', node]), 'The node'),
     node && kind === 'host-down' && hasVolumes && link(to(['volumes'], { node_id: node }), 'Its volumes'),
     kind === 'plugin-unhealthy' && link(to(['volumes'], { plugin_id: plugin ?? '' }), 'Its volumes'),
-    kind === NEARLY_FULL && link(to(['volumes'], { trouble: 'full' }), 'Nearly full volumes'),
     (kind === 'storage-leaked' || kind === 'operation-fails') && link(to(['operations']), 'Operations'),
     /^(failover|fence)-/.test(kind ?? '') && link(to(['failover']), 'Failover'),
   ].filter(Boolean)
   // A server's problem may begin with the server's name, whose case must stay.
   const words = (kind === 'server' ? text : capital(text)).replace(NODE_ID, '($1)')
-  const parts = words.split(/`([^`]+)`/).map((part, place) => (place % 2 ? h('code', {}, part) : part))
-  return h('p', {}, h('span', {}, parts), links.length > 0 && h('small', {}, links))
-}
-
-const NEARLY_FULL = 'nearly-full'
-
-/**
- * The server's health has no problem for full volumes, so the console adds one. A full volume that its plugin calls
- * abnormal, as when it has outgrown its size, has a problem already and isn't counted again.
- * @param {import('../answers.js').TotalUsage | undefined} usage @param {Problem[]} [known] @returns {Problem[]}
- */
-export function ofFullVolumes(usage, known = []) {
-  const abnormal = known.filter((problem) => problem.Kind === 'volume-abnormal')
-  const told = (usage?.Fullest ?? []).filter(
-    (full) => full.NearlyFull && abnormal.some((one) => one.VolumeID === full.ID && one.Namespace === full.Namespace),
-  ).length
-  const [count, more] = [(usage?.NearlyFull ?? 0) - told, told ? 'more ' : '']
-  const text = `${counted(count, `${more}volume is`, `${more}volumes are`)} at least 90% full`
-  return count > 0 ? [{ Kind: NEARLY_FULL, Text: text }] : []
+  const cure = problem.Cure && h('small', { class: 'cure' }, withCode(problem.Cure))
+  return h('p', {}, h('span', {}, withCode(words)), cure, links.length > 0 && h('small', {}, links))
 }

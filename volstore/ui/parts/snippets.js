@@ -4,7 +4,7 @@ import { h } from '../dom.js'
 import { codePoint, UNPRINTABLE } from '../words.js'
 import { copying, section } from './pieces.js'
 
-/** @typedef {import('../answers.js').Volume} Volume */
+/** @typedef {import('../answers.js').AttachedVolumeView} Volume */
 
 /** One word for a shell. A control character is spelled by its bytes, which works in any locale. @param {string} text */
 export function forShell(text) {

@@ -6,7 +6,7 @@ import { dotted, section, stateOf } from './pieces.js'
 import { ago } from './time_ago.js'
 import { meter } from './usage.js'
 
-/** @typedef {import('../answers.js').Storage} Storage */
+/** @typedef {import('../answers.js').StorageView} Storage */
 
 /** Further storages are folded away. */
 const SHOWN = 6

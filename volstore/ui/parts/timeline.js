@@ -2,10 +2,12 @@
 
 import { volumeAddress } from '../address.js'
 import { h } from '../dom.js'
+import { icon } from '../icons.js'
 import { bytes, capital } from '../words.js'
+import { withCode } from './pieces.js'
 import { ago, clock } from './time_ago.js'
 
-/** @typedef {import('../answers.js').Change} Change */
+/** @typedef {import('../answers.js').ChangeView} Change */
 
 /** @param {Change[]} changes @param {boolean} [named] Whether each names its volume; a restore has none. */
 export const timeline = (changes, named = false) =>
@@ -20,12 +22,13 @@ function entry(change, named) {
   const fields = change.Fields.filter((field) => field.Old !== null || field.New !== null)
   return h(
     'li',
-    { key: `${change.Index} ${change.Namespace}/${change.ID}` },
+    { key: `${change.Index} ${change.Namespace}/${change.ID}`, class: change.Incident ? 'incident' : null },
+    change.Incident && icon('warn'),
     h(
       'span',
       {},
-      named && change.ID && [h('a', { href: volumeAddress(change) }, change.ID), ' '],
-      change.ID ? summary(change) : h('b', {}, capital(change.Summary)),
+      named && change.ID && [h('a', { href: volumeAddress(change) }, change.ID), change.Incident ? ': ' : ' '],
+      change.ID ? withCode(summary(change)) : h('b', {}, capital(change.Summary)),
       change.By && !isSaidTwice(change) && h('small', {}, ` by ${change.PlainBy ?? change.By}`),
     ),
     h('span', { class: 'when' }, ago(Date.parse(change.Time) * 1e6), h('small', {}, clock(new Date(change.Time)))),

@@ -5,7 +5,7 @@ import { bytes, grouped } from '../words.js'
 import { section, stateOf } from './pieces.js'
 import { ago } from './time_ago.js'
 
-/** @typedef {import('../answers.js').Usage} Usage */
+/** @typedef {import('../answers.js').UsageView} Usage */
 
 const NEARLY_FULL = 0.9
 
@@ -34,7 +34,7 @@ const gauge = (label, words, part) =>
 
 /**
  * A volume's bytes, and while it is mounted its inodes and condition.
- * @param {import('../answers.js').VolumeUsage} [measured] @param {import('../answers.js').Overview} [overview]
+ * @param {import('../answers.js').VolumeUsageView} [measured] @param {import('../answers.js').OverviewView} [overview]
  */
 export function usageCard({ Usage: usage, Abnormal: abnormal } = { Usage: null, Abnormal: [] }, overview) {
   const taken = overview?.TakenBytes

@@ -1,0 +1,61 @@
+"""When a service counts as able to fail over, and a backup as recent."""
+
+import pytest
+
+from tests.core import failover
+from tests.core.replicas.cluster import held, sees
+from tests.core.standbys import KEY
+from tests.core.volume_backups.saving_fleet import SavingFleet
+from volstore.core.failover.commands import PauseFailover, SetFailover
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.safety import has_recent_backup, has_two_copies, why_no_failover
+from volstore.core.standbys.commands import JoinQueue
+from volstore.core.volume_backups.commands import DeleteBackups, ScheduleBackups
+from volstore.core.volume_backups.settings import DAY
+
+
+@pytest.mark.parametrize(
+    ("command", "why"),
+    [
+        (SetFailover(*KEY, "manual"), "the failover of volume v is manual"),
+        (SetNodeStatus("b", "down"), "no standby could take over"),
+        (PauseFailover(True), "failover is paused"),
+        (SetNodeStatus("c", "down"), "its host wouldn't be fenced"),
+    ],
+)
+def test_what_keeps_a_service_from_failing_over(command, why):
+    machine = served(failover.fleet())
+    assert why_no_failover(machine.state, KEY) == ""
+    machine.done(command)
+    assert why_no_failover(machine.state, KEY).startswith(why)
+
+
+def served(machine):
+    for node in "ab":
+        machine.done(JoinQueue(*KEY, node, "boot", "new run"))
+    return machine
+
+
+def test_a_replicated_service_needs_two_connected_copies_and_no_fence_device():
+    machine = served(held())
+    for is_connected in (True, False):
+        for node in "ab":
+            sees(machine, node, disk="UpToDate", connected=is_connected)
+        assert has_two_copies(machine.state, machine.volume("v")) == is_connected
+        assert (why_no_failover(machine.state, KEY) == "") == is_connected
+
+
+@pytest.mark.parametrize("has_schedule", [True, False])
+def test_a_backup_is_recent_until_it_is_old_or_deleted(has_schedule):
+    fleet = SavingFleet()
+    fleet.create()
+    fleet.set_up()
+    fleet.done(ScheduleBackups("default", off=not has_schedule))
+    volume = fleet.state.volume(*KEY)
+    assert not has_recent_backup(fleet.state, volume, fleet.state.stamp)
+    fleet.save("data")
+    (repository,) = fleet.state.volume_backups.repositories
+    made = fleet.state.stamp if has_schedule else repository.backups[-1].time * 10**9
+    assert [has_recent_backup(fleet.state, volume, made + days * DAY) for days in (1, 3)] == [True, False]
+    fleet.finish(DeleteBackups(*KEY))
+    assert not has_recent_backup(fleet.state, volume, made)

@@ -1,0 +1,74 @@
+"""Counts the services that can fail over, the volumes with two current copies, and those with a recent backup."""
+
+from __future__ import annotations
+
+import time
+
+from volstore.api.common.views import View, encode
+from volstore.api.services import service_keys, service_view
+from volstore.api.volumes.catalog import TimeSlice, VolumeCatalog
+from volstore.core.safety import has_recent_backup, has_two_copies
+from volstore.core.state import State
+from volstore.core.volumes.rows import Volume
+from volstore.http import toolkit as http
+
+
+class SafetyView(View):
+    """Whether the data is safe. Of the `Services`, so many are `Running`, and so many run and `CanFailOver`. Of the
+    `Volumes`, so many are `Replicated`, have `TwoCopies` that are current, and were recently `BackedUp`."""
+
+    backed_up: int
+    can_fail_over: int
+    replicated: int
+    running: int
+    services: int
+    two_copies: int
+    volumes: int
+
+
+class CountSafety(http.AtOnce):
+    def __init__(self, call: http.Call) -> None:
+        self._caller, self._namespace = call.caller, call.query.namespace
+        self._catalog = call.service.caches.of(VolumeCatalog)
+
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
+        readable = http.visible_namespaces(state, self._caller.rights(state).acl, http.READ_VOLUME)
+        wanted = readable if self._namespace == http.EVERY else (self._namespace,)
+        namespaces = None if wanted is None else frozenset(wanted)
+        counts, time_slice, now = SafetyView(0, 0, 0, 0, 0, 0, 0), TimeSlice(), time.time_ns()
+        for key in service_keys(state):
+            if namespaces is None or key[0] in namespaces:
+                service = service_view(state, key)
+                counts.services += 1
+                counts.running += service.state == "running"
+                counts.can_fail_over += not service.why_no_failover
+                await time_slice.share()
+        volumes = await self._volumes(state, namespaces, time_slice)
+        counts.volumes = len(volumes)
+        for volume in volumes if state.replicas.rows or state.volume_backups.targets.rows else ():
+            counts.replicated += state.replicas.of(volume) is not None
+            counts.two_copies += has_two_copies(state, volume)
+            counts.backed_up += has_recent_backup(state, volume, now)
+            await time_slice.share()
+        return http.Reply(json=http.Json(encode(counts)))
+
+    async def _volumes(self, state: State, namespaces: frozenset[str] | None, time_slice: TimeSlice) -> list[Volume]:
+        """Copy the rows, so that searches needn't wait for the catalog while the volumes are judged."""
+        volumes: list[Volume] = []
+        async with self._catalog.blocks(state, time_slice) as blocks:
+            for block in blocks:
+                volumes += (row for row in block.rows if namespaces is None or row.namespace in namespaces)
+                await time_slice.share()
+        return volumes
+
+
+READ = http.Read(
+    route="GET /v1/volumes/safety",
+    name="readVolumeSafety",
+    need=http.Need(http.READ_VOLUME),
+    summary="Count the services that can fail over, and the volumes with two current copies or a recent backup",
+    answer=SafetyView,
+    parameters=(http.NAMESPACE, *http.READS),
+    ask=CountSafety,
+    blocking=False,
+)

@@ -1,0 +1,62 @@
+"""Says what a service or a volume would survive: the loss of its host, of one disk, or of all its storage.
+
+The figures of `volstore status` and of the console, and the lists behind those figures, all ask here. No applier does,
+so these rules may change without a feature level.
+"""
+
+from __future__ import annotations
+
+from volstore.core.failover import brakes
+from volstore.core.failover.problems import would_be_fenced
+from volstore.core.failover.rules import is_automatic
+from volstore.core.replicas.condition import CURRENT, conditions
+from volstore.core.standbys import queue
+from volstore.core.standbys.rows import HOLDING
+from volstore.core.state import State
+from volstore.core.volume_backups import catalogue
+from volstore.core.volume_backups.problems import is_overdue
+from volstore.core.volume_backups.settings import DAY
+from volstore.core.volumes.rows import Key, Volume
+
+
+def has_two_copies(state: State, volume: Volume) -> bool:
+    row = state.replicas.of(volume)
+    return row is not None and all(copy.state == CURRENT for copy in conditions(state, row))
+
+
+def lacks_a_current_copy(state: State, volume: Volume) -> bool:
+    return state.replicas.of(volume) is not None and not has_two_copies(state, volume)
+
+
+def has_recent_backup(state: State, volume: Volume, now: int) -> bool:
+    """Whether the volume has an undamaged backup from the last two periods of its schedule, or from the last two days
+    if it has no schedule. `now` is a date, in nanoseconds since 1970."""
+    plan = state.volume_backups.plan_of(volume.namespace, volume.id)
+    if plan is None or plan.is_uncovered or is_overdue(state, plan, now):
+        return False
+    # A new schedule isn't overdue yet, however old the last backup is, so the backup's own age counts too.
+    newest = (saved for row in catalogue.repositories_of(state, volume) if not row.damage for saved in row.staying[-1:])
+    ages = (max(now - saved.time * 10**9, state.log_time - saved.listed_at) for saved in newest)
+    return any(age <= 2 * max(plan.every, DAY) for age in ages)
+
+
+def why_no_failover(state: State, service: Key) -> str:
+    """Say why no standby would take over by itself if the service's host died now, or return "" if a standby would."""
+    holder = next((row.node_id for row in state.standbys.of_volume(*service) if row.state == HOLDING), "")
+    if not holder:
+        return "no host runs it"
+    volumes = queue.volumes_of(state, service)
+    # One automatic volume on shared storage gets the host fenced, and a fence frees the manual volumes too.
+    uses_fence = any(is_automatic(state, volume) and state.replicas.of(volume) is None for volume in volumes)
+    for volume in volumes:
+        if not (uses_fence or is_automatic(state, volume)):
+            return f"the failover of volume {volume.id} is manual"
+        if lacks_a_current_copy(state, volume):
+            return f"volume {volume.id} lacks a second current copy"
+    if queue.next_up(state, *service) is None:
+        return "no standby could take over"
+    if brakes.paused(state):
+        return "failover is paused"
+    if uses_fence and not would_be_fenced(state, holder):
+        return "its host wouldn't be fenced: see volstore operator failover status"
+    return ""
