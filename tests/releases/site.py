@@ -30,8 +30,8 @@ class Site:
         self.ask("PUT", f"/v1/acl/policy/{namespace}", {"Name": namespace, "Rules": rules})
         return self.ask("PUT", "/v1/acl/token", {"Type": "client", "Policies": [namespace]})["SecretID"]
 
-    def script(self, text, **more):
-        """Run a script on a terminal on which nobody answers, and return all that it has shown."""
+    def script(self, text, answers="", **more):
+        """Run a script on a terminal, and return all that it has shown. Each letter of `answers` must be asked for."""
         folder = self.node.folder
         (folder / "script").write_text(f'set -eu\nvolstore() {{ "{sys.executable}" -m volstore "$@"; }}\n{text}\nexit')
         own = {"VOLSTORE_ADDR": self.node.addresses[0], "VOLSTORE_TOKEN": self.token, "XDG_CONFIG_HOME": str(folder)}
@@ -45,10 +45,11 @@ class Site:
         os.close(theirs)
         shown = b""
         with closing(os.fdopen(ours, "rb", buffering=0)) as terminal:
+            os.write(ours, "".join(f"{answer}\n" for answer in answers).encode())
             with suppress(OSError):  # The last process has closed the terminal.
-                while b"[y/N]" not in shown and select.select([terminal], [], [], 180)[0]:
+                while shown.count(b"[y/N]") <= len(answers) and select.select([terminal], [], [], 180)[0]:
                     shown += terminal.read(4096)
-            assert b"[y/N]" not in shown, shown.decode()
+            assert shown.count(b"[y/N]") == len(answers), shown.decode()
             assert shell.wait(60) == 0, shown.decode()
         return shown.decode()
 

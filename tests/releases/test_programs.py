@@ -14,7 +14,7 @@ from tests.releases.site import QUOTA, running
 
 pytestmark = [pytest.mark.slow, needs_root, pytest.mark.xdist_group("programs")]
 
-V_0_2_0, V_0_3_0 = "cc3796d3", "91cd7c68"
+V_0_2_0, V_0_3_0, V_0_4_0 = "cc3796d3", "91cd7c68", "9c88811d"
 WRITABLE = {"RequestedCapabilities": [{"AccessMode": "single-node-writer", "AttachmentMode": "file-system"}]}
 
 
@@ -29,8 +29,8 @@ def sites(tmp_path_factory):
         )
 
 
-def written_for(commit):
-    return pytest.mark.parametrize("commit", [commit, "here"])
+def written_for(*commits):
+    return pytest.mark.parametrize("commit", [*commits, "here"])
 
 
 @written_for(V_0_2_0)
@@ -101,13 +101,13 @@ def test_a_class_with_a_time_out_serves_every_namespace(sites, commit):
 
 
 @written_for(V_0_2_0)
-def test_a_node_is_fenced(sites, commit):
+def test_a_node_is_fenced_without_a_terminal(sites, commit):
     site, id = sites(commit), "00000002-1111-2222-3333-000000000002"
     site.ask("PUT", f"/v1/node/{id}", {"Name": "gone", "Status": "down", "ManagesVolumes": True, "SecretID": id[::-1]})
-    site.script(f"volstore node fence {id}")
+    site.script(f"volstore node fence {id} < /dev/null")
 
 
-@written_for(V_0_3_0)
+@written_for(V_0_3_0, V_0_4_0)
 def test_emptying_the_bin_destroys_no_kept_disk(sites, commit):
     site = sites(commit)
     site.script(
@@ -130,3 +130,48 @@ def test_emptying_the_bin_destroys_no_kept_disk(sites, commit):
         False,
         True,
     )
+
+
+@written_for(V_0_3_0)
+def test_the_user_of_a_runbook_can_say_no(sites, commit):
+    site, id = sites(commit), "00000003-1111-2222-3333-000000000003"
+    site.ask("PUT", f"/v1/node/{id}", {"Name": "far", "Status": "down", "ManagesVolumes": True, "SecretID": id[::-1]})
+    site.script(
+        f"""
+        volstore operator snapshot save before.snap
+        volstore namespace apply runbook
+        export VOLSTORE_NAMESPACE=runbook
+        echo 'class "binned" {{ plugin_id = "dir"  keep_deleted = "1h" }}' | volstore class apply -
+        for id in deleted kept; do volstore volume create $id --class binned; done
+        volstore volume delete --yes deleted
+        volstore volume deregister kept
+        volstore volume bin empty deleted && exit 1
+        volstore volume kept delete kept && exit 1
+        volstore node fence --force {id} && exit 1
+        volstore operator snapshot restore before.snap && exit 1
+        volstore namespace status runbook
+        """,
+        answers="nnnn",
+    )
+    left = site.ask("GET", "/v1/volumes/kept?namespace=runbook")
+    assert {row["ID"]: row["InBin"] for row in left} == {"deleted": True, "kept": False}
+    assert not site.ask("GET", f"/v1/node/{id}/volumes")["Fenced"]
+
+
+@written_for(V_0_3_0)
+def test_a_deregistered_volume_is_erased(sites, commit):
+    site = sites(commit)
+    disks = set((site.node.folder / "volumes").glob("vol-*"))
+    site.script(
+        """
+        volstore namespace apply erased
+        export VOLSTORE_NAMESPACE=erased
+        echo 'class "binned" { plugin_id = "dir"  keep_deleted = "1h" }' | volstore class apply -
+        volstore volume create v --class binned
+        volstore volume deregister v
+        volstore volume bin empty v || { volstore volume kept delete v; volstore volume bin empty v; }
+        """,
+        answers="yy",
+    )
+    assert site.ask("GET", "/v1/volumes/kept?namespace=erased") == []
+    assert set((site.node.folder / "volumes").glob("vol-*")) == disks

@@ -37,7 +37,9 @@ def test_servers_join_and_leave_and_no_stop_on_the_way_leaves_a_token():
         site.done(*joining, on="s2")
         settings = tomllib.loads((site.folder / "s2/volstore.toml").read_text())
         assert (settings["heartbeat_interval"], settings["follow_moves"]) == ("80ms", False)
-        assert "--join volstore-" not in site.done(*site.server("s1"))
+        repeated = site.done(*site.server("s1"))
+        assert "--join volstore-server-" not in repeated
+        assert "setup node --join volstore-node-" in repeated
 
         site.done("server", "remove", "s2")
         until((site.folder / "s2/data/removed").exists, "s2 hears of its removal")

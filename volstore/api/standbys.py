@@ -46,12 +46,13 @@ class StandbyView(View):
     - `HolderID` is another node that has the volume.
     - `Unready` says why the holder's service doesn't work, for example because it is starting.
 
-    Each of the last three is empty if it doesn't apply.
+    Each of the last three is empty if it doesn't apply. `IsFailing` says that `Unready` is a failure, and not a start.
     """
 
     create_index: int
     holder_id: str
     id: str
+    is_failing: bool
     modify_index: int
     namespace: str
     node_id: str
@@ -69,6 +70,7 @@ def standby_view(state: State, row: Standby) -> StandbyView:
         create_index=row.create_index,
         holder_id=row.holder,
         id=row.id,
+        is_failing=row.state == HOLDING and standing_of(row).is_failing,
         modify_index=row.modify_index,
         namespace=row.namespace,
         node_id=row.node_id,

@@ -20,7 +20,7 @@ from volstore.backup.pruning import prune, survey
 from volstore.cli_common import arguments
 from volstore.cli_common.output import Failed, Form, bytes_text, complain, echo, failing, fields, print_json, table
 from volstore.cli_common.paging import Paging, choice_options
-from volstore.cli_common.questions import is_typed_by_hand
+from volstore.cli_common.questions import has_terminal
 from volstore.cli_common.terminal import progress
 from volstore.client import ClientError, Headers, HttpError, SyncClient, members_of
 from volstore.common.units import format_duration
@@ -231,13 +231,13 @@ def inspect(file: str, as_json: bool) -> None:
 @click.option("--replace-tokens", is_flag=True, help="Take the backup's, though it has no management token.")
 @click.option("--allow-unsealed", is_flag=True, help="Take a backup that isn't encrypted where backups are.")
 @click.option("--hosts-checked", is_flag=True, help="In a new cluster: each node that the backup lacks is off or here.")
-@click.option("-y", "--yes", is_flag=True, help="Don't ask. A script is never asked.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask. Without a terminal, nothing is asked anyway.")
 @arguments.connected
 def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     """Bring back the settings and volumes of the registry backup in FILE, or at s3://BUCKET/FOLDER/NAME.snap.
 
     Each volume keeps the disk, the snapshots and the holders that it has now, and servers and nodes keep their tokens.
-    The command first lists what it will change, and asks if you have typed it. To undo one deregistration, use
+    The command first lists what it will change, and asks on a terminal. To undo one deregistration, use
     `volstore volume restore` instead.
 
     The restore is atomic: clients see the old state until it completes. For an encrypted backup the server needs its
@@ -246,7 +246,7 @@ def restore(client: SyncClient, file: str, yes: bool, **said: bool) -> None:
     content = _read(file)
     meta = _checked(content, file)
     query = "&".join(f"{name}=true" for name, given in said.items() if given)
-    asks = not yes and is_typed_by_hand()
+    asks = not yes and has_terminal()
     with failing("restoring the snapshot"), progress("Comparing the backup with the present state"):
         preview = _preview(client, query, content)
     if preview is not None:

@@ -1,7 +1,8 @@
 """Decides whether a command may ask for confirmation.
 
-A script that somebody starts from a terminal hands that terminal on to its commands. If a terminal were reason enough
-to ask, such a script would stop at each of them.
+A script that somebody starts from a terminal hands that terminal on to its commands. A command that empties the bin,
+restores the registry or fences a host asks there too (`has_terminal`), so that the user of a runbook can say no. The
+other commands ask only if they were typed (`is_typed_by_hand`), because existing scripts call them without --yes.
 """
 
 from __future__ import annotations
@@ -28,9 +29,14 @@ def _process(id: int) -> _Process:
     return _Process(id, head.partition("(")[2], int(parent), int(group))
 
 
+def has_terminal() -> bool:
+    """Whether a question would be seen, and could be answered."""
+    return sys.stdin.isatty() and sys.stderr.isatty()
+
+
 def is_typed_by_hand() -> bool:
     """Whether a person has typed this command at a terminal, and so can answer a question."""
-    return sys.stdin.isatty() and sys.stderr.isatty() and not _is_part_of_a_script()
+    return has_terminal() and not _is_part_of_a_script()
 
 
 def _is_part_of_a_script() -> bool:

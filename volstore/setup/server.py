@@ -124,6 +124,7 @@ class ServerSetup:
         if self._wishes.token is None and _is_alone(client):
             _invite(client)
         elif self._wishes.token is None:
+            _invite_further_nodes(client)
             echo("To add a server or a node: volstore setup token create --help")
 
     def _check(self) -> None:
@@ -470,17 +471,31 @@ def _check_own(host: str) -> None:
 
 
 def _is_alone(client: SyncClient) -> bool:
-    """Tell whether no other server and no node has joined yet. Only then does setup make join tokens unasked, because
-    such a token gives its holder every right, and a repeat of setup, as for an upgrade, must not print one."""
+    """Tell whether no other server and no node has joined yet. Only then does setup make a token for servers unasked,
+    because that token gives its holder every right, and must not end up in the log of an upgrade."""
     with failing("listing the cluster's machines"):
         return len(client.get("/v1/status/peers")) == 1 and not client.get("/v1/nodes", per_page="1")
 
 
+def _print_join_command(client: SyncClient, role: str) -> None:
+    """Raises ClientError."""
+    where, more = ("each further server", "") if role == "server" else ("each node", " --nfs HOST:/PATH")
+    token = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
+    echo(f"\nOn {where}, within {TTLS[role]}:\n  volstore setup {role} --join {token}{more}")
+
+
+def _invite_further_nodes(client: SyncClient) -> None:
+    """Playbooks repeat setup to get this token. Upgrades repeat setup too, and must not fail for lack of a token."""
+    try:
+        _print_join_command(client, "node")
+    except ClientError as error:
+        complain(f"Warning: no join token for nodes was made: {error}")
+
+
 def _invite(client: SyncClient) -> None:
-    for role, where, more in (("server", "each further server", ""), ("node", "each node", " --nfs HOST:/PATH")):
-        with failing("making a join token"):
-            token = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
-        echo(f"\nOn {where}, within {TTLS[role]}:\n  volstore setup {role} --join {token}{more}")
+    with failing("making a join token"):
+        _print_join_command(client, "server")
+        _print_join_command(client, "node")
     echo("\nFor copies on the hosts' own disks, write --replicated 50GiB in place of --nfs HOST:/PATH")
     echo("For other storage than NFS, such as --lvm VG or --plugin dir: volstore setup node --help")
     echo("For new tokens: volstore setup token create --help")

@@ -13,7 +13,11 @@ __all__ = ["quiet_log"]
 
 @pytest.fixture
 def by_hand(monkeypatch):
-    return lambda: monkeypatch.setattr("volstore.cli.volumes.kept.is_typed_by_hand", lambda: True)
+    def begin():
+        for name in ("has_terminal", "is_typed_by_hand"):
+            monkeypatch.setattr(f"volstore.cli.volumes.kept.{name}", lambda: True)
+
+    return begin
 
 
 async def deleted_twice(run):
@@ -49,15 +53,18 @@ async def test_the_bin_lists_kept_volumes_and_spares_them(run, cli, cluster):
     for id, kind, verb in (("a", "fast", "delete"), ("b", "fast", "deregister"), ("c", "plain", "deregister")):
         await run(f"create {id} --class {kind}")
         await run(f"{verb} {id}")
-    assert [line.split()[-1] for line in (await run("bin list")).splitlines()] == ["Destroyed", "UTC", "never", "never"]
+    for words, fates in (("bin list --kept", ["UTC", "never", "never"]), ("bin list", ["UTC"])):
+        assert [line.split()[-1] for line in (await run(words)).splitlines()] == ["Destroyed", *fates]
     for words, ids in (("b", "b"), ("--kept", "abc"), ("", "a")):
         listed = await cli("volume", "bin", "list", "--json", *words.split())
         assert ([row["ID"] for row in json.loads(listed.stdout)], "--kept" in listed.stderr) == (list(ids), not words)
     for words in ("a b c", "b", "", "--disk pid-2"):
         emptied = await cli("volume", "bin", "empty", *words.split())
-        assert (emptied.code, "--kept" in emptied.stderr, sorted(cluster.driver.disks)) == (0, True, ["pid-2", "pid-3"])
+        assert emptied.code == (1 if words else 0)
+        assert "--kept" in emptied.stderr
+        assert sorted(cluster.driver.disks) == ["pid-2", "pid-3"]
     await run("bin empty --kept b c")
-    assert (cluster.driver.disks, await run("bin list")) == ({}, "")
+    assert (cluster.driver.disks, await run("bin list --kept")) == ({}, "")
 
 
 @pytest.mark.parametrize("verb", ["bin forget", "kept forget", "kept delete"])
@@ -66,7 +73,7 @@ async def test_several_entries_go_at_once(run, verb):
         await run(f"create {id} --class plain")
         await run(f"deregister {id}")
     assert "no volume nothing" in await run(f"{verb} a nothing b", code=1)
-    assert await run("bin list") == ""
+    assert await run("bin list --kept") == ""
 
 
 async def test_several_snapshots_go_at_once(run):

@@ -58,7 +58,8 @@ def move(client: SyncClient, volume_id: str, node: str, copy: bool, detach: bool
     """Move the service that `volstore run` runs on a volume to NODE (name or ID), which must be one of its standbys.
 
     The holder stops its command, unmounts the volume, and becomes the last standby. This waits until the service
-    has started on NODE, and has passed its health check if it has one.
+    has started on NODE, and has passed its health check if it has one. If NODE has the volume when --wait is over, and
+    the service is still starting there, this warns and exits with 0.
 
     With --copy, the volume is backed up and restored into a new disk on NODE, however long that takes. Its former disk
     goes to the bin.
@@ -91,8 +92,8 @@ def _standby(rows: list[dict[str, Any]], given: str) -> str:
 
 
 def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> None:
-    """Wait until the service works on the node. Raises Failed if the move has failed or the time `until` has passed,
-    and ClientError if the servers can't be asked."""
+    """Wait until the service works on the node. Raises Failed if the move has failed, or if the service isn't even
+    starting there at the time `until`. Raises ClientError if the servers can't be asked."""
     index, status = "0", command_line("volume status", volume_id)
     tells_at, said, has_held = time.monotonic() + _TELL_SECONDS, "", False
     keepers: set[str] = set()  # The nodes that were seen to have the volume instead, and "" once it was free.
@@ -124,6 +125,9 @@ def _follow(client: SyncClient, volume_id: str, node_id: str, until: float) -> N
             )
         keepers.add(mine["HolderID"])
         if time.monotonic() >= until:
+            if has_held and not mine.get("IsFailing"):  # Servers of 0.4.0 don't send that field.
+                complain(f"Warning: {_why_waiting(client, volume_id, rows, mine)}; see {status}")
+                return
             raise Failed(f"Error moving volume: the time is over, and the move goes on; see {status}")
         if time.monotonic() >= tells_at and (why := _why_waiting(client, volume_id, rows, mine)) != said:
             complain(f"Waiting: {(said := why)}")

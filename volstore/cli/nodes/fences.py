@@ -13,7 +13,7 @@ import click
 from volstore.cli.nodes.drain import whole_node_id
 from volstore.cli_common.arguments import SingleDash, connected
 from volstore.cli_common.output import Failed, complain, echo, failing
-from volstore.cli_common.questions import is_typed_by_hand
+from volstore.cli_common.questions import has_terminal
 from volstore.client import SyncClient, segment
 from volstore.common.text import command_line
 
@@ -39,7 +39,7 @@ _MUST_BE_RESET = (
 @click.option("--force", is_flag=True, help="Also while its agent is heard.")
 @click.option("--power-off", is_flag=True, help="Have its fence device switch it off, and wait for the proof.")
 @click.option("--off", is_flag=True, help="End the fence: let it have volumes again.")
-@click.option("--yes", is_flag=True, help="Don't ask. A script is never asked.")
+@click.option("--yes", is_flag=True, help="Don't ask. Without a terminal, nothing is asked anyway.")
 @connected
 def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off: bool, off: bool, yes: bool) -> None:
     """Declare that a node's machine is OFF: others may have its volumes at once.
@@ -72,8 +72,8 @@ def fence(client: SyncClient, node_id: str, reason: str, force: bool, power_off:
 
 
 def _confirm(question: str, yes: bool) -> None:
-    """Ask the user, and raise Failed if they decline. A script is never asked, so that it doesn't hang."""
-    if not yes and is_typed_by_hand() and not click.confirm(question, err=True):
+    """Ask the user if there is a terminal, and raise Failed if they decline."""
+    if not yes and has_terminal() and not click.confirm(question, err=True):
         raise Failed("Nothing was changed")
 
 

@@ -21,7 +21,7 @@ from volstore.cli.volumes.waits import once_unmounted
 from volstore.cli_common.arguments import Group, SingleDash, complete_volume, connected, output_options, reading
 from volstore.cli_common.output import Failed, Form, complain, echo, failing
 from volstore.cli_common.paging import Paging, choice_options
-from volstore.cli_common.questions import is_typed_by_hand
+from volstore.cli_common.questions import has_terminal, is_typed_by_hand
 from volstore.client import ClientError, HttpError, SyncClient, segment
 from volstore.client.exchange import WARNING
 from volstore.common.text import printable
@@ -30,6 +30,7 @@ _ID = click.argument("volume_id", metavar="ID")
 _EMPTY = "The bin is empty"
 _IDS = click.argument("volume_ids", metavar="ID…", nargs=-1, required=True)
 _DISK = click.option("--disk", metavar="EXTERNAL-ID", default="", help="Which disk, if several have had this ID.")
+_YES = click.option("-y", "--yes", is_flag=True, help="Don't ask. Without a terminal, nothing is asked anyway.")
 yes_option = click.option("-y", "--yes", is_flag=True, help="Don't ask. A script is never asked.")
 despite_snapshots_option = click.option(
     "--despite-snapshots", is_flag=True, help="Also if the plugin may destroy the disk's snapshots with it."
@@ -182,22 +183,23 @@ def bin_group() -> None:
 
 @bin_group.command("list", examples=["volstore volume bin list", "volstore volume bin list db1"])
 @click.argument("volume_id", metavar="[ID]", default="")
-@click.option("--kept", is_flag=True, help="List kept volumes also in JSON, YAML and templates.")
+@click.option("--kept", is_flag=True, help="List kept volumes also in a pipe, JSON, YAML and templates.")
 @choice_options
 @output_options
 @reading
 def list_bin(client: SyncClient, paging: Paging, volume_id: str, kept: bool, form: Form) -> None:
     """List the deleted and the kept volumes, with the space that each disk uses and the time when it is destroyed.
 
-    JSON, YAML and templates have kept volumes only with --kept or an ID, because a script may take all that it reads
-    here for deleted.
+    A pipe, JSON, YAML and templates get kept volumes only with --kept or an ID, because a script may take all that it
+    reads here for deleted. Standard error then names the kept volumes.
     """
+    with_kept = kept or volume_id or (form.for_people and on_terminal())
     with failing("querying kept volumes"):
         rows = bin_table.all_kept(client, volume_id)
-        shown = [row for row in rows if row["InBin"] or kept or volume_id or form.for_people]
+        shown = [row for row in rows if row["InBin"] or with_kept]
         _show(paging.choose(shown), form, f"The bin has no volume {volume_id}" if volume_id else _EMPTY)
-    if left_out := len(rows) - len(shown):
-        complain(f"{left_out} kept volume(s) can come back too: --kept lists them")
+    if left_out := [row for row in rows if not (row["InBin"] or with_kept)]:
+        complain(f"{len(left_out)} kept volume(s) can come back too: --kept lists them ({_names(left_out)})")
 
 
 @bin_group.command(examples=["volstore volume bin empty", "volstore volume bin empty --kept db1 db2"])
@@ -206,7 +208,7 @@ def list_bin(client: SyncClient, paging: Paging, volume_id: str, kept: bool, for
 @click.option("--kept", is_flag=True, help="Also destroy the disks of kept volumes.")
 @despite_snapshots_option
 @secret_option
-@yes_option
+@_YES
 @connected
 def empty(
     client: SyncClient,
@@ -220,7 +222,8 @@ def empty(
     """Destroy the disks of deleted volumes now, for good: all disks of these IDs, or all of the namespace. Kept volumes
     stay, unless you give --kept.
 
-    A disk that can't be destroyed stops no other; the exit code is 1 then.
+    A disk that can't be destroyed stops no other; the exit code is 1 then. The exit code is also 1 if you name a kept
+    volume without --kept, because its data stays.
     """
     with failing("querying the bin"):
         rows = [row for row in bin_table.all_kept(client) if disk in ("", row["ExternalID"])]
@@ -232,7 +235,6 @@ def empty(
             raise Failed(f"Error emptying the bin: it has no disk {disk}")
         complain(_EMPTY)
         return
-    # Sparing a kept volume is no error, because scripts pass on every ID that `bin list` prints.
     if spared := [row for row in rows if not (kept or row["InBin"])]:
         complain(f"{len(spared)} kept disk(s) stay, those of {_names(spared)}: only --kept destroys them")
     rows = [row for row in rows if kept or row["InBin"]]
@@ -241,10 +243,14 @@ def empty(
         bin_table.show_choice(
             "Several disks have had the same ID, and all are meant unless --disk chooses one:", shared
         )
-    if rows and asks(yes):
+    if rows and not yes and has_terminal():
         confirm(f"Destroy {len(rows)} disk(s) for good, those of {_names(rows)}?")
     if failures := _destroy_all(client, rows, secrets, despite_snapshots=despite_snapshots):
         raise Failed(f"{failures} disk(s) are still in the bin")
+    if untouched := sorted(set(volume_ids) - {row["ID"] for row in rows}):
+        raise Failed(f"Error emptying the bin: it has no deleted volume {', '.join(untouched)}")
+    if disk and not rows:
+        raise Failed(f"Error emptying the bin: disk {disk} belongs to a kept volume")
 
 
 def _names(rows: Sequence[bin_table.Row]) -> str:
@@ -343,7 +349,7 @@ def list_kept(client: SyncClient, paging: Paging, form: Form) -> None:
 @_DISK
 @despite_snapshots_option
 @secret_option
-@yes_option
+@_YES
 @connected
 def delete_kept(
     client: SyncClient,
@@ -367,7 +373,7 @@ def delete_kept(
             if not answer["Operations"]:
                 tell_of_bin(client, volume_id)
 
-    if asks(yes):
+    if not yes and has_terminal():
         quoted = ", ".join(f'"{volume_id}"' for volume_id in volume_ids)
         confirm(f"Delete the kept disk of volume {quoted} with its data?")
     for_each(volume_ids, delete_one)
