@@ -20,6 +20,7 @@ async def tell(do):
     await do("adopt-level", level=11)
     for chapter in (others, backups, replicas):
         await chapter(do)
+    await work(do)
 
 
 async def others(do):
@@ -157,3 +158,10 @@ async def replicas(do):
     await do("report-copies", node_id=first, copies=[copy_on(first) | {"disk": "Consistent"}])
     await do("use-copy", **disk, node_id=first, epoch=pair().epoch)
     await do.refused("recall-pair", **disk, node_id=first, since=1, pair=pair())
+    await do("note-recovery-v2")
+    for node_id in (first, second):
+        await do("recall-pair", **disk, node_id=node_id, since=do.state.unbroken_since, pair=pair())
+    for host in list(do.state.attachments.hosts):
+        await do.report("report-host", host.id)
+    await do("confirm-hosts")
+    await do("pause-failover", paused=False)

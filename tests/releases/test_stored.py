@@ -25,6 +25,8 @@ ARCHIVES = sorted(
 )
 WITH_FILES = [one for one in trees.RELEASES if (trees.RECORDS / one / "files.tar.xz").exists()]
 WITH_COPIES_AND_BACKUPS = sorted(set(trees.RELEASES) - {"a31797f", "1db1853f", "cc3796d3", "91cd7c68"})
+ALWAYS_REFUSED = "begin-job"
+"""No release has a kind of job that this command could begin, so only its refusal can be recorded."""
 FILLED_SINCE = ("Hash", "AccessMode", "AttachmentMode")
 """Texts that a release left empty: a namespace's hash, and the modes of an unused volume."""
 MOVED_BY_A_RESTORE = ("ModifyIndex", "Epoch")
@@ -120,7 +122,8 @@ def test_a_backup_gives_the_same_answers_in_a_new_cluster(archive, kind, tmp_pat
 @pytest.mark.parametrize("release", trees.RELEASES)
 def test_the_recorded_directories_apply_every_kind_of_command(release, tmp_path):
     for store in unpacked(f"{release}/story.tar.xz", tmp_path)["stores"].values():
-        assert {tag for tag, _, _, (_, status, _), _ in store["applied"] if status == 200} == kinds_of(release)
+        applied = {tag for tag, _, _, (_, status, _), _ in store["applied"] if status == 200 or tag == ALWAYS_REFUSED}
+        assert applied == kinds_of(release)
 
 
 @pytest.mark.parametrize("release", trees.RELEASES)
