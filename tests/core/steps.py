@@ -48,6 +48,7 @@ from volstore.core.nodes.commands import (
     SetNodeStatus,
     SweepNode,
 )
+from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
 from volstore.core.nodes.rows import Drain, NodePool, SeenVolume, reported
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.schedules.rows import OFF
@@ -249,6 +250,8 @@ _claims: st.SearchStrategy[Command] = st.one_of(
     st.builds(SetEligibility, _node_ids, st.booleans()),
     st.builds(PutNodePool, st.builds(lambda name: NodePool(name=name), st.sampled_from(("gpu", "default", "a b")))),
     st.builds(PutClass, st.builds(lambda name: VolumeClass(name=name, plugin_id="p"), st.sampled_from(("fast", "")))),
+    st.builds(RegisterPlugin, st.sampled_from(PLUGIN_IDS)),
+    st.builds(DeregisterPlugin, st.sampled_from(PLUGIN_IDS)),
     st.builds(DeleteClass, st.just("fast")),
     st.builds(SetSchedule, st.just("default"), _volume_ids, st.sampled_from((None, OFF, Schedule(SECOND, SECOND)))),
     st.just(RunSchedules()),

@@ -125,7 +125,7 @@ def accepted(answer: Answer, connection: Connection) -> Answer:
     text = answer.text
     if answer.status == 403 and not connection.token:
         text += "; no token was given: use --token SECRET or VOLSTORE_TOKEN"
-    if answer.reason == NO_PLUGIN:
+    if answer.reason == NO_PLUGIN and "volstore plugin" not in text:  # The server may have given its own advice.
         text += (
             "; no node has reported it: volstore plugin list shows the known ones, and volstore setup node --plugin "
             "ID=SOCKET adds one to a host"

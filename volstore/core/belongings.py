@@ -204,7 +204,8 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
         "group_claims", WORLD, Compared("host volume claim", lambda state: state.host_volumes.claims, _in_namespace)
     ),
     OfCluster("classes", DECLARED, Compared("class", lambda state: state.classes, _by_name)),
-    OfCluster("plugins", WORLD, Compared("plugin", lambda state: state.plugins(), _by_id)),
+    # Only whether a plugin is registered is declared. The rest of its row follows from the nodes.
+    OfCluster("plugins", DECLARED, Compared("plugin", lambda state: state.plugins(), _by_id)),
     OfCluster("node_pools", DECLARED, Compared("node pool", lambda state: state.pools.all(), _by_name)),
     OfCluster("nodes", WORLD, Compared("node", lambda state: state.nodes(), _by_id)),
     OfCluster(

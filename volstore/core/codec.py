@@ -39,6 +39,7 @@ import volstore.core.lifecycle.first_use
 import volstore.core.lifecycle.jobs
 import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
+import volstore.core.nodes.plugin_commands
 import volstore.core.nodes.removal
 import volstore.core.refused.commands
 import volstore.core.replicas.commands

@@ -28,7 +28,15 @@ from volstore.core.host_volumes.tables import HostVolumes
 from volstore.core.kept.rows import Deletions, HeldName, KeptVolumes
 from volstore.core.lifecycle.tables import Lifecycle
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE, FullNamespace, Namespace
-from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, NodePool, Plugin
+from volstore.core.nodes.rows import (
+    ControlledPlugin,
+    DatedPlugin,
+    Fingerprint,
+    Node,
+    NodePool,
+    Plugin,
+    RegisteredPlugin,
+)
 from volstore.core.nodes.tables import Draining, Instances, Nodes
 from volstore.core.refused.rows import RefusedUses
 from volstore.core.replicas.tables import Replicas
@@ -83,7 +91,7 @@ class State:
             grown(Namespace, FullNamespace),
         )
         self._plugins: Table[str, Plugin] = Table(
-            "plugins", Plugin, lambda row: row.id, grown(Plugin, DatedPlugin, ControlledPlugin)
+            "plugins", Plugin, lambda row: row.id, grown(Plugin, DatedPlugin, ControlledPlugin, RegisteredPlugin)
         )
         self._volumes = Volumes(self._plugins, self.tombstones)
         self.allocation_rows = Allocations(self.tombstones, self.note)
@@ -237,7 +245,7 @@ class State:
         return self._volumes.uses_plugin(plugin_id)
 
     def plugin(self, id: str) -> Plugin | None:
-        """The plugin, while it has an instance."""
+        """The plugin, while it has an instance or is registered."""
         row = self._plugins.get(id)
         return row if row is not None and row.present else None
 
@@ -254,7 +262,7 @@ class State:
         return {row.id for row in self._plugins if row.touch_index > index}
 
     def plugins(self) -> list[Plugin]:
-        """The plugins with instances, by ID."""
+        """The plugins that have instances or are registered, by ID."""
         return sorted((row for row in self._plugins if row.present), key=lambda row: row.id)
 
     @property

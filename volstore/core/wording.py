@@ -16,6 +16,7 @@ from volstore.common.text import command_line, shortened
 from volstore.core.attachments.rows import HostClaim
 from volstore.core.claims.rows import Allocation, Claim
 from volstore.core.nodes.rows import Node
+from volstore.core.rules import id_refusal
 from volstore.core.state import State
 from volstore.core.volumes.rows import Topology
 from volstore.protocol.volume_users import UNKNOWN, User, listed, users_in_words, users_of
@@ -43,6 +44,18 @@ _HAS = re.compile(r"\bnode (\S+) has it for allocation ([\w-]+(?:, [\w-]+)*)")
 _FULL = re.compile(r"has the (\d+) volumes that (\S+) takes there")
 _TOPOLOGY = re.compile(r"volume (\S+) can't be reached from node (\S+): its topology")
 _NODE = re.compile(r"(?<!volstore )\bnode (\S+)(?!\S| \((?:up|down)\))")
+_NO_PLUGIN = re.compile(r"no CSI plugin named: (\S+) could be found")
+
+
+def with_cure_for_plugin(text: str) -> str:
+    """Add the cure if a register was refused for its unknown plugin. The command comes last, to be easy to copy."""
+    found = _NO_PLUGIN.fullmatch(text)
+    if found is None or id_refusal("plugin", found[1]):
+        return text
+    return (
+        f"{text}; no node has reported it (volstore plugin status lists the known plugins). To register its volumes "
+        f"without any node, first run: {command_line('plugin register', found[1])}"
+    )
 
 
 def node_name(state: State, id: str) -> str:

@@ -135,6 +135,7 @@ from volstore.core.nodes.commands import (
     SweepNode,
     UpdateDrain,
 )
+from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
 from volstore.core.nodes.removal import RemoveNode
 from volstore.core.nodes.rows import Drain, NodePool, reported
 from volstore.core.refused.commands import ReportRefusedUses
@@ -377,6 +378,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportHostVolume("n1", HOST_VOLUME_ID), {"n1"}),
     (DeleteGroupClaim("c"), set()),
     (DeleteNodePool("gpu"), set()),
+    (RegisterPlugin("p"), set()),
+    (DeregisterPlugin("p"), set()),
     (PutFenceDevice("n1", "fence_dummy"), set()),
     (DeleteFenceDevice("n1"), set()),
     (SetFenceDevice("n1", Switch(program="fence_apc")), set()),

@@ -42,6 +42,7 @@ from volstore.core.legacy.fall_backs import (
 from volstore.core.lifecycle.commands import AskPlugins
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
+from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.schedules.commands import RunSchedules
 from volstore.core.volume_backups.commands import (
@@ -120,6 +121,8 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         AwaitBoot,
         PutNodePool,
         DeleteNodePool,
+        RegisterPlugin,
+        DeregisterPlugin,
         ReplaceCopy,
         UseCopy,
     )

@@ -29,7 +29,8 @@ async def test_a_refusal_is_repeated_too(api: Api) -> None:
     refused = await api.do("PUT", PATH, json={"Volumes": [volume("v")]}, headers=KEY)
     await api.report_node()
     again = await api.do("PUT", PATH, json={"Volumes": [volume("v")]}, headers=KEY)
-    assert refused[::2] == again[::2] == (400, "no CSI plugin named: plugin-id1 could be found")
+    assert refused[::2] == again[::2]
+    assert (again[0], again[2].split(";")[0]) == (400, "no CSI plugin named: plugin-id1 could be found")
 
 
 @pytest.mark.parametrize(

@@ -113,7 +113,9 @@ def plugin_words(event: PluginChanged) -> str:
         return "gone"
     plugin = event.new
     healthy = f"{_healthy(plugin)} healthy"
-    if event.old is None or not event.old.present:
+    if plugin.is_registered != (event.old is not None and event.old.is_registered):
+        return "registered" if plugin.is_registered else f"deregistered, {healthy}"
+    if event.old is None or not event.old.has_instances:
         return f"reported, {healthy}"
     if event.old.schedulable != plugin.schedulable:
         return f"{'schedulable again' if plugin.schedulable else 'not schedulable any more'}, {healthy}"

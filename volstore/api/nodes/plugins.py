@@ -1,5 +1,5 @@
-"""The views and endpoints of CSI plugins. Nobody registers a plugin: it appears and disappears with the nodes'
-reports."""
+"""The views and endpoints of CSI plugins. A plugin appears and disappears with the nodes' reports, unless an operator
+has registered it."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from volstore.api.nodes.views import FingerprintView, fingerprint_view
 from volstore.core.acl.callers import READ_JOB
 from volstore.core.acl.rights import Acl
 from volstore.core.claims.rows import Allocation
+from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
 from volstore.core.nodes.rows import Fingerprint, Node, Plugin, plugin_dates, shows_controller
 from volstore.core.nodes.tables import effective
 from volstore.core.state import State
@@ -56,7 +57,8 @@ class JobDescriptionView(View):
 
 
 class PluginView(View):
-    """A single plugin, with instances by node ID and jobs by namespace and ID."""
+    """A single plugin, with instances by node ID and jobs by namespace and ID. `Registered` says that the plugin stays
+    known while no node reports it."""
 
     allocations: list[dict[str, Any]] | None
     controller_jobs: dict[str, dict[str, JobDescriptionView]]
@@ -74,6 +76,7 @@ class PluginView(View):
     nodes_expected: int
     nodes_healthy: int
     provider: str
+    registered: bool
     schedulable: bool
     version: str
 
@@ -139,6 +142,7 @@ def _without_instances(
         nodes_expected=plugin.nodes_expected,
         nodes_healthy=plugin.nodes_healthy,
         provider=plugin.provider,
+        registered=plugin.is_registered,
         schedulable=plugin.schedulable,
         version=plugin.version,
     )
@@ -161,8 +165,8 @@ def _jobs(instances: _Instances, allocations: dict[str, Allocation]) -> dict[str
 
 
 class _Present:
-    """Shows only the plugins that have instances. The table also keeps plugins without any, as long as volumes refer to
-    them."""
+    """Shows only the plugins that have instances or are registered. The table also keeps other plugins, as long as
+    volumes refer to them."""
 
     def __init__(self, state: State) -> None:
         self._state = state
@@ -210,6 +214,11 @@ def _read(call: http.Call) -> http.Query:
     return PLUGINS.watch_row(id, reply)
 
 
+async def _register(call: http.Call) -> http.Reply:
+    done = await http.commit(call, RegisterPlugin(call.path_id(PLUGINS.missing_id)))
+    return done.reply(index_only=True)
+
+
 LIST = http.Read(
     route="GET /v1/plugins",
     name="listPlugins",
@@ -229,4 +238,17 @@ READ = http.Read(
     parameters=http.BLOCKING,
     statuses=(404,),
     ask=_read,
+)
+REGISTER = http.Write(
+    route="PUT /v1/plugin/csi/{id}",
+    name="registerPlugin",
+    summary="Register a plugin, so that its volumes can be registered without a node",
+    reply=_register,
+)
+DEREGISTER = http.Write(
+    route="DELETE /v1/plugin/csi/{id}",
+    name="deregisterPlugin",
+    summary="Deregister a plugin, and leave its volumes and nodes as they are",
+    statuses=(404, 409),
+    reply=PLUGINS.deleting_by(DeregisterPlugin),
 )

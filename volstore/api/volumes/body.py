@@ -17,6 +17,7 @@ from volstore.api.common import schemas
 from volstore.api.volumes.facts import MEMBERS
 from volstore.api.volumes.views import AttachedVolumeView, ClaimedVolumeView, VolumeItem
 from volstore.core.classes.rows import FAILOVERS
+from volstore.core.nodes.plugins import needs_no_nodes
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.commands import reads_as_init_writes
@@ -248,7 +249,7 @@ def listed(texts: list[tuple[str, str]]) -> str:
 
 def of(state: State, given: Volume, row: Volume, visible: Visible, schedulable: bool) -> Iterator[str]:
     """Yield the warnings for a volume as it was `given`. `state` and `row` are those after the register."""
-    if not schedulable:
+    if not schedulable and not needs_no_nodes(state, row.plugin_id):
         yield f'nothing of plugin "{row.plugin_id}" is healthy yet, so it can\'t be claimed until that changes'
     others = state.sharing_disk(row, SHARING + 1) if row.external_id else []
     if others:

@@ -41,6 +41,7 @@ from volstore.core.volumes.commands import (
 )
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
+from volstore.core.wording import with_cure_for_plugin
 from volstore.formats.hcl import volume_file
 from volstore.http import toolkit as http
 from volstore.protocol.volume_facts import FAILOVER
@@ -154,7 +155,11 @@ def _read(call: http.Call) -> http.Query:
 async def _register(call: http.Call) -> http.Reply:
     command, facts = _put_volumes(call)
     with TellingOfOtherDisks(call, command.volumes):
-        return await _register_volumes(call, command, facts)
+        try:
+            return await _register_volumes(call, command, facts)
+        except ApiError as error:
+            error.text = with_cure_for_plugin(error.text)
+            raise
 
 
 async def _register_volumes(call: http.Call, command: RegisterVolumes, facts: FactsByVolume) -> http.Reply:

@@ -1,4 +1,4 @@
-"""The commands that show storage plugins. `volstore plugin status` asks the servers what the nodes have reported, and
+"""The commands about storage plugins. `volstore plugin status` asks the servers what the nodes have reported, and
 `volstore node plugins` asks the plugins on this host directly."""
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import click
 from volstore.cli.volumes import overview
 from volstore.cli.volumes.views import show_allocations
 from volstore.cli_common import output
-from volstore.cli_common.arguments import Group, SingleDash, complete_ids, output_options, reading
+from volstore.cli_common.arguments import Group, SingleDash, complete_ids, connected, output_options, reading
 from volstore.cli_common.paging import NOT_PAGED, Paging, list_options
 from volstore.client import HttpError, SyncClient, segment
 from volstore.shipped.plugins import modules
@@ -47,7 +47,7 @@ _OF_NODES = {
 
 @click.group(cls=Group)
 def plugin() -> None:
-    """Inspect storage plugins, and run a small one."""
+    """Inspect and register storage plugins, and run a small one."""
 
 
 for _module in modules("verb").values():
@@ -154,6 +154,7 @@ def show_plugin(
             ("Controllers Expected", item.get("ControllersExpected", len(controllers))),
             ("Nodes Healthy", item.get("NodesHealthy", 0)),
             ("Nodes Expected", item.get("NodesExpected", len(nodes))),
+            *([("Registered", True)] if item.get("Registered") else []),
         ]
     )
     if verbose:
@@ -224,6 +225,36 @@ def _show_instances(title: str, instances: dict[str, dict[str, Any]], *, verbose
             for node_id, seen in sorted(instances.items())
         ],
     )
+
+
+# `volstore plugin register` and `deregister` are for a registry without hosts.
+
+
+@plugin.command(examples=["volstore plugin register plugin-id1"])
+@click.argument("plugin_id", metavar="ID")
+@connected
+def register(client: SyncClient, plugin_id: str) -> None:
+    """Make a plugin known although no node runs it.
+
+    Use this if you only want a registry of volumes. The plugin's volumes can then be registered, read and deregistered.
+    To create or mount them, you still need a node that runs the plugin. You can add such nodes at any time.
+    """
+    with output.failing("registering plugin"):
+        client.put(f"/v1/plugin/csi/{segment(plugin_id)}", None)
+    output.echo(f'Registered plugin "{plugin_id}". Its volumes can now be registered without a node.')
+
+
+@plugin.command(examples=["volstore plugin deregister plugin-id1"])
+@click.argument("plugin_id", metavar="ID", shell_complete=complete_ids("/v1/plugins", prefixes=False, type="csi"))
+@connected
+def deregister(client: SyncClient, plugin_id: str) -> None:
+    """Undo `volstore plugin register`.
+
+    The plugin's volumes stay. If the plugin has volumes and no node runs it, health then reports a problem.
+    """
+    with output.failing("deregistering plugin"):
+        client.delete(f"/v1/plugin/csi/{segment(plugin_id)}")
+    output.echo(f'Deregistered plugin "{plugin_id}". From now on it is known only while a node reports it.')
 
 
 # `volstore node plugins` asks the CSI plugins on this host about themselves, and needs no server.

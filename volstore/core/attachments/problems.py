@@ -21,6 +21,7 @@ from volstore.core.claims.holders import claims_of
 from volstore.core.facts.values import advice
 from volstore.core.host_volumes.rows import UNAVAILABLE, HostVolume
 from volstore.core.lifecycle.problems import OPERATION_FAILS
+from volstore.core.nodes.plugins import needs_no_nodes
 from volstore.core.nodes.rows import Plugin
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
 from volstore.core.replicas.cures import fence_frees
@@ -236,7 +237,7 @@ def _node_down(state: State, id: str, held: Sequence[Key]) -> Problem:
 def _of_plugin(state: State, plugin: Plugin) -> Iterator[Problem]:
     if plugin.schedulable:
         yield from _of_instances(state, plugin)
-    if plugin.schedulable or not (plugin.present or state.uses_plugin(plugin.id)):
+    if plugin.schedulable or not (plugin.present or state.uses_plugin(plugin.id)) or needs_no_nodes(state, plugin.id):
         return
     if not plugin.nodes_expected:
         why = "no node runs it"

@@ -20,6 +20,7 @@ from volstore.core.failover.rows import grouped
 from volstore.core.kept import after_restore
 from volstore.core.kept.safeguards import with_safeguards
 from volstore.core.lifecycle import lives
+from volstore.core.nodes.plugins import set_registered
 from volstore.core.state import State
 
 
@@ -62,6 +63,16 @@ def _has_disks(state: State, row: VolumeClass) -> bool:
     disks = state.lifecycle.disks_of_class(row.name)
     is_named = any(lives.volume_on(state, disk.plugin_id, disk.external_id) for disk in disks)
     return is_named or bool(state.lifecycle.creates_of_class(row.name))
+
+
+def _plugins(state: State, backup: Backup) -> None:
+    """A plugin that was registered after the backup stays registered if it still has volumes."""
+    wanted = [row.id for row in backup.state.plugins() if row.is_registered]
+    for row in state.plugins():
+        if row.id not in wanted and not state.uses_plugin(row.id):
+            set_registered(state, row.id, registered=False)
+    for plugin_id in wanted:
+        set_registered(state, plugin_id, registered=True)
 
 
 def _volumes(state: State, backup: Backup) -> None:
@@ -109,10 +120,11 @@ def _access(state: State, backup: Backup) -> None:
 STEPS: dict[tuple[str, ...], Callable[[State, Backup], None]] = {
     ("classes",): _classes,
     ("volumes", "volume_facts", "volume_failover", "schedules"): _volumes,
+    ("plugins",): _plugins,
     ("namespaces",): _namespaces,
     ("node_pools",): _node_pools,
     ("fence_devices",): _fence_devices,
     ("acl-policies", "acl-roles", "acl-tokens", "acl-methods", "acl-rules", "acl-bootstraps"): _access,
 }
 """The tables of each step, in the order of the steps. Volumes take settings from their classes, and decide which
-namespaces must stay."""
+plugins and namespaces must stay."""

@@ -197,5 +197,7 @@ def other_job_refusal(state: State, volume: Volume, allocation: Allocation) -> R
 def _ill_health(plugin: Plugin | None) -> str:
     if plugin is None or not plugin.present:
         return "gone"
+    if not plugin.has_instances:
+        return "only registered, and no node runs it"
     nodes = f"{plugin.nodes_healthy} of {plugin.nodes_expected} nodes"
     return f"not healthy: {nodes} and {plugin.controllers_healthy} of {plugin.controllers_expected} controllers are"

@@ -53,7 +53,7 @@ def _add(state: State, command: AddStorageClass) -> Refusal | None:
     if any(row.plugin_id == plugin_id for row in state.classes):
         return None
     plugin = state.plugin_row(plugin_id)
-    if plugin is None or not plugin.present or not plugin.provider:
+    if plugin is None or not plugin.has_instances or not plugin.provider:
         return Refusal(400, f"validation: no node has reported the plugin {quoted(plugin_id)}", refusals.NO_PLUGIN)
     providers = {instance.provider for _, instance in state.controller_instances(plugin_id)} - {""}
     default_size = _default_size(state, plugin_id, plugin.provider)

@@ -35,7 +35,8 @@ def is_tracked(state: State, volume: Volume) -> bool:
     node agent, such as the nodes of a scheduler or of a drill."""
     if not (state.has(levels.KEPT_VOLUMES) and volume.external_id and manages_disks(state)):
         return False
-    if state.lifecycle.disk_of(volume) is not None or state.plugin(volume.plugin_id) is None:
+    plugin = state.plugin(volume.plugin_id)
+    if state.lifecycle.disk_of(volume) is not None or plugin is None or not plugin.has_instances:
         return True
     return has_node_agent(state, volume.plugin_id)
 

@@ -168,7 +168,7 @@ def plugin_refusal(
         return Refusal(404, f'no such plugin "{short(plugin_id)}"')
     if able.executors(state, plugin_id, *needs):
         return None
-    if plugin.present and not plugin.controllers_expected and not shows_controller(plugin):
+    if plugin.has_instances and not plugin.controllers_expected and not shows_controller(plugin):
         return Refusal(501, no_controller or f"{unsupported}: plugin has no controller")
     if plugin.controllers_healthy and not all(able.advertises(state, plugin_id, need) for need in needs):
         return Refusal(501, unsupported)

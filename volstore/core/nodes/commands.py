@@ -190,7 +190,7 @@ def weighed(
     agreed: dict[str, Agreed] = {}
     for id in {*node.controller_plugins, *node.node_plugins}:
         plugin = state.plugin(id)
-        if plugin is None:
+        if plugin is None or not plugin.has_instances:
             continue
         own = (id in old.controller_plugins) + (id in old.node_plugins)
         decides = trusted or plugin.controllers_expected + plugin.nodes_expected == own

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import asdict, replace
 
-from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, Plugin
+from volstore.core.nodes.rows import ControlledPlugin, DatedPlugin, Fingerprint, Node, Plugin, RegisteredPlugin
 from volstore.core.nodes.tables import effective, requires_controller
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -57,8 +57,25 @@ def put_plugin(state: State, plugin: Plugin) -> None:
     state.put_plugin(plugin)
 
 
+def set_registered(state: State, plugin_id: str, *, registered: bool) -> None:
+    """Set whether the plugin stays known while no node reports it."""
+    old = state.plugin_row(plugin_id) or Plugin(id=plugin_id)
+    if old.is_registered == registered:
+        return
+    new = RegisteredPlugin(**{"has_controller": False, **asdict(old), "registered": registered})
+    created = old.create_index if old.present else state.index
+    put_plugin(state, replace(new, create_index=created, modify_index=state.index, touch_index=state.index))
+    release_plugin(state, plugin_id)
+
+
+def needs_no_nodes(state: State, plugin_id: str) -> bool:
+    """Whether no node runs the plugin, and that is as the operator wants it. A class shows that nodes are wanted."""
+    plugin = state.plugin(plugin_id)
+    return plugin is not None and not plugin.has_instances and all(row.plugin_id != plugin_id for row in state.classes)
+
+
 def release_plugin(state: State, plugin_id: str) -> None:
-    """Drop the row of a plugin without instances once no volume shows it."""
+    """Drop the row of a plugin that isn't present once no volume shows it."""
     row = state.plugin_row(plugin_id)
     if row is not None and not row.present and not state.uses_plugin(plugin_id):
         state.remove_plugin(plugin_id)
@@ -131,8 +148,8 @@ def _move(state: State, plugin_id: str, controllers: _Step, nodes: _Step, agreed
         # A fingerprint without a provider means that the node hasn't asked the plugin yet. Keep the known name then.
         if fingerprint.provider or fingerprint.provider_version:
             moved = replace(moved, provider=fingerprint.provider, version=fingerprint.provider_version)
-    if not moved.present:
-        if not state.uses_plugin(plugin_id):
+    if not moved.has_instances:
+        if not (moved.is_registered or state.uses_plugin(plugin_id)):
             state.remove_plugin(plugin_id)
             return
         moved = _with_controller(replace(moved, controller_required=False), False)

@@ -70,8 +70,9 @@ class Node(Frozen, frozen=True, kw_only=True):
 class Plugin(Frozen, frozen=True, kw_only=True):
     """A plugin, derived from its instances. `apply` keeps the row up to date, so that reads and claims are cheap.
 
-    A row without instances (`present` false) stays while volumes refer to it: they still show its last provider and
-    version, and its `touch_index` wakes their blocking queries. The API doesn't show such a row as a plugin.
+    A plugin is `present` while it has instances or is registered. Any other row stays while volumes refer to it: they
+    still show its last provider and version, and its `touch_index` wakes their blocking queries. The API doesn't show
+    such a row as a plugin.
     """
 
     id: str
@@ -87,8 +88,16 @@ class Plugin(Frozen, frozen=True, kw_only=True):
     touch_index: int = 0
 
     @property
-    def present(self) -> bool:
+    def has_instances(self) -> bool:
         return bool(self.controllers_expected or self.nodes_expected)
+
+    @property
+    def is_registered(self) -> bool:
+        return isinstance(self, RegisteredPlugin) and self.registered
+
+    @property
+    def present(self) -> bool:
+        return bool(self.controllers_expected or self.nodes_expected) or self.is_registered
 
     @property
     def schedulable(self) -> bool:
@@ -108,6 +117,12 @@ class ControlledPlugin(DatedPlugin, frozen=True, kw_only=True):
     """
 
     has_controller: bool = True
+
+
+class RegisteredPlugin(ControlledPlugin, frozen=True, kw_only=True):
+    """A plugin's row from level 12 on, once an operator has registered the plugin (plugin_commands.py)."""
+
+    registered: bool = True
 
 
 def shows_controller(plugin: Plugin) -> bool:

@@ -35,6 +35,7 @@ from volstore.core.quota import LEAST_REWRITTEN, any_grows, namespace_full, volu
 from volstore.core.rules import Refusal, id_refusal, quoted, short
 from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.frozen import NOTHING
 from volstore.core.store.interning import remembering
 from volstore.core.volumes import rows as volume_rows
@@ -408,11 +409,17 @@ def stated_capacity(state: State, existing: volume_rows.Volume, given: volume_ro
     return 0 if disk is not None and disk.csi_name else given.capacity
 
 
+def _has_other_provider(state: State, volume: volume_rows.Volume, plugin: Plugin) -> bool:
+    if state.has(levels.PROVIDERS_COME_LATER) and not (volume.provider and plugin.provider):
+        return False
+    return plugin.provider != volume.provider
+
+
 def _change_refusal(state: State, existing: volume_rows.Volume, given: volume_rows.Volume) -> Refusal | None:
     """Refuse a change that a registered volume doesn't allow. The text lists all reasons."""
     against = _identity(existing, given)
     plugin = state.plugin(given.plugin_id)
-    if plugin is not None and not against and plugin.provider != existing.provider:
+    if plugin is not None and not against and _has_other_provider(state, existing, plugin):
         against.append(
             f"volume identity cannot be updated: {existing.id}: its provider was {quoted(existing.provider)} and is "
             f"{quoted(plugin.provider)}; deregister the volume first"
@@ -644,6 +651,8 @@ def _merged(state: State, existing: volume_rows.Volume, given: volume_rows.Volum
     )
     unmoved = given.requested_capacity_min == given.requested_capacity_max == 0
     bounds = existing if unmoved else given
+    plugin = _plugin_of(state, given)
+    learns_provider = state.has(levels.PROVIDERS_COME_LATER) and not existing.provider
     return replace(
         volume_rows.dated(existing),
         access_mode=used.access_mode,
@@ -657,7 +666,8 @@ def _merged(state: State, existing: volume_rows.Volume, given: volume_rows.Volum
         requested_capacity_min=bounds.requested_capacity_min,
         requested_capacity_max=bounds.requested_capacity_max,
         capacity=stated_capacity(state, existing, given) or existing.capacity,
-        provider_version=_plugin_of(state, given).version,
+        provider=plugin.provider if learns_provider else existing.provider,
+        provider_version=plugin.version,
         modify_index=state.index,
         touch_index=state.index,
         modify_time=state.stamp,
