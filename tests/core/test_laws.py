@@ -89,10 +89,11 @@ def check_plugins(state: State) -> None:
         nodes = instances(state, id, controllers=False)
         assert state.controller_instances(id) == controllers
         assert node_instances(state, id) == nodes
-        assert (id in kept) == bool(controllers or nodes or id in used)
         row = state.plugin_row(id)
+        is_registered = row is not None and row.is_registered
+        assert (id in kept) == bool(controllers or nodes or is_registered or id in used)
         if row is not None:
-            assert row.present == bool(controllers or nodes)
+            assert row.present == bool(controllers or nodes or is_registered)
             assert (row.controllers_expected, row.nodes_expected) == (len(controllers), len(nodes))
             assert row.controllers_healthy == sum(found.healthy for _, found in controllers)
             assert row.nodes_healthy == sum(found.healthy for _, found in nodes)

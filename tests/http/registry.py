@@ -10,7 +10,7 @@ from dataclasses import replace
 from volstore.api.events.buffer import EventBuffer
 from volstore.api.volumes.watch import VolumeWatch
 from volstore.core.acl.rows import Caller
-from volstore.core.codec import Stamped, encode
+from volstore.core.codec import Stamped, encode_checked
 from volstore.core.commands import Command, known_form
 from volstore.core.state import State
 from volstore.core.store.errors import NoLeader
@@ -96,7 +96,8 @@ class InProcessRegistry:
 
     def apply(self, command: Command, idempotency: Idempotency | None = None, caller: Caller | None = None) -> Outcome:
         """Handle a committed entry: apply it, then wake the waiters."""
-        return decode_outcome(self._machine.apply(encode(Stamped(time.time_ns(), command, idempotency, caller))))
+        stamped = Stamped(time.time_ns(), command, idempotency, caller)
+        return decode_outcome(self._machine.apply(encode_checked(stamped)))
 
     async def heartbeat(self, node_id: str, deadline: float) -> Heard:
         return await hear(node_id, self._ask, self, deadline)

@@ -53,6 +53,8 @@ import volstore.core.volume_backups.commands
 import volstore.core.volumes.commands  # noqa: F401
 from volstore.core.acl.rows import Caller
 from volstore.core.commands import DECLARATIONS, Command, level_of
+from volstore.core.rules import short
+from volstore.core.store.errors import ApiError
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.levels import LEVEL
 from volstore.core.store.outcomes import Idempotency
@@ -84,6 +86,21 @@ _decoder = msgspec.msgpack.Decoder(Stamped)
 
 def encode(stamped: Stamped) -> bytes:
     return bytes((level_of(stamped.command),)) + _encoder.encode(stamped)
+
+
+def encode_checked(stamped: Stamped) -> bytes:
+    """Encode a command that is about to be proposed, and read it back. Raises ApiError 400 if either fails.
+
+    The encoder doesn't check the types of fields, and an entry that the decoder refuses would stop every member.
+    """
+    try:
+        data = encode(stamped)
+        decode(data)
+    except OverflowError:
+        raise ApiError(400, "validation: a number is too large to be stored: it must fit into 64 bits") from None
+    except (UnknownCommand, ValueError, RecursionError) as error:
+        raise ApiError(400, f"validation: the request has a value that can't be stored ({short(str(error))})") from None
+    return data
 
 
 def decode(data: bytes) -> Stamped:

@@ -350,7 +350,7 @@ class RunningServer:
                 # The command itself hasn't been proposed yet, so it certainly has no effect.
                 raise self._no_leader(may_happen=False) from None
         stamped = Stamped(time.time_ns(), command, idempotency, caller)
-        outcome = await self.log.propose(codec.encode(stamped), deadline)
+        outcome = await self.log.propose(codec.encode_checked(stamped), deadline)
         if isinstance(outcome, Applied):
             return decode_outcome(outcome.result)
         if isinstance(outcome, NotApplied):

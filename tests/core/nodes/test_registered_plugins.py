@@ -65,7 +65,9 @@ def test_health_still_reports_sick_nodes_and_a_class_without_nodes(machine):
     machine.report("n1", node_plugins={"p": fingerprint(healthy=False)})
     assert troubled(machine) == ["p"]
     machine.done(DeleteNode("n1"))
-    machine.done(PutClass(VolumeClass(name="c", plugin_id="p", capabilities=machine.volume("v").requested_capabilities)))
+    machine.done(
+        PutClass(VolumeClass(name="c", plugin_id="p", capabilities=machine.volume("v").requested_capabilities))
+    )
     assert troubled(machine) == ["p"]
 
 

@@ -38,6 +38,8 @@ _CONTEXT_BYTES = 64 * 1024
 KiB."""
 _REPORT_BYTES = 1024 * 1024
 """A job's result may have this many bytes, which is enough for all backups of a repository."""
+_MOST_FILES = 2**40
+"""A new backup may count this many files, about a million million. A restore multiplies the count by a block's size."""
 
 # The work.
 
@@ -211,6 +213,26 @@ class _CsiAnswer(Struct):
     """The result of a job, which the node agent sends in place of a driver's answer."""
 
 
+class _NewBackup(Struct):
+    files: Annotated[int, msgspec.Meta(ge=0, le=_MOST_FILES)] = 0
+
+
+class _BackupReport(Struct):
+    made: _NewBackup | None = None
+
+
+_BACKUP_REPORT = http.Body(_BackupReport)
+
+
+def _check_report(text: bytes) -> None:
+    """Refuse a job's report that is nested too deeply, or counts too many files. The report is JSON within a text, so
+    the checks of the request's body haven't seen it. Its applier is released, and so can't get stricter limits."""
+    try:
+        http.at_once(_BACKUP_REPORT.in_steps(text, weight=_REPORT_BYTES))
+    except ApiError as error:
+        raise ApiError(400, f"{error.text}, in Result.job.{backup_jobs.REPORT}") from None
+
+
 def result_of(answer: dict[str, Any]) -> CallResult:
     """Extract the result from a driver's answer. Raises ApiError 400 if the answer is malformed or too large."""
     try:
@@ -220,6 +242,8 @@ def result_of(answer: dict[str, Any]) -> CallResult:
     if read.job is not None:
         if len(encode(read.job)) > _REPORT_BYTES:
             raise ApiError(400, f"validation: Result.job has more than {_REPORT_BYTES} bytes")
+        if backup_jobs.REPORT in read.job:
+            _check_report(read.job[backup_jobs.REPORT].encode())
         return CallResult(context=read.job)
     if (made := read.volume) is not None:
         if len(encode(made)) > _CONTEXT_BYTES:

@@ -103,7 +103,7 @@ class Upload(Generic[S]):
         announced = self.announced
         if announced is None or announced.id != id:
             return "this restore has not begun, or another one replaced it: begin again"
-        if number < len(self.table):
+        if 0 <= number < len(self.table):
             return None if self.table.rows[number].data == data else f"piece {number} came before with other bytes"
         if number != len(self.table):
             return f"piece {number} came before piece {len(self.table)}"

@@ -21,6 +21,8 @@ from volstore.core.volumes.rows import DatedVolume, StatedVolume, Volume, dated
 from volstore.protocol.volume_facts import BY_NAME
 from volstore.protocol.volume_users import User
 
+_LARGEST_STORED = 0xFFFF
+"""The table stores the length of a change in two bytes."""
 MOST_BYTES = 8 * 1024
 MOST_CLAIMS = 32
 """The most claims in one change: the removal of a node may end thousands."""
@@ -218,7 +220,7 @@ def noted(context: ChangeContext, moves: Mapping[str, tuple[str, str]]) -> bytes
     after. If the change would be too large, only the names of the texts are recorded."""
     fields = tuple(FieldMoved(name, *(msgspec.Raw(_encode(text)) for text in texts)) for name, texts in moves.items())
     whole = _encode((context.index, context.date, context.at, context.cause, context.who, False, fields))
-    if len(whole) <= MOST_BYTES or len(moves) == 1:
+    if len(whole) <= (_LARGEST_STORED if len(moves) == 1 else MOST_BYTES):
         return whole
     names = tuple(FieldMoved(name, _NIL, _NIL) for name in moves)
     return _encode((context.index, context.date, context.at, context.cause, context.who, False, names))

@@ -126,6 +126,8 @@ RESTORE_PAUSE = 11
 
 FAILURES_IN_HISTORY = 12
 """A volume's history says when its host, its service or its backup has failed (history/failures.py)."""
+SIZES_FIT_CSI = 12
+"""The restore of a backup asks for no disk whose size is beyond the 63 bits that a plugin can be told."""
 PROVIDERS_COME_LATER = 12
 """A volume that was registered before any node named its plugin's provider can still be changed afterwards."""
 

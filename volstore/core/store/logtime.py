@@ -31,7 +31,7 @@ wrong clock moved into the future: everything stamped then expires after its int
 from __future__ import annotations
 
 from volstore.core.store.frozen import Frozen
-from volstore.core.store.tables import Stored, Table
+from volstore.core.store.tables import LARGEST_NUMBER, Stored, Table
 
 MAX_STEP = 60 * 10**9
 """The most nanoseconds by which one command moves log time."""
@@ -111,7 +111,7 @@ class Timers:
         return None if timer is None else timer.at
 
     def set_token(self, accessor_id: str, at: int) -> None:
-        self._put(Timer(kind=TOKEN, id=accessor_id, at=at))
+        self._put(Timer(kind=TOKEN, id=accessor_id, at=min(at, LARGEST_NUMBER)))
 
     def drop_token(self, accessor_id: str) -> None:
         if (TOKEN, accessor_id) in self.table.rows:

@@ -19,6 +19,9 @@ V = TypeVar("V", bound=msgspec.Struct)
 _encode = msgspec.msgpack.Encoder().encode
 _MASK = (1 << 128) - 1
 
+LARGEST_NUMBER = 2**64 - 1
+"""A row can't hold a larger number. An applier that computes one must refuse its command, or every server stops."""
+
 AT_MOST_LATER = 16
 """The most rows whose encoding may be postponed. A snapshot or a digest must first encode all of them."""
 

@@ -165,7 +165,7 @@ def declare(
     def take(state: State, job: VolumeOperation, answer: CallResult) -> None:
         try:
             report = decode(answer.context.get(REPORT, ""))
-        except msgspec.DecodeError:
+        except (msgspec.DecodeError, RecursionError):  # Version 0.4.0 let reports of any depth into the log.
             stop(state, job, f"the report of node {job.executor} can't be read", FAILED)
         else:
             succeeded(state, job, report)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from volstore.common.units import MAX_INT64
 from volstore.core.classes.use import class_of
 from volstore.core.kept.commands import copy_of
 from volstore.core.lifecycle import creating, lives, names, operations, parameters, placement
@@ -12,6 +13,8 @@ from volstore.core.replicas import disks as replicated_disks
 from volstore.core.replicas.rows import HOSTS
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
+from volstore.core.store import levels
+from volstore.core.store.tables import LARGEST_NUMBER
 from volstore.core.volume_backups import catalogue, restoring, settings
 from volstore.core.volume_backups.catalogue import Listed
 from volstore.core.volume_backups.rows import Saved
@@ -32,6 +35,7 @@ def _checked(state: State, create: VolumeOperation | Refusal) -> VolumeOperation
     assert create.volume is not None
     if not settings.has_files(create.volume):
         return Refusal(400, "validation: a backup has files, so it can't be restored into a block device")
+    size = create.volume.requested_capacity_min
     temporary = create.namespace, create.volume_id
     if state.volume(*temporary) or state.lifecycle.creating(*temporary):
         return Refusal(409, f"the temporary ID {create.volume_id} is taken: repeat the request")
@@ -40,7 +44,21 @@ def _checked(state: State, create: VolumeOperation | Refusal) -> VolumeOperation
         why = f"the parameter {short(key)} may choose a place where older data lies"
         return Refusal(409, f"validation: a backup is restored only into a new disk, and {why}")
     refusal = creating.plugin_refusal(state, create.plugin_id, placement.abilities(create))
-    return refusal or operations.crowd_refusal(state, create.namespace, 3) or create
+    return refusal or operations.crowd_refusal(state, create.namespace, 3) or _size_refusal(state, size) or create
+
+
+def _size_refusal(state: State, size: int) -> Refusal | None:
+    """Refuse a size that a wrong figure in a backup's record has led to.
+
+    Level 11 took every size that a row can hold, and stopped at any other. So this check must come last.
+    """
+    if size <= (MAX_INT64 if state.has(levels.SIZES_FIT_CSI) else LARGEST_NUMBER):
+        return None
+    return Refusal(
+        400,
+        "validation: by its recorded size and count of files, the backup needs more room than any disk has: restore "
+        "it into a new volume, and give that volume's size with --size",
+    )
 
 
 def like(state: State, volume: Volume, for_id: str, size: int, node_id: str) -> VolumeOperation | Refusal:
