@@ -4,12 +4,14 @@ import pytest
 
 from tests.core.backups.helpers import backup_of, restore
 from tests.core.machine import SECOND, Machine, controller, fingerprint, node, put_managed_node, volume
-from volstore.core.attachments.problems import of_registry
+from volstore.api.health.checks import Seen, of_cluster
 from volstore.core.classes.commands import PutClass
 from volstore.core.classes.rows import VolumeClass
 from volstore.core.nodes.commands import DeleteNode, ReportNode
 from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
 from volstore.core.nodes.rows import reported, shows_controller
+from volstore.core.usage.board import Board
+from volstore.core.usage.storage_board import StorageBoard
 from volstore.core.volumes.commands import DeregisterVolume
 from volstore.server.leader import duties, timekeeping
 
@@ -25,7 +27,7 @@ def machine():
 
 
 def troubled(machine):
-    return [problem.plugin_id for problem in of_registry(machine.state, machine.clock)]
+    return [problem.plugin_id for problem in of_cluster(Seen(machine.state, Board(b""), StorageBoard(b"")))]
 
 
 def test_it_outlasts_a_year_a_restart_and_its_last_volume_and_gives_the_leader_no_work(machine):

@@ -7,7 +7,9 @@ FUZZ=SEED in the environment, every value of every field gets a trial of its own
 import asyncio
 import importlib
 import itertools
+import math
 import os
+import time
 from collections import defaultdict
 from random import Random
 from unittest import mock
@@ -17,6 +19,9 @@ import pytest
 from tests.releases import trees
 from tests.server.extremes import trials, values
 from volstore.core.commands import DECLARATIONS
+from volstore.core.usage.board import Usage
+from volstore.core.usage.commands import ReportConditions
+from volstore.core.usage.storage_board import Contents, Limit, Report
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("extremes")]
 SEED = int(os.environ.get("FUZZ", "0"))
@@ -83,3 +88,20 @@ async def test_any_value_in_any_field_and_the_commands_that_use_it(api, places):
     cases = [(name, step, value, put) for name, step, extremes, put in places for value in extremes]
     for case in cases if SEED else random.sample(cases, 100):
         await trial(api, *case, reads=random.random() < 0.1)
+
+
+async def test_extreme_measurements_which_bypass_the_log(api, steps):
+    trials.begin(api, next(step for step in steps if isinstance(step.stamped.command, ReportConditions)))
+    registry, state = api.registry, api.registry.state
+    assert state.attachments.rows
+    for used, free, whole in itertools.product((0, 1, 2**63 - 1), repeat=3):
+        for row in state.attachments.rows:
+            registry.usage.tell(row.key, Usage(used, free, whole, used, free, whole), time.monotonic())
+        disks = {volume.external_id: (whole, whole) for volume in state.oldest_volumes()}
+        limits = tuple(Limit(kind, used, free) for kind in ("space", "inodes", "pool-metadata"))
+        for node in state.nodes():
+            for plugin_id in node.node_plugins:
+                report = Report("name", limits=limits, contents=Contents(disks, disks, whole))
+                registry.storage.tell((plugin_id, node.id), report, time.monotonic())
+        assert all(math.isfinite(sample.value) for family in trials.observe(registry) for sample in family.samples)
+        await trials.read_all(api)

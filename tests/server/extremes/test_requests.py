@@ -47,6 +47,7 @@ async def test_no_number_in_any_body_fails_a_request_or_a_later_read(api):
             assert status != 500, (endpoint.name, body, answer)
             statuses.add(status)
         if bodies:
+            trials.observe(api.registry)
             await trials.read_all(api)
     assert statuses >= {200, 400}
     figures = api.registry.storage.question(time.monotonic())

@@ -8,7 +8,9 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from tests.http.routes import API
-from volstore.api.attachments import health
+from volstore.api.attachments import storage, usage
+from volstore.api.events import lines
+from volstore.api.health import checks, metrics
 from volstore.core import codec
 from volstore.core.cluster_commands import AdvanceTime
 from volstore.core.fsm import Fsm
@@ -67,7 +69,9 @@ def send(api, step, command):
 def go_on(api, step):
     """Apply the next commands, let time pass under a leader, and restart from a snapshot."""
     registry = api.registry
-    _observe(registry)
+    observe(registry)
+    for number in range(registry.events.first, registry.events.end):
+        lines.render(registry.events, registry.events.entry(number), registry.state)
     for entry in step.following:
         registry._machine.apply(entry)
     for leap in (HOUR, 1000 * HOUR):
@@ -78,14 +82,20 @@ def go_on(api, step):
         for command in (AdvanceTime(registry.state.log_time, 1), RunSchedules(), RunBackups(), fence, *sweep):
             if command is not None:
                 registry._machine.apply(codec.encode_checked(replace(step.stamped, command=command)))
-    _observe(registry)
+    observe(registry)
     digest = registry.state.digest()
     registry.restore()
     assert registry.state.digest() == digest
 
 
-def _observe(registry):
-    assert list(health.families(registry.state, health.Flapping()))
+def observe(registry):
+    """Run every check of health, and return the metrics."""
+    state = registry.state
+    return [
+        *metrics.families(checks.Seen(state, registry.usage, registry.storage)),
+        *usage.families(registry.usage, state, named=True),
+        *storage.families(registry.storage, state, named=True),
+    ]
 
 
 async def read_all(api):

@@ -236,6 +236,8 @@ def go_duration(nanoseconds: int) -> str:
     """Format a duration in Go's notation, such as `1h0m0s`, `1.5s` or `20ms`. Zero becomes ""."""
     if not nanoseconds:
         return ""
+    if nanoseconds < 0:
+        return f"-{go_duration(-nanoseconds)}"
     if nanoseconds < 10**9:
         unit, size = next(
             (unit, size) for unit, size in (("ms", 10**6), ("µs", 10**3), ("ns", 1)) if nanoseconds >= size
