@@ -1,5 +1,8 @@
 """Three servers of 0.4.0 write a log that stops them. Upgraded, they open it, and reach the same state."""
 
+import importlib
+from types import SimpleNamespace
+
 import pytest
 
 from tests.process.agents import START_LIMIT, agents
@@ -7,6 +10,7 @@ from tests.process.builds import release
 from tests.releases import trees
 from tests.waiting import wait_until
 from volstore.client import Connection, SyncClient
+from volstore.core.fsm import Fsm
 
 
 @pytest.mark.slow
@@ -39,3 +43,20 @@ def test_a_log_that_stopped_the_servers_opens_with_the_same_state_on_every_membe
     assert first[: place + 2] == second[: place + 2] == third[: place + 2]
     written = (tmp_path / "old").read_text().splitlines()
     assert first[: len(written)] == written != []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("level", "files", "status"), [(11, 2**51, 200), (11, 2**52, 400), (12, 2**51, 400)])
+async def test_level_11_takes_what_its_release_took_and_a_given_size_is_the_way_out(monkeypatch, level, files, status):
+    monkeypatch.syspath_prepend(trees.FOLDER)
+    story, machine = importlib.import_module("story_of_a_wrong_count"), Fsm()
+
+    async def propose(entry, deadline):
+        return SimpleNamespace(result=machine.apply(entry))
+
+    do = story.Teller(SimpleNamespace(propose=propose), machine)
+    await story.until_the_restore(do, files)
+    await do("adopt-level", level=level)
+    restore = {"namespace": "default", "backup": "db", "class_name": "sized"}
+    assert (await do.attempt("create-from-backup", id="new", **restore)).status == status
+    await do("create-from-backup", id="other", size=2**20, **restore)

@@ -25,7 +25,7 @@ from volstore.http.server.router import Route, routes_of
 
 DOCUMENT = "/v1/openapi.json"
 PATHS = [*(route.path.replace("{id}", "v") for route in API), DOCUMENT]
-INDEX_ONLY = ("/v1/acl/", "/v1/namespace", "/v1/node/pool", "/v1/operator/history")
+INDEX_ONLY = ("/v1/acl/", "/v1/namespace", "/v1/node/pool", "/v1/operator/history", "/v1/plugin/")
 """Writes at these paths answer with the index alone, as in Nomad."""
 FRESHNESS = ("X-Nomad-Index", "X-Nomad-KnownLeader", "X-Nomad-LastContact")
 
@@ -34,6 +34,7 @@ OPERATIONS = [one for one in ALL_OPERATIONS if not one[0].path.startswith("/v1/a
 NOWHERE = "resource not found: GET /v1/openapi.json lists what is there"
 REFUSED = {
     "readFence": 404,
+    "deregisterPlugin": 409,
     "reportFenceCheck": 409,
     "requestPowerOff": 409,
     "reportFenceOutcome": 409,

@@ -4,6 +4,7 @@ import json
 import math
 from contextlib import suppress
 from functools import cache
+from typing import Any
 
 from msgspec import inspect as types
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ TEXTS = ("9" * 65_536, "", "9" * 18, "-1", "nan", "1e999", "²", "2562047h", "1n
 DEEP_JSON = '{"x":' + "[" * 20_000 + "]" * 20_000 + "}"
 
 type_of = cache(types.type_info)
+_OBJECT = type_of(dict[str, Any])
 
 
 def fields(command):
@@ -43,7 +45,7 @@ def _fields(kind, value, name, put):
             yield from _in_json(value, name, lambda new: put(new.encode()))
         case types.AnyType():
             if value is not None:
-                yield from _fields(type_of(type(value)), value, name, put)
+                yield from _fields(_OBJECT if isinstance(value, dict) else type_of(type(value)), value, name, put)
             yield f"{name}?", (None, NUMBERS[0], *FRACTIONS), put
         case types.UnionType():
             if kind.includes_none:
@@ -85,7 +87,7 @@ def _in_json(text, name, put):
         document = json.loads(text)
     if isinstance(document, dict):
         yield f"{name} nested", (DEEP_JSON,), put
-        yield from _fields(type_of(dict), document, f"{name} JSON", lambda new: put(json.dumps(new)))
+        yield from _fields(_OBJECT, document, f"{name} JSON", lambda new: put(json.dumps(new)))
 
 
 def _blank(kind):
