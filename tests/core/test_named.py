@@ -13,6 +13,7 @@ from volstore.core.cluster_commands import AdoptLevel, AdvanceTime, NoteLeader
 from volstore.core.commands import named_in
 from volstore.core.history.commands import BoundHistory
 from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
+from volstore.core.notify.commands import SetReceivers
 from volstore.core.schedules.commands import RunSchedules
 from volstore.core.volume_backups.commands import RunBackups
 
@@ -22,6 +23,7 @@ OF_THE_CLUSTER = {
     AdoptLevel,
     AdvanceTime,
     BoundHistory,
+    SetReceivers,
     ConfirmNodes,
     NoteRecovery,
     PutClusterKeys,

@@ -4,6 +4,7 @@
 async def tell(do):
     await do("adopt-level", level=12)
     await registered_plugins(do)
+    await notifications(do)
 
 
 async def registered_plugins(do):
@@ -13,3 +14,9 @@ async def registered_plugins(do):
     await do("put-volumes", volumes=[{"id": "only-listed", "external_id": "e", "plugin_id": "without-hosts", **modes}])
     await do("deregister-plugin", id="mistyped")
     await do.refused("deregister-plugin", id="mistyped")
+
+
+async def notifications(do):
+    await do("set-receivers", url="http://127.0.0.1:1/topic", alive_url="http://127.0.0.1:1/alive")
+    await do("record-told", told={"channel": "program", "index": 1, "problems": {"volume-full/db": "db is full"}})
+    await do("set-receivers", off=True)  # A server that opens this data must not write to its log by itself.

@@ -52,6 +52,7 @@ _COMMANDS = {
         "node": "volstore.cli.nodes.commands:node",
         "server": "volstore.cli.operator.members:server",
         "operator": "volstore.cli.operator.commands:operator",
+        "notify": "volstore.cli.notify:notify",
         "events": "volstore.cli.events:events",
         "monitor": "volstore.cli.monitor:monitor",
         "ui": "volstore.cli.ui:ui",

@@ -26,7 +26,7 @@ FIRST_SCREENS = {
         ),
         {
             "Daily work": ("status", "volume", "volume backup", "run", "mount", "unmount", "ui"),
-            "When something is wrong": ("operator health", "node doctor", "node fence"),
+            "When something is wrong": ("operator health", "node doctor", "node fence", "notify"),
             "The cluster": ("setup", "node", "server", "class", "context", "acl", "operator"),
         },
     ),

@@ -235,6 +235,9 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("copy_pools", WORLD),
     OfCluster("copy_reports", WORLD),
     OfCluster("retired_copies", WORLD),
+    # An earlier URL may have been given up, and messages to it would reach nobody or a stranger.
+    OfCluster("notify_urls", WORLD),
+    OfCluster("notify_told", WORLD),
     # The remaining tables are the cluster's own bookkeeping, which no user sets.
     OfCluster("acl-keys", WORLD),
     OfCluster("acl-one-time", WORLD),

@@ -41,6 +41,7 @@ import volstore.core.namespaces.commands
 import volstore.core.nodes.commands
 import volstore.core.nodes.plugin_commands
 import volstore.core.nodes.removal
+import volstore.core.notify.commands
 import volstore.core.refused.commands
 import volstore.core.replicas.commands
 import volstore.core.replicas.reports

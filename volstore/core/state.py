@@ -38,6 +38,7 @@ from volstore.core.nodes.rows import (
     RegisteredPlugin,
 )
 from volstore.core.nodes.tables import Draining, Instances, Nodes
+from volstore.core.notify.rows import Notifications
 from volstore.core.refused.rows import RefusedUses
 from volstore.core.replicas.tables import Replicas
 from volstore.core.schedules.rows import Schedules
@@ -133,6 +134,7 @@ class State:
         self.ancestors: Table[tuple[int, int], Ancestor] = Table("ancestors", Ancestor, lambda row: row.key)
         self.volume_backups = VolumeBackups(self.tombstones, self.note)
         self.replicas = Replicas()
+        self.notifications = Notifications()
         self.namespace_rows.put(Namespace(name=DEFAULT_NAMESPACE, create_index=1, modify_index=1))
 
     def _stored(self) -> Iterator[Stored]:
@@ -170,6 +172,7 @@ class State:
         yield Stored(self.held_names, self.held_names.load, bool(self.held_names))
         yield from self.volume_backups.stored()
         yield from self.replicas.stored()
+        yield from self.notifications.stored()
 
     def _tables(self) -> list[Framed]:
         """The tables that are part of snapshots and digests now."""

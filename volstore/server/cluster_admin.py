@@ -35,6 +35,7 @@ from volstore.server.config.tls import Tls
 from volstore.server.leader.autopilot import follow_moves, remove_the_dead
 from volstore.server.leader.quorum import ANSWERS_WITHIN, machine_of
 from volstore.server.leader.scheduled_backups import ScheduledBackups
+from volstore.server.notify.notifier import Notifier
 from volstore.server.retention import Retention
 
 # How a new server becomes a member: it asks a member for the cluster's ID, and then asks to be added until it has a
@@ -259,6 +260,7 @@ class LogAdmin:
         self._slow_syncs = 0
         self._last_backup: float | None = None
         self.scheduled: ScheduledBackups | None = None
+        self.notifier: Notifier | None = None
         self._joining = Obstacles()
         self._tasks = Supervisor(lambda error: self._log.fail(error))
 
@@ -317,6 +319,8 @@ class LogAdmin:
             started=self._started,
             last_backup=self._last_backup,
             schedule=None if self.scheduled is None else self.scheduled.view(),
+            notify_program="" if self.notifier is None else str(self.notifier.program() or ""),
+            notify_faults={} if self.notifier is None else dict(self.notifier.faults),
         )
 
     def note_sync(self, seconds: float) -> None:

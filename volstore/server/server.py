@@ -31,6 +31,7 @@ from volstore.api.health import checks
 from volstore.api.health import metrics as health
 from volstore.api.health.flapping import Flapping
 from volstore.api.joining import joining_routes
+from volstore.api.notify import trial_route
 from volstore.api.operator.cluster import metrics_route, monitor_route
 from volstore.api.operator.endpoints import compact_route, gc_route, operator_routes
 from volstore.api.operator.metrics import Figures, families
@@ -81,6 +82,7 @@ from volstore.server.leader.heartbeats import Heartbeats, HeartbeatSettings, sin
 from volstore.server.leader.scheduled_backups import ScheduledBackups
 from volstore.server.leader.timekeeping import LogClock, Timekeeper
 from volstore.server.logs import CountedLog
+from volstore.server.notify.notifier import Notifier
 from volstore.server.renewal import keep_renewed
 from volstore.server.retention import Retention
 from volstore.server.sample import PLUGIN_ID, sample_nodes
@@ -272,6 +274,7 @@ class RunningServer:
                 saved=self.admin.backup_made,
                 owner=lambda: Owner(cluster_id, self.state.timers.origin, self.state.index),
             )
+        self._notifier = self.admin.notifier = Notifier(self, self.problems, lambda: self._reloaded.notify_program)
         more = (
             *operator_routes(self.admin, sealing, self._flapping),
             *joining_routes(
@@ -280,6 +283,7 @@ class RunningServer:
                 lambda: handover(self._reloaded),
             ),
             metrics_route(self._families),
+            trial_route(self._notifier.try_out),
             gc_route(self._sweep),
             compact_route(self.admin.compact),
             monitor_route(logs.tails.open, lambda: (logs.least, config.log_format)),
@@ -506,6 +510,7 @@ class RunningServer:
                 lambda: self._led_term() is None,
                 status_sharing.EVERY,
             ),
+            self._notifier.run(),
             sample_delays(self._figures.delays),
             keep_snapshot(self._disk, self.log),
         ]
@@ -527,8 +532,8 @@ class RunningServer:
         return bool(len(self.state.access.keys)) or (self._keeps_secrets and not self._backup_keyring.current)
 
     def reload(self, config: AgentConfig) -> None:
-        """Apply the settings that may change while a server runs: the limits of its HTTP API, its certificates and its
-        keys.
+        """Apply the settings that may change while a server runs: the limits of its HTTP API, its certificates, its
+        keys and its program for notifications.
 
         If this raises TlsError or KeysError, nothing has changed.
         """

@@ -76,6 +76,9 @@ class Services(Protocol):
     def start(self, service: Service, *, again: bool = False) -> None:
         """Start the service unless it runs. With `again`, a running service is restarted."""
 
+    def reload(self, name: str) -> None:
+        """Make a running service read its settings again."""
+
     def has_ended(self, service: Service) -> bool: ...
 
     def log(self, service: Service) -> str:
@@ -194,6 +197,9 @@ class Systemd:
             _run("systemctl", "stop", service.name)
         _run("systemctl", "start", "--no-block", service.name)
         echo(f"Enabled and started {service.name}.service")
+
+    def reload(self, name: str) -> None:
+        _run("systemctl", "reload", name)
 
     def has_ended(self, service: Service) -> bool:
         """A unit that has failed also counts as ended while it waits for its automatic restart."""
@@ -369,6 +375,11 @@ class Processes:
         if (pid := self.running(service.name)) is None:
             pid = self._spawn(service)
         echo(f"{service.name} runs as process {pid}")
+
+    def reload(self, name: str) -> None:
+        if (pid := self.running(name)) is None:
+            raise Failed(f"Error: {name} doesn't run")
+        os.kill(pid, signal.SIGHUP)
 
     def _spawn(self, service: Service) -> int:
         variables = dict(os.environ)

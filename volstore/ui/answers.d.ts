@@ -679,6 +679,7 @@ export interface PluginView {
   NodesExpected: number
   NodesHealthy: number
   Provider: string
+  Registered: boolean
   Schedulable: boolean
   Version: string
 }
@@ -786,6 +787,8 @@ export interface ServerStatus {
   election_timeout_min: number
   slow_syncs: number
   election_timeout_max: number
+  notify_program: string
+  notify_faults?: Record<string, string>
 }
 
 export interface ServerView {
@@ -846,6 +849,7 @@ export interface StandbyView {
   CreateIndex: number
   HolderID: string
   ID: string
+  IsFailing: boolean
   ModifyIndex: number
   Namespace: string
   NodeID: string

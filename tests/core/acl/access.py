@@ -138,6 +138,8 @@ from volstore.core.nodes.commands import (
 from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
 from volstore.core.nodes.removal import RemoveNode
 from volstore.core.nodes.rows import Drain, NodePool, reported
+from volstore.core.notify.commands import RecordTold, SetReceivers
+from volstore.core.notify.rows import Told
 from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse
 from volstore.core.replicas import commands as replicas
@@ -336,6 +338,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (NoteLeader("s1", 1, ()), set()),
     (AdoptLevel(9), set()),
     (BoundHistory(HistoryBounds()), set()),
+    (SetReceivers("http://127.0.0.1:1/topic"), set()),
+    (RecordTold(Told("webhook", 1)), set()),
     (SweepClaims(()), set()),
     (SweepClaimsOfGoneAllocations(()), set()),
     (SweepNode("n1", 0, 0), set()),

@@ -43,6 +43,7 @@ from volstore.core.lifecycle.commands import AskPlugins
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
 from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
+from volstore.core.notify.commands import RecordTold, SetReceivers
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.schedules.commands import RunSchedules
 from volstore.core.volume_backups.commands import (
@@ -84,6 +85,8 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         NoteLeader,
         AdoptLevel,
         BoundHistory,
+        RecordTold,
+        SetReceivers,
         SweepNode,
         AdvanceTime,
         FenceNodeV1,

@@ -506,6 +506,7 @@ def test_every_write_with_a_body_says_who_may_send_one() -> None:
         "addFenceDevice",
         "requestPowerOff",
         "setHistoryBounds",
+        "setNotifications",
         "putClass",
         "putNamedNodePool",
         "putNodePool",

@@ -73,5 +73,6 @@ BODIES: dict[str, Any] = {
     "putClass": {"PluginID": "p"},
     "putNodePool": {"Description": "d"},
     "setHistoryBounds": {"Days": 7},
+    "setNotifications": {"URL": "http://127.0.0.1:1/topic"},
     "putNamedNodePool": {"Name": "v"},
 }

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from volstore.api.health.flapping import Flapping
+from volstore.api.health.notifications import of_notifications
 from volstore.api.joining import renewal_problems
 from volstore.api.operator import health as servers
 from volstore.api.operator.cluster_admin import ServerStatus
@@ -135,6 +136,7 @@ CHECKS = [
     Check(lambda seen: of_refused_uses(seen.state)),
     Check(lambda seen: seen.flapping.problems(seen.state)),
     Check(lambda seen: renewal_problems(seen.state), _of_no_volume),
+    Check(lambda seen: of_notifications(seen.state, seen.servers)),
     Check(
         lambda seen: services.without_failover(seen.state, seen.state.standbys.queues()),
         lambda seen, volume: services.without_failover(seen.state, [_key(volume)]),

@@ -106,7 +106,7 @@ _reading = threading.Lock()
 _default_context = cache(ssl.create_default_context)
 
 
-def _system_authorities() -> ssl.SSLContext:
+def system_authorities() -> ssl.SSLContext:
     """Load the system's certificate authorities only once, because that takes 40 ms, and anybody may try to log in."""
     with _reading:
         return _default_context()
@@ -120,7 +120,7 @@ async def ask(
     proxy = proxy_for(url)
     through = " through HTTPS_PROXY" if proxy else ""
     try:
-        tls = ssl.create_default_context(cadata=ca) if ca else await asyncio.to_thread(_system_authorities)
+        tls = ssl.create_default_context(cadata=ca) if ca else await asyncio.to_thread(system_authorities)
         timeout = aiohttp.ClientTimeout(total=SECONDS)
         async with (
             aiohttp.ClientSession(timeout=timeout) as session,

@@ -79,6 +79,7 @@ class ServerStatus:
     - `safeguards` has the state of each safeguard that the other fields don't cover, under the name of its setting. The
       state is "" if the safeguard is off.
     - `heartbeat_interval` and the two election time-outs are its settings of these names, or 0 if it doesn't say.
+    - `notify_program` is its setting of that name. `notify_faults` says by channel why it can't deliver notifications.
     """
 
     name: str
@@ -126,6 +127,8 @@ class ServerStatus:
     election_timeout_min: float = 0.0
     slow_syncs: int = 0
     election_timeout_max: float = 0.0
+    notify_program: str = ""
+    notify_faults: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -53,6 +53,7 @@ def restore(state: State, backup: State, *, keep_access: bool, foreign: bool, ho
     else:
         after = backup
         _become(state, backup, access, foreign=foreign, hosts_checked=hosts_checked)
+    after.notifications = state.notifications.after_restore(backup.notifications)
     safeguards.protect_again(after, protected)
     if after is state or knows_the_world(after):
         recovery.note_ancestors(after, ancestors)

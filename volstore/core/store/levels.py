@@ -130,6 +130,8 @@ SIZES_FIT_CSI = 12
 """The restore of a backup asks for no disk whose size is beyond the 63 bits that a plugin can be told."""
 PROVIDERS_COME_LATER = 12
 """A volume that was registered before any node named its plugin's provider can still be changed afterwards."""
+NOTIFICATIONS = 12
+"""The log records what the owner was told. Without that record, every server would send every message."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,6 +25,7 @@ _NONE_BY_DEFAULT = (
     "encryption_key_file",
     "backup_key_file",
     "backup_to",
+    "notify_program",
     "max_connections_per_client",
     "audit_file",
     "tls_crl_file",
@@ -112,6 +113,7 @@ class AgentConfig:
     backup_to: str | None
     backup_every: float
     backup_keep: float
+    notify_program: Path | None = None
     log_retention: float
     log_retention_bytes: int
     event_buffer_indexes: int

@@ -50,6 +50,7 @@ SET_BY_SETUP = (
 NOT_HANDED_ON = (
     *("name", "data_dir", "datacenter", "http_addr", "http_advertise", "http_names", "raft_addr", "raft_advertise"),
     *("log_level", "log_format", "insecure_bind", "join_unguarded", "servers", "cluster_id", "acl_bootstrap_hash"),
+    "notify_program",  # Only a host's own settings may name a program that it runs.
     "tls_verify_https_client",  # Setup has no client certificate, so it could not reach its own server.
 )
 """These settings describe one server, or matter only when a cluster is founded."""

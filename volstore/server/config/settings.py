@@ -545,6 +545,14 @@ SETTINGS: tuple[Setting, ...] = (
         "336h",
     ),
     Setting(
+        "notify_program",
+        "FILE",
+        path,
+        "A program that this server runs for each notification. See `volstore notify setup`.",
+        "none",
+        True,
+    ),
+    Setting(
         "log_retention",
         "DURATION",
         between(parse_duration, "0", "9000h"),

@@ -1,0 +1,132 @@
+"""What three servers send, on a clock that the test moves."""
+
+import random
+
+import pytest
+
+from volstore.core.notify.rows import WEBHOOK, Told
+from volstore.server.notify.deciding import Look, News, Timers, Trouble, decide
+from volstore.server.notify.messages import message_of
+
+FULL = {"volume-full/db": Trouble("db is full")}
+NEW, ENDED = "1 new problem", "1 problem ended"
+
+
+class Servers:
+    def __init__(self):
+        self.now, self.told = 0, Told(WEBHOOK, 0)
+        self.timers = dict.fromkeys("abc", Timers())
+        self.mute, self.failovers, self.sent = "", [], []
+
+    def spend(self, minutes, problems=None):
+        """Return the titles of the messages. All servers look at the same moment, which is the worst for duplicates."""
+        before = len(self.sent)
+        for _ in range(round(minutes * 6)):
+            self.now += 10
+            told = self.told
+            for rank, name in enumerate(sorted(self.timers)):
+                look = Look(self.now, 10, self.now, problems or {}, self.failovers, rank)
+                self.timers[name], news = decide(self.timers[name], told, look)
+                if news and name not in self.mute:
+                    self.told = news.told
+                    self.sent.append(news)
+        return [message_of(news, "a").title.removeprefix("volstore: ") for news in self.sent[before:]]
+
+
+def test_a_problem_is_told_once_then_daily_and_at_its_end():
+    servers = Servers()
+    assert servers.spend(5, FULL) == []
+    assert servers.spend(1, FULL) == [NEW]
+    assert servers.spend(24 * 60 - 1, FULL) == []
+    assert servers.spend(60, FULL) == ["1 problem still there"]
+    assert servers.spend(4) == [ENDED]
+    assert servers.spend(25 * 60) == []
+
+
+def test_a_problem_whose_text_changes_is_the_same_problem():
+    servers = Servers()
+    for percent in range(80, 100):
+        servers.spend(1, {"full": Trouble(f"{percent}%")})
+    assert [news.begun for news in servers.sent] == [[Trouble("85%")]]
+
+
+def test_planned_moves_and_rolling_restarts_send_nothing():
+    servers = Servers()
+    for _ in range(60):
+        assert servers.spend(1 / 6, {"service-down": Trouble("moving")}) + servers.spend(0.5) == []
+    for name in "abc":
+        del servers.timers[name]
+        assert servers.spend(4.5, {f"silent/{name}": Trouble("rebooting")}) == []
+        servers.timers[name] = Timers()
+    assert servers.spend(30) == []
+
+
+def test_a_flapping_problem_is_told_once():
+    servers = Servers()
+    assert [title for _ in range(30) for title in servers.spend(2, FULL) + servers.spend(2)] == [NEW]
+
+
+@pytest.mark.parametrize("minutes", [1, 5.5, 6, 20])
+def test_the_loss_of_the_sender_neither_repeats_nor_loses_a_message(minutes):
+    servers = Servers()
+    titles = servers.spend(minutes, FULL)
+    del servers.timers["a"]
+    assert titles + servers.spend(max(0, 7 - minutes), FULL) == [NEW]
+    servers.timers = dict.fromkeys("abc", Timers())
+    assert servers.spend(30, FULL) + servers.spend(30) == [ENDED]
+
+
+def test_the_last_server_sends_if_the_others_cannot():
+    servers = Servers()
+    servers.mute = "ab"
+    assert servers.spend(7.5, FULL) == [NEW]
+
+
+def test_what_came_and_went_while_the_receiver_was_away_is_told_later():
+    servers = Servers()
+    servers.mute, servers.failovers = "abc", [(1, "db failed over")]
+    servers.spend(10, FULL)
+    servers.spend(60)
+    servers.mute = "bc"
+    assert servers.spend(60) == [f"1 volume failed over, {NEW}", ENDED]
+
+
+def test_a_failover_is_told_within_a_minute_and_once():
+    servers = Servers()
+    servers.failovers = [(1, "db failed over")]
+    assert servers.spend(1) == ["1 volume failed over"]
+    servers.timers = dict.fromkeys("abc", Timers())
+    assert servers.spend(30) == []
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_owner_knows_each_lasting_problem_after_ten_minutes(seed):
+    chance, servers = random.Random(seed), Servers()
+    for _ in range(30):
+        lasting = {name: Trouble(name) for name in chance.sample("uvwxyz", chance.randrange(4))}
+        for minute in range(10):
+            if minute == chance.randrange(10):
+                servers.timers["a"] = Timers()
+            servers.spend(1, lasting | {str(chance.randrange(3)): Trouble("noise")})
+        assert set(servers.told.problems) & set("uvwxyz") == set(lasting)
+
+
+def test_hundreds_of_problems_make_one_short_message_that_hides_no_other_kind():
+    problems = {f"{n}": Trouble(f"v{n} has one copy", "one-copy", "Start it.", "host b is down") for n in range(700)}
+    servers = Servers()
+    assert servers.spend(20, problems | FULL) == ["701 new problems"]
+    assert message_of(servers.sent[0], "a").text.splitlines()[:9] == [
+        *("New:", "- host b is down", "  - v0 has one copy. Start it."),
+        *(f"  - v{n} has one copy" for n in range(1, 5)),
+        *("- db is full", "- and 695 more"),
+    ]
+
+
+def test_names_stay_text_and_the_longest_message_fits_ntfy():
+    name = "x\nEnded:\x1b[0m\\n" + "語" * 500
+    many = [Trouble(name, str(n), name, name) for n in range(50)]
+    title, text = message_of(News(many, many, many, many, Told(WEBHOOK, 0)), "s" * 64)
+    assert title.isascii()
+    assert len(text.encode()) < 4096
+    assert text.count("\nEnded:") == 1
+    assert text.count("  - x Ended:\\x1b[0m\\\u200bn語") == 4

@@ -1,0 +1,1 @@
+"""Where notifications go, and what they have said so far. `volstore/server/notify/` decides on them and sends them."""

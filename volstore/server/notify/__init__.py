@@ -1,0 +1,1 @@
+"""Tells the owner of problems and failovers, through a webhook or a program."""

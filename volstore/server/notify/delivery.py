@@ -1,0 +1,95 @@
+"""Delivers a message to a webhook or a program, and a sign of life to its URL.
+
+Each function returns why it has failed, or "" if it has succeeded. That reason goes into the log and into health, so it
+never quotes the URL or the receiver's answer, which may repeat the URL.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import html
+import os
+import re
+import signal
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Any
+
+import aiohttp
+
+from volstore.api.login.provider import proxy_for, system_authorities
+from volstore.common.reasons import reason_of
+from volstore.common.text import printable
+from volstore.server.notify.messages import Message
+
+PATIENCE = 15.0
+"""A delivery may take so many seconds."""
+_FOR_NTFY = {"X-Template": "yes", "X-Title": "{{.title}}", "X-Message": "{{.message}}"}
+"""With these headers, ntfy shows the message instead of its JSON. Other receivers ignore them."""
+_PASSED_ON = ("PATH", "HOME", "LANG", "TZ", "HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")
+"""A program gets only these variables, because others may hold the server's keys."""
+
+
+async def post(url: str, message: Message) -> str:
+    # Chat services read `text` as markup, in which a name such as <!channel> or @all would call everybody.
+    text = re.sub(r"\B@", "@\N{ZERO WIDTH SPACE}", html.escape(f"{message.title}\n{message.text}", quote=False))
+    body = {"title": message.title, "message": message.text, "text": text}
+    return await _request("POST", url, json=body, headers=_FOR_NTFY)
+
+
+async def ping(url: str) -> str:
+    return await _request("GET", url)
+
+
+async def _request(method: str, url: str, **content: Any) -> str:
+    # A plain http:// URL gets no proxy, as the proxy would read the secret.
+    proxy = proxy_for(url) if url.startswith("https://") else None
+    through = " through HTTPS_PROXY" if proxy else ""
+    try:
+        tls = await asyncio.to_thread(system_authorities)
+        async with (
+            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=PATIENCE)) as session,
+            # A redirect would turn the POST into a GET, which succeeds without the message.
+            session.request(method, url, allow_redirects=False, ssl=tls, proxy=proxy, **content) as response,
+        ):
+            advice = ", which is a redirect: give the final URL" if 300 <= response.status < 400 else ""
+            return "" if 200 <= response.status < 300 else f"the receiver answered {response.status}{advice}"
+    except TimeoutError:
+        return f"the receiver didn't answer{through} within {PATIENCE:g} s"
+    except aiohttp.ClientHttpProxyError as error:
+        return f"HTTPS_PROXY answered {error.status}"
+    except aiohttp.ClientConnectorError as error:
+        return f"the receiver can't be reached{through}: {reason_of(error).replace(repr(error.host), 'its host')}"
+    except (aiohttp.ClientError, OSError, ValueError) as error:
+        return f"the request{through} failed with {type(error).__name__}"
+
+
+async def run(program: Path, message: Message) -> str:
+    """Run the program with the title as its argument, and the text on its standard input."""
+    try:
+        # These are files in memory. A pipe would stay open while a child of the program goes on in the background.
+        with os.fdopen(os.memfd_create("text"), "w+b") as text, os.fdopen(os.memfd_create("errors"), "w+b") as errors:
+            os.pwrite(text.fileno(), f"{message.text}\n".encode(), 0)
+            code = await _exit_code(program, message.title, text, errors)
+            last_line = os.pread(errors.fileno(), 65_536, 0).decode(errors="replace").strip().rpartition("\n")[2]
+    except TimeoutError:
+        return f"{program} didn't end within {PATIENCE:g} s"
+    except OSError as error:
+        return f"{program} can't be started: {error.strerror}"
+    said = printable(re.sub(r"://\S+", "://…", last_line)[:200])
+    return f"{program} exited with {code}{said and ': '}{said}" if code else ""
+
+
+async def _exit_code(program: Path, title: str, text: IO[bytes], errors: IO[bytes]) -> int:
+    variables = {name: value for name, value in os.environ.items() if name.upper() in _PASSED_ON}
+    process = await asyncio.create_subprocess_exec(
+        program, title, stdin=text, stdout=errors, stderr=errors, env=variables, start_new_session=True
+    )
+    try:
+        async with asyncio.timeout(PATIENCE):
+            return await process.wait()
+    finally:
+        if process.returncode is None:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+            await process.wait()

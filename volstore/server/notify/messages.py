@@ -1,0 +1,72 @@
+"""Puts news into words that fit on a phone, however many problems there are."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from typing import NamedTuple
+
+from volstore.common.text import printable
+from volstore.server.notify.deciding import News, Trouble
+
+_MOST_BYTES = 3400
+"""The room for all lists of a message together. ntfy takes messages of up to 4096 bytes."""
+_MOST_OF_A_GROUP = 5
+
+
+class Message(NamedTuple):
+    """The title has only volstore's own words in ASCII, so that a program can safely put it into a mail's header."""
+
+    title: str
+    text: str
+
+
+def trial_message(server: str) -> Message:
+    return Message("volstore: test", f"This is a test. Problems and failovers will be reported here.\n\n{_end(server)}")
+
+
+def message_of(news: News, server: str) -> Message:
+    sections = [
+        (news.failovers, "Failed over", "{} volume{} failed over"),
+        (news.begun, "New", "{} new problem{}"),
+        (news.lasting, "Still there", "{} problem{} still there"),
+        (news.ended, "Ended", "{} problem{} ended"),
+    ]
+    sections = [section for section in sections if section[0]]
+    title = ", ".join(words.format(len(troubles), "s" * (len(troubles) > 1)) for troubles, _, words in sections)
+    room = _MOST_BYTES // len(sections)
+    parts = ["\n".join((f"{heading}:", *_lines(troubles, room))) for troubles, heading, _ in sections]
+    return Message(f"volstore: {title}", "\n\n".join((*parts, _end(server))))
+
+
+def _end(server: str) -> str:
+    return f"Sent by the server {server}. `volstore health` shows the present state."
+
+
+def _lines(troubles: Sequence[Trouble], room: int) -> Iterator[str]:
+    """List as many problems as fit into `room` bytes, below their causes, and count the others."""
+    # Only a few problems of each kind are listed, so that they can't push out a problem of another kind.
+    listed: Counter[tuple[str, str]] = Counter()
+    ordered = sorted(troubles, key=lambda trouble: (not trouble.cause, trouble.cause))
+    for cause, group in groupby(ordered, key=lambda trouble: trouble.cause):
+        heading = f"- {_plain(cause, 200)}\n" if cause else ""
+        for trouble in group:
+            alike = cause, trouble.kind
+            if listed[alike] == _MOST_OF_A_GROUP:
+                continue
+            text = f"{trouble.text.rstrip('.')}. {trouble.cure}" if trouble.cure and not listed[alike] else trouble.text
+            line = f"{heading}{'  ' if cause else ''}- {_plain(text, 600)}"
+            if (size := len(line.encode()) + 1) <= room:
+                listed[alike] += 1
+                heading, room = "", room - size
+                yield line
+    if more := len(troubles) - listed.total():
+        yield f"- and {more} more"
+
+
+def _plain(text: str, most_bytes: int) -> str:
+    """Make one line without control characters, so that a name can't pose as a line of the message."""
+    # ntfy would turn a backslash and an "n" into a line break.
+    encoded = printable(text.replace("\n", " ")).replace("\\n", "\\\N{ZERO WIDTH SPACE}n").encode()
+    return encoded[:most_bytes].decode(errors="ignore") + "…" * (len(encoded) > most_bytes)
