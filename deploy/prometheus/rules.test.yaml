@@ -199,3 +199,17 @@ tests:
         eval_time: 12m
         exp_samples:
           - {labels: '{}', value: 1}
+
+  - name: Any kind of problem alarms, unless it has an alert of its own, and no notice does
+    interval: 1m
+    input_series:
+      - {series: 'volstore_problems{instance="s1", kind="of-a-later-release", weight="problem"}', values: 1x10}
+      - {series: 'volstore_problems{instance="s2", kind="of-a-later-release", weight="problem"}', values: 1x10}
+      - {series: 'volstore_problems{instance="s1", kind="turn-stuck", weight="problem"}', values: 0x10}
+      - {series: 'volstore_problems{instance="s1", kind="one-good-copy", weight="problem"}', values: 1x10}
+      - {series: 'volstore_problems{instance="s1", kind="no-backup", weight="notice"}', values: 9x10}
+    promql_expr_test:
+      - expr: count by (kind) (ALERTS{alertstate="firing", alertname="VolstoreProblem"})
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{kind="of-a-later-release"}', value: 1}

@@ -92,6 +92,20 @@ groups:
           summary: "{{ $labels.instance }} answers {{ $value }} requests a second with an error of its own"
           action: its log names each by its request id
       # Every server counts these for the whole cluster.
+      - alert: VolstoreProblem
+        # This covers every kind of problem, also those of later releases, except the kinds with an alert below.
+        expr: >-
+          max by (kind) (volstore_problems{weight="problem",
+          kind!~"mount-broken|mount-missing|unmount-stuck|start-refused|host-volume-unavailable|node-down",
+          kind!~"storage-fault|disk-gone|plugin-unhealthy|schedule-fails|service-down|service-failing|standbys-blocked",
+          kind!~"no-standby|standby-unfit|several-writers|address-shared|failover-blocked|failover-paused|fence-device",
+          kind!~"one-good-copy|no-usable-copy|copies-in-doubt|volume-frozen|split-brain|copy-stuck|copy-needs-reset",
+          kind!~"backup-old|backup-damaged|backup-fails|backup-empty|backups-inconsistent"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "volstore has {{ $value }} problems of the kind {{ $labels.kind }}"
+          action: "`volstore status` names them and the cures"
       - alert: VolstoreMountBroken
         expr: max(volstore_host_mounts_broken) > 0
         for: 1m

@@ -1,4 +1,4 @@
-"""Writes the manual's page of settings and its table of metrics from the code: `make docs`."""
+"""Writes the manual's page of settings and its tables of metrics and of problems from the code: `make docs`."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from volstore.api.health import metrics as health
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.metrics import Figures, families
 from volstore.common.settings import Setting
+from volstore.core.problem import KINDS
 from volstore.core.usage.board import Board
 from volstore.core.usage.storage_board import SPACE, Limit, Report, StorageBoard
 from volstore.http.limits.capacity import Admission, Outgoing
@@ -61,7 +62,9 @@ def pages() -> dict[str, str]:
     by_hand, mark, _ = (DOCS / "monitoring.md").read_text(encoding="utf-8").partition(_MARK_OF_THE_REST)
     assert mark, "monitoring.md has lost the line after which the metrics are listed"
     metrics = _table(("metric", "type", "labels", "meaning"), map(_metric_row, _metrics()))
-    return {"settings.md": "\n".join(settings), "monitoring.md": f"{by_hand}{mark}\n\n{metrics}"}
+    rows = ((f"`{name}`", kind.weight, kind.meaning) for name, kind in sorted(KINDS.items()))
+    kinds = "## Kinds of problems\n\n" + _table(("kind", "weight", "meaning"), rows)
+    return {"settings.md": "\n".join(settings), "monitoring.md": f"{by_hand}{mark}\n\n{metrics}\n{kinds}"}
 
 
 def _table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

@@ -69,14 +69,18 @@ def test_an_ordinary_move_raises_no_problem(pair, service, tmp_path):
     service.reaches("b:holding a:waiting", "b starts")
 
 
-def test_health_names_a_service_at_its_first_failed_check(pair, service, tmp_path):
-    """The second check hangs until the test lets it pass, so the first failure stays the only one."""
+def test_health_names_a_service_at_its_second_failed_check(pair, service, tmp_path):
+    """A check fails only when the test hands it a file, and otherwise hangs until the test lets it pass."""
     (well := tmp_path / "well").touch()
-    check = f"test -e {well} || {{ ! mkdir {tmp_path}/failed && until test -e {well}; do sleep 0.05; done; }}"
+    (fail := tmp_path / "fail").touch()
+    check = f"until test -e {well}; do rm {fail} 2>/dev/null && exit 1; sleep 0.05; done"
     service.start(pair[0], f"--health-cmd={check}", "--health-interval=0.1s", "--health-timeout=2m")
     until(lambda: "check passes" in service.errors(), service.errors)
     well.unlink()
-    until(lambda: "its health check exited with 1 (1 of 3)" in health(service), lambda: health(service), 25)
+    until(lambda: "(1 of 3)" in service.errors(), service.errors)
+    assert "its health check" not in health(service)
+    fail.touch()
+    until(lambda: "its health check exited with 1 (2 of 3)" in health(service), lambda: health(service), 25)
     well.touch()
     until(lambda: "No problems" in health(service), lambda: health(service))
 

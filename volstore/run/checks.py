@@ -196,7 +196,7 @@ class HealthCheck:
 
     async def until_failed(
         self,
-        note: Callable[[str], None],
+        note: Callable[[str, bool], None],
         *,
         is_excused: Callable[[], bool],
         since_pause: Callable[[], float],
@@ -206,9 +206,10 @@ class HealthCheck:
 
         During the start period, failures don't count until one check has passed. While `is_excused` returns true, no
         check begins, and a check that ends doesn't count. `note` gets the trouble that a check has found, or "" when
-        the checks begin to pass. `since_pause` returns the seconds since a backup's pause has ended. No check begins
-        during that pause, and failures don't count until AFTER_PAUSE_SECONDS after it. Nor does a failure count if
-        `has_stalled` then finds that a replicated volume has waited for its other copy.
+        the checks begin to pass, and whether that is a single failure after a check that passed. `since_pause` returns
+        the seconds since a backup's pause has ended. No check begins during that pause, and failures don't count until
+        AFTER_PAUSE_SECONDS after it. Nor does a failure count if `has_stalled` then finds that a replicated volume has
+        waited for its other copy.
         """
         health, clock, failures = self._health, asyncio.get_running_loop().time, 0
         counts_from, has_passed, passes_since = clock() + health.start_period, False, 0.0
@@ -225,15 +226,15 @@ class HealthCheck:
             if not failure:
                 if failures or not has_passed:
                     passes_since = clock()
-                    note("")
+                    note("", False)
                 failures, has_passed, self.well_seconds = 0, True, clock() - passes_since
             elif is_starting:
-                note(f"{NOT_PASSED}: it {failure}")
+                note(f"{NOT_PASSED}: it {failure}", False)
             else:
                 failures, self.well_seconds = failures + 1, 0
                 if failures >= health.retries:
                     return f"its health check {failure}"
-                note(f"its health check {failure} ({failures} of {health.retries})")
+                note(f"its health check {failure} ({failures} of {health.retries})", has_passed and failures == 1)
 
     async def _check(self) -> str:
         """Run the check once. Returns a description of its failure, or "" if it has passed."""

@@ -443,8 +443,9 @@ class Turn:
     async def _until_unhealthy(self, check: HealthCheck) -> None:
         """End the turn when the health check has failed. A frozen command can't pass, so its failures don't count."""
 
-        def note(trouble: str) -> None:
-            self._news.unready = trouble
+        def note(trouble: str, is_single: bool) -> None:
+            if not is_single:  # One failed check needs nobody, so it is only logged.
+                self._news.unready = trouble
             self._news.say(f"{self._running}; {trouble or 'its health check passes'}")
             self._news.wake()
 

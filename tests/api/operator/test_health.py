@@ -119,3 +119,13 @@ def test_a_member_that_listens_elsewhere_than_it_advertises_is_told_so() -> None
     leader, second, _ = with_peer(server=server("s3", status="failed"))
     found = judged(leader, second, status("s3", leader="", advertised="s3:4647", listens="new:1"))
     assert texts(found)[0].endswith("it listens at new:1; if it has moved, set its raft_advertise")
+
+
+def test_one_slow_sync_is_no_problem():
+    assert judged(*changed("s2", last_sync_seconds=0.9, slow_syncs=1)).healthy
+
+
+def test_each_trouble_of_a_server_keeps_its_identity_while_its_figures_change():
+    for free in (1 << 20, 2 << 20):
+        found = judged(*changed("s2", disk_free_bytes=free, log_fault="full"))
+        assert [problem.id for problem in found.problems] == ["server/s2/log", "server/s2/full-disk"]

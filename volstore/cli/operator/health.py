@@ -107,6 +107,10 @@ def _show_health(found: dict[str, Any], causes: Sequence[dict[str, Any]]) -> Non
         return
     for problem in found["Problems"]:
         echo(f"* {printable(problem)}")
+    # The cures go to stderr, because scripts take the rest of stdout for the list of problems.
+    for cure in dict.fromkeys(entry["Cure"] for entry in found.get("Details", ()) if entry.get("Weight") == "problem"):
+        if cure:
+            complain(printable(cure))
 
 
 def _all_clear(spare: int) -> str:

@@ -145,17 +145,26 @@ def show_problems(client: SyncClient, item: dict[str, Any]) -> None:
     """Print what is wrong with a volume, if anything is. Nomad has no such route, so it isn't asked."""
     if not client.of_volstore:
         return
+    path, namespace = f"/v1/volume/csi/{segment(item['ID'])}/problems", item["Namespace"]
     with output.failing("querying problems"):
         try:
-            problems = client.get(f"/v1/volume/csi/{segment(item['ID'])}/problems", namespace=item["Namespace"])
+            problems = client.get(path, namespace=namespace)
+            # An older server warns that it ignores the parameter. This second client doesn't print warnings.
+            everything = SyncClient(client.connection).get(path, namespace=namespace, notices="true")
         except HttpError as error:
             if error.status in (404, 405):
                 return  # An older server, during a rolling upgrade, lacks this route.
             raise
-    if problems:
-        output.echo("\nProblems")
-        for problem in problems:
-            output.echo(f"* {printable(problem['Text'])}")
+    # Scripts expect the warnings of release 0.4.0 among the problems.
+    shown = {problem["Kind"] for problem in problems}
+    notices = [entry for entry in everything if entry.get("Weight") == "notice" and entry["Kind"] not in shown]
+    for title, entries in (("Problems", problems), ("Notices", notices)):
+        if entries:
+            output.echo(f"\n{title}")
+        for entry in entries:
+            output.echo(f"* {printable(entry['Text'])}")
+            if cure := entry.get("Cure"):
+                output.echo(f"  {printable(cure)}")
 
 
 def schedule_text(schedule: dict[str, Any] | None) -> str:

@@ -234,7 +234,8 @@ class _Wording:
             return f"{lead}, run {replace}"
         there = "the other copy's host" if self._is_one_of_many else self._host(good)
         if lost.cause in BAD_DISK:
-            move = f"{self._command('move')} for a service, or else stop what uses it"
+            target = "HOST" if self._is_one_of_many else node_argument(self._state, good.node_id)
+            move = f"{self._command('move', target)} for a service, or else stop what uses it"
             return f"{lead}, first let the volume move to {there} ({move}), and then run {replace}"
         if cures.fence_frees(self._state, self._key, lost.node_id):
             return f"{lead}, run {self._fencing(lost)}{replace}"

@@ -48,8 +48,10 @@ def _problems(state: State, latest: dict[Key, Measured[Usage]]) -> Iterator[Prob
         usage = measured.usage
         if not usage.nearly_full or (volume := state.volume(*key)) is None:
             continue
+        # What a file system reserves for root can keep the share below FULL, although nobody else can write.
+        is_full = usage.fullness >= FULL or (usage.used_bytes and not usage.available_bytes)
         # A volume that is only read, such as an image, may well be full.
-        if usage.fullness >= FULL and volume.write_claims:
+        if is_full and volume.write_claims:
             inodes = f" and {usage.available_inodes:,} inodes" if usage.total_inodes else ""
             free = f"{bytes_text(usage.available_bytes)}{inodes} free"
             text = f"volume {label(key)} is {int(usage.fullness * 100)}% full, with {free}"

@@ -44,7 +44,7 @@ _LACKS = {
     NO_TARGET: "no backup, because no target is set up",
     NO_SCHEDULE: "no schedule for backups",
     NO_BACKUP: "no backup yet",
-    IMPOSSIBLE: "no backup, because volstore doesn't back up block devices",
+    IMPOSSIBLE: "no backup, because block devices can't be backed up",
     LAST_INCONSISTENT: "an inconsistent last backup",
 }
 """Each of these follows "volume db1 has"."""

@@ -1,0 +1,99 @@
+"""The checks of full volumes and the notices, and what each reader sees of them."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.api.operator.helpers import PEERS, status
+from tests.core.attachments.helpers import fleet, report, take
+from tests.core.machine import Machine, fingerprint, node, put_node, volume
+from tests.core.standbys import running
+from tests.core.volume_backups.saving_fleet import SavingFleet
+from tests.problems import seen
+from volstore.api.common.views import encode
+from volstore.api.health.checks import of_cluster, of_volume
+from volstore.api.health.report import health_view
+from volstore.api.operator.health import Report
+from volstore.core.attachments.commands import FenceNode
+from volstore.core.claims.rows import READ, WRITE
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.usage.board import Usage
+
+
+def kinds(machine):
+    return [problem.kind for problem in of_cluster(seen(machine.state, now=machine.clock + 100 * 10**9))]
+
+
+def measured(usage, mode=WRITE, **more):
+    machine = fleet(attaches=False)
+    take(machine, "a1", mode)
+    report(machine, "n1", "a1")
+    found = seen(machine.state, **more)
+    found.usage.tell(("p", "ext-v", "n1"), usage, found.clock)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("usage", "mode", "expected"),
+    [
+        (Usage(89, 11, 100), WRITE, []),
+        (Usage(90, 10, 100), WRITE, ["volume-nearly-full"]),
+        (Usage(95, 5, 100), WRITE, ["volume-full"]),
+        (Usage(94, 0, 100), WRITE, ["volume-full"]),  # The rest is reserved for root.
+        (Usage(1, 99, 100, 50, 0, 50), WRITE, ["volume-full"]),
+        (Usage(100, 0, 100), READ, ["volume-nearly-full"]),
+        (Usage(total_bytes=100), WRITE, []),
+    ],
+)
+def test_health_and_the_volume_agree_on_how_full_it_is(usage, mode, expected):
+    found = measured(usage, mode)
+    own = list(of_volume(found, found.state.volume("default", "v")))
+    assert own == list(of_cluster(found))
+    assert [problem.kind for problem in own] == [*expected, "no-backup-target"]
+    assert health_view(found).healthy is ("volume-full" not in expected)
+
+
+def test_a_token_learns_that_a_volume_of_another_namespace_is_full_but_not_which():
+    health = health_view(measured(Usage(100, 0, 100), may_read=lambda namespace: False))
+    assert (health.problems, health.notices) == (["a volume that your token may not read is full"], [])
+    assert b"default" not in encode(health)
+
+
+def test_many_volumes_share_one_notice_which_the_released_fields_lack():
+    machine = fleet()
+    machine.register(*(volume(f"db{number:03}") for number in range(499)))
+    health = health_view(seen(machine.state))
+    (notice,) = health.notices
+    assert notice.text.startswith("500 volumes (db000, db001, db002 and 497 more) have no backup")
+    assert (notice.count, notice.id) == (500, "no-backup-target/default")
+    assert (health.healthy, health.details, health.causes, health.warnings) == (True, [], [], [])
+
+
+def test_a_registry_without_hosts_has_no_notices():
+    machine, own = Machine(), status("s1", peers=PEERS[:1])
+    machine.done(put_node(node("n1", node_plugins={"p": fingerprint()})))
+    machine.register(volume("v"))
+    assert list(of_cluster(seen(machine.state, asked=own, reports=[Report("s1", own)]))) == []
+
+
+def test_the_notices_of_backups_lead_to_a_consistent_backup():
+    saving = SavingFleet()
+    saving.create("v")
+    assert kinds(saving) == ["no-backup-target"]
+    saving.set_up()
+    assert kinds(saving) == ["no-backup"]
+    saving.save("first")
+    assert [problem for problem in of_cluster(seen(saving.state)) if problem.is_notice] == []
+
+
+@pytest.mark.parametrize("automatic", [True, False])
+def test_a_service_with_manual_failover_has_a_notice(automatic):
+    assert ("no-failover" in kinds(running(automatic=automatic))) is not automatic
+
+
+def test_a_host_that_is_known_to_be_off_is_only_a_notice():
+    machine = fleet()
+    machine.done(SetNodeStatus("n2", "down"))
+    assert "node-silent" in kinds(machine)
+    machine.done(FenceNode("n2", on=True))
+    assert kinds(machine) == ["node-off", "no-backup-target"]

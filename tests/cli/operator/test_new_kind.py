@@ -1,0 +1,65 @@
+"""A new kind of problem takes a declaration and a check, as CONTRIBUTING.md shows them, and then shows everywhere."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from tests.core.attachments.helpers import fleet
+from tests.docs.generate import pages
+from tests.problems import seen
+from volstore.api.health import checks, metrics
+from volstore.cli.volumes import overview
+from volstore.core import problem
+from volstore.core.state import State
+from volstore.core.volumes.queries import VolumeQuery
+
+GUIDE = Path(__file__).parents[3] / "CONTRIBUTING.md"
+
+
+@pytest.fixture(params=[problem.PROBLEM, problem.NOTICE])
+def weight(request, monkeypatch):
+    """Follows the recipe, with each of the weights."""
+    recipe = re.search(r"## Add a kind of problem.*?```python\n(.*?)```", GUIDE.read_text(), re.DOTALL)[1]
+    names = {
+        **vars(problem),
+        "PROBLEM": request.param,
+        "Iterator": Iterator,
+        "State": State,
+        "VolumeQuery": VolumeQuery,
+    }
+    with patch.dict(problem.KINDS):
+        exec(recipe, names)
+        check = checks.Check(lambda seen: names["of_tiny_volumes"](seen.state))
+        monkeypatch.setattr(checks, "CHECKS", [*checks.CHECKS, check])
+        yield request.param
+
+
+async def test_a_new_kind_shows_in_every_view(weight, registries, cli, monkeypatch):
+    registry, url = await registries()
+    monkeypatch.setenv("VOLSTORE_ADDR", url)
+    registry.fsm.restore(list(fleet().fsm.capture().chunks()))
+    is_problem = weight == problem.PROBLEM
+
+    health = json.loads((await cli("health", "--json")).stdout)
+    entry = health["Causes" if is_problem else "Notices"][-1]
+    assert (entry["ID"], entry["Weight"]) == ("volume-tiny/default/v", weight)
+    assert entry["Cure"] == "Run `volstore volume expand --size SIZE -- v`."
+    assert (bool(health["Details"]), health["Warnings"]) == (is_problem, [])
+
+    for on_terminal in (lambda: True, lambda: False):
+        monkeypatch.setattr(overview, "on_terminal", on_terminal)
+        for command in ("health", "status", "volume status v"):
+            shown = await cli(*command.split())
+            assert "volume v is tiny" in shown.stdout + shown.stderr, command
+            assert entry["Cure"] in shown.stdout + shown.stderr, command
+            assert shown.code == int(is_problem and command == "health"), command
+
+    gauge = next(family for family in metrics.families(seen(registry.state)) if family.name == "volstore_problems")
+    assert ({"kind": "volume-tiny", "weight": weight}, 1) in [(one.labels, one.value) for one in gauge.samples]
+    assert f"| `volume-tiny` | {weight} |" in pages()["monitoring.md"]
