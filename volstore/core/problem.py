@@ -52,7 +52,7 @@ class Problem(NamedTuple):
     """One problem or notice. `text` is for people. Programs decide by `kind`, and by the IDs of what it is about.
 
     `subject` tells problems of one kind apart where those IDs don't. `number` is how many volumes, or other things, the
-    entry stands for.
+    entry stands for. `stage_of` names another kind, if this is an earlier or later stage of that kind's trouble.
     """
 
     kind: str
@@ -63,15 +63,17 @@ class Problem(NamedTuple):
     volume_id: str = ""
     subject: str = ""
     number: int = 1
+    stage_of: str = ""
 
     @property
     def id(self) -> str:
         """The identity, which is the same on all servers, and stays while the text changes. A volume's problem also
         keeps its identity when the volume moves. Entries with the same identity describe the same trouble."""
+        kind = self.stage_of or self.kind
         if self.subject:
-            return f"{self.kind}/{self.subject}"
+            return f"{kind}/{self.subject}"
         place = () if self.volume_id else (self.node_id, self.plugin_id)
-        return "/".join(filter(None, (self.kind, *place, self.namespace, self.volume_id)))
+        return "/".join(filter(None, (kind, *place, self.namespace, self.volume_id)))
 
     @property
     def is_notice(self) -> bool:

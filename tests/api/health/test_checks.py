@@ -16,8 +16,10 @@ from volstore.api.health.report import health_view
 from volstore.api.operator.health import Report
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.claims.rows import READ, WRITE
+from volstore.core.lifecycle.commands import ReportCall
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.usage.board import Usage
+from volstore.core.volume_backups.commands import BackUpVolume
 
 
 def kinds(machine):
@@ -97,3 +99,25 @@ def test_a_host_that_is_known_to_be_off_is_only_a_notice():
     assert "node-silent" in kinds(machine)
     machine.done(FenceNode("n2", on=True))
     assert kinds(machine) == ["node-off", "no-backup-target"]
+
+
+def test_a_failing_backup_keeps_its_identity_while_it_retries_gives_up_and_becomes_overdue(monkeypatch):
+    saving = SavingFleet()
+    saving.create("v")
+    saving.set_up()
+    stages = {}
+
+    def look(days=0):
+        found = of_cluster(seen(saving.state, now=saving.clock + days * 86400 * 10**9))
+        stages.update({problem.kind: problem.id for problem in found if not problem.is_notice})
+
+    def fail(operation):
+        look()
+        return ReportCall(operation.id, operation.attempt, "INTERNAL", "the target is away")
+
+    monkeypatch.setattr(saving, "call", fail)
+    saving.done(BackUpVolume("default", "v"))
+    saving.live(900)
+    look()
+    look(days=3)
+    assert stages == dict.fromkeys(("operation-fails", "backup-fails", "backup-old"), "backup-fails/default/v")

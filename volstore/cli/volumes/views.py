@@ -155,10 +155,10 @@ def show_problems(client: SyncClient, item: dict[str, Any]) -> None:
             if error.status in (404, 405):
                 return  # An older server, during a rolling upgrade, lacks this route.
             raise
-    # Scripts expect the warnings of release 0.4.0 among the problems.
+    # Scripts expect the warnings of release 0.4.0 among the problems, and the problems at the end.
     shown = {problem["Kind"] for problem in problems}
     notices = [entry for entry in everything if entry.get("Weight") == "notice" and entry["Kind"] not in shown]
-    for title, entries in (("Problems", problems), ("Notices", notices)):
+    for title, entries in (("Notices", notices), ("Problems", problems)):
         if entries:
             output.echo(f"\n{title}")
         for entry in entries:

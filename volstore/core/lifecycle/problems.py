@@ -15,7 +15,9 @@ from volstore.core.lifecycle.rows import ASSIGNED, LEAKED, NEVER, SECOND, Disk, 
 from volstore.core.nodes.executors import executors
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare
 from volstore.core.state import State
+from volstore.core.volume_backups.problems import BACKUP_FAILS
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.backup_jobs import SAVE
 
 STORAGE_LEAKED = declare("storage-leaked", PROBLEM, "A failed operation may have left a disk behind.", IN_TEXT)
 OPERATION_FAILS = declare(
@@ -55,7 +57,9 @@ def _of(state: State, operations: Iterable[VolumeOperation], disks: Iterable[Dis
             yield Problem(STORAGE_LEAKED, f"volume {operation.volume_id}: {operation.error}; {remedy}", "", *about)
         elif not operation.ended and (why := _without_progress(state, operation)):
             text = f"operation {operation.id} ({operation.kind} of volume {operation.volume_id}) {why}"
-            yield Problem(OPERATION_FAILS, text, operation.executor, *about)
+            # A backup gives up after some minutes. Its problem must not seem to end and to begin anew at that moment.
+            stage_of = BACKUP_FAILS if operation.kind == SAVE else ""
+            yield Problem(OPERATION_FAILS, text, operation.executor, *about, stage_of=stage_of)
     for disk in disks:
         text = f"the disk of volume {disk.volume_id} has grown, but its file system hasn't: {disk.expand_error}"
         yield Problem(OPERATION_FAILS, text, "", disk.plugin_id, disk.namespace, disk.volume_id)

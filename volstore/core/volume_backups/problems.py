@@ -74,11 +74,16 @@ def _of_plan(state: State, plan: Plan, now: int) -> Iterator[Problem]:
     if plan.is_uncovered:
         text = f"volume {name} has no recent backup in the target, because the target changed or backups were deleted"
         cure = f"Run {advice('create', plan.namespace, plan.volume_id)}, or wait for the schedule"
-        yield Problem(BACKUP_OLD, f"{text}. {f'The last backup failed: {plan.error}' if plan.error else cure}", *about)
+        yield Problem(
+            BACKUP_OLD,
+            f"{text}. {f'The last backup failed: {plan.error}' if plan.error else cure}",
+            *about,
+            stage_of=BACKUP_FAILS,
+        )
     elif is_overdue(state, plan, now):
         text = f"volume {name} has had no good backup for more than {format_duration(2 * plan.every / SECOND)}"
         why = plan.error or f"to see why, run {advice('create', plan.namespace, plan.volume_id)}"
-        yield Problem(BACKUP_OLD, f"{text}: {why}", *about)
+        yield Problem(BACKUP_OLD, f"{text}: {why}", *about, stage_of=BACKUP_FAILS)
     # Without a schedule, there may never be a next backup to end the report.
     elif plan.error and (plan.every or state.log_time - plan.failed_at < settings.DAY):
         yield Problem(BACKUP_FAILS, f"the last backup of volume {name} failed: {plan.error}", *about)
