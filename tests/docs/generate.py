@@ -16,7 +16,7 @@ from volstore.api.health import metrics as health
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
 from volstore.api.operator.metrics import Figures, families
 from volstore.common.settings import Setting
-from volstore.core.problem import KINDS
+from volstore.core.problem import KINDS, NOTICE, PROBLEM
 from volstore.core.usage.board import Board
 from volstore.core.usage.storage_board import SPACE, Limit, Report, StorageBoard
 from volstore.http.limits.capacity import Admission, Outgoing
@@ -62,9 +62,12 @@ def pages() -> dict[str, str]:
     by_hand, mark, _ = (DOCS / "monitoring.md").read_text(encoding="utf-8").partition(_MARK_OF_THE_REST)
     assert mark, "monitoring.md has lost the line after which the metrics are listed"
     metrics = _table(("metric", "type", "labels", "meaning"), map(_metric_row, _metrics()))
-    rows = ((f"`{name}`", kind.weight, kind.meaning) for name, kind in sorted(KINDS.items()))
-    kinds = "## Kinds of problems\n\n" + _table(("kind", "weight", "meaning"), rows)
+    kinds = f"## Kinds of problems\n\n{_kinds(PROBLEM)}\nThese kinds are notices:\n\n{_kinds(NOTICE)}"
     return {"settings.md": "\n".join(settings), "monitoring.md": f"{by_hand}{mark}\n\n{metrics}\n{kinds}"}
+
+
+def _kinds(weight: str) -> str:
+    return "".join(f"- `{name}`: {kind.meaning}\n" for name, kind in sorted(KINDS.items()) if kind.weight == weight)
 
 
 def _table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
