@@ -84,7 +84,12 @@ def test_the_notices_of_backups_lead_to_a_consistent_backup():
     assert kinds(saving) == ["no-backup-target"]
     saving.set_up()
     assert kinds(saving) == ["no-backup"]
+    saving.busy.add("v")
     saving.save("first")
+    assert "last-backup-inconsistent" in kinds(saving)
+    saving.busy.clear()
+    saving.pass_(60)
+    saving.save("second")
     assert [problem for problem in of_cluster(seen(saving.state)) if problem.is_notice] == []
 
 

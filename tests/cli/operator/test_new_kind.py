@@ -56,8 +56,9 @@ async def test_a_new_kind_shows_in_every_view(weight, registries, cli, monkeypat
         monkeypatch.setattr(overview, "on_terminal", on_terminal)
         for command in ("health", "status", "volume status v"):
             shown = await cli(*command.split())
-            assert "volume v is tiny" in shown.stdout + shown.stderr, command
-            assert entry["Cure"] in shown.stdout + shown.stderr, command
+            names_only_the_kind = command == "health" and not is_problem and not on_terminal()
+            for words in ["volume-tiny"] if names_only_the_kind else ["volume v is tiny", entry["Cure"]]:
+                assert words in shown.stdout + shown.stderr, command
             assert shown.code == int(is_problem and command == "health"), command
 
     gauge = next(family for family in metrics.families(seen(registry.state)) if family.name == "volstore_problems")

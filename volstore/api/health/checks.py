@@ -32,7 +32,6 @@ from volstore.core.usage.storage_board import StorageBoard
 from volstore.core.usage.storages import Storage, storages
 from volstore.core.volume_backups import notices as unsaved
 from volstore.core.volume_backups import problems as backups
-from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 
 
@@ -141,10 +140,7 @@ CHECKS = [
         lambda seen: services.without_failover(seen.state, seen.state.standbys.queues()),
         lambda seen, volume: services.without_failover(seen.state, [_key(volume)]),
     ),
-    Check(
-        lambda seen: unsaved.of_volumes(seen.state, seen.state.volumes(VolumeQuery())),
-        lambda seen, volume: unsaved.of_volumes(seen.state, [volume]),
-    ),
+    Check(lambda seen: unsaved.of_all(seen.state), lambda seen, volume: unsaved.of_one(seen.state, volume)),
     Check(lambda seen: servers.without_backup(seen.state, seen.servers)),
 ]
 """Causes come before their effects."""

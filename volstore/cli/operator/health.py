@@ -95,9 +95,9 @@ def _show_health(found: dict[str, Any], causes: Sequence[dict[str, Any]]) -> Non
         echo()
     notices = [notice for notice in notices_in(found) if notice["Text"] not in found.get("Warnings", ())]
     if notices and not overview.on_terminal():
-        # Scripts read the verdict from the last line, and take each line that begins with a star for a problem.
-        for notice in notices:
-            echo(printable(f"Notice: {notice['Text']}. {notice['Cure']}".rstrip()))
+        # Scripts read the verdict from the last line, and take a volume's name in this output for trouble.
+        kinds = ", ".join(dict.fromkeys(notice["Kind"] for notice in notices))
+        echo(f"Notices: {printable(kinds)}; see volstore status")
         echo()
     if found["Healthy"]:
         echo(_all_clear(found["FailureTolerance"]))

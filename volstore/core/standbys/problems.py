@@ -32,7 +32,8 @@ NO_FAILOVER = declare(
     "no-failover",
     NOTICE,
     "A service wouldn't leave a dead host by itself.",
-    "Give the service a standby, and run `volstore volume failover {volume} automatic`.",
+    "Give the service a standby, and its hosts fence devices unless the volume is replicated. "
+    "Then run `volstore volume failover {volume} automatic`.",
 )
 HAND_OVER_SECONDS = 30
 """How long a service may be without a holder, or take to start, before that is a problem."""

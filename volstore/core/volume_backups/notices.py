@@ -8,6 +8,8 @@ from collections.abc import Iterable, Iterator
 from volstore.core.problem import NOTICE, Problem, declare, per_namespace
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, settings
+from volstore.core.volume_backups.rows import Repository, Saved
+from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 
 NO_TARGET = declare(
@@ -50,19 +52,42 @@ _LACKS = {
 """Each of these follows "volume db1 has"."""
 
 
-def of_volumes(state: State, volumes: Iterable[Volume]) -> Iterator[Problem]:
+_LastBackups = dict[tuple[str, tuple[str, str, int] | None], Saved]
+"""The newest backup for each namespace and life of a disk."""
+
+
+def of_all(state: State) -> Iterator[Problem]:
+    return _of_volumes(state, state.volumes(VolumeQuery()), _last_backups(state, state.volume_backups.repositories))
+
+
+def of_one(state: State, volume: Volume) -> Iterator[Problem]:
+    return _of_volumes(state, [volume], _last_backups(state, catalogue.repositories_of(state, volume)))
+
+
+def _last_backups(state: State, repositories: Iterable[Repository]) -> _LastBackups:
+    """One pass over all repositories is cheaper than a search for those of each volume."""
+    found: _LastBackups = {}
+    for row in sorted(repositories, key=lambda row: row.create_index):
+        for saved in reversed(row.backups) if catalogue.is_shown(state, row) else ():
+            if not saved.leaving:
+                found[row.namespace, row.disk] = saved
+                break
+    return found
+
+
+def _of_volumes(state: State, volumes: Iterable[Volume], backups: _LastBackups) -> Iterator[Problem]:
     """Only a node agent makes backups, so the volumes of plugins that no node agent runs are left out."""
     nodes = filter(None, (state.node(host.id) for host in state.attachments.hosts))
     plugins = {plugin_id for node in nodes for plugin_id in node.node_plugins}
     found: dict[str, list[Key]] = {kind: [] for kind in _LACKS}
     for volume in volumes if plugins else ():
-        if volume.plugin_id in plugins and (kind := _risk(state, volume)):
+        if volume.plugin_id in plugins and (kind := _risk(state, volume, backups)):
             found[kind].append((volume.namespace, volume.id))
     for kind, lack in _LACKS.items():
         yield from per_namespace(kind, found[kind], "{} has " + lack, "{} have " + lack)
 
 
-def _risk(state: State, volume: Volume) -> str:
+def _risk(state: State, volume: Volume, backups: _LastBackups) -> str:
     """Return the kind of the volume's notice, or "" if it has none."""
     if volume.namespace not in state.volume_backups.targets.rows:
         return NO_TARGET
@@ -71,8 +96,7 @@ def _risk(state: State, volume: Volume) -> str:
         if not settings.has_files(volume):
             return IMPOSSIBLE
         return "" if settings.why_not_saved(state, volume) else NO_SCHEDULE
-    own = reversed(catalogue.repositories_of(state, volume))
-    last = next((saved for row in own for saved in reversed(row.backups) if not saved.leaving), None)
+    last = backups.get((volume.namespace, catalogue.life_of(state, volume)))
     if last is None:
         return NO_BACKUP
     return "" if last.consistent else LAST_INCONSISTENT
