@@ -1,0 +1,71 @@
+"""One server's rounds, on a registry in this process and without any waiting."""
+
+import pytest
+
+from tests.core.replicas.cluster import ask, held
+from tests.core.standbys import claim
+from tests.http.registry import InProcessRegistry
+from volstore.api.health.notifications import DELIVERY_FAILS, INHERITED, ONE_SENDER
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.notify.commands import SetReceivers
+from volstore.core.notify.rows import WEBHOOK
+from volstore.core.problem import Problem
+from volstore.protocol.replicas import TAKE_OVER
+from volstore.server.notify import deciding, notifier
+
+
+@pytest.fixture
+async def registry(monkeypatch):
+    for name in ("LASTS", "WAIT"):
+        monkeypatch.setattr(deciding, name, 0)
+    monkeypatch.setattr(notifier, "DEADLINE", 0)
+    return InProcessRegistry()
+
+
+async def sent(registry, problems=list):
+    """Return what a server that has just started sends in three rounds."""
+    texts, channel = [], notifier._Channel(WEBHOOK, notifier.Notifier(registry, problems, lambda: None))
+
+    async def send(message):
+        texts.append(message.text)
+        return ""
+
+    for _ in range(3):
+        await channel.round(send, has_majority=True)
+    return texts
+
+
+async def test_a_failover_is_told_once_although_the_server_restarts_before_and_after(registry):
+    machine = held()
+    machine.done(SetReceivers("http://127.0.0.1:1"))
+    machine.done(SetNodeStatus("a", "down"))
+    ask(machine, "b", TAKE_OVER)
+    machine.done(claim("b"))
+    registry.fsm.state = machine.state
+    (text,) = await sent(registry)
+    assert "UTC: volume v failed over from host a to host b" in text
+    assert await sent(registry) == []
+
+
+async def test_neither_a_notice_nor_the_channels_own_failure_is_told(registry):
+    problems = [Problem(ONE_SENDER, "a risk"), Problem(DELIVERY_FAILS, "away", subject=WEBHOOK)]
+    assert await sent(registry, lambda: problems) == []
+
+
+async def test_a_log_that_takes_no_record_causes_no_flood(registry):
+    registry.cut_off = True
+    assert len(await sent(registry, lambda: [Problem(INHERITED, "trouble")])) == 1
+
+
+async def test_a_check_that_raises_is_told_and_ends_no_server(registry):
+    (text,) = await sent(registry, lambda: 1 / 0)
+    assert "can't work out their health" in text
+
+
+async def test_a_program_waits_for_the_end_of_an_upgrade(registry, tmp_path):
+    server = notifier.Notifier(registry, list, lambda: tmp_path)
+    assert server._sender("program") is None
+    registry.apply(SetReceivers())
+    assert server._sender("program") is not None
+    registry.apply(SetReceivers(off=True))
+    assert server._sender("program") is None
