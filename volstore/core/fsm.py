@@ -18,6 +18,7 @@ from volstore.core.events import Event
 from volstore.core.group_locks import granting
 from volstore.core.history import failures
 from volstore.core.kept import bin, keeping, older_disks
+from volstore.core.lifecycle import owners
 from volstore.core.nodes.commands import end_drains
 from volstore.core.replicas import following as replicas
 from volstore.core.rules import Refusal, Result
@@ -77,14 +78,21 @@ class Fsm:
         self.load(chunks)()
 
 
+def _raise_level(state: State, level: int) -> None:
+    had_kept_volumes, had_main_volumes = state.has(levels.KEPT_VOLUMES), state.has(levels.MAIN_VOLUMES)
+    state.level = level
+    if state.has(levels.KEPT_VOLUMES) and not had_kept_volumes:
+        older_disks.follow_upgrade(state)
+    if state.has(levels.MAIN_VOLUMES) and not had_main_volumes:
+        owners.follow_upgrade(state)
+
+
 def apply(state: State, stamped: Stamped) -> Outcome:
     """Apply one command to `state`."""
     command, declared = stamped.command, DECLARATIONS[type(stamped.command)]
     state.advance(stamped.time if type(command) is not AdvanceTime else 0)
     if state.level < LEVEL and (level := level_of(command)) > state.level:
-        kept_volumes_before, state.level = state.has(levels.KEPT_VOLUMES), level
-        if state.has(levels.KEPT_VOLUMES) and not kept_volumes_before:
-            older_disks.follow_upgrade(state)
+        _raise_level(state, level)
     state.recorder.begin(stamped.caller, declared.cause)
     state.outcomes.forget_expired(state.log_time)
     state.upload.forget_expired(state.log_time)
@@ -106,11 +114,15 @@ def apply(state: State, stamped: Stamped) -> Outcome:
     if state.draining.left:
         end_drains(state)
     if state.successor is not None:
+        if state.successor.has(levels.MAIN_VOLUMES):
+            owners.follow_upgrade(state.successor)  # The backup may be that of an earlier release.
         queue.follow_all(state.successor)
         schedules.follow_restore(state.successor)
         granting.keep(state, state.successor)
         replicas.follow(state.successor, state.successor.events_from(0))
     else:
+        if state.lifecycle.disks.rows or state.volume_backups.targets.rows:
+            owners.follow(state, state.events_from(earlier_events))
         if state.volume_backups.targets.rows or state.volume_backups.scratch.rows:
             backup_schedules.follow(state, earlier_events)
         if state.tickets.rows:

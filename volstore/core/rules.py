@@ -26,6 +26,7 @@ _SHOWN = 256
 _NOT_IN_IDS = re.compile(
     "[/?#%\x00-\x20\x7f-\xa0\u1680\u2000-\u200a\u2028\u2029\u202f\u205f\u3000\ud800-\udfff]",
 )
+_NO_IDS = (".", "..")
 _USUAL_ID = re.compile(f"[-.0-9A-Z_a-z]{{1,{ID_BYTES}}}").fullmatch
 _SURROGATE = re.compile("[\ud800-\udfff]")
 
@@ -87,6 +88,14 @@ def id_refusal(what: str, id: str) -> str | None:
     size = len(id.encode())
     if size > ID_BYTES:
         return f"validation: {what} id {quoted(id)} is {size} bytes long: an id has at most {ID_BYTES}"
+    return None
+
+
+def dots_refusal(volume_id: str) -> str | None:
+    """Return why a new volume can't have the ID "." or "..", or None for any other ID. `id_refusal` must accept these
+    IDs, because released commands have."""
+    if volume_id in _NO_IDS:
+        return f"validation: volume id {quoted(volume_id)} can't be read back: in a path it is a step, and no name"
     return None
 
 

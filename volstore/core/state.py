@@ -332,8 +332,12 @@ class State:
         return self._volumes.claiming()
 
     def first_on_disk(self, plugin_id: str, external_id: str) -> Volume | None:
-        """The disk's first volume by namespace and ID."""
+        """The disk's first volume by namespace and ID. To learn whose disk it is, ask `lives.main_volume`."""
         return self._volumes.first_on_disk(plugin_id, external_id)
+
+    def on_disk_in(self, plugin_id: str, external_id: str, namespace: str) -> list[Volume]:
+        """The disk's volumes in one namespace, by ID."""
+        return self._volumes.on_disk_in(plugin_id, external_id, namespace)
 
     def sharing_disk(self, volume: Volume, most: int) -> list[Volume]:
         """Other volumes on the same disk (same plugin and external ID), by namespace and ID, at most `most`."""

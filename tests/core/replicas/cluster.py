@@ -82,9 +82,9 @@ def sees(machine, node, **fields):
     machine.done(ReportCopies(node, tuple(copies)))
 
 
-def hosts(names="abc"):
+def hosts(names="abc", level=LEVEL):
     machine = Machine().measured()
-    machine.done(AdoptLevel(LEVEL))
+    machine.done(AdoptLevel(level))
     for name in names:
         machine.done(host(name))
         report(machine, name)
@@ -93,9 +93,9 @@ def hosts(names="abc"):
     return machine
 
 
-def replicated():
+def replicated(level=LEVEL):
     """The automatic volume v has current copies on a and b, and no claim. Each node has an allocation of its name."""
-    machine = hosts()
+    machine = hosts(level=level)
     create(machine, on="a,b")
     for name in "ab":
         machine.done(request(machine, name, IN_STEP))
@@ -143,8 +143,8 @@ def retired(machine):
     return {row.copy.node_id: row.erase for row in machine.state.replicas.retired}
 
 
-def held(*, standby=True):
-    machine = replicated()
+def held(*, standby=True, level=LEVEL):
+    machine = replicated(level)
     machine.done(ClaimVolume(*KEY, "a", WRITE))
     ask(machine, "a", PROMOTE)
     report(machine, "a", "a", staged=True)

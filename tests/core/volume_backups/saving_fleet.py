@@ -54,8 +54,8 @@ class SavingFleet(Fleet):
             else:
                 return
 
-    def set_up(self, namespace="default", address=ADDRESS, **more):
-        return self.finish(SetUpBackups(namespace, address=address, new_password="drawn", **more))
+    def set_up(self, namespace="default", address=ADDRESS, new_password="drawn", **more):
+        return self.finish(SetUpBackups(namespace, address=address, new_password=new_password, **more))
 
     def write(self, content, id="v"):
         self.contents[self.volume(id).external_id] = content

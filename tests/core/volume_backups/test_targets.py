@@ -6,6 +6,7 @@ import pytest
 
 from tests.core.acl.access import put_policy, put_token
 from tests.core.lifecycle.fleet import wanted
+from tests.core.volume_backups.restic import Place
 from tests.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
 from volstore.api.lifecycle.work import assigned
 from volstore.core.backups import at_stake
@@ -146,6 +147,29 @@ def test_namespaces_share_a_target_and_see_only_their_own(fleet):
     assert fleet.finish(BackUpVolume("lab", "own")).state == "done"
     assert "another namespace" in fleet.do(RevertToBackup("lab", "v", "own")).text
     assert not fleet.state.volume_backups.plan_of("lab", "v").due
+
+
+@pytest.mark.parametrize(
+    ("level", "is_shared", "password"), [(12, True, "new"), (12, False, "drawn"), (11, True, "drawn")]
+)
+def test_a_namespace_that_leaves_a_shared_target_gets_a_new_password(level, is_shared, password):
+    fleet = SavingFleet(level=level)
+    fleet.done(PutNamespace("lab"))
+    for namespace in ("default", "lab") if is_shared else ("lab",):
+        fleet.set_up(namespace)
+    assert fleet.set_up("lab", "/own", new_password="new").state == "done"
+    assert fleet.places["/own"].password == fleet.state.volume_backups.targets.rows["lab"].secrets[PASSWORD] == password
+
+
+def test_a_copy_of_a_shared_target_opens_with_its_password(fleet):
+    fleet.save("monday")
+    fleet.done(PutNamespace("lab"))
+    fleet.set_up("lab")
+    fleet.places |= {"/copy": deepcopy(fleet.place), "/strange": Place("unknown")}
+    assert "wrong password" in fleet.set_up(address="/strange", new_password="new").error
+    assert "wrong password" in fleet.set_up(address="/copy", secrets={PASSWORD: "mistyped"}).error
+    assert fleet.set_up(address="/copy", new_password="new").state == "done"
+    assert (fleet.saved_contents(), fleet.problems()) == (["monday"], [])
 
 
 def test_a_target_keeps_its_namespace_until_it_is_removed(fleet):

@@ -133,7 +133,7 @@ def _what_changed(event: RowChanged[Repository]) -> str:
 
 class BackupScheduleView(View):
     """How a volume is backed up. `Every` and `Keep` are durations in Go's notation, empty if no schedule saves the
-    volume, and `IsOwn` says that they aren't the namespace's. `NotSaved` says why the volume can have no backups.
+    volume, and `IsOwn` says that they aren't the namespace's. `NotSaved` says why no schedule can save the volume.
     `Pause` is the pause that the volume or its class allows. `Last` is the volume's newest backup, or null. If that
     backup is inconsistent, `WhyInconsistent` has its node's explanation."""
 
@@ -163,7 +163,7 @@ def schedule_view(state: State, row: Plan) -> BackupScheduleView:
         keep=go_duration(schedule.keep),
         last=last,
         namespace=row.namespace,
-        not_saved=settings.why_not_saved(state, volume),
+        not_saved=settings.why_not_scheduled(state, volume),
         pause=settings.pause_of(state, volume),
         problems=[found[1] for found in problems.of_one(state, volume, time.time_ns())],
         volume_id=row.volume_id,

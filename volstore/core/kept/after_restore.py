@@ -24,6 +24,7 @@ from volstore.core.kept.rows import DROPPED, Deletion, KeptVolume
 from volstore.core.lifecycle import guards, lives
 from volstore.core.lifecycle.rows import DELETE, EXPAND, Disk, FullDisk
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.tables import Table
 from volstore.core.volumes.rows import Capability, Key, StatedVolume, Volume, dates
 
@@ -189,14 +190,21 @@ def deleted_disks(state: State, backup: State, *, knows_all: bool) -> set[DiskKe
     deleted.update(disk_key(volume) for volume in backup.oldest_volumes() if _history_says_deleted(state, volume))
     if knows_all:
         disks = backup.lifecycle.disks.rows
-        deleted.update(key for key, disk in disks.items() if _row_is_gone(disk, state.lifecycle.disks.get(key)))
+        changed = (key for key, disk in disks.items() if _row_is_gone(disk, state.lifecycle.disks.get(key)))
+        deleted.update(key for key in changed if not _has_moved(state, backup, key))
     return deleted
+
+
+def _has_moved(state: State, backup: State, key: DiskKey) -> bool:
+    """Whether a row in another namespace is that of the same disk, which has passed to a new owner."""
+    present = state.lifecycle.disks.get(key) if state.has(levels.MAIN_VOLUMES) else None
+    return isinstance(present, FullDisk) and present.born == lives.born(backup, *key)
 
 
 def _row_is_gone(of_backup: Disk, present: Disk | None) -> bool:
     """Whether the present rows show that a disk of the backup was deleted. A disk's row is removed only with the disk,
-    and never changes its namespace. The exception is a disk that was only registered before level 10, which had a row
-    just while its file system had to grow."""
+    and keeps its namespace unless it `_has_moved`. The exception is a disk that was only registered before level 10,
+    which had a row just while its file system had to grow."""
     is_lasting = bool(of_backup.csi_name) or isinstance(of_backup, FullDisk)
     return is_lasting and (present is None or present.namespace != of_backup.namespace)
 

@@ -108,7 +108,7 @@ def _may_change(state: State, rights: Rights, command: AboutKept) -> bool:
     row = meant_by(state, command)
     if isinstance(row, Refusal):
         return may_write(rights, command.namespace)
-    namespaces = {row.namespace, *filter(state.namespace, [lives.owner(state, *row.disk)])}
+    namespaces = {row.namespace, *lives.having_a_say(state, *row.disk)}
     return not keeping.in_remade_namespace(state, row) and all(may_write(rights, name) for name in namespaces)
 
 
@@ -164,8 +164,7 @@ def _taker(state: State, row: KeptVolume) -> Volume | None:
     first = state.first_on_disk(*row.disk)
     if first is None or not state.has(levels.OWNERS_ON_EVERY_WAY) or lives.owner(state, *row.disk) != row.namespace:
         return first
-    sharing = (first, *state.sharing_disk(first, state.volume_count()))
-    return next((other for other in sharing if other.namespace == row.namespace), None)
+    return next(iter(state.on_disk_in(*row.disk, row.namespace)), None)
 
 
 def _delete_kept(state: State, command: DeletingKept) -> Refusal | Result | None:

@@ -1,4 +1,4 @@
-"""Says which disk a row refers to, how large that disk is, and who may change it.
+"""Says which disk a row refers to, whose disk that is, how large it is, and who may change it.
 
 Many drivers use a disk's name as its ID, so a disk that is deleted and created again has the same ID. Code that went by
 the ID alone would give the new disk the snapshots of the old disk. So one *life* of a disk is identified by its plugin,
@@ -28,15 +28,63 @@ _SHARING = 100
 """If several volumes name one disk, at most this many of them are looked at."""
 
 
-def _oldest_volume(state: State, plugin_id: str, external_id: str) -> Volume | None:
+def _some_volumes(state: State, plugin_id: str, external_id: str) -> list[Volume]:
     first = state.first_on_disk(plugin_id, external_id)
-    return first and min((first, *state.sharing_disk(first, _SHARING)), key=attrgetter("create_index"))
+    return [first, *state.sharing_disk(first, _SHARING)] if first is not None else []
+
+
+def _oldest_volume(state: State, plugin_id: str, external_id: str) -> Volume | None:
+    return min(_some_volumes(state, plugin_id, external_id), key=attrgetter("create_index"), default=None)
+
+
+def main_volume(state: State, plugin_id: str, external_id: str) -> Volume | None:
+    """The registered volume whose disk this is. Failover, replicas and backups all go by this answer.
+
+    Anybody can register a disk under a second name, and that must take nothing from the volume that had the disk
+    before. When that volume leaves, the oldest name in its namespace succeeds it. A name in another namespace succeeds
+    it only if the owner has given the disk up. So the result is None while the owner merely keeps the disk.
+    """
+    if not state.has(levels.MAIN_VOLUMES):
+        return state.first_on_disk(plugin_id, external_id)
+    if (disk := state.lifecycle.disks.get((plugin_id, external_id))) is not None:
+        noted = state.volume(disk.namespace, disk.volume_id)
+        if noted is not None and (noted.plugin_id, noted.external_id) == (plugin_id, external_id):
+            return noted
+        if own := state.on_disk_in(plugin_id, external_id, disk.namespace):
+            return min(own, key=attrgetter("create_index"))
+        if is_kept_by_owner(state, disk) and state.namespace(disk.namespace) is not None:
+            return None
+    return _oldest_volume(state, plugin_id, external_id)
+
+
+def is_kept_by_owner(state: State, disk: Disk) -> bool:
+    return any(row.namespace == disk.namespace for row in state.kept.on_disk(disk.plugin_id, disk.external_id))
+
+
+def main_name(state: State, volume: Volume) -> Volume:
+    """The main volume of this volume's disk. It is the volume itself if the disk has no main volume."""
+    main = main_volume(state, volume.plugin_id, volume.external_id) if state.has(levels.MAIN_VOLUMES) else None
+    return main or volume
+
+
+def is_second_name(state: State, volume: Volume) -> bool:
+    """Whether the volume's disk is that of another registered volume."""
+    main = main_name(state, volume)
+    return (main.namespace, main.id) != (volume.namespace, volume.id)
+
+
+def names_of(state: State, plugin_id: str, external_id: str) -> list[Volume]:
+    """The disk's registered volumes. If there are very many, some are left out, but never the main volume."""
+    main, some = main_volume(state, plugin_id, external_id), _some_volumes(state, plugin_id, external_id)
+    return some if main is None else [main, *(other for other in some if other is not main)]
 
 
 def volume_on(state: State, plugin_id: str, external_id: str) -> Volume | None:
-    """A volume that names the disk, whether that volume is registered, kept, or in the bin."""
+    """A volume that names the disk, whether that volume is registered, kept, or in the bin. It is the main
+    volume if there is one."""
     kept = state.kept.on_disk(plugin_id, external_id)
-    return state.first_on_disk(plugin_id, external_id) or (kept[-1].volume if kept else None)
+    registered = main_volume(state, plugin_id, external_id) or state.first_on_disk(plugin_id, external_id)
+    return registered or (kept[-1].volume if kept else None)
 
 
 def born(state: State, plugin_id: str, external_id: str) -> int:
@@ -52,8 +100,8 @@ def born(state: State, plugin_id: str, external_id: str) -> int:
 
 
 def owner(state: State, plugin_id: str, external_id: str) -> str:
-    """The namespace for which the disk was created, or which registered it first. The result is empty if the registry
-    knows no such disk."""
+    """The namespace of the disk's main volume, or of the last main volume that it had (owners.py). The result is
+    empty if the registry knows no such disk."""
     row = state.lifecycle.disks.get((plugin_id, external_id)) or _oldest_volume(state, plugin_id, external_id)
     return row.namespace if row is not None else ""
 
@@ -130,9 +178,20 @@ def may_write(rights: Rights, namespace: str) -> bool:
     return rights.acl.allows(WRITE_VOLUME, namespace) and rights.acl.allows_area("plugin", "read")
 
 
+def having_a_say(state: State, plugin_id: str, external_id: str) -> set[str]:
+    """The namespaces in which rights are needed to change the disk. Besides its owner, that is a former owner which
+    still has snapshots of the disk, because some drivers destroy the snapshots with their disk."""
+    namespaces = {owner(state, plugin_id, external_id)}
+    if state.has(levels.MAIN_VOLUMES):
+        snapshots = state.lifecycle.snapshots_on(plugin_id, external_id)
+        others = {row.namespace for row in snapshots if row.namespace not in namespaces and has_source(state, row)}
+        namespaces |= {name for name in others if not state.on_disk_in(plugin_id, external_id, name)}
+    return set(filter(state.namespace, namespaces))
+
+
 def owner_allows(state: State, acl: Acl, namespace: str, volume_id: str, capability: str = WRITE_VOLUME) -> bool:
-    """Whether the ACL has the capability in the namespace that owns the volume's disk. If that is the volume's own
-    namespace, the answer is yes, because the caller checks the rights there.
+    """Whether the ACL has the capability in the namespaces that have a say about the volume's disk. The volume's own
+    namespace is left out, because the caller checks the rights there.
 
     Any namespace can register any external ID. If the rights in that namespace were enough, its users could grow, copy
     and delete the disks of every other namespace.
@@ -140,8 +199,8 @@ def owner_allows(state: State, acl: Acl, namespace: str, volume_id: str, capabil
     volume = state.volume(namespace, volume_id)
     if volume is None or not volume.external_id or not state.has(levels.DISK_LIVES):
         return True
-    disk_owner = owner(state, volume.plugin_id, volume.external_id)
-    return disk_owner == namespace or state.namespace(disk_owner) is None or acl.allows(capability, disk_owner)
+    others = having_a_say(state, volume.plugin_id, volume.external_id) - {namespace}
+    return all(acl.allows(capability, other) for other in others)
 
 
 def may_change_disk(state: State, rights: Rights, namespace: str, volume_id: str) -> bool:

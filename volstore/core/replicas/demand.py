@@ -5,12 +5,16 @@ Safety doesn't depend on these rules. A takeover from a host that only seems to 
 
 from __future__ import annotations
 
+from volstore.core.attachments.rows import Attachment
 from volstore.core.backups.restored import unchecked
 from volstore.core.failover.demand import wants_volume
 from volstore.core.failover.rules import is_automatic
+from volstore.core.lifecycle import lives
 from volstore.core.replicas import access, doubt
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
+from volstore.core.store import levels
+from volstore.core.volumes.rows import Volume
 from volstore.protocol.replicas import BEHIND, CURRENT, Orders
 
 
@@ -31,13 +35,24 @@ def is_wanted(state: State, row: ReplicatedDisk, node_id: str) -> bool:
         return True
     if other.state == CURRENT and not gone:
         return False  # Either host can serve, so the claims and the queue of standbys choose as for any volume.
-    volume = state.first_on_disk(*row.key)
-    waits = volume is not None and wants_volume(state, volume, holder=other.node_id)
-    if theirs is not None and not is_fenced(state, other.node_id):
-        return waits and volume is not None and is_automatic(state, volume) and not state.failover.pause.paused
+    held = None if is_fenced(state, other.node_id) else theirs
+    awaited = [volume for volume in _names(state, row, held) if wants_volume(state, volume, holder=other.node_id)]
+    if held is not None:
+        return any(is_automatic(state, volume) for volume in awaited) and not state.failover.pause.paused
     # An unused copy also goes on alone once its peer is gone or has no disk. Otherwise it would wait for that peer
     # after its next boot, and the lost copy couldn't be replaced.
-    return waits or (other.state != BEHIND and bool(access.absence(state, other)))
+    return bool(awaited) or (other.state != BEHIND and bool(access.absence(state, other)))
+
+
+def _names(state: State, row: ReplicatedDisk, held: Attachment | None) -> list[Volume]:
+    """The volumes whose standbys count. A second name can take the disk from a host only if that host uses the disk
+    under that name. The same holds for a fence (failover/rules.py)."""
+    volumes = [lives.main_volume(state, *row.key)]
+    if state.has(levels.MAIN_VOLUMES):
+        if held is None:
+            return lives.names_of(state, *row.key)
+        volumes += [state.volume(*key) for key in sorted(held.volumes)]
+    return [volume for volume in volumes if volume is not None]
 
 
 def orders_for(state: State, row: ReplicatedDisk, node_id: str) -> Orders:

@@ -8,20 +8,18 @@ called *guarded*.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from volstore.core.attachments.rows import DETACHING, LEAVING, Attachment
 from volstore.core.claims.rows import WRITE
 from volstore.core.classes.rows import AUTOMATIC
 from volstore.core.classes.use import class_of
 from volstore.core.failover.rules import is_automatic
+from volstore.core.lifecycle import lives
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 
 _MANY_WRITERS = "multi-node-multi-writer"
-_MOST_ALIASES = 100
 
 
 def is_guarded(state: State, use: Volume | Attachment) -> bool:
@@ -44,10 +42,9 @@ def has_automatic_disk(state: State, use: Volume | Attachment) -> bool:
     return any(is_automatic(state, volume) for volume in _volumes_on_disk(state, use))
 
 
-def _volumes_on_disk(state: State, use: Volume | Attachment) -> Iterator[Volume]:
-    if (first := state.first_on_disk(use.plugin_id, use.external_id)) is not None:
-        yield from (use, first) if isinstance(use, Volume) else (first,)
-        yield from state.sharing_disk(first, _MOST_ALIASES)
+def _volumes_on_disk(state: State, use: Volume | Attachment) -> list[Volume]:
+    names = lives.names_of(state, use.plugin_id, use.external_id)
+    return [use, *names] if names and isinstance(use, Volume) else names
 
 
 def writing_nodes(state: State, volume: Volume) -> list[str]:

@@ -124,6 +124,14 @@ REPLICAS = 11
 RESTORE_PAUSE = 11
 """After a recovery, as after a restore, nothing is destroyed unasked until failover is resumed (backups/pause.py)."""
 
+CHECKED_IDS_OF_RESTORES = 12
+"""A volume that is made from a backup can't have the ID "." or "..", like any other volume."""
+MAIN_VOLUMES = 12
+"""Each disk belongs to one of its volumes, and passes to another namespace if it is given up (lifecycle/lives.py)."""
+OWN_PASSWORDS = 12
+"""A namespace that leaves a shared backup target for a new target gets a new password."""
+RIGHTS_FOR_BACKUP_SCHEDULES = 12
+"""A volume's schedule of backups prunes backups, so setting it needs the same rights as deleting them."""
 FAILURES_IN_HISTORY = 12
 """A volume's history says when its host, its service or its backup has failed (history/failures.py)."""
 SIZES_FIT_CSI = 12

@@ -14,6 +14,7 @@ from volstore.core.lifecycle import lives
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volume_backups.rows import Repository, Saved, Target
 from volstore.core.volume_backups.settings import DAY
 from volstore.core.volumes.rows import Volume
@@ -82,11 +83,12 @@ def present_repository(state: State, volume: Volume) -> Repository | None:
 
 def volume_of(state: State, repository: Repository) -> Volume | None:
     """The registered volume to which the repository belongs."""
-    first = state.first_on_disk(*repository.disk[:2]) if repository.disk is not None else None
-    if first is None or life_of(state, first) != repository.disk:
+    main = lives.main_volume(state, *repository.disk[:2]) if repository.disk is not None else None
+    if main is None or life_of(state, main) != repository.disk:
         return None
-    sharing = (first, *state.sharing_disk(first, state.volume_count()))
-    own = [volume for volume in sharing if volume.namespace == repository.namespace]
+    if state.has(levels.MAIN_VOLUMES):
+        return main if main.namespace == repository.namespace else None
+    own = state.on_disk_in(main.plugin_id, main.external_id, repository.namespace)
     return min(own, key=lambda volume: volume.id != repository.volume_id, default=None)
 
 

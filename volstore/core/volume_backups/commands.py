@@ -14,13 +14,14 @@ from volstore.core.classes.rows import Schedule
 from volstore.core.commands import Command, Declaration, in_namespace, management_only
 from volstore.core.facts.values import advice, protection_refusal
 from volstore.core.history.changes import BACKUP_NAME, REQUEST
-from volstore.core.lifecycle import deleting, guards, operations, placement, snapshots
+from volstore.core.lifecycle import deleting, disk_rights, guards, operations, placement, snapshots
 from volstore.core.lifecycle.lives import may_change_disk, may_write
 from volstore.core.lifecycle.rows import QUEUED, SECOND, JobOperation, VolumeOperation
 from volstore.core.quota import namespace_full
-from volstore.core.rules import Refusal, Result, id_refusal, operations_begun, quoted, short
+from volstore.core.rules import Refusal, Result, dots_refusal, id_refusal, operations_begun, quoted, short
 from volstore.core.schedules.rows import OFF
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volume_backups import (
     catalogue,
     jobs,
@@ -209,6 +210,7 @@ def _back_up(state: State, command: BackUpVolume) -> Refusal | Result | None:
     volume = state.volume(command.namespace, command.id)
     if volume is None:
         return _not_found(command.id)
+    volume = saving.name_to_read(state, volume)
     for job in saving.saving(state, volume.namespace, volume.id):
         if job.state == QUEUED:
             operations.requeue(state, replace(job, scheduled=False))
@@ -243,6 +245,13 @@ def _upkeep_refusal(state: State, command: AboutBackups, found: dict[str, set[st
     return jobs.no_node_refusal(state, job) or operations.crowd_refusal(state, command.namespace, len(found))
 
 
+def _protection_refusal(state: State, volumes: list[Volume]) -> Refusal | None:
+    """All names of a disk in one namespace have the same backups, so the protection of any of them counts."""
+    if state.has(levels.MAIN_VOLUMES):
+        volumes = [name for one in volumes for name in state.on_disk_in(one.plugin_id, one.external_id, one.namespace)]
+    return next(filter(None, (protection_refusal(state, volume) for volume in volumes)), None)
+
+
 def _delete(state: State, command: DeleteBackups) -> Refusal | Result | None:
     if refusal := catalogue.target_refusal(state, command.namespace):
         return refusal
@@ -260,7 +269,7 @@ def _delete(state: State, command: DeleteBackups) -> Refusal | Result | None:
             found = {id: ids for id, ids in found.items() if rows[id].damage}
         elif command.only_earlier:
             found = {id: ids for id, ids in found.items() if id not in volumes}
-        elif refusal := next(filter(None, (protection_refusal(state, volume) for volume in volumes.values())), None):
+        elif refusal := _protection_refusal(state, list(volumes.values())):
             return refusal
     if refusal := _upkeep_refusal(state, command, found):
         return refusal
@@ -344,7 +353,8 @@ def _restore_job(command: AboutBackups, create: VolumeOperation, **parameters: s
 
 
 def _create(state: State, command: CreateFromBackup) -> Refusal | Result | None:
-    if fault := id_refusal("volume", command.id):
+    dots = dots_refusal(command.id) if state.has(levels.CHECKED_IDS_OF_RESTORES) else None
+    if fault := id_refusal("volume", command.id) or dots:
         return Refusal(400, fault)
     listed = _restorable(state, command)
     if isinstance(listed, Refusal):
@@ -422,6 +432,13 @@ def _may_change(state: State, rights: Rights, command: AboutBackups) -> bool:
     return may_change_disk(state, rights, command.namespace, command.id)
 
 
+def _may_back_up(state: State, rights: Rights, command: AboutBackups) -> bool:
+    """A backup only reads the disk, so the owner needs nobody's consent."""
+    volume = state.volume(command.namespace, command.id)
+    is_own = volume is not None and not disk_rights.other_owner(state, volume)
+    return _may_write(state, rights, command) if is_own else _may_change(state, rights, command)
+
+
 def _may_write(state: State, rights: Rights, command: AboutBackups) -> bool:
     """A namespace's backups have only the data of disks that it owns, so no other namespace has a say."""
     return may_write(rights, command.namespace)
@@ -458,7 +475,7 @@ def _declare(
     )
 
 
-_declare(BackUpVolume, _back_up, _may_change, _list_quota)
+_declare(BackUpVolume, _back_up, _may_back_up, _list_quota)
 _declare(YieldBackup, _yield, management_only)
 _declare(DeleteBackups, _delete, _may_write)
 _declare(CheckBackups, _check, _may_write)

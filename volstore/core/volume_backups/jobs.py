@@ -158,8 +158,10 @@ def declare(
     *,
     runs_on: NodeChoice = ANY_NODE,
     waits_for: Callable[[State, VolumeOperation], str] = other_job_in_the_way,
+    second_try: Callable[[State, VolumeOperation], VolumeOperation | None] = lambda state, job: None,
 ) -> None:
-    """Declare a kind of job whose node reports a `result`."""
+    """Declare a kind of job whose node reports a `result`. `second_try` may change a job that its node has refused,
+    which is then run again."""
     decode = msgspec.json.Decoder(result).decode
 
     def take(state: State, job: VolumeOperation, answer: CallResult) -> None:
@@ -176,6 +178,7 @@ def declare(
         runs_on=runs_on,
         waits_for=waits_for,
         succeeded=take,
+        elsewhere=second_try,
         doing=lambda job: doing,
         has_own_command=True,
         may_take_long=True,

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from volstore.core.lifecycle import lives
 from volstore.core.problem import NOTICE, Problem, declare, per_namespace
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, settings
@@ -36,6 +37,12 @@ IMPOSSIBLE = declare(
     "A volume can be used as a block device, and so gets no backups.",
     "Save the data by other means.",
 )
+KEPT_ELSEWHERE = declare(
+    "no-backup-kept-elsewhere",
+    NOTICE,
+    "A volume gets no backups, because another namespace keeps its disk.",
+    "If the disk has moved for good, give it up in that namespace: see `volstore volume bin forget --help`.",
+)
 LAST_INCONSISTENT = declare(
     "last-backup-inconsistent",
     NOTICE,
@@ -47,6 +54,7 @@ _LACKS = {
     NO_SCHEDULE: "no schedule for backups",
     NO_BACKUP: "no backup yet",
     IMPOSSIBLE: "no backup, because block devices can't be backed up",
+    KEPT_ELSEWHERE: "no backup, because another namespace still owns the data",
     LAST_INCONSISTENT: "an inconsistent last backup",
 }
 """Each of these follows "volume db1 has"."""
@@ -81,7 +89,8 @@ def _of_volumes(state: State, volumes: Iterable[Volume], backups: _LastBackups) 
     plugins = {plugin_id for node in nodes for plugin_id in node.node_plugins}
     found: dict[str, list[Key]] = {kind: [] for kind in _LACKS}
     for volume in volumes if plugins else ():
-        if volume.plugin_id in plugins and (kind := _risk(state, volume, backups)):
+        kind = _risk(state, volume, backups) if volume.plugin_id in plugins else ""
+        if kind and not lives.is_second_name(state, volume):
             found[kind].append((volume.namespace, volume.id))
     for kind, lack in _LACKS.items():
         yield from per_namespace(kind, found[kind], "{} has " + lack, "{} have " + lack)
@@ -95,6 +104,8 @@ def _risk(state: State, volume: Volume, backups: _LastBackups) -> str:
     if plan is None or not plan.every:
         if not settings.has_files(volume):
             return IMPOSSIBLE
+        if volume.external_id and lives.main_volume(state, volume.plugin_id, volume.external_id) is None:
+            return KEPT_ELSEWHERE
         return "" if settings.why_not_saved(state, volume) else NO_SCHEDULE
     last = backups.get((volume.namespace, catalogue.life_of(state, volume)))
     if last is None:

@@ -7,12 +7,13 @@ from msgspec.structs import replace
 from volstore.core.claims.holders import claims
 from volstore.core.claims.rows import Claim
 from volstore.core.history.changes import BACKUP_NAME
-from volstore.core.lifecycle import guards, operations
+from volstore.core.lifecycle import guards, lives, operations
 from volstore.core.lifecycle.kinds import NodeChoice
 from volstore.core.lifecycle.rows import ASSIGNED, DONE, FAILED, JobOperation, VolumeOperation
 from volstore.core.rules import Refusal, short
 from volstore.core.standbys import queue
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volume_backups import catalogue, jobs, settings, upkeep
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.backup_jobs import RESTORE, SAVE, Report
@@ -23,6 +24,15 @@ AFTER_YIELDING = 15
 
 def saving(state: State, namespace: str, volume_id: str) -> list[VolumeOperation]:
     return [job for job in state.lifecycle.unfinished_of(namespace, volume_id) if job.kind == SAVE]
+
+
+def name_to_read(state: State, volume: Volume) -> Volume:
+    """The name under which a backup reads the volume's disk. If the namespace writes the disk under another name, the
+    backup must share that mount, because a claim of its own could be refused as a second writer."""
+    if volume.write_claims or not state.has(levels.MAIN_VOLUMES):
+        return volume
+    near = (other for other in state.sharing_disk_in_use(volume) if other.namespace == volume.namespace)
+    return next((other for other in near if other.write_claims and settings.has_files(other)), volume)
 
 
 def _job(volume: Volume) -> JobOperation:
@@ -80,7 +90,7 @@ def _saved(state: State, job: VolumeOperation, report: Report) -> None:
     operations.end(state, replace(job, name=saved.name, snapshot_id=saved.id), DONE)
     is_for_a_move = any(other.partner == job.id for other in jobs.working_in(state, row, RESTORE))
     if not is_for_a_move:
-        upkeep.prune(state, row, settings.schedule_of(state, volume).keep)
+        upkeep.prune(state, row, settings.schedule_of(state, lives.main_name(state, volume)).keep)
 
 
 def unreleased(volume: Volume) -> list[Claim]:

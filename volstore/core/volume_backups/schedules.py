@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.rows import VolumeFacts
-from volstore.core.lifecycle import guards, operations, texts
+from volstore.core.lifecycle import guards, lives, operations, texts
 from volstore.core.lifecycle.rows import DONE, FAILED, QUEUED, SECOND, VolumeOperation
 from volstore.core.rules import short
 from volstore.core.state import State
@@ -122,18 +122,19 @@ def _save(state: State, due: Plan) -> None:
     volume = state.volume(due.namespace, due.volume_id)
     assert volume is not None, "a plan goes with its volume"
     later = replace(due, due=_next(state, due.every, due.at, min(due.every // 2, _EARLY)))
+    source = saving.name_to_read(state, volume)
     if settings.schedule_of(state, volume).every != due.every:
         plan(state, volume)
-    elif running := saving.saving(state, due.namespace, due.volume_id):
+    elif running := saving.saving(state, source.namespace, source.id):
         _store(state, later)
         _stop_those_without_node(state, running)
     elif _must_wait(state, due.namespace) or guards.use_refusal(state, volume):
         state.volume_backups.plans.put(replace(due, due=state.log_time + SOON))
-    elif refusal := saving.begin_refusal(state, volume):
+    elif refusal := saving.begin_refusal(state, source):
         _failed(state, later, refusal.text)
     else:
         _store(state, later)
-        saving.begin(state, volume, scheduled=True)
+        saving.begin(state, source, scheduled=True)
 
 
 def _failed(state: State, failed: Plan, why: str, *, scheduled: bool = True) -> None:
@@ -212,8 +213,16 @@ def _follow_revert(state: State, old: Volume, new: Volume) -> None:
         catalogue.store(state, replace(row, disk=catalogue.life_of(state, new), parent=""))
 
 
+def _plan_of(state: State, backup: VolumeOperation) -> Plan | None:
+    """A backup under a second name counts for the disk's main volume."""
+    volume = state.volume(backup.namespace, backup.volume_id)
+    main = volume and lives.main_name(state, volume)
+    id = main.id if main is not None and main.namespace == backup.namespace else backup.volume_id
+    return state.volume_backups.plan_of(backup.namespace, id)
+
+
 def _follow_end(state: State, begun: VolumeOperation, ended: VolumeOperation) -> None:
-    if ended.kind == SAVE and (row := state.volume_backups.plan_of(ended.namespace, ended.volume_id)) is not None:
+    if ended.kind == SAVE and (row := _plan_of(state, ended)) is not None:
         if ended.state == DONE:
             _store(state, replace(_good(state, row), error=""))
         elif ended.state == FAILED or (ended.scheduled and row.every):

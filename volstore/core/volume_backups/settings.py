@@ -6,10 +6,12 @@ from volstore.common.units import format_duration, parse_duration
 from volstore.core.classes.rows import Schedule, backup_pause_of
 from volstore.core.classes.use import class_of
 from volstore.core.facts.rows import facts_id
+from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.disk_rights import other_owner
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.schedules.rows import OFF
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.volume_facts import BACKUP_PAUSE, BACKUP_SCHEDULE, SCHEDULE_WORDS
 
@@ -18,6 +20,7 @@ NIGHTLY, AT_NIGHT = Schedule(DAY, 30 * DAY), 2 * 3600
 """A new target has this schedule, and its backups begin this many seconds after midnight."""
 MOST_KEPT = 1000
 _LONGEST_KEEP = 36500 * DAY
+_FOREIGN = "its disk belongs to another namespace"
 
 
 def schedule_fault(schedule: Schedule) -> str:
@@ -51,16 +54,19 @@ def own(state: State, volume: Volume, name: str) -> str:
 
 
 def schedule_of(state: State, volume: Volume) -> Schedule:
-    """The volume's own schedule, or else that of its namespace. It is OFF for a volume that can't be saved."""
+    """The volume's own schedule, or else that of its namespace. It is OFF for a volume that can't be saved, and for a
+    second name, whose schedule would otherwise prune the main volume's backups."""
     target = state.volume_backups.targets.get(volume.namespace)
-    if target is None or why_not_saved(state, volume):
+    if target is None or why_not_scheduled(state, volume):
         return OFF
     return schedule_of_words(own(state, volume, BACKUP_SCHEDULE.name)) or target.schedule
 
 
 def pause_of(state: State, volume: Volume) -> str:
     """The pause that the volume or its class allows: a duration, NEVER_PAUSE, or "" if nobody has decided."""
-    return own(state, volume, BACKUP_PAUSE.name) or backup_pause_of(class_of(state, volume))
+    main = lives.main_name(state, volume)
+    of_main = own(state, main, BACKUP_PAUSE.name) if main.namespace == volume.namespace else ""
+    return own(state, volume, BACKUP_PAUSE.name) or of_main or backup_pause_of(class_of(state, volume))
 
 
 def has_files(volume: Volume) -> bool:
@@ -77,4 +83,15 @@ def why_not_saved(state: State, volume: Volume) -> str:
         return "it can be used as a block device"
     if (volume.namespace, volume.id) in state.volume_backups.scratch.rows:
         return "it is the temporary volume of a restore"
-    return "its disk belongs to another namespace" if other_owner(state, volume) else ""
+    if not state.has(levels.MAIN_VOLUMES):
+        return _FOREIGN if other_owner(state, volume) else ""
+    if (main := lives.main_volume(state, volume.plugin_id, volume.external_id)) is None:
+        return f"{_FOREIGN}, which keeps the disk until somebody runs volstore volume bin forget there"
+    return _FOREIGN if main.namespace != volume.namespace else ""
+
+
+def why_not_scheduled(state: State, volume: Volume) -> str:
+    """Say why no schedule can save the volume, or return ""."""
+    if (why := why_not_saved(state, volume)) or not lives.is_second_name(state, volume):
+        return why
+    return f"it is a second name for the disk of volume {lives.main_name(state, volume).id}, whose schedule counts"

@@ -12,9 +12,11 @@ from volstore.core.lifecycle import operations
 from volstore.core.lifecycle.rows import DONE, FAILED, SECOND, JobOperation, VolumeOperation
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volume_backups import catalogue, jobs
 from volstore.core.volume_backups.rows import Repository, Target
 from volstore.protocol.backup_jobs import PASSWORD, SETUP, Catalogue, Found
+from volstore.protocol.backup_targets import OTHER_PASSWORD
 
 READ_AGAIN = 60 * SECOND
 """If the cluster has to read a target again and can't, it tries again after this pause."""
@@ -51,7 +53,9 @@ def begin(state: State, wanted: Target, *, new_password: str, is_new: bool) -> s
     same = [row for row in (old, *targets) if row is not None and row.address == address]
     # An earlier setup may be making the catalogue right now, so its password must not be lost.
     passwords = [row.secrets for row in same] + [job.secrets for job in earlier if job.parameters["address"] == address]
-    password = next((secrets[PASSWORD] for secrets in passwords), old.secrets[PASSWORD] if old else new_password)
+    leaves_others = old is not None and not same and state.has(levels.OWN_PASSWORDS) and _is_shared(state, old)
+    usual = new_password if old is None or leaves_others else old.secrets[PASSWORD]
+    password = next((secrets[PASSWORD] for secrets in passwords), usual)
     # New secrets replace all old ones, or nobody could get rid of an AWS_SESSION_TOKEN that has expired.
     keeps_secrets = old in same and not wanted.secrets.keys() - {PASSWORD}
     secrets = {PASSWORD: password} | (old.secrets if keeps_secrets and old is not None else {}) | wanted.secrets
@@ -64,11 +68,29 @@ def begin(state: State, wanted: Target, *, new_password: str, is_new: bool) -> s
         may_create="true" * (is_new or not (same or PASSWORD in wanted.secrets)),
         schedule=f"{wanted.schedule.every} {wanted.schedule.keep} {wanted.at}",
     )
+    if leaves_others and PASSWORD not in wanted.secrets:
+        job = replace(job, parameters=job.parameters | {"may_be_copy": "true"})
     if refusal := jobs.no_node_refusal(state, job):
         return refusal
     for other in earlier:
         jobs.stop(state, other, "another setup has taken its place")
     return jobs.begin(state, job)
+
+
+def _is_shared(state: State, target: Target) -> bool:
+    """Whether other namespaces are known to have the target's password."""
+    others = (row for row in state.volume_backups.targets if row.namespace != target.namespace)
+    return bool(target.other_namespaces) or any(row.secrets[PASSWORD] == target.secrets[PASSWORD] for row in others)
+
+
+def _as_copy(state: State, job: VolumeOperation) -> VolumeOperation | None:
+    """A target that doesn't open with a new password may be a copy of the former target. So try the former password,
+    but make nothing with it."""
+    old = state.volume_backups.targets.get(job.namespace)
+    if old is None or not job.parameters.get("may_be_copy") or OTHER_PASSWORD not in job.error:
+        return None
+    parameters = job.parameters | {"may_be_copy": "", "may_create": ""}
+    return replace(job, parameters=parameters, secrets=job.secrets | {PASSWORD: old.secrets[PASSWORD]})
 
 
 def _opened(state: State, job: VolumeOperation, page: Catalogue) -> Target:
@@ -148,7 +170,7 @@ def _read(state: State, job: VolumeOperation, page: Catalogue) -> None:
     operations.end(state, job, DONE)
 
 
-jobs.declare(SETUP, "reading the backup target", Catalogue, _read)
+jobs.declare(SETUP, "reading the backup target", Catalogue, _read, second_try=_as_copy)
 
 
 def must_be_read(state: State, target: Target) -> bool:

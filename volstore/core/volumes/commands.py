@@ -32,7 +32,7 @@ from volstore.core.kept.keeping import keep_deregistered
 from volstore.core.lifecycle import guards
 from volstore.core.nodes.rows import Plugin
 from volstore.core.quota import LEAST_REWRITTEN, any_grows, namespace_full, volume_cost
-from volstore.core.rules import Refusal, id_refusal, quoted, short
+from volstore.core.rules import Refusal, dots_refusal, id_refusal, quoted, short
 from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -46,7 +46,6 @@ RETAKEN = ("name", "clone_id", "snapshot_id", "parameters", "topologies", "reque
 """A register may change these fields only if the volume is unused and is given with top-level modes."""
 CLEARED = ("context", "parameters", "topologies")
 """Such a register clears these fields if they are given as empty."""
-_NO_IDS = (".", "..")
 UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 _identifying = attrgetter("name", "external_id", "clone_id", "snapshot_id", "plugin_id", "parameters")
 _Kind = tuple[str, tuple[volume_rows.Capability, ...], volume_rows.TopologyRequest | None, dict[str, str]]
@@ -178,11 +177,9 @@ def merge_form_refusal(volume: volume_rows.Volume, *, as_nomad: bool = False) ->
 
     `as_nomad` adds the checks that only today's Nomad makes, for the commands from before level 9.
     """
-    refusal = shape_refusal(volume, volume_rows.ACCESS_MODES_TODAY)
+    refusal = shape_refusal(volume, volume_rows.ACCESS_MODES_TODAY) or dots_refusal(volume.id)
     if refusal is not None:
         return refusal
-    if volume.id in _NO_IDS:
-        return f"validation: volume id {quoted(volume.id)} can't be read back: in a path it is a step, and no name"
     if as_nomad and volume.clone_id and volume.snapshot_id:
         return "validation: only one of snapshot_id and clone_id is allowed"
     checks_request = as_nomad or volume.requested_capabilities

@@ -370,6 +370,11 @@ class Disks:
         there = self._keys.get(plugin_id, NOTHING).get(external_id)
         return next(iter(there)) if isinstance(there, Ordered) else there
 
+    def in_namespace(self, plugin_id: str, external_id: str, namespace: str) -> list[Key]:
+        there = self._keys.get(plugin_id, NOTHING).get(external_id)
+        keys = there.starting((namespace, "")) if isinstance(there, Ordered) else filter(None, [there])
+        return list(takewhile(lambda key: key[0] == namespace, keys))
+
     def sharing(self, volume: Volume, most: int) -> list[Key]:
         """Return up to `most` other volumes on the disk of `volume`, in order. A disk may have 100,000 volumes."""
         there = self._keys.get(volume.plugin_id, NOTHING).get(volume.external_id)

@@ -161,6 +161,9 @@ class Volumes:
         key = self._index.disks.first(plugin_id, external_id)
         return None if key is None else self.table.rows[key]
 
+    def on_disk_in(self, plugin_id: str, external_id: str, namespace: str) -> list[Volume]:
+        return [self.table.rows[key] for key in self._index.disks.in_namespace(plugin_id, external_id, namespace)]
+
     def sharing_disk(self, volume: Volume, most: int) -> list[Volume]:
         """Other volumes on the same disk, by namespace and ID, at most `most`."""
         keys = self._index.disks.sharing(volume, most)

@@ -20,6 +20,7 @@ from volstore.node.backups.listing import Listing
 from volstore.node.backups.repository import Damaged, Repository
 from volstore.node.backups.restic import WRONG_PASSWORD, Restic, ResticFailed
 from volstore.protocol.backup_jobs import CATALOGUE, MOST_BACKUPS, PAGE, Catalogue, Folder, Found, Setup
+from volstore.protocol.backup_targets import OTHER_PASSWORD
 
 SETUP_SECONDS = 15.0
 """How long `setup` waits for the target's first answer. A user is waiting, and may have mistyped the address."""
@@ -140,7 +141,7 @@ class Target:
             raise self._damaged_catalogue(damage) from None
         except ResticFailed as error:
             if error.code == WRONG_PASSWORD:
-                raise WrongTarget(f"wrong password: {self.place} is a backup target that has another one") from None
+                raise WrongTarget(f"{OTHER_PASSWORD}: {self.place} is a backup target that has another one") from None
             raise
         if found is None:
             return None
