@@ -10,7 +10,7 @@ from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas.commands import OUTDATED, RecallPair, ReplaceCopy, UseCopy
-from volstore.core.replicas.demand import orders_for
+from volstore.core.replicas.demand import is_fenced, orders_for
 from volstore.protocol.replicas import ALONE, PARTED, TAKE_OVER
 
 
@@ -119,3 +119,30 @@ def test_a_pair_that_the_servers_cannot_have_made_is_refused(change):
     if change.keys() <= set(first.__struct_fields__):
         change = {"copies": (replace(first, **change), second)}
     assert "validation:" in refusal(machine, recall(machine, "b", replace(pair(lost), **change)))
+
+
+@pytest.mark.parametrize("order", ["ab", "ba"])
+@pytest.mark.parametrize(("owner", "ousted", "holders"), [("a", "", "a"), ("", "", "a"), ("b", "", ""), ("", "a", "")])
+def test_a_recall_takes_the_volume_only_from_a_host_that_has_lost_it(order, owner, ousted, holders):
+    machine = recovered(backup(held()))
+    old, ids = pair(machine), {copy.node_id: copy.id for copy in pair(machine).copies} | {"": ""}
+    newer = replace(old, epoch=machine.state.index + 1000, owner=ids[owner], ousted=ids[ousted], witness=ids["b"])
+    for node in order:
+        machine.done(recall(machine, node, newer if node == "b" else old))
+    assert pair(machine) == replace(newer, epoch=newer.epoch + 1, witness="")
+    assert "".join(machine.volume("v").write_claims) == holders
+
+
+def test_a_row_that_is_not_in_doubt_takes_no_recall():
+    machine = held()
+    assert "aren't in doubt" in refusal(machine, recall(machine, "b", replace(pair(machine), epoch=10**6, owner="")))
+
+
+def test_a_copy_that_seems_to_be_behind_is_not_replaced_while_the_row_is_in_doubt():
+    machine = recovered(backup(taken_over()[0]))
+    assert "hasn't said yet" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))
+
+
+def test_a_node_that_a_recovery_may_have_lost_does_not_count_as_off():
+    machine = held()
+    assert (is_fenced(machine.state, "lost"), is_fenced(recovered(backup(machine)).state, "lost")) == (True, False)

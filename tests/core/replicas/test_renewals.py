@@ -1,6 +1,7 @@
 """What an operator's replacement or choice of a copy does to the disk, its volumes and the copy that leaves."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.attachments.helpers import report
 from tests.core.failover import backup, restore
@@ -240,3 +241,49 @@ def test_a_choice_lapses_if_its_copy_is_not_whole_or_the_other_host_is_back(disk
     assert (pair(machine).chosen, retired(machine)) == ("", {})
     ask(machine, "a", LET_GO, DETACHED, RESYNC)
     assert shown(machine) == "b:unproven a:current"
+
+
+@pytest.mark.parametrize("how", ["choice", "replacement"])
+def test_the_host_of_a_copy_that_leaves_loses_its_claim(how):
+    machine = held(standby=False)
+    ask(machine, "a", LET_GO)
+    ask(machine, "b", PARTED)
+    sees(machine, "b", disk="UpToDate")
+    machine.done(use(machine, "b") if how == "choice" else ReplaceCopy(*DISK, "a", "c"))
+    assert (machine.volume("v").write_claims, pair(machine).blank, retired(machine)) == ({}, False, {"a": False})
+
+
+@pytest.mark.parametrize(("free", "disk"), [(GIB, "UpToDate"), (0, "Consistent"), (0, "Diskless")])
+def test_an_old_copy_stays_if_there_is_room_or_the_source_is_not_up_to_date(free, disk):
+    machine = parted()
+    machine.done(ReportPool("p", "b", 4 * GIB, free))
+    machine.done(use(machine, "a"))
+    sees(machine, "a", disk=disk)
+    ask(machine, "a", RESYNC)
+    assert retired(machine) == {"b": False}
+
+
+def test_an_old_copy_that_was_due_to_be_erased_stays_after_a_recovery():
+    machine = hosts()
+    create(machine, on="a,b")
+    machine.done(ReplaceCopy(*DISK, "b"))
+    for command in (NoteRecovery(), ConfirmNodes(), PauseFailover(False)):
+        machine.done(command)
+        assert retired(machine) == {"a": False, "b": False}, "the disk may not be blank any more"
+
+
+def test_a_retired_copy_that_a_recall_brings_back_is_not_erased():
+    machine = parted()
+    before = pair(machine)
+    machine.done(ReplaceCopy(*DISK, "b", "c"))
+    stored = replace(before, epoch=pair(machine).epoch + 1)
+    machine.done(RecallPair(*DISK, "a", machine.done(NoteRecovery()).index, stored))
+    assert retired(machine) == {"c": False}
+
+
+def test_a_choice_waits_during_a_further_recovery():
+    machine = chosen_before_it_has_started()
+    before = pair(machine)
+    machine.done(NoteRecovery())
+    sees(machine, "b", disk="Consistent")
+    assert pair(machine) == before

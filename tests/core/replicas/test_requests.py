@@ -169,3 +169,30 @@ def test_an_older_copy_is_used_only_in_the_epoch_that_was_shown_and_after_a_fenc
     assert new.id not in [copy.id for copy in before.copies]
     ask(machine, "b", TAKE_OVER, RESYNC)
     assert pair(machine).chosen == ""
+
+
+@pytest.mark.parametrize("offset", [-1, 1])
+def test_a_request_or_a_choice_needs_the_present_epoch(offset):
+    machine = held()
+    for command in (request(machine, "a", ALONE), UseCopy(*DISK, "b", 0)):
+        assert machine.do(replace(command, epoch=pair(machine).epoch + offset)).status == OUTDATED
+
+
+def test_a_grant_names_the_epoch_that_it_began():
+    machine = held()
+    before = pair(machine).epoch
+    assert before < int(machine.done(request(machine, "a", ALONE)).text) == pair(machine).epoch
+
+
+def test_a_fenced_node_takes_nothing_over():
+    machine = replicated()
+    machine.done(SetNodeStatus("a", "down"))
+    machine.done(FenceNode("b", True, force=True))
+    assert "isn't due" in refusal(machine, request(machine, "b", TAKE_OVER))
+
+
+@pytest.mark.parametrize("name", [LET_GO, DETACHED, IN_STEP])
+def test_the_requests_of_a_standby_take_nothing_from_the_holder(name):
+    machine = held()
+    ask(machine, "b", name)
+    assert (list(machine.volume("v").write_claims), wanted(machine)) == (["a"], "a")

@@ -1,0 +1,58 @@
+"""Which report of a node ends a released claim, and which shows that a revoked disk is gone."""
+
+import pytest
+
+from tests.core.attachments.helpers import fleet, release, report, take
+from volstore.core.attachments.commands import FenceNode, ReportAttachments
+from volstore.core.attachments.reports import says_nothing_new
+from volstore.core.attachments.rows import AttachmentsReport, TargetState, UnexpectedMount, VolumeState
+
+
+def mounted():
+    machine = fleet(attaches=False)
+    take(machine, "a1")
+    report(machine, "n1", "a1", staged=True)
+    return machine
+
+
+def with_target(state):
+    return (VolumeState("p", "ext-v", False, (TargetState("a1", state),)),)
+
+
+@pytest.mark.parametrize("how", ["release", "fence"])
+@pytest.mark.parametrize(
+    ("work", "volumes", "is_gone"),
+    [
+        (0, (), True),
+        (-1, (), False),
+        (2, (), False),
+        (0, with_target("waiting"), True),
+        *((0, with_target(state), False) for state in ("publishing", "published", "unpublishing")),
+    ],
+)
+def test_a_mount_is_gone_only_if_a_node_that_has_read_the_order_lacks_it(how, work, volumes, is_gone):
+    machine = mounted()
+    if how == "release":
+        release(machine, "a1")
+    else:
+        machine.done(FenceNode("n1", True, force=True))
+    machine.done(ReportAttachments("n1", "boot", machine.state.index + work, volumes))
+    assert bool(machine.volume("v").in_use or machine.state.attachments.host("n1").revoked) != is_gone
+
+
+def test_a_revoked_disk_is_not_gone_while_it_has_an_unexpected_mount():
+    machine = mounted()
+    machine.done(FenceNode("n1", True, force=True))
+    machine.done(ReportAttachments("n1", "boot", machine.state.index, (), (UnexpectedMount("/mnt", "p", "ext-v", ""),)))
+    assert machine.do(FenceNode("n1", False)).status == 409
+
+
+def test_a_report_skips_the_log_only_if_it_changes_nothing():
+    state, same = mounted().state, VolumeState("p", "ext-v", True, (TargetState("a1", "published"),))
+    for boot, volumes, skips in (
+        ("boot", (same,), True),
+        ("next", (same,), False),
+        ("boot", (), False),
+        ("boot", (same, VolumeState("p", "unlisted", True, ())), False),
+    ):
+        assert says_nothing_new(state, AttachmentsReport("n1", boot, state.index, volumes)) == skips
