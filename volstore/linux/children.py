@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from functools import lru_cache, partial
 from typing import Any, BinaryIO, TypeVar
 
-from volstore.linux import syscalls
+from volstore.linux import proc_stat, syscalls
 
 T = TypeVar("T")
 
@@ -110,7 +110,9 @@ async def in_child(
 
 
 def _must_not_be_stuck(about: str) -> None:
-    if about and about in _stuck.values():
+    # The kernel is asked too, because a child may have ended without the event loop having collected it.
+    earlier = [pid for pid, its in _stuck.items() if about and its == about]
+    if any((life := proc_stat.life_of(pid)) is not None and not life.ended for pid in earlier):
         raise TookTooLong(errno.ETIMEDOUT, "the kernel hasn't answered an earlier call yet")
 
 

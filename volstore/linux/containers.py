@@ -196,8 +196,9 @@ def _sources(pid: int) -> list[str]:
 
 def _mounts(container: Running) -> list[Mount]:
     for _, pid in container.members:
-        with contextlib.suppress(OSError):  # The process has ended meanwhile.
-            return list(mountinfo.parse(Path(f"/proc/{pid}/mountinfo").read_bytes()))
+        for thread in proc_stat.thread_ids(Path(f"/proc/{pid}")):
+            with contextlib.suppress(OSError):  # The thread has ended.
+                return list(mountinfo.parse(Path(f"/proc/{thread}/mountinfo").read_bytes()))
     return []
 
 

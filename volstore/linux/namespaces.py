@@ -8,26 +8,31 @@ searches /proc for whatever holds them.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import os
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import pairwise
 from operator import itemgetter
 from pathlib import Path
+from typing import NamedTuple
 
-from volstore.linux import mountinfo, proc_stat, processes, syscalls
+from volstore.linux import mountinfo, open_files, proc_stat, processes, syscalls
 from volstore.linux.children import ask_child
 from volstore.linux.mountinfo import Mount
 
 _GONE = (errno.ENOENT, errno.ESRCH)
+_PROCESSES_AT_ONCE = 64
 _Enter = Callable[[], None]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Namespace:
     """A mount namespace. `number` is its inode number, and `table` is the content of its mountinfo.
 
+    `processes` are those that have a thread in the namespace, so a process may be in several namespaces.
     `enter` moves the calling process into the namespace, where the table's paths are valid. Call it only in a child.
     """
 
@@ -35,8 +40,8 @@ class Namespace:
     processes: list[Path]
     table: bytes
     enter: _Enter
-    _parsed: dict[str, list[Mount]] = field(default_factory=dict, compare=False)
-    _ids: dict[str, frozenset[int]] = field(default_factory=dict, compare=False)
+    _parsed: dict[str, list[Mount]] = field(default_factory=dict)
+    _ids: dict[str, frozenset[int]] = field(default_factory=dict)
 
     @property
     def is_home(self) -> bool:
@@ -46,7 +51,7 @@ class Namespace:
     def name(self) -> str:
         if self.processes:
             return f"the mount namespace of process {self.processes[0].name}"
-        return f"mount namespace {self.number}, which a file, a descriptor or a thread holds (see findmnt -t nsfs)"
+        return f"mount namespace {self.number}, which a file or a descriptor holds (see findmnt -t nsfs)"
 
     def lines(self, word: str) -> list[bytes]:
         """Return the table's lines that have `word` as a field, such as a device number or a type of file system."""
@@ -65,10 +70,24 @@ class Namespace:
             self._ids[device] = frozenset(mount.id for mount in self.mounts(device))
         return self._ids[device]
 
+    def own(self, files: Iterable[open_files.OpenFile]) -> list[open_files.OpenFile]:
+        """Return those of the files that the namespace's processes have open."""
+        pids = {int(process.name) for process in self.processes}
+        return [file for file in files if file.pid in pids]
+
     def unmount(self, point: str) -> None:
         """Remove a mount in this namespace. Call this only in a child, because the process stays in the namespace."""
         self.enter()
         syscalls.unmount(point)
+
+
+class _Inhabitant(NamedTuple):
+    """A thread in a namespace. A thread sees only the mounts below its root directory, so the thread with the lowest
+    `rank` sees the most: that of this process, or else the one with the shortest root path."""
+
+    rank: int
+    process: Path
+    thread: int
 
 
 async def every() -> AsyncIterator[Namespace]:
@@ -93,16 +112,16 @@ async def _search() -> tuple[list[Namespace], OSError | None]:
 
 
 async def _each() -> AsyncIterator[Namespace]:
-    inhabited, seen = _inhabited()
     try:
         listed = [os.fstat(descriptor).st_ino for descriptor in syscalls.mount_namespaces()]
     except OSError:  # This kernel can't list the namespaces, or doesn't let this process do so.
         listed = None
     ways: list[tuple[int, _Enter]]
     ways = await _held() if listed is None else [(number, partial(_enter_listed, number)) for number in listed]
+    inhabited, seen = await _inhabited()
     for number, some in inhabited.items():
         await asyncio.sleep(0)
-        if (found := _through_a_process(number, some)) is not None:
+        if (found := _through_a_thread(number, some)) is not None:
             seen.add(number)
             ways.extend(_bound_in(found) if listed is None else ())
             yield found
@@ -114,38 +133,46 @@ async def _each() -> AsyncIterator[Namespace]:
             yield found
 
 
-def _inhabited() -> tuple[dict[int, list[Path]], set[int]]:
-    """Return the processes of each namespace, and the numbers of the namespaces that have kernel threads.
-
-    A process sees only the mounts below its root directory. So each list begins with the process that sees the most:
-    this process itself, or else the process with the shortest root path.
-    """
-    found: dict[int, list[tuple[int, Path]]] = {}
-    own, kernels = str(os.getpid()), set()
-    for process in processes.every():
-        # A kernel thread has no program, but neither has a process that is exiting. Only a flag tells them apart.
-        root = processes.link(f"{process}/exe") and processes.link(f"{process}/root")
-        namespace = processes.link(f"{process}/ns/mnt")
-        if namespace and root:
-            found.setdefault(_number(namespace), []).append((0 if process.name == own else len(root), process))
-        elif namespace and _number(namespace) not in kernels and proc_stat.is_kernel_thread(process):
-            kernels.add(_number(namespace))
-    return {
-        number: [process for _, process in sorted(some, key=itemgetter(0))] for number, some in found.items()
-    }, kernels
+async def _inhabited() -> tuple[dict[int, list[_Inhabitant]], set[int]]:
+    """Return the threads of each namespace, and the numbers of the namespaces that have kernel threads."""
+    found: dict[int, list[_Inhabitant]] = {}
+    own, kernels = os.getpid(), set()
+    for count, process in enumerate(processes.every(), 1):
+        if count % _PROCESSES_AT_ONCE == 0:
+            await asyncio.sleep(0)
+        try:
+            threads = proc_stat.thread_ids(process)
+        except PermissionError:  # The process's namespace is hidden from this user too.
+            continue
+        last = number = rank = 0
+        for thread in threads:
+            # Threads that share their directories are in the same namespace.
+            if not (last and syscalls.share_directories(last, thread)):
+                # A kernel thread has no program, but neither has a thread that is exiting. A flag tells them apart.
+                root = processes.link(f"/proc/{thread}/exe") and processes.link(f"/proc/{thread}/root")
+                namespace = processes.link(f"/proc/{thread}/ns/mnt")
+                if not (namespace and root):
+                    if namespace and _number(namespace) not in kernels and proc_stat.is_kernel_thread(process):
+                        kernels.add(_number(namespace))
+                    continue
+                last, number, rank = thread, _number(namespace), 0 if thread == own else len(root)
+            found.setdefault(number, []).append(_Inhabitant(rank, process, thread))
+    return {number: sorted(some, key=itemgetter(0)) for number, some in found.items()}, kernels
 
 
 def _number(name: str) -> int:
     return int(name.removeprefix("mnt:[").removesuffix("]"))
 
 
-def _through_a_process(number: int, some: list[Path]) -> Namespace | None:
-    for process in some:
+def _through_a_thread(number: int, some: list[_Inhabitant]) -> Namespace | None:
+    for thread in (Path(f"/proc/{each.thread}") for each in some):
         try:
-            table = (process / "mountinfo").read_bytes()
-        except OSError:  # The process has ended meanwhile.
+            table = (thread / "mountinfo").read_bytes()
+        except OSError:  # The thread has ended meanwhile.
             continue
-        return Namespace(number, some, table, partial(_enter_as, process))
+        if processes.link(f"{thread}/ns/mnt") == f"mnt:[{number}]":  # An engine's thread may only have been visiting.
+            inside = list(dict.fromkeys(each.process for each in some))
+            return Namespace(number, inside, table, partial(_enter_as, thread))
     return None
 
 
@@ -167,16 +194,18 @@ async def _visited(number: int, enter: _Enter) -> Namespace | None:
 
 
 async def _held() -> list[tuple[int, _Enter]]:
-    """Find the namespaces that a thread is in, or that an open descriptor refers to, each with a way to enter it."""
+    """Find the namespaces that an open descriptor refers to, each with a way to enter it. This is asked every few
+    seconds, so it reads only the descriptors, which costs a fraction of `open_files.search`."""
     nsfs = syscalls.file_facts("/proc/self/ns/mnt")
     ways: list[tuple[int, _Enter]] = []
     for process in processes.every():
         await asyncio.sleep(0)
-        threads = [f"{thread}/ns/mnt" for thread in processes.entries(process, "task")]
-        for link in (*threads, *processes.entries(process, "fd")):
-            found = syscalls.file_facts(link) if processes.link(link).startswith(("/", "mnt:")) else None
-            if found is not None and nsfs is not None and found.device == nsfs.device:
-                ways.append((found.inode, partial(_enter_file, link, found.inode)))
+        with contextlib.suppress(PermissionError):  # The process is hidden from this user.
+            for last, thread in pairwise([0, *proc_stat.thread_ids(process)]):
+                for link in open_files.descriptors(thread, last):
+                    found = syscalls.file_facts(link) if processes.link(link).startswith(("/", "mnt:")) else None
+                    if found is not None and nsfs is not None and found.device == nsfs.device:
+                        ways.append((found.inode, partial(_enter_file, link, found.inode)))
     return ways
 
 
@@ -190,9 +219,9 @@ def _bound_in(outer: Namespace) -> Iterator[tuple[int, _Enter]]:
 # The functions below change the namespace of their process, so they run only in a child.
 
 
-def _enter_as(process: Path) -> None:
-    root = os.open(process / "root", os.O_RDONLY)
-    syscalls.enter(os.open(process / "ns/mnt", os.O_RDONLY))
+def _enter_as(thread: Path) -> None:
+    root = os.open(thread / "root", os.O_RDONLY)
+    syscalls.enter(os.open(thread / "ns/mnt", os.O_RDONLY))
     os.fchdir(root)
     os.chroot(".")
 

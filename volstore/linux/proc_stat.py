@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-_STATE, _PARENT, _FLAGS, _START_TIME, _PENDING = 0, 1, 6, 19, 28
+_STATE, _PARENT, _FLAGS, _THREADS, _START_TIME, _PENDING = 0, 1, 6, 17, 19, 28
 """The positions of the fields, counted from the first field after the process's name. proc(5) lists them."""
 _PF_EXITING, _PF_KTHREAD = 0x4, 0x200000
 _KILLED = 1 << (signal.SIGKILL - 1)
@@ -21,7 +21,18 @@ class Life(NamedTuple):
     started: int
     """When the process started, in clock ticks since the boot."""
     ended: bool
-    """Whether the process has exited, and its parent hasn't collected it yet."""
+    """Whether all threads have exited, and the parent hasn't collected the process yet."""
+
+
+class Thread(NamedTuple):
+    id: int
+    name: str
+    started: int
+    is_of_kernel: bool
+    lives: bool
+    """Whether the thread may still run its program. After SIGKILL it never does, however long it waits in the
+    kernel."""
+    waits_for_storage: bool
 
 
 def parse_life(stat: bytes) -> Life:
@@ -29,7 +40,8 @@ def parse_life(stat: bytes) -> Life:
     fields = _fields(stat)
     if len(fields) <= _START_TIME:
         raise ValueError("a process's status is incomplete")
-    return Life(int(fields[_START_TIME]), fields[_STATE] in (b"Z", b"X"))
+    # The state is that of the first thread, which may end long before the others.
+    return Life(int(fields[_START_TIME]), fields[_STATE] in (b"Z", b"X") and int(fields[_THREADS]) <= 1)
 
 
 def life_of(pid: int) -> Life | None:
@@ -51,33 +63,41 @@ def is_kernel_thread(process: Path) -> bool:
 
 
 def living_threads(process: Path) -> list[Path]:
-    """Return the directories of those threads of a process that may still run its program. A thread that has got
-    SIGKILL never does, however long it waits in the kernel. Raises OSError."""
-    return [
-        Path("/proc", thread)
-        for thread, fields in _threads(process)
-        if not int(fields[_FLAGS]) & (_PF_EXITING | _PF_KTHREAD) and not int(fields[_PENDING]) & _KILLED
-    ]
+    """Return the directories of those threads of a process that may still run its program. Raises OSError."""
+    return [Path(f"/proc/{thread.id}") for thread in _threads(process) if thread.lives]
 
 
 def waits_for_storage(process: Path) -> bool:
     """Return whether any thread of a program is in an uninterruptible wait. Raises OSError."""
-    return any(fields[_STATE] == b"D" and not int(fields[_FLAGS]) & _PF_KTHREAD for _, fields in _threads(process))
+    return any(thread.waits_for_storage for thread in _threads(process))
 
 
-def _threads(process: Path) -> Iterator[tuple[str, list[bytes]]]:
-    """Yield the ID and the status of each thread. A search reads thousands of these, and pathlib is slow."""
+def thread_ids(process: Path) -> list[int]:
+    """Return the IDs of a process's threads. Each has a directory /proc/ID, which /proc doesn't list. Raises
+    OSError."""
     try:
-        threads = os.listdir(f"{process}/task")  # noqa: PTH208
+        return list(map(int, os.listdir(f"{process}/task")))  # noqa: PTH208
     except (FileNotFoundError, ProcessLookupError):
-        return
-    for thread in threads:
-        try:
-            with open(f"{process}/task/{thread}/stat", "rb", buffering=0) as file:  # noqa: PTH123
-                stat = file.read(4096)
-        except (FileNotFoundError, ProcessLookupError):
-            continue
-        yield thread, _fields(stat)
+        return []
+
+
+def thread_of(process: Path, id: int) -> Thread | None:
+    """Read a thread's status. Returns None if the thread is gone. Raises OSError."""
+    try:
+        # A search reads thousands of these files, and pathlib is slow.
+        with open(f"{process}/task/{id}/stat", "rb", buffering=0) as file:  # noqa: PTH123
+            stat = file.read(4096)
+    except (FileNotFoundError, ProcessLookupError):
+        return None
+    name, fields = stat[stat.index(b"(") + 1 : stat.rindex(b")")].decode(errors="replace"), _fields(stat)
+    flags = int(fields[_FLAGS])
+    of_kernel = bool(flags & _PF_KTHREAD)
+    lives = not (of_kernel or flags & _PF_EXITING or int(fields[_PENDING]) & _KILLED)
+    return Thread(id, name, int(fields[_START_TIME]), of_kernel, lives, fields[_STATE] == b"D" and not of_kernel)
+
+
+def _threads(process: Path) -> Iterator[Thread]:
+    return filter(None, (thread_of(process, id) for id in thread_ids(process)))
 
 
 def _number(process: Path, position: int) -> int:

@@ -38,10 +38,11 @@ _NS_GET_NSTYPE: Final = 0xB703
 _NS_MNT_GET_NEXT: Final = 0x8010B70B
 _NS_MNT_GET_PREV: Final = 0x8010B70C
 _PROCMAP_QUERY: Final = 0xC0686611
-_NEXT_SHARED_WRITABLE: Final = 0x1A
+_NEXT_SHARED: Final = 0x18
 _MAPPING: Final = struct.Struct("=5Q64x")
 _KCMP: Final = {"x86_64": 312, "aarch64": 272}.get(os.uname().machine) if struct.calcsize("P") == 8 else None
 _KCMP_FILES: Final = 2
+_KCMP_FS: Final = 3
 _AT_FDCWD: Final = -100
 _AT_EMPTY_PATH: Final = 0x1000
 _AT_STATX_DONT_SYNC: Final = 0x4000
@@ -159,12 +160,12 @@ def mount_namespaces() -> Iterator[int]:
             os.close(present)
 
 
-def shared_writable_ranges(maps: int) -> list[tuple[int, int]]:
-    """Return the start and end addresses of a process's shared, writable mappings. `maps` is a descriptor of its
+def shared_ranges(maps: int) -> list[tuple[int, int]]:
+    """Return the start and end addresses of a process's shared mappings. `maps` is a descriptor of its
     /proc/PID/maps. Raises OSError before Linux 6.11."""
     found: list[tuple[int, int]] = []
     while True:
-        query = _MAPPING.pack(_MAPPING.size, _NEXT_SHARED_WRITABLE, found[-1][1] if found else 0, 0, 0)
+        query = _MAPPING.pack(_MAPPING.size, _NEXT_SHARED, found[-1][1] if found else 0, 0, 0)
         try:
             found.append(_MAPPING.unpack(fcntl.ioctl(maps, _PROCMAP_QUERY, query))[3:])
         except FileNotFoundError:  # There is no further such mapping.
@@ -174,6 +175,11 @@ def shared_writable_ranges(maps: int) -> list[tuple[int, int]]:
 def share_files(thread: int, other: int) -> bool:
     """Return whether two threads certainly have the same table of open files. Not every kernel can tell."""
     return _KCMP is not None and _libc.syscall(_KCMP, thread, other, _KCMP_FILES, 0, 0) == 0
+
+
+def share_directories(thread: int, other: int) -> bool:
+    """Return whether two threads certainly have the same working and root directories. Not every kernel can tell."""
+    return _KCMP is not None and _libc.syscall(_KCMP, thread, other, _KCMP_FS, 0, 0) == 0
 
 
 def memory_file() -> int:

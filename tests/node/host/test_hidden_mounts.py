@@ -77,7 +77,8 @@ def test_a_bind_in_a_namespace_without_a_process_holds_the_volume(world: World, 
         number = Path(way).stat().st_ino
         assert f"also mounted at {inside}, for " in refusal(world)
         # While another test's agent looks into the namespace, its process is named instead.
-        until(lambda: f"{inside}, for mount namespace {number}" in world.error(), world.error)
+        named = f"[{Path(way).parts[2]}]" if holder == "thread" else f"{inside}, for mount namespace {number}"
+        until(lambda: named in world.error(), world.error)
         with mock.patch.object(syscalls, "mount_namespaces", side_effect=OSError(errno.ENOTTY, "an older kernel")):
             assert asyncio.run(found()) == [number]
     goes(world)

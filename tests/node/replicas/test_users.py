@@ -6,6 +6,8 @@ import asyncio
 import contextlib
 import errno
 import os
+import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -18,9 +20,11 @@ import pytest
 
 from tests.csi.agent_process import FileReports
 from tests.csi.world import PLUGIN, attachment, claim, needs_root, until
+from tests.linux import threaded
 from tests.node.host.helpers import disk, frozen, write_note
 from tests.node.reconcile.helpers import MAPS
-from volstore.linux import block_devices, cgroups, namespaces, proc_stat, processes, syscalls
+from volstore.linux import block_devices, cgroups, namespaces, open_files, proc_stat, processes, syscalls
+from volstore.node.holds import hold_stop
 from volstore.node.host.host import Host
 from volstore.node.plugins.plugins import Plugins
 from volstore.node.reconcile.paths import VolumeKey
@@ -33,16 +37,6 @@ from volstore.protocol.work import Work
 
 pytestmark = [needs_root, pytest.mark.slow]
 
-IN_A_THREAD = """
-import ctypes, sys, threading
-def use():
-    assert ctypes.CDLL(None).unshare(0x400) == 0  # The thread gets its own table of files.
-    with open(sys.argv[1]):
-        print(flush=True)
-        sys.stdin.read()
-threading.Thread(target=use).start()
-"""
-WITHOUT_FIRST_THREAD = IN_A_THREAD + "ctypes.CDLL(None).pthread_exit(0)"
 LOCKS_ITS_MEMORY = """
 import ctypes, mmap, os, sys, threading, time
 mapped = mmap.mmap(os.open(sys.argv[1], os.O_RDWR), 0)
@@ -153,10 +147,36 @@ async def test_a_process_with_anything_open_is_killed(lab, script):
     await lab.kills(lab.shell(script.format(path=lab.path, device=lab.device)))
 
 
-@pytest.mark.parametrize("program", [MAPS, IN_A_THREAD, WITHOUT_FIRST_THREAD], ids=["map", "thread", "last thread"])
-async def test_a_user_whose_list_of_files_shows_nothing_is_killed(lab, program):
+@pytest.mark.parametrize("flags", ["MAP_SHARED", "MAP_PRIVATE"])
+async def test_a_user_that_has_only_a_mapping_is_killed(lab, flags):
     await lab.mount()
-    await lab.kills(lab.start(sys.executable, "-c", program, lab.path / "data"))
+    await lab.kills(lab.start(sys.executable, "-c", MAPS.replace(", 0)", f", 0, mmap.{flags})"), lab.path / "data"))
+
+
+@pytest.mark.parametrize("way", threaded.WAYS)
+async def test_a_user_in_any_thread_is_found_for_a_pause_and_is_killed(lab, way):
+    await lab.mount()
+    user = lab.start(*threaded.writer(way, lab.path / "data"))
+    binds = {str(lab.path): lab.reconciler.table().at(str(lab.path))[0].origin}
+    assert [each.pid for each in await hold_stop.working_in(binds)] == [user.pid]
+    await lab.kills(user)
+
+
+async def test_an_idle_container_whose_first_thread_has_ended_is_killed(lab, tmp_path):
+    await lab.mount()
+    idle = shlex.join(threaded.writer("first thread ended", os.devnull))
+    await lab.kills(lab.container(f"mount --bind {lab.path} {tmp_path}; exec {idle}"))
+
+
+@pytest.mark.parametrize(("opening", "use"), [("<", IDLE), ("<>", Use(kernel=True, mounted=True))])
+async def test_the_daemon_of_lvm_is_spared(lab, tmp_path, opening, use):
+    await lab.mount(block=True)
+    daemon = lab.start(
+        shutil.copy("/bin/sh", tmp_path / "dmeventd"), "-ec", f"exec 3{opening} {lab.device}; echo; read x"
+    )
+    await lab.users.kill(lab.device)
+    assert await lab.users.look(lab.device) == use
+    assert daemon.poll() is None
 
 
 async def test_a_user_of_a_lazily_unmounted_path_is_killed(lab):
@@ -221,7 +241,10 @@ async def test_a_process_whose_memory_is_locked_hangs_no_search(lab):
     with frozen(lab.path):
         user.stdin.write(b"\n")
         until(lambda: processes.is_memory_locked(Path(f"/proc/{user.pid}")), "its memory is locked", 20)
-        assert (await processes.open_files()).within(str(lab.path))
+        files = await open_files.search()
+        assert files.within(str(lab.path))
+        assert [gap.strerror for gap in files.gaps] == [f"process {user.pid} waits for storage, and can't be read"]
+        assert not await Host(lab.world.paths).may_detach(lab.world.paths.base), "its mappings might be anywhere"
         assert Host(lab.world.paths).named_by(str(uuid.uuid4())) == ""
         await lab.users.kill(lab.device)
         assert await lab.users.look(lab.device) == IDLE
@@ -244,10 +267,10 @@ async def test_the_node_agent_is_no_user_and_a_missing_device_has_none(lab):
 
 async def test_a_process_that_cannot_be_read_is_not_taken_for_a_bystander(lab, monkeypatch):
     def refuse(process):
-        raise PermissionError(13, "")
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
 
     await lab.mount()
-    monkeypatch.setattr(proc_stat, "living_threads", refuse)
+    monkeypatch.setattr(proc_stat, "thread_ids", refuse)
     with pytest.raises(OSError, match="can't be found: Permission denied"):
         await lab.users.look(lab.device)
 

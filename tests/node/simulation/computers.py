@@ -324,7 +324,7 @@ class HostSide:
         """No file system dies."""
         return {}
 
-    def may_detach(self, path: str) -> bool:
+    async def may_detach(self, path: str) -> bool:
         return True
 
     async def other_mount(
@@ -343,10 +343,10 @@ class HostSide:
         """A driver's work on its host ends with it."""
         return ""
 
-    def busy(self, path: str) -> str:
+    async def busy(self, path: str) -> str:
         return f"{path} is busy"
 
-    def why_busy(self, path: str) -> str:
+    async def why_busy(self, path: str) -> str:
         """There are no processes."""
         return ""
 

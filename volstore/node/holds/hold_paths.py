@@ -33,9 +33,11 @@ class HoldPaths:
     async def in_containers(self, targets: Collection[str], paths: Collection[str]) -> bool:
         table = self._host.table()
         found = await hold_users.mounted_by(table, self._host.paths.base, targets)
-        return not all(
-            users.has_only_copies(table, namespace, target, paths) for target in found for namespace in found[target]
-        )
+        for target, having in found.items():
+            for namespace in having:
+                if not await users.has_only_copies(table, namespace, target, paths):
+                    return True
+        return False
 
     def is_read_only(self, target: str) -> bool:
         return any(mount.read_only or mount.fs_read_only for mount in self._host.table().at(target)[-1:])
@@ -79,7 +81,7 @@ class HoldPaths:
                 raise HostRefused(f"something else is mounted over {path}: unmount that first")
             if sealed:
                 await user_path.seal(path)
-            await user_path.hide(self._host, path, origin, detach=force and self._host.may_detach(path))
+            await user_path.hide(self._host, path, origin, detach=force and await self._host.may_detach(path))
         elif sealed and of_fstab:  # A replicated disk that is given up loses its mounts before its holds end.
             await user_path.seal(path)
         await user_path.hide_copies(self._host, target, path, origin)

@@ -13,7 +13,7 @@ import socket
 from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 
-from volstore.linux import namespaces, proc_stat, processes
+from volstore.linux import namespaces, open_files, proc_stat, processes
 from volstore.linux.containers import Container, cgroup_of, container_in
 from volstore.linux.mountinfo import MountTable
 from volstore.node.holds import hold_users
@@ -64,7 +64,7 @@ async def containers_by_target(table: MountTable, base: str, targets: Collection
 
 
 async def working_in(binds: Mapping[str, tuple[str, str]]) -> list[Process]:
-    """Return the processes that have an open file or their working directory in one of these bind mounts.
+    """Return the processes that use a file or a directory in one of these bind mounts.
 
     `binds` maps paths to origins. All mount namespaces are searched, because a service with private mounts uses a copy
     of the bind. Raises OSError.
@@ -78,15 +78,9 @@ async def working_in(binds: Mapping[str, tuple[str, str]]) -> list[Process]:
             }
     if not mounts:
         return []
-    files = await processes.open_files()
-    return _processes(
-        {
-            process
-            for device in {device for device, _ in mounts}
-            for process, mount_id in files.on(device)
-            if (device, mount_id) in mounts
-        }
-    )
+    files = await open_files.search()
+    pids = {file.pid for device, id in mounts for file in files.on(device) if file.mount_id == id}
+    return [Process(pid, files.users[pid].started) for pid in pids - {1, os.getpid()}]
 
 
 def _processes(directories: Iterable[Path]) -> list[Process]:
@@ -95,8 +89,7 @@ def _processes(directories: Iterable[Path]) -> list[Process]:
 
 
 def send(process: Process, number: int) -> None:
-    """Send a signal, unless the ID has gone to another process. A process whose first thread has ended looks ended,
-    and may have other threads."""
+    """Send a signal, unless the ID has gone to another process."""
     if (life := proc_stat.life_of(process.pid)) is not None and life.started == process.began:
         with contextlib.suppress(ProcessLookupError):
             os.kill(process.pid, number)

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from volstore.linux import namespaces, processes
+from volstore.linux import namespaces, open_files
 from volstore.linux.mountinfo import Mount, MountTable
 from volstore.linux.namespaces import Namespace
 from volstore.linux.proc_stat import life_of
@@ -49,7 +49,7 @@ async def count_users(table: MountTable, base: str, targets: Collection[str]) ->
     open. Raises OSError."""
     counts = {target: len(users) for target, users in (await mounted_by(table, base, targets)).items()}
     if without_containers := [target for target in targets if not counts[target]]:
-        files = await processes.open_files()
+        files = await open_files.search()
         counts |= {target: 1 for target in without_containers if files.within(target)}
     return counts
 

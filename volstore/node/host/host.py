@@ -112,21 +112,21 @@ class Host:
                 )
             except OSError as error:
                 if error.errno == errno.EBUSY:
-                    raise HostRefused(self.busy(path)) from None
+                    raise HostRefused(await self.busy(path)) from None
                 raise HostRefused(f"{path} can't be unmounted: {error.strerror}") from None
             await self.changed()
         raise HostRefused(f"more than {MOST_STACKED} mounts lie on {path}")
 
-    def busy(self, path: str) -> str:
+    async def busy(self, path: str) -> str:
         """Return a message that says that a mount is in use, and by which processes."""
-        who = self.why_busy(path)
+        who = await self.why_busy(path)
         return f"{path} is busy{f': {who}' if who else ''}"
 
-    def why_busy(self, path: str) -> str:
+    async def why_busy(self, path: str) -> str:
         """Name the users of a mount. Return "" if none can be found."""
         if inside := self.table().below(path):
             return f"{', '.join(inside[:3])} is mounted inside"
-        return ", ".join(users.using(path))
+        return ", ".join(await users.using(path))
 
     async def must_be_idle(self, target: str) -> None:
         """Raise HostRefused if any process or loop device uses the target. The text names them."""
@@ -174,17 +174,19 @@ class Host:
         """Return what is wrong with each of these targets and users' paths, leaving out those that work."""
         return await probes.faults(mountinfo.read(), targets, paths)
 
-    def may_detach(self, path: str) -> bool:
+    async def may_detach(self, path: str) -> bool:
         """Return whether a forced unmount may be lazy, which leaves the mount to its readers. A disk's own file system
         never may, because it writes to the disk when its last reader ends. Raises HostRefused if there are writers."""
         mounts = self.table().at(path)
         writable = not mounts[-1].read_only if mounts else self.shows_block_device(path)
-        if writable and (found := users.writing(path)):
+        found, is_complete = await users.writing(path) if writable else ([], True)
+        if found:
             raise HostRefused(
                 f"{', '.join(found)} would go on writing to {path} after it was unmounted: end that first, or turn "
                 "this machine off and fence the node"
             )
-        return not any(mount.is_of_a_disk for mount in mounts)
+        # If a writer may have been overlooked, the kernel decides, because it refuses to unmount what is in use.
+        return is_complete and not any(mount.is_of_a_disk for mount in mounts)
 
     async def unmount_tree(self, path: str, *, force: bool = False) -> None:
         """Unmount a path and everything below it, and remove its empty directories. Raises HostRefused and OSError.
@@ -194,7 +196,9 @@ class Host:
         `may_detach` allows that.
         """
         for point in (*reversed(self.table().below(path)), path):
-            await self.unmount_all(point, detach=force and bool(self.table().at(point)) and self.may_detach(point))
+            await self.unmount_all(
+                point, detach=force and bool(self.table().at(point)) and await self.may_detach(point)
+            )
         # Ending such a copy may end its file system, which waits for the disk.
         await in_reused_child(
             partial(_remove_empty_directories, Path(path)), timeout_seconds=UNMOUNT_SECONDS, about=f"unmount {path}"

@@ -189,7 +189,7 @@ async def hide_copies(host: Host, target: str, path: str, origin: tuple[str, str
             await in_child(partial(namespace.unmount, point))
         except OSError as error:
             if error.errno == errno.EBUSY:
-                raise HostRefused(f"{host.busy(point)}, in {namespace.name}") from None
+                raise HostRefused(f"{await host.busy(point)}, in {namespace.name}") from None
             log.warning("copy_not_unmounted", path=point, namespace=namespace.number, reason=error.strerror)
 
 

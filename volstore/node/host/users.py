@@ -1,4 +1,4 @@
-"""Searches /proc for the processes and mounts that still use a volume.
+"""Judges which of the host's open files and mounts still use a volume.
 
 An unmount can succeed while somebody goes on writing to the volume, for example through a container's own mount or
 after `umount -l`. The next host would then be a second writer. So the node agent searches before it unmounts, and names
@@ -12,16 +12,17 @@ import errno
 import os
 import stat
 from collections.abc import Iterable
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 
 import structlog
 
-from volstore.linux import containers, mountinfo, namespaces, processes, syscalls
+from volstore.linux import containers, mountinfo, namespaces, open_files, processes, syscalls
 from volstore.linux.children import in_child, in_reused_child
 from volstore.linux.mountinfo import Mount, MountTable
 from volstore.linux.namespaces import Namespace
-from volstore.linux.processes import OpenFile, named
+from volstore.linux.open_files import OpenFile, OpenFiles
+from volstore.linux.processes import named
 from volstore.node.reconcile.paths import NAMELESS, Paths, VolumeKey
 from volstore.node.reconcile.record import inside
 
@@ -31,14 +32,22 @@ _NO_SUCH_FILE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG)
 log = structlog.get_logger()
 
 
-def using(path: str) -> list[str]:
-    """Name the processes that have their working directory, their root or an open file below a path."""
-    return named(lambda process: any(_is_in(processes.link(handle), path) for handle in processes.handles(process)))
+async def using(path: str) -> list[str]:
+    """Name the processes that use anything below a path, for a message."""
+    try:
+        files = await open_files.search()
+    except OSError as error:
+        log.warning("holders_not_found", path=path, reason=error.strerror)
+        return []
+    return files.named(files.within(path))
 
 
-def writing(path: str) -> list[str]:
-    """Name the processes and loop devices that could go on writing to a mount after a lazy unmount."""
-    return named(lambda process: _writes(process, path)) + _loops_in(path)
+async def writing(path: str) -> tuple[list[str], bool]:
+    """Name the processes and loop devices that could go on writing to a mount after a lazy unmount. Also return whether
+    the search could read all processes that the node agent may see."""
+    files = await open_files.search()
+    is_complete = all(isinstance(gap, PermissionError) for gap in files.gaps)
+    return files.named(_for_writes(files.within(path))) + _loops_in(path), is_complete
 
 
 async def holding(target: str) -> list[str]:
@@ -50,8 +59,8 @@ async def holding(target: str) -> list[str]:
         # A FUSE program may have the directory under its own mount open, which is no use of the volume.
         return top is None or file.facts is None or file.facts.mount_id == top.mount_id
 
-    inside = filter(is_inside, (await processes.open_files()).within(target))
-    holders = named(Path.exists, dict.fromkeys(file.process for file in inside))
+    files = await open_files.search()
+    holders = files.named(filter(is_inside, files.within(target)))
     return (holders + _loops_in(target))[: processes.MOST_NAMED]
 
 
@@ -96,20 +105,31 @@ async def other_mount(
     visible: list[Namespace] = []
     async for namespace in namespaces.every():
         visible.append(namespace)
-        if found := search.through(namespace):
+        if found := await search.through(namespace):
             return found
     if not idle or _showing(volume, table.at(path)):
-        # The search of all open files is costly. It runs only once, after the user's path has been unmounted.
+        # Lazily unmounted mounts are looked for only once, after the user's path has been unmounted.
         return ""
-    others: set[tuple[str, int]] = set()
-    homes = {process: namespace for namespace in visible for process in namespace.processes}
-    for (process, mount_id), files in (await processes.open_files()).on(volume.device).items():
-        if not mount_id or process not in homes or mount_id in homes[process].mount_ids(volume.device):
-            continue
-        unseen = await _uses_unseen(files, volume, path, subdirectory, others, readers=readers)
-        if unseen and (who := named(Path.exists, [process])):
-            return f"a lazily unmounted or foreign mount of the volume is open in {who[0]}"
+    files, others = await search.files(), set[tuple[str, int]]()
+    for unseen in _through_unlisted_mounts(files, tuple(visible), volume.device):
+        if await _uses_unseen(unseen, volume, path, subdirectory, others, readers=readers):
+            return f"a lazily unmounted or foreign mount of the volume is open in {files.named(unseen)[0]}"
     return ""
+
+
+@lru_cache(maxsize=1)  # Directory volumes share their device, and many may leave at once.
+def _through_unlisted_mounts(files: OpenFiles, visible: tuple[Namespace, ...], device: str) -> list[list[OpenFile]]:
+    """Return for each process the files that it has open through a mount which none of its namespaces lists."""
+    homes: dict[int, list[Namespace]] = {}
+    for namespace in visible:
+        for process in namespace.processes:
+            homes.setdefault(int(process.name), []).append(namespace)
+    found: dict[int, list[OpenFile]] = {}
+    for file in files.on(device):
+        # A process that has started after the search for namespaces may be in any of them.
+        if file.mount_id and not any(file.mount_id in home.mount_ids(device) for home in homes.get(file.pid, visible)):
+            found.setdefault(file.pid, []).append(file)
+    return list(found.values())
 
 
 class _Search:
@@ -146,8 +166,15 @@ class _Search:
         }
         self._end = volume.point.removeprefix(paths.base)
         self._all_ends = tuple(point.removeprefix(paths.base) for point in table.below(paths.volume(key)))
+        self._files: OpenFiles | None = None
 
-    def through(self, namespace: Namespace) -> str:
+    async def files(self) -> OpenFiles:
+        """The search for open files is costly, so it runs only if a mount needs it, and only once."""
+        if self._files is None:
+            self._files = await open_files.search()
+        return self._files
+
+    async def through(self, namespace: Namespace) -> str:
         """Describe a mount in this namespace that keeps the volume in use. Return "" if there is none."""
         mounts = _showing(self._volume, namespace.mounts(self._volume.device))
         # A namespace that has the target itself is the host's, a copy of the host's, or the plugin's.
@@ -162,7 +189,7 @@ class _Search:
             is_source = start is not None and at < start and mounts[start].shared and not self._is_ours(mount)
             if is_source or self._is_harmless(mount, namespace):
                 continue
-            if who := self._holders(mount, namespace, has_target=start is not None):
+            if who := await self._holders(mount, namespace, has_target=start is not None):
                 return f"the volume is also mounted at {mount.point}, for {', '.join(who)}"
         return ""
 
@@ -183,11 +210,12 @@ class _Search:
         # user's path.
         return mount.read_only and not self._readers and not (namespace.is_home and self._nameless)
 
-    def _holders(self, mount: Mount, namespace: Namespace, *, has_target: bool) -> list[str]:
+    async def _holders(self, mount: Mount, namespace: Namespace, *, has_target: bool) -> list[str]:
         if self._idle and not self._ends_with_ours(mount, namespace, has_target=has_target):
             return _users(namespace)
-        uses = _has_open if self._idle and self._readers else _writes
-        return named(lambda process: uses(process, mount.point), namespace.processes)
+        files = await self.files()
+        used = namespace.own(files.within(mount.point))
+        return files.named(used if self._idle and self._readers else _for_writes(used))
 
     def _ends_with_ours(self, mount: Mount, namespace: Namespace, *, has_target: bool) -> bool:
         """Return whether the mount is a copy that disappears with the node agent's own mount. A copy that has already
@@ -202,24 +230,10 @@ class _Search:
 async def of_disk(device: str, file_system: str) -> str:
     """Name what holds a device or the file system on it, in the form "for ...". Return "" if nothing can be found."""
     number = os.makedev(*map(int, device.split(":")))
-
-    def is_on_it(link: str) -> bool:
-        found = syscalls.file_facts(link) if processes.link(link).startswith("/") else None
-        if found is None:
-            return False
-        return found.device == file_system or (stat.S_ISBLK(found.mode) and found.stands_for == number)
-
-    def holds(process: Path) -> bool:
-        mapped = [] if processes.is_memory_locked(process) else processes.entries(process, "map_files")
-        return any(map(is_on_it, (*processes.handles(process), *mapped)))
-
-    who = [
-        "/dev/" + holder.rpartition("/")[2] for holder in processes.entries(Path("/sys/dev/block", device), "holders")
-    ]
-    for process in processes.every():
-        await asyncio.sleep(0)
-        who += named(holds, [process])
+    who = [f"/dev/{holder.name}" for holder in Path("/sys/dev/block", device).glob("holders/*")]  # noqa: ASYNC240
     try:
+        files = await open_files.search(file_system)
+        who += files.named([*files.on(file_system), *files.nodes_of(number)])
         async for namespace in namespaces.every():
             for mount in namespace.mounts(file_system or device)[:1]:
                 who.append(f"a mount at {mount.point} of {', '.join(_users(namespace))}")
@@ -240,17 +254,14 @@ async def _device_user(target: str, key: VolumeKey) -> str:
             return "a mounted file system, a device mapper or a program holds the device (see lsblk)"
         # Go on without the check, because a volume whose device is dead must be able to leave.
         log.warning("device_not_checked", path=target, reason=error.strerror)
-
-    def writes(link: str) -> bool:
-        found = syscalls.file_facts(link)
-        same = found is not None and stat.S_ISBLK(found.mode) and found.stands_for == device.stands_for
-        return same and _may_write_in(link)
-
+    files = await open_files.search()
+    writers = _for_writes(files.nodes_of(device.stands_for))
     async for namespace in namespaces.every():
         # Skip the host's and the plugin's namespaces. A plugin's own program may have the device open, as those for NBD
         # do.
-        others = () if namespace.is_home or key.hash.encode() in namespace.table else namespace.processes
-        if who := named(lambda process: any(map(writes, processes.handles(process))), others):
+        if namespace.is_home or key.hash.encode() in namespace.table:
+            continue
+        if who := files.named(namespace.own(writers)):
             return f"the device is open in {', '.join(who)}"
     return ""
 
@@ -293,7 +304,7 @@ async def _uses_unseen(
         name, found = file.name, file.facts
         if found is None or (name, found.inode) in others or stat.S_ISCHR(found.mode):
             continue
-        if not (readers or _may_write_in(file.link)):
+        if not (readers or file.allows_writes):
             continue
         if volume.root == "/" or _is_in(name, volume.point) or (path and _is_in(name, path)):
             return True
@@ -333,7 +344,7 @@ async def copies(paths: Paths, target: str, path: str, origin: tuple[str, str]) 
     return found
 
 
-def has_only_copies(table: MountTable, namespace: Namespace, target: str, paths: Iterable[str]) -> bool:
+async def has_only_copies(table: MountTable, namespace: Namespace, target: str, paths: Iterable[str]) -> bool:
     """Return whether a namespace has the volume only because it has copied or follows the host's mounts, as that of a
     monitoring container does. `paths` are users' paths, which the host may have unmounted already.
 
@@ -355,7 +366,8 @@ def has_only_copies(table: MountTable, namespace: Namespace, target: str, paths:
     own_root = {mount.origin for mount in namespace.mounts() if mount.point == "/"}
     if any(mount.origin in own_root for mount in table.at("/")):
         return True
-    return not any(_writes(process, mount.point) for process in namespace.processes for mount in mounts)
+    files = await open_files.search()
+    return not any(namespace.own(_for_writes(files.within(mount.point))) for mount in mounts)
 
 
 def _showing(volume: Mount, mounts: Iterable[Mount]) -> list[Mount]:
@@ -370,29 +382,5 @@ def _is_in(path: str, directory: str) -> bool:
     return path == directory or path.startswith(directory.rstrip("/") + "/")
 
 
-def _has_open(process: Path, path: str) -> bool:
-    links = (*processes.handles(process), *processes.shared_mappings(process))
-    return any(_is_in(processes.link(link), path) for link in links)
-
-
-def _writes(process: Path, path: str) -> bool:
-    links = (*processes.handles(process), *processes.shared_mappings(process))
-    return any(_is_in(processes.link(link), path) and _may_write_in(link) for link in links)
-
-
-def _may_write_in(link: str) -> bool:
-    """Return whether this link in /proc lets its process write. An open directory counts, because it is enough to
-    create files in it."""
-    parent, _, name = link.rpartition("/")
-    if not parent.endswith("/fd"):
-        return True
-    if (found := syscalls.file_facts(link)) is None:
-        return os.path.lexists(link)
-    if stat.S_ISDIR(found.mode):
-        return True
-    try:
-        with open(f"{parent}info/{name}") as file:  # noqa: PTH123
-            flags = next(line.split()[1] for line in file if line.startswith("flags:"))
-    except (OSError, StopIteration):  # The file was closed meanwhile, or its storage is gone.
-        return os.path.lexists(link)
-    return int(flags, 8) & os.O_ACCMODE != os.O_RDONLY
+def _for_writes(files: Iterable[OpenFile]) -> list[OpenFile]:
+    return [file for file in files if file.allows_writes]

@@ -155,7 +155,7 @@ class StepWorker:
         if step.kind == steps.UNPUBLISH and self._is_there(target, record):
             await self.host.must_be_idle(target)
         elif step.kind == steps.CLEAN_UP:
-            self.host.may_detach(target)
+            await self.host.may_detach(target)
 
     async def _perform(
         self, step: steps.Step, record: Record, desired: Attachment | None, plugin: Plugin | None
@@ -184,7 +184,7 @@ class StepWorker:
             assert plugin is not None
             return await self._unpublish(step.item, record, plugin)
         if step.kind == steps.CLEAN_UP:
-            detach = self.host.may_detach(target)
+            detach = await self.host.may_detach(target)
             return await self._remove(target, record.targets[step.item].progress, detach=detach)
         if step.kind == steps.UNSTACK:
             await self.host.unmount_to(target, 1)
@@ -238,7 +238,7 @@ class StepWorker:
             await self.host.unmount_all(target)  # The plugin might act on the device that has the target's number now.
         outcome = await self._call(plugin, "NodeUnpublishVolume", requests.unpublish(record, self.host.paths, item))
         if outcome.kind != DONE:
-            if self.host.table().at(target) and (who := self.host.why_busy(target)):
+            if self.host.table().at(target) and (who := await self.host.why_busy(target)):
                 return replace(outcome, text=f"{outcome.text}; {target} is busy: {who}")
             return outcome
         return await self._remove(target, record.targets[item].progress)
@@ -331,12 +331,12 @@ class StepWorker:
         source, path = self.host.paths.target(record.key, step.item), target.path
         assert target.bound is not None
         if self.host.table().at(path):
-            await user_path.hide(self.host, path, target.bound, detach=force and self.host.may_detach(path))
+            await user_path.hide(self.host, path, target.bound, detach=force and await self.host.may_detach(path))
         if self.host.table().at(path) and self.host.table().at(source):
             # Try the present origin too. An origin changes when its directory is renamed, or when NFS learns another
             # path to it.
             present = self.host.origin(target.directory(source))
-            await user_path.hide(self.host, path, present, detach=force and self.host.may_detach(path))
+            await user_path.hide(self.host, path, present, detach=force and await self.host.may_detach(path))
         await user_path.hide_copies(self.host, source, path, target.bound)
         if step.kind == steps.UNBIND and not self.stays_sealed(target):
             await user_path.give_back(path, made=target.made)

@@ -6,21 +6,20 @@ overlooked here may acknowledge a lost write. Every method raises OSError if it 
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import signal
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
-import msgspec
 import structlog
 
-from volstore.linux import containers, device_users, mountinfo, namespaces, proc_stat, processes, syscalls
+from volstore.linux import containers, mountinfo, namespaces, open_files, proc_stat, syscalls
 from volstore.linux.children import ask_child, in_child
 from volstore.linux.containers import Running
-from volstore.linux.device_users import Device, Search
+from volstore.linux.kernel_users import Device, kernel_uses
 from volstore.linux.mountinfo import Mount
 from volstore.linux.namespaces import Namespace
 from volstore.node.holds import hold_stop
@@ -30,12 +29,10 @@ from volstore.node.host.users import overlay_on
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.reconcile.reconciler import Reconciler
 
-T = TypeVar("T")
-
 SEARCH_SECONDS = 15.0
-_SEARCHES = (device_users.by_handles, device_users.by_mappings)
-"""The second search can hang on a user of the frozen disk, so it runs only when those of the first have been killed."""
-_ENGINES = ("dockerd", "containerd", "podman", "conmon")
+_VITAL_PROGRAMS = ("dockerd", "containerd", "podman", "conmon", "dmeventd", "lvm")
+"""The beginnings of the names of programs that all volumes need. Those of LVM open every block device to look for
+physical volumes, and dmeventd is what grows a thin pool."""
 
 log = structlog.get_logger()
 
@@ -56,6 +53,7 @@ class Use(NamedTuple):
 class _Found(NamedTuple):
     to_kill: list[Process]
     has_vital_writer: bool
+    gaps: list[OSError]
 
 
 class DeviceUsers:
@@ -65,15 +63,14 @@ class DeviceUsers:
     async def look(self, device: Path) -> Use:
         if (disk := self._describe(device)) is None:
             return Use()
-        kernel = await _ask(partial(device_users.kernel_uses, disk), bool, disk)
-        async for namespace in namespaces.every():  # The files of an overlay don't have the device's number.
-            kernel |= bool(overlay_on(namespace, *disk.points))
-        is_used = bool(await self._containers(disk))
-        for search in _SEARCHES:
-            if not is_used:
-                found = await self._search(disk, search)
-                is_used, kernel = bool(found.to_kill), kernel or found.has_vital_writer
-        return Use(is_used, kernel, bool(disk.points))
+        kernel = await _kernel_uses(disk)
+        # These ask at the same time, so that they can share their searches.
+        overlay, given, found = await asyncio.gather(_has_overlay(disk), self._containers(disk), self._search(disk))
+        is_used = bool(given or found.to_kill)
+        # A gap may be a user that waits for the frozen disk. It closes when the users that were found are killed.
+        if found.gaps and not is_used:
+            raise _not_found(disk, found.gaps[0])
+        return Use(is_used, kernel or overlay or found.has_vital_writer, bool(disk.points))
 
     async def kill(self, device: Path) -> None:
         """Send SIGKILL to all users, and don't wait for their end. Only the next `look` shows that none is left."""
@@ -86,11 +83,10 @@ class DeviceUsers:
         for container in await self._containers(disk):
             log.error("users_killed", reason=f"{device} is given up", containers=[str(container)])
             container.kill()
-        for search in _SEARCHES:
-            if found := (await self._search(disk, search)).to_kill:
-                log.error("users_killed", reason=f"{device} is given up", processes=[each.pid for each in found])
-            for process in found:
-                hold_stop.send(process, signal.SIGKILL)
+        if found := (await self._search(disk)).to_kill:
+            log.error("users_killed", reason=f"{device} is given up", processes=[each.pid for each in found])
+        for process in found:
+            hold_stop.send(process, signal.SIGKILL)
 
     async def unmount(self, device: Path, key: VolumeKey) -> None:
         """Remove the mounts of a device that isn't frozen, in all namespaces. Their mount points stay sealed.
@@ -134,17 +130,41 @@ class DeviceUsers:
             if any(proc_stat.living_threads(Path(f"/proc/{pid}")) for _, pid in each.members)
         ]
 
-    async def _search(self, disk: Device, search: Search) -> _Found:
-        return await _ask(partial(_find, disk, search, {os.getpid(), *self._plugins()}), _Found, disk)
+    async def _search(self, disk: Device) -> _Found:
+        files = await open_files.search(disk.number)
+        # An xfs that has shut down doesn't even say that a file is its own, so the name must do.
+        by_name = (file for point in disk.points for file in files.within(point) if file.facts is None)
+        used = [*files.on(disk.number), *files.nodes_of(disk.rdev), *by_name]
+        # The node agent and its plugins acknowledge no user's writes.
+        pids = {file.pid for file in used if not files.users[file.pid].is_ending} - {os.getpid(), *self._plugins()}
+        vital = {pid for pid in pids if _is_vital(files.users[pid])}
+        to_kill = [Process(pid, files.users[pid].started) for pid in sorted(pids - vital)]
+        return _Found(to_kill, any(file.is_for_writing for file in used if file.pid in vital), files.gaps)
 
 
-async def _ask(call: Callable[[], T], result: type[T], disk: Device) -> T:
-    about = f"the users of /dev/{disk.name}"
+def _is_vital(user: open_files.User) -> bool:
+    """Return whether the users of other volumes need this process too."""
+    is_listed = Path(user.program).name.startswith(_VITAL_PROGRAMS)
+    return user.pid == 1 or (is_listed and hold_stop.container_of(user.pid) == hold_stop.container_of(os.getpid()))
+
+
+async def _has_overlay(disk: Device) -> bool:
+    """The files of an overlay don't have the device's number, so their users can't be found."""
+    return any([overlay_on(namespace, *disk.points) async for namespace in namespaces.every()])
+
+
+async def _kernel_uses(disk: Device) -> bool:
+    def ask() -> bytes:
+        return b"yes" if kernel_uses(disk) else b""
+
     try:
-        answer = await ask_child(lambda: msgspec.json.encode(call()), timeout_seconds=SEARCH_SECONDS, about=about)
+        return bool(await ask_child(ask, timeout_seconds=SEARCH_SECONDS, about=f"the users of /dev/{disk.name}"))
     except OSError as error:
-        raise OSError(error.errno, f"{about} can't be found: {error.strerror}") from None
-    return msgspec.json.decode(answer, type=result)
+        raise _not_found(disk, error) from None
+
+
+def _not_found(disk: Device, error: OSError) -> OSError:
+    return OSError(error.errno, f"the users of /dev/{disk.name} can't be found: {error.strerror}")
 
 
 async def _unmount_everywhere(disk: Device) -> list[OSError]:
@@ -169,26 +189,7 @@ def _shows(disk: Device, mount: Mount) -> bool:
     return mount.device == disk.number or (is_node and mount.point != f"/dev/{disk.name}")
 
 
-# The functions below run in a child process.
-
-
-def _find(disk: Device, search: Search, ours: set[int]) -> _Found:
-    """`ours` are the node agent and its plugins, which acknowledge no user's writes."""
-    to_kill, has_vital_writer = [], False
-    for pid, links in device_users.users(disk, search).items():
-        if pid in ours or pid == os.getpid():
-            continue
-        if _is_vital(pid):
-            has_vital_writer |= any(map(device_users.is_for_writing, links))
-        elif (life := proc_stat.life_of(pid)) is not None:
-            to_kill.append(Process(pid, life.started))
-    return _Found(to_kill, has_vital_writer)
-
-
-def _is_vital(pid: int) -> bool:
-    """Return whether the users of other volumes need this process too."""
-    is_engine = Path(processes.link(f"/proc/{pid}/exe")).name.startswith(_ENGINES)
-    return pid == 1 or (is_engine and hold_stop.container_of(pid) == hold_stop.container_of(os.getpid()))
+# The function below runs in a child process.
 
 
 def _unmount_all(disk: Device, namespace: Namespace | None) -> None:
