@@ -19,6 +19,7 @@ from volstore.core.nodes.rows import Node
 from volstore.core.rules import id_refusal
 from volstore.core.state import State
 from volstore.core.volumes.rows import Topology
+from volstore.protocol import phrases
 from volstore.protocol.volume_users import UNKNOWN, User, listed, users_in_words, users_of
 
 _SEGMENTS_SHOWN = 400
@@ -90,7 +91,8 @@ def for_people(state: State, text: str, namespace: str = "") -> str:
         return (fence_advice(state, node.id, found[1]) if node is not None else "") + rest
 
     def moving(found: re.Match[str]) -> str:
-        return f"it is still being {'attached to' if found[2] == 'attached' else 'detached from'} node {found[1]}"
+        doing = "it is still being attached to" if found[2] == "attached" else phrases.BEING_DETACHED
+        return f"{doing} node {found[1]}"
 
     def has(found: re.Match[str]) -> str:
         holders = map(state.allocation, found[2].split(", "))
@@ -149,9 +151,9 @@ def _how_to_free(state: State, allocation: Allocation, users: list[User], *, unm
     if node is not None and node.status == "down":
         return f"that host is down: start it again{fence_advice(state, node.id)}"
     if unmounting:
-        return "it is being unmounted there"
+        return phrases.BEING_UNMOUNTED
     if allocation.desired_status == "stop":
-        return "it is about to be released"
+        return phrases.ABOUT_TO_BE_RELEASED
     if all(commands := [user.ending() for user in users]):
         return f"free it on that host with: {' && '.join(commands)}"
     return "volstore mounts on that host shows what to stop" if users[0].kind == UNKNOWN else "stop that to free it"

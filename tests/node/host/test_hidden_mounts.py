@@ -121,6 +121,13 @@ def test_an_overlay_holds_the_volume_with_its_upper_directory(world: World) -> N
     goes(world)
 
 
+def test_nobody_is_told_to_unmount_a_named_volume_of_docker(world: World) -> None:
+    world.volume()
+    (named := world.root / "docker/volumes/db/_data").mkdir(parents=True)
+    syscalls.bind(str(mounted(world)), str(named))
+    assert "for this host: stop the container of that named volume" in refusal(world)
+
+
 def test_force_leaves_no_file_to_a_loop_device(world: World) -> None:
     (world.volume() / "image").write_bytes(bytes(4096))
     loop = subprocess.check_output(["losetup", "--find", "--show", mounted(world) / "image"], text=True).strip()

@@ -22,6 +22,7 @@ from tests.simulation.loop import NodeLoop
 from volstore.csi.calls import CallFailed, secrets_in, shown
 from volstore.csi.codes import NOT_SENT
 from volstore.linux.mountinfo import Mount, MountTable
+from volstore.node.host.users import OtherUse
 from volstore.node.plugins.plugins import Fingerprint
 from volstore.node.reconcile.paths import Paths, VolumeKey
 from volstore.node.reconcile.record import Disk, PluginFacts, Record
@@ -329,9 +330,9 @@ class HostSide:
 
     async def other_mount(
         self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
-    ) -> str:
+    ) -> OtherUse | None:
         """There are no containers."""
-        return ""
+        return None
 
     async def must_be_idle(self, target: str) -> None:
         """There are no processes."""

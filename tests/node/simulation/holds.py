@@ -28,6 +28,7 @@ from volstore.node.holds.hold_table import HoldTable
 from volstore.node.holds.hold_users import Process
 from volstore.node.holds.holds import Holds
 from volstore.node.host.host import HostRefused
+from volstore.node.host.users import OtherUse
 from volstore.node.reconcile.paths import VolumeKey
 from volstore.node.registry import Refused as RequestRefused
 from volstore.node.work import is_hold
@@ -82,10 +83,10 @@ class Paths(HostSide):
 
     async def other_mount(
         self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
-    ) -> str:
+    ) -> OtherUse | None:
         target = PATHS.target(key, item)
         used = (await self.count_users([target]))[target] or ("", target) in self._site.binds.values()
-        return "it is also mounted elsewhere" if used else ""
+        return OtherUse("it is also mounted elsewhere") if used else None
 
     def shows(self, path: str, origin: tuple[str, str]) -> bool:
         return self._site.binds.get(path) == origin

@@ -18,6 +18,7 @@ from volstore.cli_common.paging import Paging, list_options
 from volstore.client import HttpError, OperationFailed, SyncClient, segment
 from volstore.common.text import bytes_text, command_line
 from volstore.common.units import format_duration, parse_duration
+from volstore.protocol import phrases
 
 _BACKUPS = "/v1/volumes/backups"
 _TARGET = f"{_BACKUPS}/target"
@@ -264,12 +265,12 @@ def setup(
 
 
 def _hint(error: str, secrets: dict[str, str]) -> str:
-    if "wrong password" in error and _PASSWORD not in secrets:
+    if phrases.WRONG_PASSWORD in error and _PASSWORD not in secrets:
         return (
             "The target has been set up before: give its password with --password-file. If it has no folder but "
             "`volstore`, it has no backups, and you can remove that folder instead."
         )
-    return "If the target is meant to be empty, add --new." if "lacks the catalogue" in error else ""
+    return "If the target is meant to be empty, add --new." if phrases.NO_CATALOGUE in error else ""
 
 
 def _target_if_any(client: SyncClient) -> Row | None:

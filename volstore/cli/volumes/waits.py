@@ -2,24 +2,17 @@
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Callable
 from typing import Any, TypeVar
 
 from volstore.cli_common.output import complain
 from volstore.client import HttpError, SyncClient, segment
+from volstore.protocol import phrases
 
 UNMOUNT_SECONDS = 60.0
 GROWTH_SECONDS = 600.0
 _AGAIN_SECONDS = 0.5
-_LEAVING = re.compile(
-    r"it is being unmounted there|it is about to be released|it is still being detached from"
-    r"|(unmounting it|gets it detached)[^(;]*(;|$)"
-)
-"""The servers' refusals say this of a volume that is leaving its node. If the node has reported an error, the error
-follows in brackets, and waiting is unlikely to help. A code can't replace this pattern, because released servers send
-none with a refused delete or revert."""
 
 T = TypeVar("T")
 
@@ -32,7 +25,7 @@ def once_unmounted(request: Callable[[], T]) -> T:
         try:
             return request()
         except HttpError as error:
-            if error.status != 409 or not _LEAVING.search(error.text) or time.monotonic() > end:
+            if error.status != 409 or not phrases.is_leaving(error.text) or time.monotonic() > end:
                 raise
         if not has_told:
             complain("Waiting until the volume has left its node")

@@ -23,7 +23,7 @@ from volstore.core.rules import Refusal, quoted
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, MountOptions, Topology, Volume
-from volstore.protocol import refusals
+from volstore.protocol import phrases, refusals
 
 _ONE_WRITER = "multi-node-single-writer"
 _WRONG_PART = "the path {} must have no .., nothing unprintable, and at most 1024 bytes"
@@ -93,8 +93,8 @@ def words(row: Attachment) -> str:
     doing = {
         ATTACHING: "gets it attached",
         ATTACHED: "has it",
-        DETACHING: "gets it detached",
-    }.get(row.state, "is unmounting it")
+        DETACHING: phrases.GETS_DETACHED,
+    }.get(row.state, f"is {phrases.UNMOUNTING}")
     why = "; ".join(dict.fromkeys(text for text in (row.error, *(claim.error for claim in row.claims)) if text))
     holders = ", ".join(claim.allocation_id for claim in row.claims[:3])
     of = f" for allocation {holders}" if holders else ""

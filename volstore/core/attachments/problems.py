@@ -31,6 +31,7 @@ from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import fence_advice, for_people, node_argument, node_name
+from volstore.protocol import phrases
 
 FAILURES = 3
 """After this many failures in a row, an attach or detach is reported as a problem."""
@@ -40,8 +41,6 @@ SILENT_SECONDS = 60
 """How long a host without volumes may be down before that is a problem. A quick reboot is none."""
 _SHOWN = 300
 """How many characters of a message from a node or a driver are shown."""
-_HELD_BY_RUN = "it is in use by volstore run"
-"""This is how a node agent says that the hold of a `volstore run` keeps a released claim."""
 _NAMED = 3
 """How many volumes or standbys one problem names."""
 
@@ -337,7 +336,8 @@ def is_stuck(row: Attachment) -> bool:
 def _waits_for_its_service(state: State, row: Attachment, now: int) -> bool:
     """Whether the disk stays only because `volstore run` is still stopping its command, as in every move."""
     return not row.error and all(
-        _HELD_BY_RUN in claim.error and is_being_stopped(state, (claim.namespace, claim.volume_id), row.node_id, now)
+        phrases.is_held_by_run(claim.error)
+        and is_being_stopped(state, (claim.namespace, claim.volume_id), row.node_id, now)
         for claim in row.claims
         if claim.error
     )

@@ -13,6 +13,7 @@ from pathlib import Path
 from volstore.drill.exchange import Exchange
 from volstore.drill.targets.local_server import LocalServer
 from volstore.drill.targets.target import Access, Fault, TargetError, TargetServer
+from volstore.protocol import phrases
 
 _NOTICED_WITHIN = 60.0
 _LOOK_EVERY = 0.05
@@ -150,7 +151,7 @@ class DiskWentBack(Replace):
         try:
             while True:
                 answer = await exchange.ask("GET", server.node.url, "/v1/agent/health/ready", within=_WITHIN)
-                if answer.status == 200 or "went back in time" in answer.text:
+                if answer.status == 200 or phrases.WENT_BACK in answer.text:
                     return
                 if time.monotonic() > end:
                     raise TargetError(

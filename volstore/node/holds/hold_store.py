@@ -17,6 +17,7 @@ import structlog
 from volstore.common.private_files import UNFINISHED, replace_private
 from volstore.node.holds.hold_users import Process
 from volstore.node.reconcile.record_store import RecordStoreError
+from volstore.protocol import phrases
 
 VERSION = 1
 CONTAINER, FSTAB, RUN = "container", "fstab", "run"
@@ -65,7 +66,7 @@ class Hold(msgspec.Struct, frozen=True, kw_only=True):
     def __str__(self) -> str:
         if self.key.kind == CONTAINER:
             return f"a container (mount {self.key.id[:12]})"
-        name = "volstore run" if self.key.kind == RUN else "the mount"
+        name = phrases.RUN_HOLD if self.key.kind == RUN else "the mount"
         return f"{name} at {self.path}" if self.path else name
 
 

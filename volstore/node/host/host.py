@@ -140,7 +140,7 @@ class Host:
 
     async def other_mount(
         self, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
-    ) -> str:
+    ) -> users.OtherUse | None:
         return await users.other_mount(
             self.table(), self.paths, key, item, path, idle=idle, last=last, subdirectory=subdirectory
         )

@@ -14,6 +14,7 @@ import stat
 from collections.abc import Iterable
 from functools import lru_cache, partial
 from pathlib import Path
+from typing import NamedTuple
 
 import structlog
 
@@ -81,10 +82,17 @@ def naming(path: str) -> list[str]:
     return named(lambda process: not processes.is_memory_locked(process) and word in (process / "cmdline").read_bytes())
 
 
+class OtherUse(NamedTuple):
+    """`text` describes the use. If a mount on the host is itself the use, `host_point` is its mount point."""
+
+    text: str
+    host_point: str = ""
+
+
 async def other_mount(
     table: MountTable, paths: Paths, key: VolumeKey, item: str, path: str, *, idle: bool, last: bool, subdirectory: str
-) -> str:
-    """Describe a writable mount that somebody has made of a target, as a container does. Return "" if there is none.
+) -> OtherUse | None:
+    """Describe a writable mount that somebody has made of a target, as a container does. Return None if there is none.
 
     Such a mount would outlast the node agent's unmount, and it doesn't make the target busy.
 
@@ -94,13 +102,13 @@ async def other_mount(
     """
     target = paths.target(key, item)
     if idle and (user := await _device_user(target, key)):
-        return user
+        return OtherUse(user)
     if not table.at(target):
-        return ""
+        return None
     volume = table.at(target)[-1]
     readers = last and volume.is_of_a_disk
     if volume.read_only and not readers and not item.startswith(NAMELESS):
-        return ""
+        return None
     search = _Search(table, paths, key, volume, path, idle=idle, readers=readers, nameless=item.startswith(NAMELESS))
     visible: list[Namespace] = []
     async for namespace in namespaces.every():
@@ -109,12 +117,12 @@ async def other_mount(
             return found
     if not idle or _showing(volume, table.at(path)):
         # Lazily unmounted mounts are looked for only once, after the user's path has been unmounted.
-        return ""
+        return None
     files, others = await search.files(), set[tuple[str, int]]()
     for unseen in _through_unlisted_mounts(files, tuple(visible), volume.device):
         if await _uses_unseen(unseen, volume, path, subdirectory, others, readers=readers):
-            return f"a lazily unmounted or foreign mount of the volume is open in {files.named(unseen)[0]}"
-    return ""
+            return OtherUse(f"a lazily unmounted or foreign mount of the volume is open in {files.named(unseen)[0]}")
+    return None
 
 
 @lru_cache(maxsize=1)  # Directory volumes share their device, and many may leave at once.
@@ -174,15 +182,15 @@ class _Search:
             self._files = await open_files.search()
         return self._files
 
-    async def through(self, namespace: Namespace) -> str:
-        """Describe a mount in this namespace that keeps the volume in use. Return "" if there is none."""
+    async def through(self, namespace: Namespace) -> OtherUse | None:
+        """Describe a mount in this namespace that keeps the volume in use. Return None if there is none."""
         mounts = _showing(self._volume, namespace.mounts(self._volume.device))
         # A namespace that has the target itself is the host's, a copy of the host's, or the plugin's.
         start = next((at for at, mount in enumerate(mounts) if mount.point.endswith(self._end)), None)
         if start is None and any(map(self._is_another_agents, mounts)):
-            return ""
+            return None
         if self._idle and (point := overlay_on(namespace, self._volume.point, self._path)):
-            return f"an overlay at {point} writes to the volume, for {', '.join(_users(namespace))}"
+            return OtherUse(f"an overlay at {point} writes to the volume, for {', '.join(_users(namespace))}")
         for at, mount in enumerate(mounts):
             # A mount before a shared target is the plugin's source, because only a namespace that shares the target can
             # have mounted it.
@@ -190,8 +198,9 @@ class _Search:
             if is_source or self._is_harmless(mount, namespace):
                 continue
             if who := await self._holders(mount, namespace, has_target=start is not None):
-                return f"the volume is also mounted at {mount.point}, for {', '.join(who)}"
-        return ""
+                host_point = mount.point if namespace.is_home and self._idle else ""
+                return OtherUse(f"the volume is also mounted at {mount.point}, for {', '.join(who)}", host_point)
+        return None
 
     def _is_another_agents(self, mount: Mount) -> bool:
         """Return whether the mount is a target of another node agent on this kernel. A staging path doesn't prove that,

@@ -55,6 +55,7 @@ from volstore.node.reconcile.steps import (
 )
 from volstore.node.reconcile.worker import CALL_SECONDS, NotWritten, StepWorker
 from volstore.node.work import RegistryUnavailable, Reports, lease_clock
+from volstore.protocol import phrases
 from volstore.protocol.reports import HostReport
 from volstore.protocol.work import ATTACHING, BLOCK_DEVICE, LEAVING, Attachment, Claim, Work
 
@@ -488,7 +489,7 @@ class Reconciler:
         is_lost = key in self._revoked or key in self._abandoned
         for claim in desired.claims if desired and not is_lost else ():
             if claim.released and not claim.force and (holders := self._held_by(claim)):
-                backing_off[claim.allocation_id] = f"it is in use by {holders}"
+                backing_off[claim.allocation_id] = f"{phrases.IN_USE_BY} {holders}"
         view = self.plugins.view(key.plugin_id)
         step = next_step(desired, record, seen, view, revoked=is_lost, backing_off=backing_off)
         if isinstance(step, Step) and (why := self._why_held_back(key, step)):

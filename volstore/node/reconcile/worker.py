@@ -284,10 +284,10 @@ class StepWorker:
             record.key, item, path, idle=idle, last=last, subdirectory=subdirectory
         ):
             remedy = "unmount or close that first" if record.block else "stop that container, or unmount it there"
-            if "/docker/volumes/" in other and other.endswith("for this host"):
+            if "/docker/volumes/" in other.host_point:
                 # After an unmount by hand, Docker would take the bare directory for its named volume.
                 remedy = "stop the container of that named volume, or restart Docker if none runs"
-            raise HostRefused(f"{other}: {remedy}")
+            raise HostRefused(f"{other.text}: {remedy}")
 
     def _is_with_another_agent(self, record: Record) -> bool:
         """Return whether a second node agent on this kernel has a target of the volume."""

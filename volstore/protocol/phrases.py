@@ -1,0 +1,48 @@
+"""The phrases by which one program recognises a message of another.
+
+A program decides by a code (refusals.py) wherever there is one. The messages below have none, and the releases that
+send them can't be given one. So these phrases are part of the protocol: writer and reader both take them from here, and
+they never change. The rest of each message may be reworded. Don't add a phrase for a new message; give it a code.
+"""
+
+from __future__ import annotations
+
+import re
+
+# The error that a node agent reports for a released claim which still has holds.
+
+IN_USE_BY = "it is in use by"
+RUN_HOLD = "volstore run"
+
+
+def is_held_by_run(error: str) -> bool:
+    """The hold of `volstore run` may be named after those of its containers."""
+    return RUN_HOLD in error.partition(IN_USE_BY)[2]
+
+
+# The errors of a job that can't open a backup target.
+
+WRONG_PASSWORD = "wrong password"
+NO_CATALOGUE = "lacks the catalogue"
+
+# The refusal of a delete or a revert, for a volume that is leaving its node.
+
+BEING_UNMOUNTED = "it is being unmounted there"
+ABOUT_TO_BE_RELEASED = "it is about to be released"
+BEING_DETACHED = "it is still being detached from"
+UNMOUNTING = "unmounting it"
+GETS_DETACHED = "gets it detached"
+_LEAVING = re.compile(
+    rf"{BEING_UNMOUNTED}|{ABOUT_TO_BE_RELEASED}|{BEING_DETACHED}|({UNMOUNTING}|{GETS_DETACHED})[^(;]*(;|$)"
+)
+
+
+def is_leaving(refusal: str) -> bool:
+    """If the node has reported an error, the error follows in brackets. The volume then doesn't count as leaving,
+    because waiting is unlikely to help."""
+    return bool(_LEAVING.search(refusal))
+
+
+# Why a server isn't ready. cluster/member/lost_logs.py writes this phrase itself, as it can't import volstore.
+
+WENT_BACK = "went back in time"
