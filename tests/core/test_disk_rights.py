@@ -30,8 +30,6 @@ from volstore.core.lifecycle.commands import (
     WantedSnapshot,
 )
 from volstore.core.lifecycle.first_use import CreateAtFirstUse
-from volstore.core.lifecycle.jobs import BeginJob
-from volstore.core.lifecycle.kinds import KINDS, JobKind, NodeChoice
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.schedules.commands import SetSchedule
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
@@ -73,7 +71,6 @@ WAYS = {
     "schedule in a first register": (KEPT, RegisterWithFacts(RegisterVolumes((THE_ALIAS,)), {ALIAS: SCHEDULED})),
     "schedule in a create": ((), RegisterWithFacts(CreateVolumes((THE_ALIAS,)), {ALIAS: SCHEDULED})),
     "expand": ((), ExpandVolume(*ALIAS, 99)),
-    "job": ((), BeginJob("copy", *ALIAS)),
     "expand by a create": ((), CreateVolumes((LARGER,))),
     "expand by a register": ((), RegisterAndExpand((LARGER,))),
     "stated size": ((), NoteDisk(*ALIAS, DISK, 0, capacity=99)),
@@ -98,7 +95,7 @@ RegisterVolumes RegisterVolumesV1 RegisterVolumesV2 RegisterVolumesV3
 """
 """These commands register or mount a disk, which docs/security.md allows to whoever knows its ID and its secrets."""
 NO_DISK = """
-AbandonRestore AddStorageClass AnswerQuestion BeginRestore BootstrapAcl CancelVolumeOperation CommitRestore
+AbandonRestore AddStorageClass AnswerQuestion BeginJob BeginRestore BootstrapAcl CancelVolumeOperation CommitRestore
 DeleteAllocation DeleteGroupClaim DeleteHostVolume DeleteNode DeregisterVolume DetachVolume DrawTicket JoinNode
 JoinServer LeaveQueue OfferSession OpenSession PauseFailover PutAllocations PutAllocationsAnywhere PutAllocationsV1
 PutAllocationsV2 PutHostVolume PutManagedNode PutNode ReleaseClaim RemoveNode RenewLease ReportAgent ReportAttachments
@@ -129,13 +126,6 @@ def prepared(**options):
     return site
 
 
-@pytest.fixture
-def kind_of_job():
-    JobKind("copy", level=11, runs_on=NodeChoice(lambda state, job: "n1", "a node"), doing=lambda job: "copying")
-    yield
-    del KINDS["copy"]
-
-
 def test_every_command_is_listed():
     open_to_tokens = {kind.__name__ for kind, declared in DECLARATIONS.items() if declared.may is not management_only}
     tried = {type(command).__name__ for _, command in WAYS.values()}
@@ -143,7 +133,6 @@ def test_every_command_is_listed():
 
 
 @pytest.mark.parametrize("way", WAYS)
-@pytest.mark.usefixtures("kind_of_job")
 def test_the_owner_has_a_say(way):
     site, (steps, command) = prepared(), WAYS[way]
     for step in steps:

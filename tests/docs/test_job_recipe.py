@@ -13,7 +13,13 @@ from volstore.core.store.levels import LEVEL
 
 pytestmark = [needs_root, pytest.mark.slow]
 ROOT = Path(__file__).parents[2]
-_STEP = re.compile(r"at the end of `(volstore/[\w/]+\.py)`.*?```python\n(.*?)```", re.DOTALL)
+_STEP = re.compile(r"(?:at the end|in a new file (\S+)) of `(volstore/[\w/.]+)`.*?```python\n(.*?)```", re.DOTALL)
+_LINES = (
+    ("volstore/core/codec.py", "import volstore.core.", "import volstore.core.lifecycle.scrubbing\n"),
+    ("volstore/node/daemon.py", "from volstore.node.", "from volstore.node.lifecycle.scrubbing import scrub\n"),
+    ("volstore/node/daemon.py", "**backups.functions", '"scrub": partial(scrub, access),'),
+)
+"""What the recipe adds to existing lists: the file, the text before which it goes, and the addition."""
 _APART = ("unshare", "--net", "--mount", "--propagation", "private", "--pid", "--fork", "--kill-child", "--mount-proc")
 
 # The huge file has no blocks, but reading it takes far longer than the test.
@@ -46,13 +52,8 @@ job=$(volstore volume scrub --detach hello)
 await reads
 rm /srv/hello/huge
 volstore unmount hello
-await says "isn't mounted on this node any more"
+volstore volume operation wait "$job"  # The job has given way, and then mounts the volume for itself.
 has_stopped
-volstore mount hello /srv/hello
-volstore volume operation wait "$job"
-
-volstore unmount hello
-volstore volume scrub hello 2>&1 | grep "needs a node that has mounted the volume"
 """
 
 
@@ -62,9 +63,14 @@ def test_the_job_runs_is_cancelled_and_gives_way_to_an_unmount(tmp_path):
     assert len(steps) == recipe.count("```python") == 4
     # Files of bytecode that another process is writing would vanish during the copy.
     shutil.copytree(ROOT / "volstore", tmp_path / "volstore", ignore=shutil.ignore_patterns("*.pyc.*"))
-    for file, code in steps:
-        with (tmp_path / file).open("a") as source:
+    for name, place, code in steps:
+        with (tmp_path / place / name).open("a") as source:
             source.write(f"\n{code.replace('OPEN_LEVEL', str(LEVEL))}")
+    for file, anchor, lines in _LINES:
+        text = (tmp_path / file).read_text()
+        assert anchor in text
+        assert f"`{lines.strip()}`" in recipe
+        (tmp_path / file).write_text(text.replace(anchor, lines + anchor, 1))
     environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "PYTHON": sys.executable, "HOME": str(tmp_path)}
     environment["PYTHONPATH"] = f"{tmp_path}:{ROOT}"
     done = subprocess.run(

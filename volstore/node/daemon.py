@@ -51,7 +51,6 @@ from volstore.node.host import state_dir
 from volstore.node.host.device_links import DeviceLinks
 from volstore.node.host.host import Host, HostRefused, read_boot_id
 from volstore.node.host.state_dir import IdentityError, StateDirOwner, WrongStateDir, load_identity, machine
-from volstore.node.lifecycle import jobs
 from volstore.node.lifecycle.expansion import Expansions
 from volstore.node.lifecycle.operations import TakenAttempts, VolumeOperations
 from volstore.node.lifecycle.storage import StorageReports
@@ -188,9 +187,9 @@ async def _parts(node: _Node) -> list[Part]:
     pauses = Pauses(node_id, pause_notes.directory_of(settings.socket))
     access = VolumeAccess(reconciler, holds, pauses, standbys.expects_pauses)
     backups = BackupJobs(access, settings.state_dir / "restic", settings.name)
-    run_job = partial(jobs.run, reconciler=reconciler, of_backups=backups.functions)
+    jobs = {**backups.functions}  # The function of each kind of job.
     attempts = TakenAttempts(settings.state_dir / "attempts.json")
-    operations = VolumeOperations(registry, reconciler.plugins.get, run_job, attempts)
+    operations = VolumeOperations(registry, reconciler.plugins.get, jobs, attempts)
     stopping = Stopping(reconciler, holds)
     engines = None
     if node.engine_socket is not None:

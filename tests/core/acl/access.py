@@ -68,6 +68,7 @@ from volstore.core.kept.commands import DeleteKept, EmptyBin, ForgetKept, Restor
 from volstore.core.kept.making_room import MakeRoom
 from volstore.core.legacy.commands import (
     AdoptRestore,
+    BeginJob,
     ClaimVolumeV1,
     CommitRestore,
     DrainNode,
@@ -121,7 +122,7 @@ from volstore.core.lifecycle.commands import (
     WantedSnapshot,
 )
 from volstore.core.lifecycle.first_use import CreateAtFirstUse
-from volstore.core.lifecycle.jobs import BeginJob, ReportProgress
+from volstore.core.lifecycle.jobs import ReportProgress
 from volstore.core.lifecycle.rows import NewDisk, Question
 from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import (

@@ -1,21 +1,17 @@
 """Jobs share the queue of operations, but go to the node that their kind chooses."""
 
 import pytest
-from msgspec.structs import replace
 
 from tests.core.lifecycle.fleet import Fleet
 from volstore.api.lifecycle.operations import named_view
 from volstore.api.lifecycle.work import assigned, result_of
-from volstore.core.commands import level_of
+from volstore.core.legacy.commands import BeginJob
 from volstore.core.lifecycle import operations, problems
 from volstore.core.lifecycle.commands import CancelVolumeOperation, DeleteVolume, ExpandVolume, RenewLease, ReportCall
-from volstore.core.lifecycle.jobs import BeginJob
 from volstore.core.lifecycle.kinds import KINDS, JobKind, NodeChoice
-from volstore.core.lifecycle.rows import DONE
+from volstore.core.lifecycle.rows import DONE, JobOperation
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.core.store.levels import LEVEL
-
-JOB = BeginJob("count", "default", "v", {"what": "files"})
+from volstore.core.volume_backups import jobs
 
 
 @pytest.fixture
@@ -35,7 +31,6 @@ def fleet():
     made.pass_(1)
     JobKind(
         "count",
-        level=LEVEL,
         runs_on=NodeChoice(choose, "a fit node"),
         succeeded=succeeded,
         doing=lambda job: "counting",
@@ -44,13 +39,19 @@ def fleet():
     del KINDS["count"]
 
 
+def begin(fleet):
+    """Do what the applier of the job's own command would do."""
+    fleet.state.advance(fleet.clock)
+    on_disk = {"plugin_id": "p", "namespace": "default", "volume_id": "v", "external_id": fleet.volume("v").external_id}
+    return jobs.begin(fleet.state, JobOperation(kind="count", call="count", parameters={"what": "files"}, **on_disk))
+
+
 def step(fleet, id):
     return named_view(fleet.state, fleet.operation(id)).step
 
 
 def test_a_job_goes_to_the_node_of_its_kind_and_brings_its_result_back(fleet):
-    id = fleet.begun(JOB)
-    assert fleet.begun(JOB) == id
+    id = begin(fleet)
     (work,) = assigned(fleet.state, "n2")
     assert (work.kind, work.long, work.args["parameters"]) == ("count", True, {"what": "files"})
     assert step(fleet, id).startswith("counting, by node ")
@@ -60,7 +61,7 @@ def test_a_job_goes_to_the_node_of_its_kind_and_brings_its_result_back(fleet):
 
 
 def test_a_job_holds_up_only_the_delete_and_the_other_jobs_of_its_disk(fleet):
-    first, second = fleet.begun(JOB), fleet.begun(replace(JOB, parameters={}))
+    first, second = begin(fleet), begin(fleet)
     assert step(fleet, second) == f"waiting for operation {first} (count) on the same disk"
     expansion = fleet.begun(ExpandVolume("default", "v", 20))
     assert [operation.id for operation in fleet.assigned()] == [first, expansion]
@@ -71,7 +72,7 @@ def test_a_job_holds_up_only_the_delete_and_the_other_jobs_of_its_disk(fleet):
 
 @pytest.mark.parametrize(("loss", "heir"), [("error", "n2"), ("lease", "n2"), ("node", "n1")])
 def test_a_lost_attempt_is_repeated(fleet, loss, heir):
-    id = fleet.begun(JOB)
+    id = begin(fleet)
     if loss == "error":
         fleet.fail(id, "INTERNAL")
     elif loss == "node":
@@ -83,9 +84,9 @@ def test_a_lost_attempt_is_repeated(fleet, loss, heir):
 
 
 def test_a_job_without_a_node_is_refused_or_waits_in_plain_sight(fleet):
-    id = fleet.begun(JOB)
+    id = begin(fleet)
     fleet.fit = []
-    assert fleet.do(replace(JOB, parameters={})).text == "the count of volume v needs a fit node, and there is none"
+    assert jobs.no_node_refusal(fleet.state, fleet.operation(id)).text == "this needs a fit node, and there is none"
     fleet.fail(id, "ABORTED")
     for _ in range(13):
         fleet.pass_(10)
@@ -99,7 +100,7 @@ def test_a_job_without_a_node_is_refused_or_waits_in_plain_sight(fleet):
 
 @pytest.mark.parametrize(("how", "state"), [("refusal", "failed"), ("cancel", "cancelled")])
 def test_a_job_ends_without_a_clean_up(fleet, how, state):
-    id = fleet.begun(JOB)
+    id = begin(fleet)
     if how == "refusal":
         fleet.fail(id, "FAILED_PRECONDITION")
         assert fleet.operation(id).error == "count of volume v: no"
@@ -111,20 +112,12 @@ def test_a_job_ends_without_a_clean_up(fleet, how, state):
 
 
 def test_a_job_goes_on_through_a_restore(fleet):
-    backup, id = fleet.backup(), fleet.begun(JOB)
+    backup, id = fleet.backup(), begin(fleet)
     fleet.restore(backup)
     fleet.done(ReportCall(id, 1, "OK"))
     assert fleet.operation(id).state == "done"
 
 
-def test_a_job_needs_the_level_of_its_kind_and_no_other_operation_begins_as_one(fleet):
-    KINDS["count"].level = LEVEL + 1
-    assert level_of(JOB) == LEVEL + 1
-    assert fleet.do(BeginJob("delete", "default", "v")).status == 400
-
-
-def test_a_kind_of_job_that_no_release_has_is_of_the_open_level(fleet):
-    """With a closed level, the job could begin during an upgrade, and would stop the servers of the last release."""
-    released = {}  # When a release closes its level, enter its kinds of jobs here, each with that level.
-    levels = {name: kind.level for name, kind in KINDS.items() if isinstance(kind, JobKind)}
-    assert levels == {name: released.get(name, LEVEL) for name in {"count", *levels, *released}}
+@pytest.mark.parametrize("kind", ["count", "backup", "delete"])
+def test_the_retired_command_begins_nothing(fleet, kind):
+    assert fleet.do(BeginJob(kind, "default", "v")).text == f'validation: there is no kind of job named "{kind}"'

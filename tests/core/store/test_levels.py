@@ -48,7 +48,6 @@ from volstore.core.legacy.commands import (
     ReportNodeV1,
 )
 from volstore.core.legacy.fall_backs import ClaimVolumeV2, ClaimVolumeV3, RegisterVolumesV2, UpdateDrainV1
-from volstore.core.lifecycle.jobs import BeginJob
 from volstore.core.namespaces.commands import PutNamespace
 from volstore.core.nodes.commands import DeleteNode, PutNodePool, SetEligibility
 from volstore.core.nodes.rows import Drain, FullFingerprint, NodeInfo, NodePool, ReportedNode
@@ -166,7 +165,6 @@ def came_at(kind: type) -> int:
         PutAclPolicy("p", "", "", rules),
         PutJobPolicy("p", "", "", rules, JobAcl()),
         SetFacts("default", "v", {}),
-        BeginJob("", "default", "v"),
         RegisterWithFacts(RegisterVolumes(()), {}),
     )
     return level({type(command): command for command in plain}[kind])

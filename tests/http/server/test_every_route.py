@@ -15,7 +15,6 @@ from tests.http.routes import API, ENDLESS
 from tests.http.server.bodies import ALL_OPERATIONS, BODIES, HOST_VOLUME
 from volstore.core.host_volumes.commands import PutHostVolume
 from volstore.core.host_volumes.rows import HostVolume
-from volstore.core.lifecycle.kinds import KINDS, JobKind
 from volstore.http.auth.rights import nothing
 from volstore.http.json.replies import Reply
 from volstore.http.server import openapi
@@ -55,7 +54,6 @@ REFUSED = {
     "deleteVolumeBackups": 400,
     **dict.fromkeys(("createVolume", "expandVolume", "deleteVolume"), 501),
     **dict.fromkeys(("createSnapshot", "listSnapshots", "deleteSnapshot"), 501),
-    **{f"{name}Volume": 409 for name, kind in KINDS.items() if isinstance(kind, JobKind)},
 }
 """There is no operation that these could be of, the plugin has no controller, and no node can run a job."""
 

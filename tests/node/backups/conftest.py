@@ -64,9 +64,7 @@ class Node:
             args={"job": given},
             secrets=self.secrets,
         )
-        result = await self.jobs.functions[operation.kind](
-            Job(operation, lambda *told: self.progress.append(told), None)
-        )
+        result = await self.jobs.functions[operation.kind](Job(operation, lambda *told: self.progress.append(told)))
         return msgspec.json.decode(result["report"], type=Catalogue if shape is Setup else Report)
 
     def do(self, shape, **fields):

@@ -62,7 +62,7 @@ class Stage:
         self.plugin = Plugin("p", PluginSettings(str(self.folder / ".csi.sock"), controller_calls=calls), print)
         self.plugin.fingerprint, self.plugin.why_not = await take_fingerprint(self.plugin.driver), ""
         self.taken = TakenAttempts(self.folder / ".attempts.json")
-        self.operations = VolumeOperations(self, {"p": self.plugin}.get, None, self.taken)
+        self.operations = VolumeOperations(self, {"p": self.plugin}.get, {}, self.taken)
         running = asyncio.create_task(self.operations.run())
         try:
             yield

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from msgspec import field
 from msgspec.structs import replace
 
 from volstore.core.acl.callers import WRITE_VOLUME, Rights, is_node_of_all
@@ -26,6 +27,7 @@ from volstore.core.claims.rules import ClaimRequest, check_claim
 from volstore.core.commands import C, Command, Declaration, management_only
 from volstore.core.history.changes import ALLOCATION_ENDED, NODE_DRAINED, NODE_FENCED, NODE_REPORTED, REQUEST
 from volstore.core.legacy.restore import replace_state
+from volstore.core.lifecycle.lives import may_change_disk
 from volstore.core.namespaces.commands import put_namespace
 from volstore.core.nodes.commands import manage, may_report_node, put_node, report_node
 from volstore.core.nodes.rows import Node, ReportedNode
@@ -510,5 +512,26 @@ _retire(
     lambda state, command: put_namespace(state, command.name, command.description),
     level=1,
     may=management_only,
+    cause=REQUEST,
+)
+
+
+# Jobs.
+
+
+class BeginJob(Command, frozen=True, tag="begin-job"):
+    """No release had a kind of job that this command could begin, so it is always refused."""
+
+    kind: str
+    namespace: str
+    id: str
+    parameters: dict[str, str] = field(default_factory=dict)
+
+
+_retire(
+    BeginJob,
+    lambda state, command: Refusal(400, f"validation: there is no kind of job named {quoted(command.kind)}"),
+    level=11,
+    may=lambda state, rights, command: may_change_disk(state, rights, command.namespace, command.id),
     cause=REQUEST,
 )

@@ -1,7 +1,7 @@
 """Defines what must be declared about a kind of operation.
 
 The queue (operations.py) and the rules for results (outcomes.py) are the same for all kinds. Whatever a kind does
-differently is in its `Kind`, which stands at the end of the kind's own file, such as creating.py or jobs.py.
+differently is in its `Kind`, which stands at the end of the kind's own file, such as creating.py.
 """
 
 from __future__ import annotations
@@ -77,14 +77,10 @@ class Kind:
 class JobKind(Kind):
     """A kind of operation that a node agent runs itself, instead of calling a plugin's controller (jobs.py)."""
 
-    level: int
-    """The feature level that all servers need before such a job may begin."""
     runs_on: NodeChoice
     waits_for: Callable[[State, VolumeOperation], str] = lambda state, job: ""
     """Returns what must happen before the job's next attempt, in words that follow "waiting for". Such a wait is no
     problem for health."""
-    has_own_command: bool = False
-    """The job needs more than a volume, so `BeginJob` can't begin it."""
     may_take_long: bool = False
     """The job's node notices by itself if the job makes no progress, so health doesn't report a long attempt."""
 

@@ -174,12 +174,10 @@ def declare(
 
     JobKind(
         name,
-        level=LEVEL,
         runs_on=runs_on,
         waits_for=waits_for,
         succeeded=take,
         elsewhere=second_try,
         doing=lambda job: doing,
-        has_own_command=True,
         may_take_long=True,
     )

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
@@ -22,7 +22,7 @@ from volstore.common.retry import Retry
 from volstore.common.tasks import wait_for
 from volstore.csi.calls import CallFailed, secrets_in, shown
 from volstore.csi.codes import NOT_SENT
-from volstore.node.lifecycle.jobs import is_job
+from volstore.node.lifecycle import jobs
 from volstore.node.plugins.plugins import Fingerprint, Plugin
 from volstore.node.reconcile.operations import CALLS, RETRY, disowned, tell
 from volstore.node.reconcile.requests import known_mode
@@ -128,20 +128,20 @@ class _AttemptLease:
 
 class VolumeOperations:
     """Runs the operations in the node's work, except attaches and detaches. `plugin` finds a plugin by its ID, and
-    `run_job` runs one attempt of a job."""
+    `job_functions` has the function of each kind of job."""
 
     def __init__(
         self,
         registry: Leases,
         plugin: Callable[[str], Plugin | None],
-        run_job: Callable[[Operation, Callable[[int, int], None]], Awaitable[Outcome]],
+        job_functions: Mapping[str, jobs.JobFunction],
         taken: TakenAttempts,
         *,
         call_seconds: float = CALL_SECONDS,
     ) -> None:
         self._registry = registry
         self._plugin = plugin
-        self._run_job = run_job
+        self._jobs = job_functions
         self._taken = taken
         self._call_seconds = call_seconds
         self._running: dict[Attempt, tuple[asyncio.Task[None], _AttemptLease]] = {}
@@ -180,7 +180,7 @@ class VolumeOperations:
             if key not in self._running:
                 lease = _AttemptLease(leased_at + operation.lease_ns / 1e9)
                 self._running[key] = tasks.create_task(self._attempt(operation, lease, ended.get(key))), lease
-            elif not operation.lease_ns and (is_job(operation) or self._stops_copy(operation)):
+            elif not operation.lease_ns and (operation.kind in self._jobs or self._stops_copy(operation)):
                 # A cancelled attempt has no lease left. Ask the servers at once, so that the work stops soon.
                 self._running[key][1].renew_now.set()
         for key in self._running.keys() - listed.keys():
@@ -209,7 +209,7 @@ class VolumeOperations:
             finally:
                 calling.cancel()
                 renewing.cancel()
-            if is_job(operation):
+            if operation.kind in self._jobs:
                 # The report lets the next attempt begin, so this one must have stopped by then.
                 await asyncio.wait((calling,))
         await tell(self._registry, operation, outcome)
@@ -238,11 +238,11 @@ class VolumeOperations:
         return "no server has renewed its lease"
 
     async def _call(self, operation: Operation, lease: _AttemptLease) -> Outcome:
-        if is_job(operation):
+        if operation.kind in self._jobs:
             if lease_clock() >= lease.until:
                 return _not_sent(operation, "its lease ended before the job")
             lease.called = True
-            return await self._run_job(operation, lease.note_progress)
+            return await jobs.run(self._jobs[operation.kind], operation, lease.note_progress)
         plugin = self._plugin(operation.plugin_id)
         if plugin is None:
             return _not_sent(operation, f"this node has no plugin {operation.plugin_id}")
