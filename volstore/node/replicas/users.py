@@ -63,14 +63,14 @@ class DeviceUsers:
     async def look(self, device: Path) -> Use:
         if (disk := self._describe(device)) is None:
             return Use()
-        kernel = await _kernel_uses(disk)
         # These ask at the same time, so that they can share their searches.
         overlay, given, found = await asyncio.gather(_has_overlay(disk), self._containers(disk), self._search(disk))
         is_used = bool(given or found.to_kill)
         # A gap may be a user that waits for the frozen disk. It closes when the users that were found are killed.
         if found.gaps and not is_used:
             raise _not_found(disk, found.gaps[0])
-        return Use(is_used, kernel or overlay or found.has_vital_writer, bool(disk.points))
+        kernel = overlay or found.has_vital_writer or await _kernel_uses(disk)
+        return Use(is_used, kernel, bool(disk.points))
 
     async def kill(self, device: Path) -> None:
         """Send SIGKILL to all users, and don't wait for their end. Only the next `look` shows that none is left."""
