@@ -16,12 +16,13 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from tests.bench.installed_lab import InstalledLab
 from tests.bench.options import Options
 from tests.bench.report import Row, short
 from tests.hosts import root
 from tests.hosts.backups import FOLDER, PASSWORD, cluster, crawling, setup_command, trap, write_secrets
 from tests.hosts.host import Host
-from tests.hosts.lab import Lab, until
+from tests.hosts.lab import until
 
 _BY_HAND = f"RESTIC_PASSWORD={PASSWORD} /opt/restic/restic --quiet -r {FOLDER}/by-hand"
 
@@ -121,7 +122,7 @@ def rows(options: Options) -> Iterator[Row]:
         raise RuntimeError(reason)
     small, large = options.scaled(200_000), options.scaled(16)
     with tempfile.TemporaryDirectory() as folder:
-        lab = Lab(root.build(), Path(folder))
+        lab = InstalledLab(root.build(), Path(folder))
         try:
             a, b = cluster(lab, "a", "b")
             write_secrets(a)

@@ -11,11 +11,12 @@ from datetime import datetime
 from itertools import pairwise
 from pathlib import Path
 
+from tests.bench.installed_lab import InstalledLab
 from tests.bench.options import Options
 from tests.bench.report import Row, short
 from tests.hosts import root
 from tests.hosts.host import Host
-from tests.hosts.lab import Lab, until
+from tests.hosts.lab import until
 from tests.hosts.project import Project, project
 from tests.hosts.switches import plug_into_switch
 
@@ -68,7 +69,7 @@ def rows(options: Options) -> Iterator[Row]:
         _power_cut: ("from a host's power cut until all containers have started on the next host", 15),
     }
     with tempfile.TemporaryDirectory() as folder:
-        lab = Lab(root.build(), Path(folder))
+        lab = InstalledLab(root.build(), Path(folder))
         try:
             with project(lab) as app:
                 old, new = app.hosts

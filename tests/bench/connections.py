@@ -96,8 +96,10 @@ async def connect(
     return made
 
 
-async def send_all(address: str, requests: Iterator[bytes], clients: int = 32) -> float:
-    """Send every request, each client one after the other; the seconds that all took."""
+async def send_all(
+    address: str, requests: Iterator[bytes], clients: int = 32, clock: Callable[[], float] = time.perf_counter
+) -> float:
+    """Send every request, each client one after the other; the seconds that all took, without the handshakes."""
     done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
     busy = clients
 
@@ -116,12 +118,12 @@ async def send_all(address: str, requests: Iterator[bytes], clients: int = 32) -
             done.set_exception(why)
 
     connections = await connect(address, clients, next_one, failed)
-    start = time.perf_counter()
+    start = clock()
     for connection in connections:
         next_one(connection)
     async with asyncio.timeout(600):
         await done
-    took = time.perf_counter() - start
+    took = clock() - start
     for connection in connections:
         connection.close()
     return took

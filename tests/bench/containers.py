@@ -11,6 +11,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests.bench.installed_lab import InstalledLab
 from tests.bench.options import Options
 from tests.bench.report import Row, short
 from tests.hosts import root
@@ -45,7 +46,7 @@ def rows(options: Options) -> Iterator[Row]:
     if reason := root.lacking():
         sys.exit(reason)
     with tempfile.TemporaryDirectory() as folder:
-        lab = Lab(root.build(), Path(folder))
+        lab = InstalledLab(root.build(), Path(folder))
         try:
             lab.start_server()
             (host,) = lab.nodes("a")

@@ -1,12 +1,13 @@
 """Which time-outs elect no leader needlessly? One cluster from `volstore setup` for each value of raft_multiplier.
 
-    python -m tests.bench.elections [--multipliers 1 2 3 4 5] [--minutes 30] [--waiters 5000]
+    python -m tests.bench.elections busy [--minutes 30] [--multipliers 1 2 3 4 5]
+    python -m tests.bench.elections waiters [--waiters 5000]
 
-All clusters run side by side, with busy cores and a busy disk. First, each leader in turn answers thousands of blocking
-queries, ten times. Then every cluster gets two writes a second for --minutes. No server fails meanwhile, so each new
-Raft term is a needless election. At the end, leaders are paused, and the next write is timed.
+`busy` runs all clusters side by side, with busy cores and a busy disk, and gives each up to two writes a second. No
+server fails, so each new Raft term is a needless election. At the end, it pauses leaders, and times the next write. Run
+it at the usual priority, because the installed unit gives a server no higher priority.
 
-Run this at the usual priority, because the installed unit gives a server no higher one.
+`waiters` runs one cluster at a time. Its leader answers thousands of blocking queries at once, ten times.
 """
 
 from __future__ import annotations
@@ -61,6 +62,10 @@ class Candidate:
 
     def term(self) -> int:
         return max(status["term"] for status in self._statuses())
+
+    def longest_stall(self) -> float:
+        samples = [one for client in self._clients.values() for one in client.get("/v1/metrics")["Samples"]]
+        return max(one["Max"] for one in samples if one["Name"] == "volstore.event.loop_delay_seconds")
 
     async def leader(self) -> str:
         def agreed() -> str:
@@ -141,25 +146,30 @@ def _endure(candidates: list[Candidate], minutes: int) -> tuple[list[int], list[
     return elections, loads
 
 
-async def _measure(candidates: list[Candidate], minutes: int, waiters: int) -> None:
-    with_waiters = []
-    for candidate in candidates:
-        with_waiters.append(await candidate.elections_with_waiters(waiters) if waiters else 0)
-        print(f"blocking queries: load {os.getloadavg()[0]:.1f}, elections {with_waiters}", file=sys.stderr)
-    in_time, loads = _endure(candidates, minutes)
-    print(f"{report.machine()}; load average {min(loads):.0f} to {max(loads):.0f}, median {median(loads):.0f}.\n")
-    print(
-        f"| `raft_multiplier` | elections in {minutes} minutes | elections with {waiters:,} blocking queries "
-        f"| from a silent leader to the next write | the slowest of {_PAUSES} |\n|---|---|---|---|---|"
-    )
-    for candidate, *elections in zip(candidates, in_time, with_waiters, strict=True):
-        took = [await candidate.seconds_after_silence() for _ in range(_PAUSES)]
-        cells = [candidate.multiplier, *elections, f"{median(took):.2f} s", f"{max(took):.2f} s"]
-        print(f"| {' | '.join(map(str, cells))} |", flush=True)
+async def _on_a_busy_machine(multipliers: list[int], minutes: int) -> None:
+    with ExitStack() as running:
+        candidates = [Candidate(running.enter_context(a_site()), multiplier) for multiplier in multipliers]
+        running.enter_context(busy(candidates[0].site.folder))
+        elections, loads = _endure(candidates, minutes)
+        print(f"load average {min(loads):.0f} to {max(loads):.0f}, median {median(loads):.0f}")
+        for candidate, count in zip(candidates, elections, strict=True):
+            took = [await candidate.seconds_after_silence() for _ in range(_PAUSES)]
+            silence = f"a silent leader costs {median(took):.2f} s, and {max(took):.2f} s at worst"
+            print(f"raft_multiplier {candidate.multiplier}: {count} elections; {silence}", flush=True)
+
+
+async def _with_waiters(multipliers: list[int], waiters: int) -> None:
+    for multiplier in multipliers:
+        with a_site() as site:
+            candidate = Candidate(site, multiplier)
+            count = await candidate.elections_with_waiters(waiters)
+            stall = f"longest stall {candidate.longest_stall():.2f} s; load average {os.getloadavg()[0]:.0f}"
+            print(f"raft_multiplier {multiplier}: {count} elections; {stall}", flush=True)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("trial", choices=("busy", "waiters"))
     parser.add_argument("--multipliers", type=int, nargs="+", default=[1, 2, 3, 4, 5])
     parser.add_argument("--minutes", type=int, default=30)
     parser.add_argument("--waiters", type=int, default=5000)
@@ -167,10 +177,11 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that it stops its servers
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-    with ExitStack() as running:
-        candidates = [Candidate(running.enter_context(a_site()), multiplier) for multiplier in given.multipliers]
-        running.enter_context(busy(candidates[0].site.folder))
-        uvloop.run(_measure(candidates, given.minutes, given.waiters))
+    print(report.machine(), flush=True)
+    if given.trial == "busy":
+        uvloop.run(_on_a_busy_machine(given.multipliers, given.minutes))
+    else:
+        uvloop.run(_with_waiters(given.multipliers, given.waiters))
 
 
 if __name__ == "__main__":

@@ -107,9 +107,7 @@ def _commands(node: Agent) -> Costs:
 
 
 async def _used(node: Agent, requests: Iterator[bytes]) -> float:
-    before = processor_seconds(_pids(node))
-    await send_all(node.http, requests)
-    return processor_seconds(_pids(node)) - before
+    return await send_all(node.http, requests, clock=lambda: processor_seconds(_pids(node)))
 
 
 def _register(id: str) -> bytes:

@@ -24,6 +24,8 @@ from volstore.client import Connection, SyncClient
 from volstore.server.config.config import SETUP_RAFT_MULTIPLIER
 
 TOKEN = str(uuid.uuid4())
+NODE_RULES = 'namespace "default" { capabilities = ["csi-mount-volume"] }\nplugin { policy = "write" }'
+"""The rights that `volstore setup node` gives."""
 _FLAGS = (
     *(f"--raft-multiplier={SETUP_RAFT_MULTIPLIER}", "--tls-http", "--acl-enabled"),
     # One token stands for all clients, so a bench would otherwise measure the limits of a token.

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.bench import processes
-from tests.bench.installed import TOKEN, certificates, installed
+from tests.bench.installed import NODE_RULES, TOKEN, certificates, installed
 from tests.bench.options import Options
 from tests.bench.report import Row
 from tests.csi.fleet import Fleet, Host
@@ -142,8 +142,7 @@ def installed_fleet(folder, servers=1):
 def join(host):
     """Start a host of `installed_fleet`, with the rights that `volstore setup node` gives."""
     name = f"node-{load_identity(host.root / 'state').id}"
-    rules = 'namespace "default" { capabilities = ["csi-mount-volume"] }\nplugin { policy = "write" }'
-    host.fleet.ask("PUT", f"/v1/acl/policy/{name}", {"Name": name, "Rules": rules})
+    host.fleet.ask("PUT", f"/v1/acl/policy/{name}", {"Name": name, "Rules": NODE_RULES})
     replace_private(token_file := host.root / "token", TOKEN.encode())
     host.start_driver()
     host.start_agent(f"--token-file={token_file}", f"--ca-cert={certificates().authority}")
