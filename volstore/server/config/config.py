@@ -33,11 +33,11 @@ _NONE_BY_DEFAULT = (
 )
 _TLS_FILES = ("tls_ca_file", "tls_cert_file", "tls_key_file")
 RAFT_TIMES = ("heartbeat_interval", "election_timeout_min", "election_timeout_max")
-SETUP_RAFT_MULTIPLIER = 5
+SETUP_RAFT_MULTIPLIER = 4
 """`volstore setup` gives a new cluster this raft_multiplier, and drills and benches use it too.
 
-Servers usually share their processors and disks with services. With shorter times, busy hosts elect one leader after
-another, and no leader lasts long enough to notice a dead host. `tests/bench/elections.py` measures that."""
+It is the smallest value that elects no leader needlessly, neither on a busy host nor with thousands of blocking
+queries. `tests/bench/elections.py` measures that, and docs/performance.md has the results."""
 
 __all__ = ["AgentConfig", "ConfigError", "Server", "load"]
 
