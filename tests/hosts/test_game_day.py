@@ -1,0 +1,54 @@
+"""The guide's game day, on three servers from `volstore setup` under real systemd."""
+
+import json
+import os
+import re
+import shlex
+import sys
+from pathlib import Path
+
+from tests.drill.test_guide import example, section
+from tests.hosts.helpers import typed
+from volstore.drill.timeouts import INSTALLED
+
+_TIMED = ("Outage of ", "No failed request")
+"""These checks depend on the machine's load, so they count only with QUIET_MACHINE=1."""
+
+
+def _stand_in_for_ssh(folder, hosts):
+    """The lab's hosts have neither sshd nor sudo."""
+    run = 'shift; exec "$@"'
+    cases = "".join(f'{host.address}) shift; exec {shlex.join(host.command(run))} - "$@";;\n' for host in hosts)
+    (folder / "ssh").write_text(f"#!/bin/sh\ncase $1 in\n{cases}esac\nexit 255\n")
+    (folder / "ssh").chmod(0o755)
+
+
+def test_a_cluster_from_setup_passes_the_first_three_drills(lab):
+    hosts = [lab.host(name, wait=False) for name in ("s1", "s2", "s3")]
+    for host in hosts:
+        host.wait_for_boot()
+    join = re.search(r"volstore setup server --join \S+", typed(hosts[0], "volstore setup server"))[0]
+    for host in hosts[1:]:
+        typed(host, join)
+    _stand_in_for_ssh(lab.directory, hosts)
+
+    def here(text):
+        return re.sub(r"10\.0\.0\.(\d)", lambda found: hosts[int(found[1]) - 1].address, text)
+
+    (lab.directory / "cluster.toml").write_text(here(example("A game day")))
+    commands = "".join(re.findall(r"^```sh\n(.*?)^```$", section("A game day"), re.M | re.S))
+    for command in here(commands).splitlines():
+        may_miss = " || [ $? = 1 ]" if "--yes-break-it" in command else ""
+        lab.in_hub(f"PATH=$PWD:{Path(sys.executable).parent}:$PATH; {command}{may_miss}")
+
+    results = [json.loads(path.read_text()) for path in sorted(lab.directory.glob("volstore-drills/*/result.json"))]
+    assert {result["scenario"]: result["configuration"]["objective"]["write_outage"] for result in results} == {
+        "leader-kill": 2 * INSTALLED.seconds,
+        "leader-pause": 2 * INSTALLED.seconds,
+        "rolling-restart": 0.6,
+    }
+    excused = () if os.environ.get("QUIET_MACHINE") else _TIMED
+    for result in results:
+        assert [check for check in result["checks"] if not (check["passed"] or check["name"].startswith(excused))] == []
+        assert f"election time-out is {INSTALLED.seconds:g} s" in result["about"]
+        assert len({event["node"] for event in result["events"] if event["what"] == "leader"} - {None}) > 1
