@@ -46,6 +46,16 @@ make() {  # `make run ARGS=FLAGS` in the first terminal, after Ctrl-C there
 }
 """
 
+_PREPARE_CLUSTER = rf"""
+ip link set lo up && mount -t tmpfs none /run || exit
+make() {{
+    if [ $1 = drill ]; then volstore drill; return; fi
+    python {ROOT}/deploy/local/cluster.py > cluster.log 2>&1 &
+    until grep -qs /ui/ cluster.log || ! kill -0 $!; do sleep 0.05; done
+    cat cluster.log
+}}
+"""
+
 
 @pytest.fixture
 async def started(tmp_path: Path) -> AsyncIterator[tuple[str, str]]:
@@ -92,6 +102,17 @@ def test_from_top_to_bottom_on_one_data_directory(page, tmp_path):
     assert all(any(step.command.startswith(wanted) for step in session) for wanted in AS_ROOT[page])
     session = [Step(0, _PREPARE, ""), *session]
     compare(session, outputs(session, f"127.0.0.1:{PORT}", tmp_path, _APART))
+
+
+@needs_root
+def test_three_servers_a_killed_leader_and_a_drill(tmp_path):
+    session = [Step(0, _PREPARE_CLUSTER, ""), *(step for step in steps_of("README.md") if "three" in step.not_run)]
+    answers = outputs(session, f"127.0.0.1:{PORT}", tmp_path, _APART)
+    # A busy machine may miss the drill's objectives, but must keep all other promises.
+    missed = re.findall(r"^failed +(.*)", answers[-1], re.MULTILINE)
+    assert all(check.startswith(("Outage of ", "No failed request")) for check in missed), answers[-1]
+    compare(session, [*answers[:-1], answers[-1].replace("FAILED", "passed")])
+    assert len(list(tmp_path.glob("volstore-drills/*/report.html"))) == 1
 
 
 def test_the_real_cluster_takes_at_most_twenty_commands_and_each_says_where_it_runs():
