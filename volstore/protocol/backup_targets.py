@@ -14,9 +14,6 @@ _HOST = r"([0-9A-Za-z][-._0-9A-Za-z]*|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?"
 _SERVER = re.compile(rf"rest:https?://{_HOST}{_PATH}*|s3:(https?://)?{_HOST}{_PATH}+").fullmatch
 _FOLDER = re.compile(r"(/[^/\x00-\x1f\x7f]+)+").fullmatch
 
-OTHER_PASSWORD = "wrong password"
-"""A node's error has these words if the target has another password. Released nodes send no code for that."""
-
 
 def target_fault(target: str) -> str:
     """Say why this can't be a target, or return "". The text never repeats the address, which may hold a password."""

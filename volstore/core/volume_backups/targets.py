@@ -15,8 +15,8 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volume_backups import catalogue, jobs
 from volstore.core.volume_backups.rows import Repository, Target
+from volstore.protocol import phrases
 from volstore.protocol.backup_jobs import PASSWORD, SETUP, Catalogue, Found
-from volstore.protocol.backup_targets import OTHER_PASSWORD
 
 READ_AGAIN = 60 * SECOND
 """If the cluster has to read a target again and can't, it tries again after this pause."""
@@ -87,7 +87,7 @@ def _as_copy(state: State, job: VolumeOperation) -> VolumeOperation | None:
     """A target that doesn't open with a new password may be a copy of the former target. So try the former password,
     but make nothing with it."""
     old = state.volume_backups.targets.get(job.namespace)
-    if old is None or not job.parameters.get("may_be_copy") or OTHER_PASSWORD not in job.error:
+    if old is None or not job.parameters.get("may_be_copy") or phrases.WRONG_PASSWORD not in job.error:
         return None
     parameters = job.parameters | {"may_be_copy": "", "may_create": ""}
     return replace(job, parameters=parameters, secrets=job.secrets | {PASSWORD: old.secrets[PASSWORD]})

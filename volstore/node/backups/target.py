@@ -19,8 +19,8 @@ from volstore.linux import children
 from volstore.node.backups.listing import Listing
 from volstore.node.backups.repository import Damaged, Repository
 from volstore.node.backups.restic import WRONG_PASSWORD, Restic, ResticFailed
+from volstore.protocol import phrases
 from volstore.protocol.backup_jobs import CATALOGUE, MOST_BACKUPS, PAGE, Catalogue, Folder, Found, Setup
-from volstore.protocol.backup_targets import OTHER_PASSWORD
 
 SETUP_SECONDS = 15.0
 """How long `setup` waits for the target's first answer. A user is waiting, and may have mistyped the address."""
@@ -141,7 +141,9 @@ class Target:
             raise self._damaged_catalogue(damage) from None
         except ResticFailed as error:
             if error.code == WRONG_PASSWORD:
-                raise WrongTarget(f"{OTHER_PASSWORD}: {self.place} is a backup target that has another one") from None
+                raise WrongTarget(
+                    f"{phrases.WRONG_PASSWORD}: {self.place} is a backup target that has another one"
+                ) from None
             raise
         if found is None:
             return None
@@ -149,7 +151,7 @@ class Target:
 
     def _no_catalogue(self) -> WrongTarget:
         question = "Is it mounted on this node?" if self.place.startswith("/") else "Is the address right?"
-        return WrongTarget(f"{self.place} is no backup target: it lacks the catalogue {CATALOGUE}/. {question}")
+        return WrongTarget(f"{self.place} is no backup target: it {phrases.NO_CATALOGUE} {CATALOGUE}/. {question}")
 
     def _damaged_catalogue(self, damage: Damaged) -> WrongTarget:
         return WrongTarget(f"the target's catalogue {self.place}/{CATALOGUE} is damaged: {damage}")
