@@ -131,9 +131,9 @@ const COLUMNS = [
       h('small', { class: 'narrow' }, [sizeOf(volume), volume.Overview?.Class].filter(Boolean).join(', ')),
     ],
   },
-  { name: 'State', always: true, width: '17%', cell: stateCell },
+  { name: 'State', always: true, width: '15%', cell: stateCell },
   { name: 'Holder', sort: 'claims', width: '18%', cell: holder, wide: 1 },
-  { name: 'Class', width: '9%', cell: (volume) => classCell(volume), wide: 1 },
+  { name: 'Class', width: '10.5%', cell: (volume) => classCell(volume), wide: 1 },
   {
     name: 'Size',
     sort: 'capacity',
@@ -145,7 +145,7 @@ const COLUMNS = [
   },
   { name: 'Use', width: '100px', cell: (volume) => use(volume) || dash(), wide: 1 },
   { name: 'Last snapshot', right: true, width: '120px', cell: (volume) => lastSnapshot(volume), wide: 2 },
-  { name: 'Last backup', right: true, width: '110px', cell: (volume) => lastBackup(volume), wide: 1 },
+  { name: 'Last backup', right: true, width: '110px', cell: (volume) => lastBackup(volume), wide: 3 },
   {
     name: 'Plugin',
     sort: 'plugin',

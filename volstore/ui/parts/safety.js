@@ -11,7 +11,7 @@ import { figure, some } from './pieces.js'
 const services = (state = '') => to(['services'], { state })
 const volumes = (safety = '') => to(['volumes'], { safety })
 
-/** @param {number} good @param {number} all @param {string} address */
+/** @param {number} good @param {number} all @param {string} address The list of the good ones. */
 const share = (good, all, address) =>
   all ? h('a', { href: address }, icon(good < all ? 'warn' : 'ok'), `${grouped(good)} of ${grouped(all)}`) : '–'
 

@@ -11,7 +11,8 @@ import { draw } from '../showing.js'
 import { grouped } from '../words.js'
 
 /**
- * `sort`: the server's name of this order. `wide`: shown from a width on: 1 tablets, 2 desks. `hidden`: only if chosen.
+ * `sort`: the server's name of this order. `wide`: shown from a width on: 1 tablets, 3 laptops, 2 desks.
+ * `hidden`: only if chosen.
  * @template Row
  * @typedef {{name: string, cell: (row: Row) => Child, sort?: string, right?: boolean, wide?: number, always?: boolean,
  *   hidden?: boolean, buttons?: boolean, width?: string}} Column
