@@ -5,10 +5,12 @@ from structlog.testing import capture_logs
 
 from tests.core import failover
 from tests.core.attachments.helpers import report
+from tests.core.machine import allocation
 from tests.core.replicas.cluster import ask, held
-from tests.core.standbys import KEY, claim, leave, running, takes, tell
+from tests.core.standbys import KEY, claim, fleet, leave, running, takes, tell
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.core.attachments.commands import FenceNode
+from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.history import failures, incidents
@@ -20,6 +22,7 @@ from volstore.core.state import State
 from volstore.core.volume_backups.commands import BackUpVolume
 from volstore.protocol import service_events as events
 from volstore.protocol.replicas import TAKE_OVER
+from volstore.protocol.volume_users import HOLD_SUFFIX
 from volstore.server.leader.incident_log import log_incidents
 
 
@@ -88,12 +91,27 @@ def test_a_failed_service_fails_over_only_if_it_changes_its_host(successor):
     assert told(machine)[-1].text.endswith(": its command exited with 1")
 
 
-def test_a_host_that_is_back_from_a_crash_before_it_was_missed(machine):
-    report(machine, "a", boot="next")
-    machine.done(ReleaseClaim(*KEY, "a", 3))
+@pytest.mark.parametrize("releases_first", [True, False])
+def test_a_host_that_is_back_from_a_crash_before_it_was_missed(releases_first):
+    machine, hold = fleet(), f"a{HOLD_SUFFIX}"
+    machine.done(AdoptLevel(12))
+    machine.done(PutAllocationsAnywhere((allocation(hold, node_id="a"),)))
+    machine.done(claim(hold))
+    report(machine, "a", hold, staged=True)
+    before = machine.state.index
+    if not releases_first:
+        report(machine, "a", boot="next")
+    machine.done(ReleaseClaim(*KEY, hold, 3))
     report(machine, "a", boot="next")
     takes(machine, "b")
     assert kinds(machine) == ["host-crashed", "failover"]
+    assert told(machine)[-1].text.endswith("as after a crash")
+    assert list(as_of(machine.state, *KEY, before).write_claims) == [hold]
+
+
+def test_a_mount_that_is_meant_to_outlast_a_reboot_is_no_crash(machine):
+    report(machine, "a", boot="next")
+    assert told(machine) == []
 
 
 def test_a_stop_with_a_reboot_is_no_incident(machine):

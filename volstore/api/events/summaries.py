@@ -190,8 +190,8 @@ def change_words(change: history_changes.Change, state: State | None = None) -> 
 
     Without `state`, the text names allocations in place of their users, as programs know it from earlier releases.
     """
-    if failure := history_changes.failure_in(change):
-        return failure
+    if change.fields and change.fields[0].name == history_changes.FAILURE:
+        return history_changes.failure_in(change)
     if change.cause in _BESIDE and not (change.fields or change.came or change.gone):
         return _BESIDE[change.cause]
     if (

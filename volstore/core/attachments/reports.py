@@ -14,6 +14,7 @@ from volstore.core.attachments.operations import settle
 from volstore.core.attachments.tables import LONGEST_UNEXPECTED
 from volstore.core.claims.changes import ClaimChanges
 from volstore.core.events import HostChanged
+from volstore.core.history.failures import host_restarted
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 
@@ -49,6 +50,8 @@ def take_report(state: State, command: attachment_rows.AttachmentsReport) -> Ref
     refusal, host = check_report(state, command), state.attachments.host(command.node_id)
     if refusal is not None or host is None:
         return refusal
+    if host.boot_id not in ("", command.boot_id):
+        host_restarted(state, host.id)
     changes, volumes = ClaimChanges(state), _by_disk(command)
     for row in state.attachments.on_node(host.id):
         moved = _reported(row, volumes, command, host, state.index)

@@ -253,8 +253,9 @@ def users_in(change: Change) -> Users:
 
 
 def failure_in(change: Change) -> str:
-    """Return the text of the failure that the change records, or "" if it records none."""
-    return next((_reader(FAILURE)(moved.new) for moved in change.fields if moved.name == FAILURE), "")
+    """Return the text of a change whose cause is a failure. If the change also ended claims, that is its PROOF."""
+    texts = (values(moved) for moved in change.fields if moved.name in (FAILURE, PROOF))
+    return next((text[1] for text in texts if text), "")
 
 
 def _fields_moved(before: tuple[Any, ...], after: tuple[Any, ...]) -> Iterator[FieldMoved]:

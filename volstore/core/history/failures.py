@@ -13,13 +13,13 @@ from volstore.core.history.changes import BACKUP_FAILED, HOST_CRASHED, HOST_DOWN
 from volstore.core.nodes.rows import Node
 from volstore.core.rules import short
 from volstore.core.standbys.queue import volumes_of
-from volstore.core.standbys.rows import HOLDING, Standby
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
 from volstore.core.volume_backups.rows import Plan
 from volstore.core.volumes.rows import Key
 from volstore.core.wording import node_name
+from volstore.protocol.volume_users import HOLD_SUFFIX
 
 _DAY = 24 * 3600
 
@@ -31,25 +31,31 @@ def follow(state: State, events: Iterable[Event]) -> None:
         match event:
             case NodeChanged(old=Node() as old, new=Node(status="down")) if old.status != "down":
                 _host_down(state, old.id)
-            case RowChanged(old=Standby() as standby, new=None) if standby.state == HOLDING:
-                _holder_gone(state, standby)
             case RowChanged(old=Plan() as before, new=Plan() as plan) if plan.error:
                 _backup_failed(state, before, plan)
+    state.recorder.add_failures(state)
 
 
 def service_failed(state: State, service: Key, node_id: str, why: str) -> None:
     if state.has(levels.FAILURES_IN_HISTORY):
         text = f"its service failed on host {_name(state, node_id)}" + (f": {short(why)}" if why else "")
-        for key in _volumes_of(state, service):
-            state.recorder.failure(state, key, SERVICE_FAILED, text)
+        for volume in volumes_of(state, service):
+            state.recorder.failure((volume.namespace, volume.id), SERVICE_FAILED, text)
+
+
+def host_restarted(state: State, node_id: str) -> None:
+    """Call this before the first report of a new boot is applied. A host may crash and be back before it is fenced, or
+    even missed. Its holds show that, because an orderly shutdown ends them."""
+    text = f"host {_name(state, node_id)} restarted without giving the volume up, as after a crash"
+    for row in state.attachments.on_node(node_id) if state.has(levels.FAILURES_IN_HISTORY) else ():
+        for claim in row.claims:
+            key = claim.namespace, claim.volume_id
+            if claim.reported and claim.allocation_id.endswith(HOLD_SUFFIX) and state.volume(*key) is not None:
+                state.recorder.failure(key, HOST_CRASHED, text)
 
 
 def _name(state: State, node_id: str) -> str:
     return short(node_name(state, node_id))
-
-
-def _volumes_of(state: State, service: Key) -> list[Key]:
-    return [(volume.namespace, volume.id) for volume in volumes_of(state, service)]
 
 
 def _host_down(state: State, node_id: str) -> None:
@@ -60,17 +66,7 @@ def _host_down(state: State, node_id: str) -> None:
     has |= {key: "the volume" for row in state.attachments.on_node(node_id) if row.claims for key in row.volumes}
     for key, what in sorted(has.items()):
         if state.volume(*key) is not None:
-            state.recorder.failure(state, key, HOST_DOWN, f"host {_name(state, node_id)}, which had {what}, went down")
-
-
-def _holder_gone(state: State, holder: Standby) -> None:
-    """A host may crash and be back before it has missed a heartbeat. At an orderly shutdown, the holder would have left
-    its queue before the next boot."""
-    host = state.attachments.host(holder.node_id)
-    if host is not None and host.boot_id != holder.boot_id:
-        text = f"host {_name(state, host.id)} restarted without giving the volume up, as after a crash"
-        for key in _volumes_of(state, (holder.namespace, holder.volume_id)):
-            state.recorder.failure(state, key, HOST_CRASHED, text)
+            state.recorder.failure(key, HOST_DOWN, f"host {_name(state, node_id)}, which had {what}, went down")
 
 
 def _backup_failed(state: State, before: Plan, plan: Plan) -> None:
@@ -80,4 +76,4 @@ def _backup_failed(state: State, before: Plan, plan: Plan) -> None:
         return  # The plan has changed for another reason.
     today = (change for change in state.recorder.table.changes(key) if state.log_time // 10**9 - change.at < _DAY)
     if not before.error or all(change.cause != BACKUP_FAILED for change in today):
-        state.recorder.failure(state, key, BACKUP_FAILED, f"backup failed: {plan.error}")
+        state.recorder.failure(key, BACKUP_FAILED, f"backup failed: {plan.error}")

@@ -47,7 +47,7 @@ def _users_of(state: Present, allocation_ids: list[str]) -> history_changes.User
 class Recorder:
     """Writes the changes of volumes into `table`. Call `begin` before each command is applied."""
 
-    __slots__ = ("_caller", "_cause", "_context", "bounds", "table")
+    __slots__ = ("_caller", "_cause", "_context", "_failures", "bounds", "table")
 
     def __init__(self) -> None:
         self.table = Histories()
@@ -55,6 +55,7 @@ class Recorder:
         self._caller: Caller | None = None
         self._cause = history_changes.REQUEST
         self._context: history_changes.ChangeContext | None = None
+        self._failures: dict[tuple[str, str], tuple[int, str]] = {}
 
     def bound(self, row: HistoryBounds) -> None:
         """Set the bounds of the histories. What exceeds them is removed as further changes are recorded."""
@@ -92,6 +93,8 @@ class Recorder:
             self.added(state, (volume,))
             return
         context = self._context_of(state)
+        if self._failures and new is not None and (failure := self._failures.get((new.namespace, new.id))):
+            context = replace(context, cause=failure[0], proof=failure[1])
         users_of = partial(_users_of, state) if state.has(levels.USERS_IN_HISTORY) else None
         change = history_changes.difference(context, old, new, claimants, users_of)
         if change is not None:
@@ -125,13 +128,19 @@ class Recorder:
         if not changes or changes[-1].index != state.index:
             self.table.add(key, history_changes.noted(context, moves), context.index, context.at)
 
-    def failure(self, state: Present, key: tuple[str, str], cause: int, text: str) -> None:
-        """Record a failure, unless the command has changed the volume already. The entry names no caller, because the
-        caller has only reported the failure."""
-        if self.table.last_index(key) != state.index:
-            context = replace(self._context_of(state), cause=cause, who=None)
-            change = history_changes.noted(context, {history_changes.FAILURE: ("", text)})
-            self.table.add(key, change, context.index, context.at)
+    def failure(self, key: tuple[str, str], cause: int, text: str) -> None:
+        """Note a failure. A history holds only one change for each index. So if the command goes on to change the
+        volume, the failure becomes the cause of that change. Otherwise `add_failures` records the failure."""
+        self._failures[key] = cause, text
+
+    def add_failures(self, state: Present) -> None:
+        """Call this at the end of a command. The entries name no caller, who has only reported the failures."""
+        for key, (cause, text) in self._failures.items():
+            if self.table.last_index(key) != state.index:
+                context = replace(self._context_of(state), cause=cause, who=None)
+                change = history_changes.noted(context, {history_changes.FAILURE: ("", text)})
+                self.table.add(key, change, context.index, context.at)
+        self._failures.clear()
 
     def users(self, state: Present, key: tuple[str, str], allocation_id: str) -> None:
         """Record that an allocation which claims the volume has new users, unless the command has changed the volume
