@@ -1,4 +1,4 @@
-"""The manual's container under `volstore run`, through a move, a kill and a shutdown."""
+"""The manual's container under `volstore run`, through a move, a shutdown, a crash and a kill."""
 
 from __future__ import annotations
 
@@ -50,3 +50,21 @@ def test_a_container_follows_its_volume(lab):
     b.shut_down()
     reaches("b starts", "b stops", "a starts")
     assert [(row["NodeName"], row["State"]) for row in lab.api("GET", "/v1/standbys")] == [("a", "holding")]
+
+    def failovers():
+        found = lab.api("GET", "/v1/volumes/incidents")
+        return [change["PlainSummary"] for change in found if change["Incident"] == "failover"]
+
+    assert lab.api("GET", "/v1/volumes/incidents") == []
+    b.boot()
+    start(b)
+    a.sh("systemctl restart volstore-node")
+    a.power_cut()
+    a.boot()
+    reaches("b starts")
+    start(a)
+    b.sh("systemctl kill --kill-whom=main -s KILL mydb")
+    reaches("a starts")
+    crash, kill = failovers()
+    assert crash.startswith("failed over from host a to host b, because host a restarted without giving the volume up")
+    assert kill.startswith("failed over from host b to host a, because its service failed on host b")

@@ -40,6 +40,7 @@ from volstore.protocol.work import Standby, Work
 
 LOOK_SECONDS = 1.0
 """How often to check that a row's process is still alive, while that process isn't connected to the node agent."""
+_KILLED = "its volstore run was killed"
 _RETRY = Backoff(0.1, 2)
 
 log = structlog.get_logger()
@@ -68,6 +69,8 @@ class LocalStandbys:
         self._ended: set[str] = set()
         """The IDs of runs that have hung up and still have a row. The row is removed without waiting for the process to
         exit."""
+        self._killed: set[str] = set()
+        """Those of `_ended` that hung up while they served, and so couldn't report the end of their service."""
         self._changed = asyncio.Event()
         self._tasks = Supervisor()
         self._reports = ServiceReports(registry)
@@ -132,6 +135,9 @@ class LocalStandbys:
             if self._connected.get(key) is run:
                 del self._connected[key]
             self._ended.add(run.id)
+            # A run of version 0.2.0 has no cgroup, and never says that its turn is over.
+            if run.has_turn and run.has_cgroup and any(hold.owner == owner for hold in self._holds.every()):
+                self._killed.add(run.id)
             self._changed.set()
 
     async def _update_for(self, run: Run) -> Update | None:
@@ -283,7 +289,10 @@ class LocalStandbys:
                 connected = {(key, run.id) for key, run in self._connected.items()}
                 loose = [row for key, row in self._listed().items() if (key, row.run_id) not in connected]
                 self._ended &= {row.run_id for row in loose}
+                self._killed &= self._ended
                 for row in loose:
+                    if row.run_id in self._killed:
+                        await self._report_kill(row)
                     if row.run_id in self._ended or not self._lives(row.run_id):
                         await self._leave(row)
                 await wait_for(self._changed, LOOK_SECONDS if loose else None)
@@ -295,6 +304,13 @@ class LocalStandbys:
             await self._reconciler.news()
             self._changed.set()
             self._witness.follow()
+
+    async def _report_kill(self, row: Standby) -> None:
+        """Without this report, the history would show the crash as an orderly stop."""
+        self._killed.discard(row.run_id)
+        log.warning("service_failed", volume=row.volume_id, reason=_KILLED)
+        if row.service is not None:
+            await self._reports.attempt((row.namespace, row.volume_id), FAILED, _KILLED)
 
     async def _leave(self, row: Standby) -> None:
         parameters = {"namespace": row.namespace, "volume_id": row.volume_id, "run_id": row.run_id}
