@@ -9,6 +9,7 @@ from __future__ import annotations
 from volstore.core.failover import brakes
 from volstore.core.failover.problems import would_be_fenced
 from volstore.core.failover.rules import is_automatic
+from volstore.core.lifecycle.lives import main_name
 from volstore.core.replicas.condition import CURRENT, conditions
 from volstore.core.standbys import queue
 from volstore.core.standbys.rows import HOLDING
@@ -31,6 +32,7 @@ def lacks_a_current_copy(state: State, volume: Volume) -> bool:
 def has_recent_backup(state: State, volume: Volume, now: int) -> bool:
     """Whether the volume has an undamaged backup from the last two periods of its schedule, or from the last two days
     if it has no schedule. `now` is a date, in nanoseconds since 1970."""
+    volume = main_name(state, volume)  # A disk is saved under only one of its names.
     plan = state.volume_backups.plan_of(volume.namespace, volume.id)
     if plan is None or plan.is_uncovered or is_overdue(state, plan, now):
         return False

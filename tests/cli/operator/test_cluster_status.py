@@ -10,11 +10,13 @@ import pytest
 
 from tests.cli.conftest import Cli
 from tests.core.lifecycle.driver import Driver
+from tests.core.replicas.cluster import held, sees
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from tests.ui.hosts import GIB, Host, send
 from volstore.cli.volumes import overview
 from volstore.client import HttpError, SyncClient
 from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store.levels import LEVEL
 from volstore.protocol.volume_users import CONTAINER, SERVICE, User
 
@@ -144,3 +146,17 @@ async def test_a_token_that_may_not_read_health_is_never_told_that_all_is_well(f
     lines = await shown(cli)
     assert lines[0] == "Problems aren't shown, because your token may not read the cluster's health."
     assert lines[-1].startswith("Volume backups = 0 of")
+
+
+async def test_the_figures_of_the_console_and_a_dead_host_are_shown(fleet, cli, monkeypatch):
+    fleet.fsm = held().fsm
+    for node in "ab":
+        sees(fleet, node, disk="UpToDate", connected=True)
+    monkeypatch.setattr("volstore.api.history.INCIDENT_DAYS", 100_000)  # The test's dates lie in the past.
+    assert "Copies = 1 of 1 replicated volume with two current copies" in await shown(cli)
+    fleet.done(SetNodeStatus("a", "down"))
+    lines = await shown(cli)
+    assert "Failover = 0 of 1 service running and able to fail over" in lines
+    assert "Copies = 0 of 1 replicated volume with two current copies" in lines
+    assert lines[-2] == "What happened last"
+    assert lines[-1].endswith("warning: default/v: host a, which had the volume, went down")

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from volstore.core.events import Event, NodeChanged
 from volstore.core.history.changes import BACKUP_FAILED, HOST_CRASHED, HOST_DOWN, SERVICE_FAILED
+from volstore.core.lifecycle.lives import main_volume
 from volstore.core.nodes.rows import Node
 from volstore.core.rules import short
 from volstore.core.standbys.queue import volumes_of
@@ -61,7 +62,7 @@ def _name(state: State, node_id: str) -> str:
 def _host_down(state: State, node_id: str) -> None:
     """If the host has several things of one volume, the entry names the most important thing."""
     has = {(row.namespace, row.volume_id): "a standby" for row in state.standbys.on_node(node_id)}
-    replicated = (state.first_on_disk(*row.key) for row in state.replicas.on_node(node_id))
+    replicated = (main_volume(state, *row.key) for row in state.replicas.on_node(node_id))
     has |= {(volume.namespace, volume.id): "a copy" for volume in replicated if volume is not None}
     has |= {key: "the volume" for row in state.attachments.on_node(node_id) if row.claims for key in row.volumes}
     for key, what in sorted(has.items()):

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from operator import attrgetter
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from volstore.core.history import changes
 from volstore.core.history.changes import Change, ClaimMoved
@@ -35,7 +36,7 @@ LONGEST_FAILOVER = 900
 """A claim counts as the result of a failure only if it follows within so many seconds."""
 
 
-class Incident(NamedTuple):
+class Incident(Struct, frozen=True):
     """`index` and `date` are those of the change in the history of the volume `key`."""
 
     key: Key
