@@ -11,6 +11,7 @@ from prometheus_client.core import Metric
 from tests.core.attachments.helpers import fleet
 from tests.core.replicas.troubles import catching_up
 from tests.problems import seen
+from tests.ui import answer_types
 from volstore.api.attachments import storage, usage
 from volstore.api.health import metrics as health
 from volstore.api.operator.cluster_admin import PeerView, ServerStatus
@@ -124,3 +125,4 @@ def _metric_row(metric: Metric) -> tuple[str, ...]:
 if __name__ == "__main__":
     for file, text in pages().items():
         (DOCS / file).write_text(text, encoding="utf-8")
+    answer_types.FILE.write_text(answer_types.declarations(), encoding="utf-8")

@@ -65,7 +65,3 @@ def _type(schema: dict[str, Any]) -> str:
         case {"type": str(plain)}:
             return plain
     return "unknown"
-
-
-if __name__ == "__main__":
-    FILE.write_text(declarations(), encoding="utf-8")
