@@ -135,14 +135,14 @@ def test_the_page_of_a_stuck_volume_fences_its_dead_host(page: Page, host: Host)
     send(host.url, "volume/csi/stuck", method="DELETE")
 
 
-def test_a_volume_over_its_size_is_one_problem_without_an_id(page: Page, host: Host) -> None:
+def test_a_volume_over_its_size_shows_as_health_has_it_but_without_an_id(page: Page, host: Host) -> None:
     host.measure("logs", 1, "it holds more than its capacity")
     page.goto("#/")
-    expect(page.locator(".problems")).to_contain_text("Volume logs is abnormal on node db-a (up)")
-    expect(page.locator(".problems")).not_to_contain_text("% full")
+    expect(page.locator(".notices")).to_contain_text("Volume logs is abnormal on node db-a (up)")
+    expect(page.locator(".problems")).to_contain_text("Volume logs is 100% full")
     host.measure("logs", 0.945)
-    expect(page.locator(".notices")).to_contain_text("Volume logs is 94% full")
-    expect(page.locator(".problems")).not_to_contain_text("abnormal")
+    expect(page.locator(".notices")).to_contain_text("Volume logs is at least 90% full")
+    expect(page.locator(".notices")).not_to_contain_text("abnormal")
 
 
 def test_a_delete_of_several_says_what_is_destroyed_and_reports_each_failure(page: Page, host: Host) -> None:

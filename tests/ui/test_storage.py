@@ -39,7 +39,7 @@ def test_a_shared_storage_is_shown_once_with_what_takes_its_room(tmp_path, brows
                 expect(rows).to_have_text(
                     [re.compile("shared15 GiB free of 100 GiBVolumes 3 GiB.*Bin 0 B.*Nearly full")]
                 )
-                expect(page.locator(".problems")).to_contain_text("is 85% full, with 15 GiB free")
+                expect(page.locator(".notices")).to_contain_text("is 85% full, with 15 GiB free")
                 fits_everybody(page, "storage")
                 page.goto("#/volumes")
                 expect(page.get_by_role("row").last).to_contain_text("3 GiB")

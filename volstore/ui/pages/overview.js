@@ -199,7 +199,7 @@ function spaceFigure({ Measured: measured, UsedBytes: used, NearlyFull: full }, 
     'Used space',
     bytes(used),
     h('span', {}, `in ${counted(measured, 'mounted volume')}`),
-    full > 0 && h('span', { class: 'bad' }, `${grouped(full)} nearly full`),
+    some(full, 'nearly full', to(['volumes'], { trouble: 'full' }), 'bad'),
   )
 }
 

@@ -51,7 +51,7 @@ export function usageCard({ Usage: usage, Abnormal: abnormal } = { Usage: null, 
       h(
         'p',
         { class: 'lead' },
-        fullness(usage) >= NEARLY_FULL && [stateOf({ tone: 'bad', word: 'Nearly full.' }), ' '],
+        usage.NearlyFull && [stateOf({ tone: 'bad', word: 'Nearly full.' }), ' '],
         'Measured ',
         ago(usage.MeasureTime),
         abnormal.length ? '.' : '. Condition: no fault reported.',
