@@ -27,6 +27,9 @@ _NOT_STORED = re.compile(r"Save\(.* unexpected HTTP response \(500\)")
 """rclone's REST server gives only this answer when its disk is full, and restic then keeps trying."""
 _BEING_STOPPED = re.compile("signal terminated received|context canceled")
 _RETRY = re.compile(r" returned error, retrying after \S+:")
+_FOR_BACKUPS = {"RESTIC_FEATURES": "device-id-for-hardlinks"}
+"""A volume's device number changes with each mount, and without this feature restic would then store every directory
+again. A restic that has dropped the feature refuses to run with it, so restores and other commands don't get it."""
 _PASSED_ON = ("PATH", "SSL_CERT_FILE", "SSL_CERT_DIR")
 """The variables that restic gets from the node agent's own environment."""
 _SECRET_NAME = re.compile("PASSWORD|SECRET|TOKEN|KEY")
@@ -136,7 +139,7 @@ class Restic:
         try:
             code = await process.run(
                 [self.program, *arguments],
-                self._variables(),
+                self._variables() | (_FOR_BACKUPS if arguments[0] == "backup" else {}),
                 on_output=output.take_output,
                 on_error=output.take_error,
                 is_hopeless=output.lacks_bucket,
@@ -167,8 +170,6 @@ class Restic:
             "RESTIC_CACHE_DIR": str(self.home / "cache"),
             "RESTIC_REPOSITORY": self.repository,
             "RESTIC_PROGRESS_FPS": "1",
-            # A volume's device number changes with each mount, and restic would then store every directory again.
-            "RESTIC_FEATURES": "device-id-for-hardlinks",
         }
 
     def _failure(self, what: str, code: int | None, output: Output) -> ResticFailed:

@@ -16,6 +16,10 @@ from volstore.protocol.replicas import PORTS
 _VERSION = Path("/proc/drbd")
 _UNITS = Path("/etc/systemd/system")
 _PRIVATE = tuple(map(ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")))
+_WHO_HAS_IT = (
+    "Debian's standard kernel has the module. On Ubuntu, install linux-image-generic and boot that kernel, whose "
+    "updates bring the module too"
+)
 _FIRST_PORTS = PORTS[:100]
 """The servers give these ports out first, so they must be free. Few clusters reach popular ports such as 8080."""
 
@@ -23,12 +27,13 @@ _FIRST_PORTS = PORTS[:100]
 def why_no_module() -> str:
     """Why the kernel's DRBD can't be used, with the cure; "" if it can."""
     if not _VERSION.exists():
-        return "the kernel's module drbd isn't loaded: run `modprobe drbd`; Ubuntu has it in linux-modules-extra"
+        return f"the kernel's module drbd isn't loaded: run `modprobe drbd`. {_WHO_HAS_IT}"
     found = re.search(r"version: (\S+)", _VERSION.read_text())
     if found is None or not found[1].startswith("8.4."):
         return (
-            f"the module drbd has the version {found[1] if found else 'unknown'}, and volstore needs 8.4, which comes "
-            "with Linux: remove the package of the other version, such as drbd-dkms, and reboot"
+            f"the module drbd has the version {found[1] if found else 'unknown'}, and volstore needs 8.4: if a "
+            "package such as drbd-dkms has brought the other version, remove that package and reboot; otherwise boot "
+            "a kernel with DRBD 8.4, such as that of Debian 12 or 13"
         )
     return ""
 
@@ -41,10 +46,7 @@ async def check_drbd() -> None:
         try:
             await programs.run("modprobe", "drbd")
         except Refusal as refusal:
-            raise Failed(
-                f"Error: the kernel's module drbd can't be loaded ({refusal.text}). Debian's standard kernel has it, "
-                "and Ubuntu has it in the package linux-modules-extra-$(uname -r)"
-            ) from None
+            raise Failed(f"Error: the kernel's module drbd can't be loaded ({refusal.text}). {_WHO_HAS_IT}") from None
     if why := why_no_module():
         raise Failed(f"Error: {why}")
 
