@@ -4,24 +4,27 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.attachments.helpers import managed, report
-from tests.core.failover import KEY, answer, begin, begun, fence, fleet, holder
+from tests.core.failover import KEY, answer, backup, begin, begun, fence, fleet, holder, restore
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.cluster_commands import AdoptLevel
-from volstore.core.failover import brakes, fencing
+from volstore.core.failover import brakes, devices, fencing
 from volstore.core.failover.commands import (
+    AssignCheckers,
     BeginFence,
     DeleteFenceDevice,
     PauseFailover,
+    ReportCheck,
     ReportFence,
     ReviewFence,
     SetFailover,
 )
+from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.host_commands import AwaitBoot, ReportAgent, RequestPowerOff
-from volstore.core.failover.rows import BROKEN, SHUT_DOWN, STOPPED
+from volstore.core.failover.rows import BROKEN, DUE, SHUT_DOWN, STOPPED, Switch, grouped
 from volstore.core.failover.rules import too_many_silent
-from volstore.core.legacy.fall_backs import PutFenceDevice
+from volstore.core.legacy.fall_backs import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store.levels import LEVEL
 from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
@@ -247,3 +250,67 @@ def test_one_host_is_switched_off_three_times_in_an_hour(machine):
         machine.state.failover.put_fence(replace(fence(machine), id=id))
     assert not brakes.of_host(machine.state, "b", machine.state.log_time)
     assert_holds_for(machine, "a", 3600)
+
+
+# Devices, and losses of the log
+
+
+@pytest.mark.parametrize(
+    ("program", "never_suspended", "seconds"),
+    [("fence_apc", False, 120), ("fence_virsh", False, 230), ("fence_virsh", True, 120)],
+)
+def test_a_lease_covers_every_run_of_every_switch(machine, program, never_suspended, seconds):
+    """The "off" of a hypervisor may mean "suspended", so its program may have to switch twice."""
+    for group, plug in enumerate("12"):
+        how = {"never_suspended": never_suspended, "off_seconds": 100, "status_seconds": 10}
+        machine.done(SetFenceDevice("a", Switch(program=program, options={"plug": plug}, **how), group))
+    assert fencing.lease_of(machine.state.failover.devices.get("a")) == (2 * seconds + 10) * SECOND + fencing.MARGIN
+
+
+@pytest.mark.parametrize("wanted", [True, False])
+def test_a_host_is_switched_on_again_only_on_request_and_only_once(machine, wanted):
+    state = begun(machine).state
+    state.failover.put_device(replace(grouped(state.failover.devices.get("a")), power_on=wanted))
+    answer(machine)
+    assert (answer(machine).status, fence(machine).power_on) == (409, DUE * wanted)
+    answer(machine, "on")
+    assert fence(machine).power_on == "it was switched on again" * wanted
+
+
+def test_one_checkers_result_does_not_hide_that_of_another(machine):
+    assert machine.do(AssignCheckers("a", ("a",))).status == 409
+    machine.done(AssignCheckers("a", ("b", "c")))
+    for checker, result in (("b", "off"), ("c", "failed")):
+        machine.done(ReportCheck(checker, "a", machine.state.failover.devices.get("a").revision, result))
+    assert devices.says_off(machine.state, machine.state.failover.devices.get("a"))
+
+
+def test_a_host_without_volumes_must_also_have_read_of_its_fence(machine):
+    machine.done(RequestPowerOff("b"))
+    machine.done(SetNodeStatus("b", "down"))
+    machine.done(BeginFence("b", machine.node("b").modify_index, "c"))
+    answer(machine)
+    for later, state in ((0, "off"), (1, "lifted")):
+        report(machine, "b", boot="next", index=fence(machine).attempt_index + later)
+        assert reviewed(machine) == state
+
+
+@pytest.mark.parametrize("is_requested", [True, False])
+def test_a_failed_fence_of_a_host_that_is_back_goes_on_only_on_request(machine, is_requested):
+    answer(begun(machine), "failed")
+    machine.done(BACK)
+    if is_requested:
+        machine.done(RequestPowerOff("a"))
+    assert reviewed(machine) == ("waiting" if is_requested else "cancelled")
+
+
+@pytest.mark.parametrize("loss", ["recovery", "restore"])
+def test_a_recovery_doubts_a_fence_and_a_restore_does_not(loss):
+    machine = fleet(attaches=True)
+    machine.done(FenceNode("a", True, force=True))
+    if loss == "recovery":
+        machine.done(NoteRecovery())
+    else:
+        restore(machine, backup(machine), RestoreBackupV2)
+    (row,), host = machine.state.attachments.on_node("a"), machine.state.attachments.host("a")
+    assert row.fenced == host.fenced == bool(host.revoked) == (loss == "restore")

@@ -9,6 +9,7 @@ from volstore.core.claims.allocation_commands import DeleteAllocation, PutAlloca
 from volstore.core.claims.commands import ClaimKey, ReleaseClaim, SweepClaims, SweepClaimsOfGoneAllocations
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2
+from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Capability
 
 READERS = Capability("single-node-reader-only", "file-system")
@@ -147,3 +148,24 @@ def test_claims_of_what_was_deleted_on_a_node_that_is_there_are_freed_and_no_oth
     assert list(machine.volume("v").write_claims) == ["w2"]
     machine.done(SweepClaimsOfGoneAllocations((ClaimKey("default", "v", "w2", "n1"),)))  # found where it isn't any more
     assert list(machine.volume("v").write_claims) == ["w2"]
+
+
+def test_a_register_leaves_the_mode_in_which_a_volume_is_used():
+    machine = open_to(WRITER, SHARED)
+    assert take(machine, "w1") == ""
+    machine.done(
+        RegisterVolumes((volume(access_mode="", attachment_mode="", requested_capabilities=(SHARED, WRITER)),))
+    )
+    assert "one node at a time" in take(machine, "d2")
+
+
+@pytest.mark.parametrize("sweep", [SweepClaims, SweepClaimsOfGoneAllocations])
+@pytest.mark.parametrize("status", ["running", "lost"])
+@pytest.mark.parametrize("node_id", ["n1", "gone"])
+def test_a_sweep_frees_a_known_allocations_claim_only_if_it_has_ended_and_its_node_is_gone(sweep, status, node_id):
+    machine = open_to(WRITER)
+    machine.done(PutAllocationsAnywhere((allocation("x", node_id=node_id),)))
+    assert take(machine, "x") == ""
+    machine.done(PutAllocationsAnywhere((allocation("x", node_id=node_id, client_status=status),)))
+    machine.done(sweep(tuple(ClaimKey("default", id, "x", node_id) for id in ("none", "v"))))
+    assert bool(machine.volume("v").in_use) == ((status, node_id) != ("lost", "gone"))

@@ -16,7 +16,7 @@ from volstore.core.history.commands import BoundHistory
 from volstore.core.history.reading import as_of
 from volstore.core.history.table import HistoryBounds
 from volstore.core.legacy.commands import RegisterVolumesV1
-from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2, RegisterVolumesV3
+from volstore.core.legacy.fall_backs import ClaimVolumeV2, ClaimVolumeV3, RegisterVolumesV2, RegisterVolumesV3
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.core.volumes.rows import Capability, shown_modes
 
@@ -136,3 +136,25 @@ def test_a_register_falls_back_to_level_8_unless_it_must_only_create():
     assert older == [RegisterVolumesV2(volumes), RegisterVolumesV3(volumes)]
     assert all(level_of(command) <= 8 for command in older)
     assert [fall_back_of(RegisterVolumes(volumes, if_exists=status)) for status in (409, 412)] == [None, None]
+
+
+@pytest.mark.parametrize(("modes", "as_stored"), [(ONE, True), (MANY, False)])
+def test_only_a_volume_with_modes_of_its_own_is_used_as_stored(modes, as_stored):
+    machine = stored(modes, MANY)
+    assert is_used_as_stored(machine.state, machine.volume("v")) == as_stored
+
+
+@pytest.mark.parametrize(
+    ("access", "statuses"),
+    [
+        ("multi-node-reader-only", [409, 409, 409]),
+        ("single-node-single-writer", [200, 409, 409]),
+        ("multi-node-multi-writer", [200, 200, 409]),
+    ],
+)
+def test_a_claim_of_level_2_admits_the_writers_of_one_job_at_most(access, statuses):
+    machine = stored(ONE)
+    machine.done(RegisterVolumesV2((volume(access_mode=access),)))
+    machine.done(PutAllocations((allocation("same-job"),)))
+    assert [machine.do(claim(id, kind=ClaimVolumeV2)).status for id in ("a1", "same-job", "a2")] == statuses
+    machine.done(claim("same-job", READ, kind=ClaimVolumeV2))

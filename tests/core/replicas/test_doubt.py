@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from tests.core.failover import backup, restore
 from tests.core.machine import Machine
-from tests.core.replicas.cluster import DISK, ask, held, hosts, pair, refusal, request, shown
+from tests.core.replicas.cluster import DISK, ask, held, hosts, pair, refusal, request, retired, shown
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.nodes.commands import SetNodeStatus
@@ -146,3 +146,10 @@ def test_a_copy_that_seems_to_be_behind_is_not_replaced_while_the_row_is_in_doub
 def test_a_node_that_a_recovery_may_have_lost_does_not_count_as_off():
     machine = held()
     assert (is_fenced(machine.state, "lost"), is_fenced(recovered(backup(machine)).state, "lost")) == (True, False)
+
+
+def test_a_retired_copy_comes_only_with_its_disk_from_another_clusters_backup():
+    lost, before = taken_over()
+    lost.done(ReplaceCopy(*DISK, "a", "c"))
+    assert retired(restored_into(hosts(), backup(lost))) == {"a": False}
+    assert retired(restored_into(restored_into(hosts(), before), backup(lost))) == {}

@@ -26,6 +26,7 @@ from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.claims.commands import ReleaseClaim
 from volstore.core.failover.commands import PauseFailover
+from volstore.core.kept.commands import ForgetKept
 from volstore.core.lifecycle.commands import DeleteVolume
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.replicas import problems
@@ -287,3 +288,19 @@ def test_a_choice_waits_during_a_further_recovery():
     machine.done(NoteRecovery())
     sees(machine, "b", disk="Consistent")
     assert pair(machine) == before
+
+
+def test_a_forgotten_disk_keeps_its_row_until_its_last_host_is_removed():
+    machine = replicated()
+    for command in (DeleteVolume(*KEY), ForgetKept(*KEY), DeleteNode("a"), DeleteNode("b")):
+        assert machine.state.replicas.get(DISK) is not None
+        machine.done(command)
+    assert machine.state.replicas.get(DISK) is None
+
+
+def test_the_removal_of_both_hosts_does_not_erase_a_replaced_copy():
+    machine = replicated()
+    ask(machine, "a", PARTED)
+    for command in (ReplaceCopy(*DISK, "b", "c"), DeleteVolume(*KEY), ForgetKept(*KEY), *map(DeleteNode, "ac")):
+        machine.done(command)
+    assert retired(machine) == {"b": False}

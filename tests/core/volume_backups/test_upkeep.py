@@ -91,3 +91,18 @@ def test_the_weekly_checks_read_every_part_and_all_of_a_damaged_repository():
 
     assert [subset(checks=n) for n in range(9)] == [f"{n}/8" for n in (*range(1, 9), 1)]
     assert subset(damage="a pack is missing") == ""
+
+
+def test_a_delete_that_is_cancelled_before_it_has_begun_gives_its_backups_back(fleet):
+    fleet.save("data")
+    fleet.begun(CheckBackups("default", "v"))
+    fleet.done(CancelVolumeOperation(fleet.begun(DeleteBackups("default", "v"))))
+    fleet.live()
+    assert fleet.saved_contents() == ["data"]
+
+
+def test_a_check_of_all_data_joins_only_another_such_check(fleet):
+    fleet.save("data")
+    part = upkeep.begin_check(fleet.state, the_repository(fleet), scheduled=True)
+    whole, again = (fleet.begun(CheckBackups("default", "v")) for _ in range(2))
+    assert part != whole == again
