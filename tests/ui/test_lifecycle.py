@@ -168,7 +168,7 @@ def test_a_volume_shows_its_usage_and_standbys_and_moves_to_one(page: Page, host
     fits_everybody(page, "standbys")
     page.goto("#/")
     expect(card(page, "Used space")).to_contain_text("978 MiBin 1 mounted volume1 nearly full")
-    expect(card(page, "Registry backup")).to_be_in_viewport()
+    expect(card(page, "Volumes with a recent backup")).to_be_in_viewport()
     page.go_back()
     press(page, "Move here")
     press(page, "Move")
