@@ -47,6 +47,17 @@ def test_a_move_waits_for_the_health_check_and_says_what_it_prints(pair, service
         assert move.wait(60) == 0
 
 
+def test_a_move_only_warns_of_a_service_that_is_still_starting(pair, service, tmp_path):
+    a, b = pair
+    service.start(a)
+    service.reaches("a:holding", "a starts")
+    service.start(b, f"--health-cmd=test -e {tmp_path}/unlocked", "--health-start-period=10m")
+    service.reaches("a:holding b:waiting", "a starts")
+    moved = service.volstore("volume", "move", "--wait=15s", service.volume, "b")
+    assert moved.returncode == 0, moved.stderr
+    assert "Warning: node b has the volume, but" in moved.stderr
+
+
 def health(service):
     return service.volstore("operator", "health").stdout
 
