@@ -1,4 +1,4 @@
-"""Measures the tables of docs/performance.md: all of them, or the parts that are named. Most parts need root.
+"""Measures the tables of docs/performance.md, and further ones: all, or the parts that are named. Most need root.
 
 A missed budget is printed, but is no failure: other work on the machine affects the figures. A refused request
 ends its part with an error. The other parts still run, and the exit code is 1.
@@ -38,30 +38,32 @@ from tests.bench.report import Row
 
 class Part(NamedTuple):
     """`beside`: what its figures are held against. `offline`: it runs in a network namespace with only loopback.
-    `preface` says above its table at which scale it ran. Only a part with a preface may write a scaled table."""
+    `preface` says above its table at which scale it ran. Only a part with a preface may write a scaled table.
+    `in_manual` is false if no user's choice depends on its table, which is then only printed."""
 
     rows: Callable[[Options], Iterable[Row]]
     beside: str = ""
     offline: bool = False
     preface: Callable[[Options], str] | None = None
+    in_manual: bool = True
 
 
 PARTS = {
     "nomad": Part(peers.against_nomad, "Nomad", offline=True),
     "leaders": Part(peers.lost_leaders, "Nomad", offline=True),
     "etcd": Part(peers.against_etcd, "etcd"),
-    "mounts": Part(mounts.rows, "against"),
-    "storage": Part(storage.rows),
-    "copies": Part(copies.rows, "`cp -a` and a sync"),
-    "measuring": Part(measuring.rows, "without them"),
+    "mounts": Part(mounts.rows, "against", in_manual=False),
+    "storage": Part(storage.rows, in_manual=False),
+    "copies": Part(copies.rows, "`cp -a` and a sync", in_manual=False),
+    "measuring": Part(measuring.rows, "without them", in_manual=False),
     "backups": Part(backups.rows, "restic by hand"),
-    "creates": Part(creates.rows, "the driver alone"),
-    "containers": Part(containers.rows),
+    "creates": Part(creates.rows, "the driver alone", in_manual=False),
+    "containers": Part(containers.rows, in_manual=False),
     "hosts": Part(hosts.rows),
     "replicas": Part(replicas.rows, "DRBD by hand"),
     "compose": Part(compose.rows),
     "large": Part(large.rows),
-    "growth": Part(growth.rows, "against"),
+    "growth": Part(growth.rows, "against", in_manual=False),
     "fleet": Part(fleet.rows, preface=fleet.preface),
 }
 _OFFLINE = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
@@ -73,7 +75,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     add = parser.add_argument
     add("parts", nargs="*", metavar="PART", help=", ".join(PARTS))
-    add("--write", action="store_true", help="also put each table into docs/performance.md")
+    add("--write", action="store_true", help="also replace those tables that docs/performance.md has")
     add("--rounds", type=int, default=3, help="figures are medians of so many; quick cases get three times as many")
     add("--seconds", type=int, default=5, help="the length of each run of wrk")
     add("--scale", type=float, default=1, help="multiplies all sizes: 0.02 tries a bench")
@@ -94,7 +96,7 @@ def _measure(name: str, options: Options, *, write: bool) -> None:
     part, machine, load = PARTS[name], report.machine(), os.getloadavg()[0]
     rows = list(part.rows(options))
     print(f"## {name}\n\n{machine}; load before {load:.1f}.\n\n{report.table(rows, part.beside)}", flush=True)
-    if write:
+    if write and part.in_manual:
         preface = f"{part.preface(options)}\n\n" if part.preface else ""
         report.write(name, f"{preface}{machine}.\n\n{report.table(rows, part.beside, budgets=False)}")
 

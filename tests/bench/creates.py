@@ -1,4 +1,7 @@
-"""Creating volumes through three servers and a node agent, beside the driver's own time. Needs root."""
+"""Creating volumes through three servers and a node agent, beside the driver's own time. Needs root.
+
+Besides the driver's call, each create makes two changes in the registry.
+"""
 
 from __future__ import annotations
 

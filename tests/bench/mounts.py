@@ -2,7 +2,10 @@
 
 One server, one node agent and one driver. First the driver alone stages and publishes every volume, and undoes that.
 Then as many requests come to the node agent's socket at once. The driver is `volstore plugin dir`, or the program of
-kubernetes-csi/csi-driver-host-path that `--hostpath` names.
+kubernetes-csi/csi-driver-host-path that `--hostpath` names. The driver alone gets eight calls at a time.
+
+Reading the kernel's table of mounts costs more on a host with many mounts. So while hundreds of mounts are under way,
+the node agent reads that table and reports to the servers less often.
 """
 
 from __future__ import annotations

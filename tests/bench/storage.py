@@ -1,6 +1,10 @@
 """The budgets of volstore's own plugins: a mount against the same calls by hand, and the node agent's memory.
 
 Needs root. Each function in CASES measures one kind of storage, and gives its times to `mount_row`.
+
+For a shared folder, the call by hand is a bind mount. For a volume group, the calls are `lvchange`, `mkfs.ext4` and
+`mount`. The plugin formats a volume when it creates the volume; at a mount, it reads the group's metadata and checks
+the file system instead.
 """
 
 from __future__ import annotations

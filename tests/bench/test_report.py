@@ -2,14 +2,22 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.bench import report
 from tests.bench.__main__ import PARTS
 from tests.bench.report import Row
 
+IN_MANUAL = [name for name, part in PARTS.items() if part.in_manual]
 
-@pytest.mark.parametrize("part", PARTS)
+
+def test_each_table_of_the_manual_has_a_part_that_writes_it():
+    assert set(re.findall(r"<!-- bench (\w+) -->", report.PAGE.read_text())) == set(IN_MANUAL)
+
+
+@pytest.mark.parametrize("part", IN_MANUAL)
 def test_a_part_replaces_its_own_table_alone(part, tmp_path, monkeypatch):
     mark = f"<!-- bench {part} -->\n"
     before, _, after = report.PAGE.read_text().split(mark)
