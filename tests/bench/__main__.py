@@ -62,7 +62,7 @@ PARTS = {
     "hosts": Part(hosts.rows),
     "replicas": Part(replicas.rows, "DRBD by hand"),
     "compose": Part(compose.rows),
-    "large": Part(large.rows),
+    "large": Part(large.rows, in_manual=False),
     "growth": Part(growth.rows, "against", in_manual=False),
     "fleet": Part(fleet.rows, preface=fleet.preface),
 }
