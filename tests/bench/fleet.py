@@ -36,8 +36,8 @@ import uvloop
 
 from tests.bench.bulk import fill, volume_id
 from tests.bench.connections import request, send_all
-from tests.bench.installed import client_session, installed
-from tests.bench.model_agents import ModelAgent, create, register, snapshot
+from tests.bench.installed import NODE_RULES, TOKEN, client_session, installed
+from tests.bench.model_agents import ModelAgent, create, register, secret_of, snapshot
 from tests.bench.open_loop import LOST, Client, Refused, percentiles
 from tests.bench.options import Options
 from tests.bench.processes import processor_seconds, resident_mib
@@ -126,6 +126,10 @@ class Fleet:
     async def _start_agents(self) -> None:
         """Agent n holds the volume kept-n, and the next two stand by for it."""
         agents = self._agents
+        for agent in agents:
+            agent.as_itself = partial(self._ask, token=secret_of(agent.id))
+            name = f"node-{agent.id}"
+            await self._ask("PUT", f"/v1/acl/policy/{name}", {"Name": name, "Rules": NODE_RULES})
         await agents[-1].report()
         await register(self._ask, [f"kept-{number}" for number in range(len(agents))])
         await asyncio.gather(*(agent.report() for agent in agents[:-1]))
@@ -138,8 +142,8 @@ class Fleet:
 
         await asyncio.gather(*map(hold, range(len(agents))))
 
-    async def _ask(self, method: str, target: str, body: object = None) -> Any:
-        _, answer = await self._client.ask(request(method, target, "" if body is None else json.dumps(body)))
+    async def _ask(self, method: str, target: str, body: object = None, token: str = TOKEN) -> Any:
+        _, answer = await self._client.ask(request(method, target, "" if body is None else json.dumps(body), token))
         return json.loads(answer or "null")
 
     async def _serve(self, agent: ModelAgent) -> None:
@@ -320,7 +324,7 @@ def _rows(found: dict[str, Any], options: Options) -> Iterator[Row]:
     for share in ("p50", "p99", "p99.9"):
         yield Row(f"claims, {share}", found["claims"][f"{share}_ms"], " ms")
     for kind in _OTHER_KINDS:
-        if (figures := found[kind])["count"]:
+        if kind in found and (figures := found[kind])["count"]:  # A kind is missing if all were refused.
             note = f"p50 {short(figures['p50_ms'])} ms"
             yield Row(f"{kind}, p99", figures["p99_ms"], " ms", note=note)
     terms = f"changes of Raft's term: {found['new terms']}"

@@ -30,6 +30,7 @@ _FLAGS = (
     *(f"--raft-multiplier={SETUP_RAFT_MULTIPLIER}", "--tls-http", "--acl-enabled"),
     # One token stands for all clients, so a bench would otherwise measure the limits of a token.
     *("--limits-requests-per-second=1000000", "--limits-waiters-per-token=50000"),
+    "--http-head-timeout=10m",  # A bench opens all its connections before it sends the first request.
 )
 
 

@@ -14,17 +14,23 @@ Ask = Callable[..., Awaitable[Any]]
 """Takes a method, a target and perhaps a body. Returns the answer's JSON, and raises unless its status is 200."""
 
 
+def secret_of(node_id: str) -> str:
+    return node_id.replace("bbbb", "cccc")
+
+
 class ModelAgent:
-    """With a `driver` it runs the plugin's controller, too."""
+    """With a `driver` it runs the plugin's controller, too. With access control, `as_itself` must send the node's own
+    secret, because only the node itself gets its work."""
 
     def __init__(self, ask: Ask, number: int, driver: Driver | None = None) -> None:
         self.id = f"{number:08x}-bbbb-4222-8333-000000000003"
         self._ask, self._driver = ask, driver
+        self.as_itself = ask
         self._path = f"/v1/node/{self.id}"
 
     async def report(self) -> None:
         seen = {"Healthy": True, "Provider": "model", "ProviderVersion": "1"}
-        node = {"Status": "ready", "ManagesVolumes": True, "SecretID": f"secret-of-{self.id}"}
+        node = {"Status": "ready", "ManagesVolumes": True, "SecretID": secret_of(self.id)}
         node["CSINodePlugins"] = {PLUGIN: seen | {"NodeInfo": {"ID": self.id}}}
         if self._driver is not None:
             node["CSIControllerPlugins"] = {PLUGIN: seen | {"ControllerInfo": _ABLE}}
@@ -37,14 +43,14 @@ class ModelAgent:
         await self._ask("PUT", f"{self._path}/heartbeat", {})
 
     async def work(self, index: int = 0) -> Any:
-        return await self._ask("GET", f"{self._path}/work?index={index}")
+        return await self.as_itself("GET", f"{self._path}/work?index={index}")
 
     async def execute(self, work: Any) -> None:
         for one in work["Operations"]:
             result = self._driver.call(one["Kind"], one["Args"])
             outcome = {"Attempt": one["Attempt"], "Code": "OK", "Result": result}
             once = f"idempotency_token={one['ID']}-{one['Attempt']}"  # a request that loses its server is sent again
-            await self._ask("PUT", f"/v1/operation/{one['ID']}/outcome?{once}", outcome)
+            await self.as_itself("PUT", f"/v1/operation/{one['ID']}/outcome?{once}", outcome)
 
     async def allocate(self, allocation_id: str) -> None:
         stub = {"ID": allocation_id, "NodeID": self.id, "JobID": "job", "ClientStatus": "running"}

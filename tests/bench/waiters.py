@@ -65,15 +65,13 @@ async def measure(waiters: int, rounds: int) -> dict[str, float]:
 
             index = await register()
             before = resident_mib(pids)
-            connections: list[Connection] = []
+            connections = await connect(lead.http, waiters, answered, failed)
             for _ in range(rounds):
                 answers = 0
                 every_one = asyncio.get_running_loop().create_future()
                 asked = request("GET", f"/v1/volume/csi/{_ID}?index={index}&wait=5m")
-                for number in range(waiters):
-                    if number == len(connections):  # A server soon closes a new connection that asks nothing.
-                        connections += await connect(lead.http, 1, answered, failed)
-                    connections[number].send(asked)
+                for connection in connections:
+                    connection.send(asked)
                 await until(all_wait, what="all waiters")
                 memory.append((resident_mib(pids) - before) * 1024 / waiters)
                 used, start = processor_seconds(pids), time.perf_counter()
