@@ -27,6 +27,7 @@ DRILL = """about = "a short one, for a test"
 [objective]
 write_outage = "{outage}"
 read_outage = "60s"
+election_timeouts = 0
 why = "machines of tests are slow"
 
 [load]

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from volstore.drill.scenario import ScenarioError, find, read
-from volstore.drill.timeouts import ElectionTimeout, fitted, timeout_of
+from volstore.drill.scenario import ScenarioError, find, read, shipped
+from volstore.drill.timeouts import ElectionTimeout, fitted, throw_away_settings, timeout_of
 
 OWN = 'about = "Mine."\n[[steps]]\nfault = "pause"\ntarget = "leader"\nlasts = "2s"\n[objective]\nwhy = "a test"\n'
 
@@ -37,6 +37,26 @@ def test_objectives_without_the_key_stay_as_written():
         made = fitted(scenario, ElectionTimeout(3))
         assert replace(made, about=scenario.about) == scenario
         assert made.about.endswith("the objectives don't depend on it.")
+
+
+@pytest.mark.parametrize(
+    ("lines", "settings", "warns"),
+    [
+        ('write_outage = "1.2s"', {"raft_multiplier": "1"}, True),
+        ('write_outage = "1.2s"\n[settings]\nraft_multiplier = 2', {"raft_multiplier": "2"}, False),
+        ('write_outage = "1.2s"\nelection_timeouts = 2', {}, False),
+        ("failed_requests = 0\nelection_timeouts = 0", {}, False),
+    ],
+)
+def test_a_scenario_for_an_earlier_release_keeps_the_time_outs_that_it_was_written_for(lines, settings, warns):
+    warnings = []
+    assert throw_away_settings(read("own", "own.toml", OWN + lines), warnings.append) == settings
+    assert bool(warnings) == warns
+
+
+def test_every_shipped_scenario_has_the_installed_time_outs():
+    for name in shipped():
+        assert "raft_multiplier" not in throw_away_settings(find(name), pytest.fail)
 
 
 def test_an_outage_that_is_not_judged_stays_so():

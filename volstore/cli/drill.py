@@ -185,10 +185,11 @@ def _most(seconds: float | None) -> str:
 def _target(scenario: Scenario, cluster: Path | None, folder: Path) -> Target:
     from volstore.drill.targets.existing import ExistingTarget
     from volstore.drill.targets.local import LocalTarget
+    from volstore.drill.timeouts import throw_away_settings
 
     if cluster is not None:
         return ExistingTarget(cluster, complain)
-    return LocalTarget(scenario.nodes, folder, scenario.faults(), scenario.settings)
+    return LocalTarget(scenario.nodes, folder, scenario.faults(), throw_away_settings(scenario, complain))
 
 
 def _possible(scenario: Scenario, target: Target) -> Iterator[tuple[Step, list[Fault]]]:

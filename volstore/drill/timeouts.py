@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
 from volstore.drill.exchange import Exchange
 from volstore.drill.scenario import Scenario
 from volstore.drill.targets.target import TargetError, TargetServer
-from volstore.server.config.config import SETUP_RAFT_MULTIPLIER, multiplied_times
+from volstore.server.config.config import RAFT_TIMES, SETUP_RAFT_MULTIPLIER, multiplied_times
 
 _SETTING = "election_timeout_max"
 
@@ -22,6 +22,18 @@ class ElectionTimeout(NamedTuple):
 
 
 INSTALLED = ElectionTimeout(multiplied_times(SETUP_RAFT_MULTIPLIER)[_SETTING])
+
+
+def throw_away_settings(scenario: Scenario, warn: Callable[[str], None]) -> Mapping[str, str]:
+    """Return the settings of the scenario's throw-away cluster. Objectives that don't mention election time-outs were
+    chosen for the servers' default time-outs, and no cluster could meet them with the longer time-outs of setup."""
+    if scenario.objective.election_timeouts is not None or scenario.settings.keys() & {"raft_multiplier", *RAFT_TIMES}:
+        return scenario.settings
+    warn(
+        "Warning: the servers get shorter time-outs than `volstore setup` installs, because the scenario's [objective] "
+        "lacks election_timeouts. To drill with the installed time-outs, add election_timeouts = 2 there."
+    )
+    return {**scenario.settings, "raft_multiplier": "1"}
 
 
 def timeout_of(status: Mapping[str, Any]) -> ElectionTimeout:
