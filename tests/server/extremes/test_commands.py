@@ -11,6 +11,7 @@ import math
 import os
 import time
 from collections import defaultdict
+from functools import partial
 from random import Random
 from unittest import mock
 
@@ -81,6 +82,25 @@ async def test_the_largest_number_in_every_field_and_the_commands_that_use_it(ap
     for name, step, extremes, put in places:
         if extremes is values.NUMBERS:
             await trial(api, name, step, 2**63 - 1, put, reads=bool(SEED) or random.random() < 0.1)
+
+
+async def test_the_largest_number_in_neighbouring_fields_at_once(api, places):
+    """A rule such as "keep is at least every" refuses an extreme number unless its neighbour is extreme too."""
+
+    def put_all(command, names, value):
+        for name in names:
+            command = next((put(value) for its, _, put in values.fields(command) if its == name), command)
+        return command
+
+    neighbours = defaultdict(dict)
+    for name, step, extremes, _ in places:
+        if extremes is values.NUMBERS:
+            neighbours[name.rpartition(".")[0]][name] = step
+    for whole, steps_by_name in neighbours.items():
+        step, *others = steps_by_name.values()
+        if others:
+            put = partial(put_all, step.stamped.command, steps_by_name)
+            await trial(api, f"all numbers of {whole}", step, 2**64 - 1, put, reads=False)
 
 
 async def test_any_value_in_any_field_and_the_commands_that_use_it(api, places):

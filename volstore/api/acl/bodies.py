@@ -51,6 +51,8 @@ class TtlSchema:
                 raise http.SchemaError(str(error)) from None
         if isinstance(value, int) and not isinstance(value, bool) and 0 <= value <= LONGEST_TTL:
             return value
+        if isinstance(value, int) and value > LONGEST_TTL:
+            raise http.SchemaError("the duration is longer than 100 years")
         raise http.expected('a duration like "8h"', value)
 
     def schema(self) -> dict[str, object]:

@@ -171,7 +171,7 @@ def set_facts(state: State, volume: Volume, values: Mapping[str, str]) -> None:
     if volume_facts.FAILOVER.name in changed:
         set_failover(state, volume, changed[volume_facts.FAILOVER.name])
     if volume_facts.SCHEDULE.name in changed or volume_facts.CLASS.name in changed:
-        if (schedule := schedule_of_words(after.get(volume_facts.SCHEDULE.name, ""))) is None:
+        if (schedule := giving.accepted_schedule(after.get(volume_facts.SCHEDULE.name, ""))) is None:
             giving.as_class(state, volume, at_once=volume.create_index != state.index)
         else:
             giving.give(state, volume, schedule)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.common.units import format_duration, parse_duration
+from volstore.common.units import MAX_INT64, format_duration, parse_duration
 from volstore.core.classes.rows import Schedule
 from volstore.core.classes.rules import schedule_fault
 from volstore.core.classes.use import class_of
@@ -16,12 +16,13 @@ from volstore.core.lifecycle.disk_rights import other_owner
 from volstore.core.schedules.rows import OFF, VolumeSchedule
 from volstore.core.state import State
 from volstore.core.store import levels
+from volstore.core.store.tables import LARGEST_NUMBER
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.volume_facts import SCHEDULE_WORDS
 
 
 def store(state: State, row: VolumeSchedule) -> None:
-    state.schedules.store(replace(row, modify_index=state.index))
+    state.schedules.store(replace(row, due=min(row.due, LARGEST_NUMBER), modify_index=state.index))
 
 
 def as_class(state: State, volume: Volume, *, at_once: bool = True) -> None:
@@ -93,3 +94,17 @@ def schedule_of_words(words: str) -> Schedule | None:
     if fault := schedule_fault(Schedule(every, keep)):
         raise ValueError(fault)
     return Schedule(every, keep)
+
+
+def accepted_schedule(words: str) -> Schedule | None:
+    """Parse the text of a schedule that was accepted earlier, without checking its limits again. `schedule_words`
+    rounds the times, which can take a schedule just beyond a limit, and an applier must not raise."""
+    found = SCHEDULE_WORDS(words)
+    return schedule_of_words(words) if found is None else Schedule(*map(_nanoseconds, found.groups()))
+
+
+def _nanoseconds(duration: str) -> int:
+    try:
+        return round(parse_duration(duration) * 10**9)
+    except ValueError:  # The longest duration, which Go's programs send for "forever", was rounded up.
+        return MAX_INT64
