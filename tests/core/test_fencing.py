@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.core.acl.access import put_policy
 from tests.core.attachments.helpers import managed, report
 from tests.core.failover import KEY, answer, backup, begin, begun, fence, fleet, holder, restore
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
@@ -71,6 +72,18 @@ def test_no_fence_begins(machine, change, why):
     machine.done(change)
     assert why in begin(machine, "c").text
     assert not machine.state.failover.fences
+
+
+def test_a_node_whose_policy_hides_other_nodes_runs_no_fence(machine):
+    put_policy(machine, "node-c", 'node { policy = "deny" }')
+    machine.done(DOWN)
+    assert "can't run" in begin(machine, "c").text
+
+
+def test_an_operator_can_switch_off_a_host_whose_node_agent_has_stopped(machine):
+    for command in (ReportAgent("a", STOPPED), DOWN, RequestPowerOff("a")):
+        machine.done(command)
+    assert begin(machine).status == 200
 
 
 def test_no_fence_begins_if_the_node_was_heard_since_the_leader_decided(machine):

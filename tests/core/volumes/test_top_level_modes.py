@@ -105,3 +105,20 @@ def test_a_register_neither_resizes_a_disk_that_was_made_here_nor_takes_one_that
     assert fleet.volume("v").capacity == made.capacity > 1
     fleet.done(DeleteVolume(*KEY))
     assert fleet.do(RegisterVolumes((wanted("w", external_id=made.external_id),))).status == 409
+
+
+@pytest.mark.parametrize("used", [True, False])
+def test_mount_flags_change_only_while_nobody_uses_the_volume(used):
+    machine, options = registered(used=used), MountOptions("ext4", ("sync",))
+    assert machine.do(RegisterVolumes((replace(GIVEN, mount_options=options),))).status == (409 if used else 200)
+    assert machine.volume("v").mount_options == (GIVEN.mount_options if used else options)
+
+
+@pytest.mark.parametrize(
+    ("changes", "status"),
+    [({"capacity": 30}, 200), ({"requested_capacity_max": 20}, 200), ({"requested_capacity_max": 19}, 409)],
+)
+def test_a_disk_that_was_made_elsewhere_takes_a_stated_size_and_no_limit_below_its_size(changes, status):
+    machine = registered(replace(OFFERED, capacity=20))
+    assert machine.do(RegisterVolumes((replace(OFFERED, **changes),))).status == status
+    assert machine.volume("v").capacity == changes.get("capacity", 20)
