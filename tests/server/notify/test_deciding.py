@@ -88,13 +88,13 @@ def test_what_came_and_went_while_the_receiver_was_away_is_told_later():
     servers.spend(10, FULL)
     servers.spend(60)
     servers.mute = "bc"
-    assert servers.spend(60) == [f"1 volume failed over, {NEW}", ENDED]
+    assert servers.spend(60) == [f"1 failover, {NEW}", ENDED]
 
 
 def test_a_failover_is_told_within_a_minute_and_once():
     servers = Servers()
     servers.failovers = [(1, "db failed over")]
-    assert servers.spend(1) == ["1 volume failed over"]
+    assert servers.spend(1) == ["1 failover"]
     servers.timers = dict.fromkeys("abc", Timers())
     assert servers.spend(30) == []
 
@@ -130,3 +130,9 @@ def test_names_stay_text_and_the_longest_message_fits_ntfy():
     assert len(text.encode()) < 4096
     assert text.count("\nEnded:") == 1
     assert text.count("  - x Ended:\\x1b[0m\\\u200bn語") == 4
+
+
+def test_a_long_error_leaves_the_cure_whole():
+    cure = "Run `volstore volume backup create -- db12`."
+    news = News([], [Trouble("restic says " * 50, cure=cure)], [], [], Told(WEBHOOK, 0))
+    assert message_of(news, "a").text.splitlines()[1].endswith(f"…. {cure}")

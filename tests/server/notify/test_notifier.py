@@ -10,6 +10,7 @@ from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.notify.commands import SetReceivers
 from volstore.core.notify.rows import WEBHOOK
 from volstore.core.problem import Problem
+from volstore.core.standbys.problems import SERVICE_FAILING
 from volstore.protocol.replicas import TAKE_OVER
 from volstore.server.notify import deciding, notifier
 
@@ -35,13 +36,28 @@ async def sent(registry, problems=list):
     return texts
 
 
-async def test_a_failover_is_told_once_although_the_server_restarts_before_and_after(registry):
+def fail_over(registry):
     machine = held()
     machine.done(SetReceivers("http://127.0.0.1:1"))
     machine.done(SetNodeStatus("a", "down"))
     ask(machine, "b", TAKE_OVER)
     machine.done(claim("b"))
     registry.fsm.state = machine.state
+
+
+async def test_a_service_that_keeps_failing_sends_no_message_for_each_failover(registry, monkeypatch):
+    fail_over(registry)
+    failing = [Problem(SERVICE_FAILING, "it has failed 3 times", "a", "", "default", "v")]
+    monkeypatch.setattr(deciding, "LASTS", 300)
+    assert await sent(registry, lambda: failing) == []
+    monkeypatch.setattr(deciding, "LASTS", 0)
+    (text,) = await sent(registry, lambda: failing)
+    assert "failed over from host a" in text
+    assert "failed 3 times" in text
+
+
+async def test_a_failover_is_told_once_although_the_server_restarts_before_and_after(registry):
+    fail_over(registry)
     (text,) = await sent(registry)
     assert "UTC: volume v failed over from host a to host b" in text
     assert await sent(registry) == []

@@ -48,6 +48,9 @@ class Look(NamedTuple):
     """The index and the text of recent failovers."""
     rank: int = 0
     """How many servers may send before this server."""
+    bounces: Sequence[tuple[int, str]] = ()
+    """Further failovers, of services that keep failing on one host after another. These go along with the next message
+    but cause none, or the owner would get a message every minute, and the receiver would soon refuse them all."""
 
 
 class Timers(NamedTuple):
@@ -90,6 +93,7 @@ def decide(timers: Timers, told: Told, look: Look) -> tuple[Timers, News | None]
     timers = Timers(lasted, absent, due_for, told)
     if due_for < WAIT * (look.rank + 1):
         return timers, None
+    failovers += [Trouble(text) for index, text in look.bounces if index > told.index]
     problems = staying | {id: trouble.text for id, trouble in begun.items()}
     listed_at = int(look.now) if reminds or not staying else told.listed_at
     after = Told(told.channel, look.state_index, problems, listed_at)

@@ -12,6 +12,7 @@ from volstore.server.notify.deciding import News, Trouble
 
 _MOST_BYTES = 3400
 """The room for all lists of a message together. ntfy takes messages of up to 4096 bytes."""
+_MOST_OF_A_LINE = 600
 _MOST_OF_A_GROUP = 5
 
 
@@ -28,7 +29,7 @@ def trial_message(server: str) -> Message:
 
 def message_of(news: News, server: str) -> Message:
     sections = [
-        (news.failovers, "Failed over", "{} volume{} failed over"),
+        (news.failovers, "Failed over", "{} failover{}"),
         (news.begun, "New", "{} new problem{}"),
         (news.lasting, "Still there", "{} problem{} still there"),
         (news.ended, "Ended", "{} problem{} ended"),
@@ -55,8 +56,11 @@ def _lines(troubles: Sequence[Trouble], room: int) -> Iterator[str]:
             alike = cause, trouble.kind
             if listed[alike] == _MOST_OF_A_GROUP:
                 continue
-            text = f"{trouble.text.rstrip('.')}. {trouble.cure}" if trouble.cure and not listed[alike] else trouble.text
-            line = f"{heading}{'  ' if cause else ''}- {_plain(text, 600)}"
+            # Only the text is shortened, because a command that is cut off could name another volume.
+            cure = f". {_plain(trouble.cure, _MOST_BYTES)}" if trouble.cure and not listed[alike] else ""
+            cure = cure if len(cure.encode()) <= _MOST_OF_A_LINE // 2 else ""
+            text = _plain(trouble.text.rstrip("."), _MOST_OF_A_LINE - len(cure.encode()))
+            line = f"{heading}{'  ' if cause else ''}- {text}{cure}"
             if (size := len(line.encode()) + 1) <= room:
                 listed[alike] += 1
                 heading, room = "", room - size

@@ -14,10 +14,11 @@ import structlog
 from volstore.api.health.notifications import DELIVERY_FAILS
 from volstore.api.operator.causes import causes_of
 from volstore.common.text import shortened
-from volstore.core.history.incidents import failovers_since
+from volstore.core.history.incidents import Incident, failovers_since
 from volstore.core.notify.commands import RecordTold
 from volstore.core.notify.rows import ALIVE, CHANNELS, PROGRAM, WEBHOOK, Told
 from volstore.core.problem import Problem, label
+from volstore.core.standbys.problems import SERVICE_FAILING
 from volstore.core.store import levels
 from volstore.core.store.errors import NoLeader, Overloaded
 from volstore.http.server.registry import Registry
@@ -116,7 +117,7 @@ class _Channel:
         """What this server has told, while the log hasn't taken the record."""
         # Nothing can be recorded without a majority, so each server reports that problem from its own memory.
         self._majority_timers, self._majority_told = Timers(), Told(name, 0)
-        self._failovers: list[tuple[int, str]] = []
+        self._failovers: list[Incident] = []
         self._searched_to = 0
         self._looked_at = self._again_at = _now()
 
@@ -135,7 +136,7 @@ class _Channel:
     async def _report_health(self, send: Send, look: Look) -> None:
         told, cluster = self._told(), self._registry.cluster()
         rank = sum(server.name < cluster.name and server.status == "alive" for server in cluster.servers)
-        look = look._replace(problems=self._troubles(), failovers=self._failovers_after(told.index), rank=rank)
+        look = self._with_failovers(look._replace(problems=self._troubles(), rank=rank), told.index)
         self._timers, news = decide(self._timers, told, look)
         if news is None:
             self._notifier.note(self._name, "")
@@ -187,15 +188,21 @@ class _Channel:
                 troubles.setdefault(problem.id, trouble)
         return troubles
 
-    def _failovers_after(self, index: int) -> list[tuple[int, str]]:
+    def _with_failovers(self, look: Look, index: int) -> Look:
+        """Add the failovers after this index to the look."""
         state = self._registry.state
         # A restore may bring another cluster's history, whose failovers are no news.
-        for failover in failovers_since(state, max(index, self._searched_to, state.restored_at)):
-            date = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(failover.date // 10**9))
-            self._failovers.append((failover.index, f"{date}: volume {label(failover.key)} {failover.text}"))
+        self._failovers += failovers_since(state, max(index, self._searched_to, state.restored_at))
         self._searched_to = state.index
-        self._failovers = [failover for failover in self._failovers if failover[0] > index]
-        return self._failovers
+        self._failovers = [failover for failover in self._failovers if failover.index > index]
+        failovers, bounces = list[tuple[int, str]](), list[tuple[int, str]]()
+        for failover in self._failovers:
+            date = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(failover.date // 10**9))
+            namespace, volume_id = state.standbys.queue_of(failover.key)
+            keeps_failing = Problem(SERVICE_FAILING, "", namespace=namespace, volume_id=volume_id).id in look.problems
+            text = f"{date}: volume {label(failover.key)} {failover.text}"
+            (bounces if keeps_failing else failovers).append((failover.index, text))
+        return look._replace(failovers=failovers, bounces=bounces)
 
 
 def _now() -> float:
