@@ -127,6 +127,10 @@ class FenceWork:
         path, last, misses = f"/v1/node/{segment(self._registry.identity.id)}/fence-check", "", 0
         while True:
             found = await power.check(self._programs, device)
+            if found.result == FAILED and last == ON and not device.watched:
+                # A device that has worked gets a second try, because one lost packet is no problem.
+                await asyncio.sleep(CHECK_WATCHED)
+                found = await power.check(self._programs, device)
             if found.result != last:
                 log.info("fence_device_checked", node=device.node_id, result=found.result, reason=found.message)
             body = {"NodeID": device.node_id, "Revision": device.revision, "Message": found.message}
