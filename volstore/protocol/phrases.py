@@ -25,6 +25,16 @@ def is_held_by_run(error: str) -> bool:
 WRONG_PASSWORD = "wrong password"
 NO_CATALOGUE = "lacks the catalogue"
 
+# The error of a job whose restic has hung. The number of seconds follows.
+
+NO_PROGRESS = "made no progress for"
+
+
+def stalled_seconds(error: str) -> int:
+    found = re.search(rf"{NO_PROGRESS} ([0-9]{{1,9}}) s", error)
+    return int(found[1]) if found else 0
+
+
 # The refusal of a delete or a revert, for a volume that is leaving its node.
 
 BEING_UNMOUNTED = "it is being unmounted there"

@@ -126,3 +126,19 @@ def test_a_failing_backup_keeps_its_identity_while_it_retries_gives_up_and_becom
     look()
     look(days=3)
     assert stages == dict.fromkeys(("operation-fails", "backup-fails", "backup-old"), "backup-fails/default/v")
+
+
+@pytest.mark.parametrize(("seconds", "attempts"), [(600, 1), (60, 3)])
+def test_a_backup_that_has_hung_for_long_is_a_problem_after_one_attempt(monkeypatch, seconds, attempts):
+    saving, reported = SavingFleet(), []
+    saving.create("v")
+    saving.set_up()
+
+    def hang(operation):
+        reported.append("operation-fails" in kinds(saving))
+        return ReportCall(operation.id, operation.attempt, "INTERNAL", f"restic made no progress for {seconds} s")
+
+    monkeypatch.setattr(saving, "call", hang)
+    saving.done(BackUpVolume("default", "v"))
+    saving.live(900)
+    assert reported.index(True) == attempts

@@ -18,6 +18,7 @@ from volstore.core.state import State
 from volstore.core.volume_backups.problems import BACKUP_FAILS
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.backup_jobs import SAVE
+from volstore.protocol.phrases import stalled_seconds
 
 STORAGE_LEAKED = declare("storage-leaked", PROBLEM, "A failed operation may have left a disk behind.", IN_TEXT)
 OPERATION_FAILS = declare(
@@ -32,7 +33,7 @@ PENDING = 10
 """If the driver answers ABORTED, the operation is reported only after this many failures, which take about a minute and
 a half. ABORTED should mean "busy", but some drivers use it for every error that they don't classify."""
 WAITED, RAN = 120 * SECOND, 3600 * SECOND
-"""An operation is also reported if it has found no controller for `WAITED`, or has had no result for `RAN`."""
+"""An operation is also reported if it has hung or found no controller for `WAITED`, or has had no result for `RAN`."""
 
 
 def of_all(state: State) -> Iterator[Problem]:
@@ -74,6 +75,8 @@ def _without_progress(state: State, operation: VolumeOperation) -> str:
     """Say why the operation seems to be stuck. The result is empty if it doesn't."""
     if operation.failures >= (PENDING if operation.code == "ABORTED" else FAILURES):
         return f"failed {operation.failures} times: {operation.error}"
+    if stalled_seconds(operation.error) * SECOND >= WAITED:  # Three such attempts would take half an hour.
+        return f"has hung, and is tried again: {operation.error}"
     waited = state.log_time - (full_operation(operation).progress_at or state.log_time)
     is_watched = not (operation.is_job and job_kind(operation).may_take_long)
     if is_watched and waited >= RAN and (operation.state == ASSIGNED or operation.snapshot_id) and operation.attempt:

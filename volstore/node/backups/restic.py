@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from volstore.node.backups import process
+from volstore.protocol.phrases import NO_PROGRESS
 
 FAILED, INCOMPLETE, NO_REPOSITORY, LOCKED, WRONG_PASSWORD = 1, 3, 10, 11, 12
 """These are exit codes of restic."""
@@ -152,7 +153,7 @@ class Restic:
         except process.Stalled:
             if output.lacks_bucket():
                 raise ResticFailed(f"the bucket of {self.repository} doesn't exist", NO_REPOSITORY, output) from None
-            what = f"restic {arguments[0]} made no progress for {patience:g} s"
+            what = f"restic {arguments[0]} {NO_PROGRESS} {patience:g} s"
             raise self._failure(what + ", and the server may be full" * output.stores_nothing(), None, output) from None
         if code == -signal.SIGKILL:
             limit = process.memory_limit() >> 20
