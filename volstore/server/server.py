@@ -469,8 +469,8 @@ class RunningServer:
         return checks.Seen(self.state, self.usage, self.storage, self._flapping, own, reports)
 
     def problems(self) -> list[Problem]:
-        """Return all problems and notices that this server knows of. This needs no leader, and asks nobody."""
-        return list(checks.of_cluster(self._seen()))
+        """Return all problems that this server knows of. This needs no leader, and asks nobody."""
+        return list(checks.without_notices(self._seen()))
 
     def _families(self) -> Iterable[Metric]:
         self._figures.certificate_expires = self._tls.expires.timestamp() if self._tls is not None else None

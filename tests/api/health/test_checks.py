@@ -11,7 +11,7 @@ from tests.core.standbys import running
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from tests.problems import seen
 from volstore.api.common.views import encode
-from volstore.api.health.checks import of_cluster, of_volume
+from volstore.api.health.checks import of_cluster, of_volume, without_notices
 from volstore.api.health.report import health_view
 from volstore.api.operator.health import Report
 from volstore.core.attachments.commands import FenceNode
@@ -142,3 +142,9 @@ def test_a_backup_that_has_hung_for_long_is_a_problem_after_one_attempt(monkeypa
     saving.done(BackUpVolume("default", "v"))
     saving.live(900)
     assert reported.index(True) == attempts
+
+
+@pytest.mark.parametrize(("used", "expected"), [(90, []), (99, ["volume-full"])])
+def test_notifications_get_no_notices_and_search_for_no_unsaved_volumes(monkeypatch, used, expected):
+    monkeypatch.delattr("volstore.core.volume_backups.notices.of_all")
+    assert [problem.kind for problem in without_notices(measured(Usage(used, 100 - used, 100)))] == expected

@@ -5,7 +5,7 @@ import pytest
 from tests.core.replicas.cluster import ask, held
 from tests.core.standbys import claim
 from tests.http.registry import InProcessRegistry
-from volstore.api.health.notifications import DELIVERY_FAILS, INHERITED, ONE_SENDER
+from volstore.api.health.notifications import DELIVERY_FAILS, INHERITED
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.notify.commands import SetReceivers
 from volstore.core.notify.rows import WEBHOOK
@@ -63,8 +63,8 @@ async def test_a_failover_is_told_once_although_the_server_restarts_before_and_a
     assert await sent(registry) == []
 
 
-async def test_neither_a_notice_nor_the_channels_own_failure_is_told(registry):
-    problems = [Problem(ONE_SENDER, "a risk"), Problem(DELIVERY_FAILS, "away", subject=WEBHOOK)]
+async def test_the_channels_own_failure_is_not_told(registry):
+    problems = [Problem(DELIVERY_FAILS, "away", subject=WEBHOOK)]
     assert await sent(registry, lambda: problems) == []
 
 

@@ -71,6 +71,8 @@ class Check(NamedTuple):
 
     of_cluster: Callable[[Seen], Iterable[Problem]]
     of_volume: Callable[[Seen, Volume], Iterable[Problem]] | None = None
+    only_notices: bool = False
+    """Notifications skip such a check. That matters if the check reads every volume."""
 
 
 def _of_no_volume(seen: Seen, volume: Volume) -> Iterable[Problem]:
@@ -140,7 +142,11 @@ CHECKS = [
         lambda seen: services.without_failover(seen.state, seen.state.standbys.queues()),
         lambda seen, volume: services.without_failover(seen.state, [_key(volume)]),
     ),
-    Check(lambda seen: unsaved.of_all(seen.state), lambda seen, volume: unsaved.of_one(seen.state, volume)),
+    Check(
+        lambda seen: unsaved.of_all(seen.state),
+        lambda seen, volume: unsaved.of_one(seen.state, volume),
+        only_notices=True,
+    ),
     Check(lambda seen: servers.without_backup(seen.state, seen.servers)),
 ]
 """Causes come before their effects."""
@@ -152,6 +158,12 @@ def of_cluster(seen: Seen) -> Iterator[Problem]:
         for problem in check.of_cluster(seen):
             if is_detail(problem) or not problem.namespace or seen.may_read(problem.namespace):
                 yield problem
+
+
+def without_notices(seen: Seen) -> Iterator[Problem]:
+    for check in CHECKS:
+        if not check.only_notices:
+            yield from (problem for problem in check.of_cluster(seen) if not problem.is_notice)
 
 
 def of_volume(seen: Seen, volume: Volume) -> Iterator[Problem]:

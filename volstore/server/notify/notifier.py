@@ -39,7 +39,7 @@ _log = structlog.get_logger("volstore.notify")
 
 
 class Notifier:
-    """A server's part in notifications. `program` returns its present setting notify_program."""
+    """A server's part in notifications. `problems` returns no notices, and `program` the setting notify_program."""
 
     def __init__(
         self, registry: Registry, problems: Callable[[], list[Problem]], program: Callable[[], Path | None]
@@ -173,7 +173,7 @@ class _Channel:
 
     def _troubles(self) -> dict[str, Trouble]:
         try:
-            problems = [problem for problem in self._notifier.problems() if not problem.is_notice]
+            problems = self._notifier.problems()
             causes = causes_of(self._registry.state, problems)
         except Exception as error:
             # All servers run the same checks on the same state, so a fault in a check would end them all.
