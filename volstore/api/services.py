@@ -8,11 +8,13 @@ Nomad.
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from functools import partial
 
 from volstore.api.common.filters import schema_of
-from volstore.api.common.paging import Order, PageRequest, answer, wanted
+from volstore.api.common.paging import Order, answer, wanted
 from volstore.api.common.views import View
+from volstore.api.health.server_hosts import NO_MAJORITY, holds_the_majority
 from volstore.api.health.views import ProblemView, problem_view
 from volstore.api.standbys import StandbyView, standby_view
 from volstore.core.attachments.problems import STANDBYS_BLOCKED, of_queue
@@ -71,12 +73,13 @@ def service_keys(state: State) -> set[Key]:
     return {*state.standbys.queues(), *(service.key for service in state.standbys.services)}
 
 
-def service_view(state: State, key: Key) -> ServiceView:
+def service_view(state: State, servers: Sequence[http.ServerView], key: Key) -> ServiceView:
     queue, service = state.standbys.of_volume(*key), state.standbys.service(key)
     problems = [*of_queue(state, key), *of_service(state, key, time.time_ns())]
     volume = state.volume(*key)
     claims = list(volume.write_claims.values())[:1] if volume is not None else []
     condition = _state_of(state, queue, problems)
+    risk = why_no_failover(state, key) if condition == "running" else f"it is {condition}"
     return ServiceView(
         failover=AUTOMATIC if any(is_automatic(state, used) for used in volumes_of(state, key)) else MANUAL,
         holder=users_in_words([user for claim in claims for user in users_behind(state, claim)]),
@@ -86,13 +89,14 @@ def service_view(state: State, key: Key) -> ServiceView:
         standbys=[standby_view(state, standby) for standby in queue],
         state=condition,
         volume_id=key[1],
-        why_no_failover=why_no_failover(state, key) if condition == "running" else f"it is {condition}",
+        why_no_failover=risk or (NO_MAJORITY if holds_the_majority(state, key, servers) else ""),
     )
 
 
 class ListServices(http.AtOnce):
-    def __init__(self, caller: http.HttpCaller, namespace: str, want: PageRequest) -> None:
-        self._caller, self._namespace, self._want = caller, namespace, want
+    def __init__(self, call: http.Call) -> None:
+        self._caller, self._namespace, self._want = call.caller, call.query.namespace, wanted(call.query, _SCHEMA)
+        self._servers = call.service.registry.cluster().servers
 
     async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         acl = self._caller.rights(state).acl
@@ -101,7 +105,8 @@ class ListServices(http.AtOnce):
         def is_listed(key: Key) -> bool:
             return self._namespace in (http.EVERY, key[0]) and acl.allows_one(http.READ_VOLUME, key[0])
 
-        return await answer(keys, self._want, _ORDER, partial(service_view, state), _SCHEMA, only=is_listed)
+        view = partial(service_view, state, self._servers)
+        return await answer(keys, self._want, _ORDER, view, _SCHEMA, only=is_listed)
 
 
 LIST = http.Read(
@@ -112,6 +117,6 @@ LIST = http.Read(
     answer=list[ServiceView],
     parameters=(http.NAMESPACE, *http.LISTING, *http.READS),
     statuses=(400,),
-    ask=lambda call: ListServices(call.caller, call.query.namespace, wanted(call.query, _SCHEMA)),
+    ask=ListServices,
     blocking=False,
 )

@@ -466,7 +466,8 @@ class RunningServer:
     def _seen(self) -> checks.Seen:
         own = self.admin.status()
         reports = self._statuses.reports(own, time.monotonic())
-        return checks.Seen(self.state, self.usage, self.storage, self._flapping, own, reports)
+        members = self.cluster().servers
+        return checks.Seen(self.state, self.usage, self.storage, self._flapping, own, reports, members=members)
 
     def problems(self) -> list[Problem]:
         """Return all problems that this server knows of. This needs no leader, and asks nobody."""

@@ -3,21 +3,25 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
-from tests.api.operator.helpers import PEERS, status
+from tests.api.operator.helpers import PEERS, server, status
+from tests.core import failover
 from tests.core.attachments.helpers import fleet, report, take
 from tests.core.machine import Machine, fingerprint, node, put_node, volume
-from tests.core.standbys import running
+from tests.core.standbys import KEY, running
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from tests.problems import seen
 from volstore.api.common.views import encode
 from volstore.api.health.checks import of_cluster, of_volume, without_notices
 from volstore.api.health.report import health_view
 from volstore.api.operator.health import Report
+from volstore.api.services import service_view
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.lifecycle.commands import ReportCall
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.standbys.commands import JoinQueue
 from volstore.core.usage.board import Usage
 from volstore.core.volume_backups.commands import BackUpVolume
 
@@ -148,3 +152,20 @@ def test_a_backup_that_has_hung_for_long_is_a_problem_after_one_attempt(monkeypa
 def test_notifications_get_no_notices_and_search_for_no_unsaved_volumes(monkeypatch, used, expected):
     monkeypatch.delattr("volstore.core.volume_backups.notices.of_all")
     assert [problem.kind for problem in without_notices(measured(Usage(used, 100 - used, 100)))] == expected
+
+
+@pytest.mark.parametrize(
+    ("alive", "away", "at_risk"),
+    [("a", "", True), ("ab", "", True), ("ab", "c", True), ("abc", "", False), ("c", "", False)],
+)
+def test_a_service_cannot_fail_over_if_the_majority_would_die_with_its_host(alive, away, at_risk):
+    machine = failover.fleet()
+    for host in "ab":
+        machine.done(JoinQueue(*KEY, host, "boot", "new run"))
+    state = machine.state
+    state.put_node(replace(state.node("a"), name="a"))
+    members = [server(name, machine={name}, status="alive" if name in alive else "failed") for name in alive + away]
+    found = seen(state, members=members)
+    for problems in (of_cluster(found), of_volume(found, state.volume(*KEY))):
+        assert ("too-few-servers" in [problem.kind for problem in problems]) is at_risk
+    assert ("no majority" in service_view(state, members, KEY).why_no_failover) is at_risk

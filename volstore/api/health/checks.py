@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from volstore.api.health.flapping import Flapping
 from volstore.api.health.notifications import of_notifications
+from volstore.api.health.server_hosts import with_too_few_servers
 from volstore.api.joining import renewal_problems
 from volstore.api.operator import health as servers
 from volstore.api.operator.cluster_admin import ServerStatus
@@ -33,6 +34,7 @@ from volstore.core.usage.storages import Storage, storages
 from volstore.core.volume_backups import notices as unsaved
 from volstore.core.volume_backups import problems as backups
 from volstore.core.volumes.rows import Key, Volume
+from volstore.http.toolkit import ServerView
 
 
 @dataclass(frozen=True)
@@ -48,6 +50,8 @@ class Seen:
     reports: Sequence[servers.Report] = ()
     may_read: Callable[[str], bool] = lambda namespace: True
     """Whether the reader may read the volumes of a namespace."""
+    members: Sequence[ServerView] = ()
+    """The servers of the cluster, also if the question is about one volume."""
     now: int = field(default_factory=time.time_ns)
     """The date, in nanoseconds since 1970."""
     clock: float = field(default_factory=time.monotonic)
@@ -141,6 +145,10 @@ CHECKS = [
     Check(
         lambda seen: services.without_failover(seen.state, seen.state.standbys.queues()),
         lambda seen, volume: services.without_failover(seen.state, [_key(volume)]),
+    ),
+    Check(
+        lambda seen: with_too_few_servers(seen.state, seen.state.standbys.queues(), seen.members),
+        lambda seen, volume: with_too_few_servers(seen.state, [_key(volume)], seen.members),
     ),
     Check(
         lambda seen: unsaved.of_all(seen.state),

@@ -85,7 +85,13 @@ def _problems(call: http.Call, id: str, state: State) -> list[ProblemView]:
     volume, registry = state.volume(call.query.namespace, id), call.service.registry
     if volume is None:
         raise http.NotFound("volume not found")
-    seen = Seen(state, registry.usage, registry.storage, may_read=lambda namespace: namespace == volume.namespace)
+    seen = Seen(
+        state,
+        registry.usage,
+        registry.storage,
+        may_read=lambda namespace: namespace == volume.namespace,
+        members=registry.cluster().servers,
+    )
     with_notices = call.query.flag("notices")
     found = [problem for problem in of_volume(seen, volume) if with_notices or is_detail(problem)]
     return [problem_view(problem) for problem in found[:MOST_SHOWN]]

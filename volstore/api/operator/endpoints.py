@@ -377,7 +377,8 @@ class _On:
         reports = await asyncio.gather(*(self._ask(call, asked, peer.server) for peer in asked.peers))
         registry = call.service.registry
         may_read = partial(call.caller.rights(registry.state).acl.allows_one, http.READ_VOLUME)
-        seen = Seen(registry.state, registry.usage, registry.storage, self._flapping, asked, reports, may_read)
+        members = registry.cluster().servers
+        seen = Seen(registry.state, registry.usage, registry.storage, self._flapping, asked, reports, may_read, members)
         return _json(msgspec.to_builtins(health_view(seen)))
 
     async def _ask(self, call: http.Call, asked: ServerStatus, server: http.ServerView) -> Report:

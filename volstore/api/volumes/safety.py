@@ -30,6 +30,7 @@ class CountSafety(http.AtOnce):
     def __init__(self, call: http.Call) -> None:
         self._caller, self._namespace = call.caller, call.query.namespace
         self._catalog = call.service.caches.of(VolumeCatalog)
+        self._servers = call.service.registry.cluster().servers
 
     async def answer(self, state: State, contact: http.Contact) -> http.Reply:
         readable = http.visible_namespaces(state, self._caller.rights(state).acl, http.READ_VOLUME)
@@ -38,7 +39,7 @@ class CountSafety(http.AtOnce):
         counts, time_slice, now = SafetyView(0, 0, 0, 0, 0, 0, 0), TimeSlice(), time.time_ns()
         for key in service_keys(state):
             if namespaces is None or key[0] in namespaces:
-                service = service_view(state, key)
+                service = service_view(state, self._servers, key)
                 counts.services += 1
                 counts.running += service.state == "running"
                 counts.can_fail_over += not service.why_no_failover

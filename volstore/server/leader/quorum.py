@@ -2,7 +2,7 @@
 
 Small sites run their servers on the hosts that have the volumes. A fence that costs the servers their majority can't
 even be recorded, so it would stop a running service and start it nowhere. The state doesn't know where the servers run.
-But each server and each node agent says which machine it is on, and this module compares those statements.
+But each server and each node agent says which machine it is on, and `running_on` compares those statements.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from volstore.core.nodes.rows import reported
+from volstore.api.health.server_hosts import running_on
 from volstore.core.state import State
 from volstore.http.server.registry import ServerView
 
@@ -34,22 +34,6 @@ def machine_of(name: str, meta: Mapping[str, str]) -> frozenset[str]:
     """Return the *marks* by which a member's machine is recognised: the member's name, its host name and its boot ID. A
     member of version 0.2.0 tells only its name."""
     return frozenset(filter(None, (name, meta.get("hostname"), meta.get("boot"))))
-
-
-def _marks(state: State, node_id: str) -> set[str]:
-    """Return the marks of a node's host, for comparison with those from `machine_of`."""
-    node, host = state.node(node_id), state.attachments.host(node_id)
-    if node is None or host is None:
-        return set()
-    return {node.name, host.boot_id, reported(node).attributes.get("unique.hostname", "")}
-
-
-def running_on(state: State, node_id: str, servers: list[ServerView]) -> list[str]:
-    """Return the names of the servers that run on the node's host."""
-    marks = _marks(state, node_id) & {mark for server in servers for mark in server.machine}
-    if marks:  # A mark that other nodes have too, such as the name "localhost", doesn't identify this host.
-        marks = marks.difference(*(_marks(state, id) for id in state.attachments.hosts.rows if id != node_id))
-    return [server.name for server in servers if server.machine & marks]
 
 
 def quorum_brake(state: State, node_id: str, servers: Iterable[ServerView], switched: Collection[str] = ()) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from volstore.api.health.server_hosts import running_on
 from volstore.core.commands import Command
 from volstore.core.failover import devices, fencing
 from volstore.core.failover.device_commands import DistrustDevice
@@ -18,7 +19,6 @@ from volstore.core.failover.rules import knows_fencing
 from volstore.core.state import State
 from volstore.http.server.registry import ClusterView, ServerView
 from volstore.server.leader.heartbeats import Heartbeats
-from volstore.server.leader.quorum import running_on
 
 ON_ITS_WAY = 1.0
 """A heartbeat that arrives within so many seconds after a device's "off" may have left before the power was lost."""
