@@ -13,6 +13,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from datetime import UTC, datetime
 from importlib.metadata import distributions
+from itertools import groupby
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -105,11 +106,11 @@ def _show_health(found: dict[str, Any], causes: Sequence[dict[str, Any]]) -> Non
         show_causes(found, causes)
         show_notices(notices)
         return
-    for problem in found["Problems"]:
-        echo(f"* {printable(problem)}")
-    # The cures go to stderr, because scripts take the rest of stdout for the list of problems.
-    for cure in dict.fromkeys(entry["Cure"] for entry in found.get("Details", ()) if entry.get("Weight") == "problem"):
-        if cure:
+    cures = {entry["Text"]: entry.get("Cure", "") for entry in found.get("Details", ())}
+    for cure, problems in groupby(found["Problems"], key=cures.get):
+        for problem in problems:
+            echo(f"* {printable(problem)}")
+        if cure:  # The cures go to stderr, because scripts take the rest of stdout for the list of problems.
             complain(printable(cure))
 
 
