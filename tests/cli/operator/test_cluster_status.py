@@ -160,3 +160,11 @@ async def test_the_figures_of_the_console_and_a_dead_host_are_shown(fleet, cli, 
     assert "Copies = 0 of 1 replicated volume with two current copies" in lines
     assert lines[-2] == "What happened last"
     assert lines[-1].endswith("warning: default/v: host a, which had the volume, went down")
+
+
+async def test_health_is_shown_without_a_leader_too(fleet, cli, monkeypatch):
+    monkeypatch.setattr("volstore.cli.operator.members._leader", lambda *_: ("", "No cluster leader"))
+    result = await cli("status")
+    assert result.code == 1
+    assert "2 volumes (v, w) have no backup" in result.stderr
+    assert result.stderr.endswith("\nError determining leader: No cluster leader\n")

@@ -151,9 +151,9 @@ def status(client: SyncClient, identifier: str | None, form: Form) -> None:
                 ("Servers", f"{alive} of {len(found['Members'])} alive"),
             ]
         )
+        if client.of_volstore:
+            show_trouble(client)  # Health needs no leader, and says why there is none.
         if leader:
-            if client.of_volstore:
-                show_trouble(client)
             _show_down_nodes(client)
             show_storage(client)
     if problem:
