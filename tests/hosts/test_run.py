@@ -53,7 +53,7 @@ def test_a_container_follows_its_volume(lab):
 
     def failovers():
         found = lab.api("GET", "/v1/volumes/incidents")
-        return [change["PlainSummary"] for change in found if change["Incident"] == "failover"]
+        return [change["Failover"] for change in found if change["Incident"] == "failover"]
 
     assert lab.api("GET", "/v1/volumes/incidents") == []
     b.boot()

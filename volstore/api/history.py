@@ -69,9 +69,10 @@ class ChangeView(View):
     """A change of a volume. `By` and `Summary` describe it in words, with IDs. `PlainBy` and `PlainSummary` name
     hosts, containers, services and paths instead. `Holder` says whose claim it is about, as in "container pg on db-a";
     "" if it is about none. `Incident` is failover, host-down, host-crashed, service-failed or backup-failed, and is
-    empty for an ordinary change, such as a planned move."""
+    empty for an ordinary change, such as a planned move. For a failover, `Failover` names the hosts and the cause."""
 
     by: str
+    failover: str
     fields: list[FieldView]
     holder: str
     id: str
@@ -92,9 +93,7 @@ class VolumeChange(NamedTuple):
 
 def _view(state: State, entry: VolumeChange) -> ChangeView:
     change, who = entry.change, entry.change.who
-    incident, plain = incident_of(state, entry.key, change), change_words(change, state)
-    if incident is not None and incident.kind == FAILOVER:
-        plain = f"{incident.text}; {plain}"
+    incident = incident_of(state, entry.key, change)
     fields = []
     for moved in change.fields:
         if moved.name not in (USERS, FAILURE):
@@ -102,6 +101,7 @@ def _view(state: State, entry: VolumeChange) -> ChangeView:
             fields.append(FieldView(moved.name, new, old))
     return ChangeView(
         by=who_words(who),
+        failover=incident.text if incident is not None and incident.kind == FAILOVER else "",
         fields=fields,
         holder=holders_in(state, change),
         id=entry.key[1],
@@ -109,7 +109,7 @@ def _view(state: State, entry: VolumeChange) -> ChangeView:
         index=change.index,
         namespace=entry.key[0],
         plain_by=who_words(who, state),
-        plain_summary=plain,
+        plain_summary=change_words(change, state),
         summary=change_words(change),
         time=go_time(change.date),
         who=None

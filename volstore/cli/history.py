@@ -66,6 +66,8 @@ def in_words(change: dict[str, Any], *, named: bool = False) -> str:
     # "by container pg on db-a, by node db-a" would say the same twice.
     is_told = caller.startswith("node ") and f" on {caller.removeprefix('node ')} " in f"{summary} "
     by = f", by {caller}" if caller and not is_told else ""
+    if failover := change.get("Failover"):
+        summary = f"{failover}; {summary}"
     warning = "warning: " if change.get("Incident") else ""
     return printable(f"{at:%Y-%m-%d %H:%M:%S}  {warning}{volume}{summary}{by}")
 

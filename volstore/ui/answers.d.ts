@@ -155,6 +155,7 @@ export interface CauseView {
 
 export interface ChangeView {
   By: string
+  Failover: string
   Fields: FieldView[]
   Holder: string
   ID: string

@@ -1,5 +1,6 @@
 """A history tells a crash from a planned move, and names what has failed."""
 
+import msgspec
 import pytest
 from structlog.testing import capture_logs
 
@@ -9,6 +10,8 @@ from tests.core.machine import allocation
 from tests.core.replicas.cluster import ask, held
 from tests.core.standbys import KEY, claim, fleet, leave, running, takes, tell
 from tests.core.volume_backups.saving_fleet import SavingFleet
+from volstore.api import history
+from volstore.cli.history import in_words
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ReleaseClaim
@@ -62,6 +65,17 @@ def test_a_takeover_is_one_failover_on_every_server():
     assert failovers_since(State.restored(machine.state.capture().chunks()), before) == [moved]
     assert failovers_since(machine.state, moved.index) == []
     assert list(as_of(machine.state, *KEY, before).write_claims) == ["a"]
+
+
+def test_a_failover_is_told_beside_the_summary_that_earlier_releases_gave():
+    machine = held()
+    machine.done(SetNodeStatus("a", "down"))
+    ask(machine, "b", TAKE_OVER)
+    machine.done(claim("b"))
+    change = history.VolumeChange(KEY, machine.state.recorder.table.changes(KEY)[-1])
+    shown = msgspec.to_builtins(history._view(machine.state, change))
+    assert shown["PlainSummary"].startswith("claimed to write")
+    assert f"warning: {told(machine)[-1].text}; claimed to write" in in_words(shown)
 
 
 def test_a_dead_host_shows_at_the_volumes_whose_copy_or_standby_it_had(machine):

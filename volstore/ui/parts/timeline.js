@@ -66,7 +66,8 @@ const isSaidTwice = ({ PlainBy: caller = '', PlainSummary: words = '' }) =>
 const isSize = (/** @type {string} */ name) => name.includes('capacity')
 
 /** The server's words, but a growth has units. @param {Change} change */
-function summary({ Summary: released, PlainSummary: words = released, Fields: fields }) {
+function summary({ Summary: released, PlainSummary: words = released, Failover: failover, Fields: fields }) {
+  if (failover) return `${failover}; ${words}`
   const grown = fields.every((field) => isSize(field.Name)) && fields.find((field) => field.Name === 'capacity')
   return grown && grown.Old && grown.New ? `capacity ${bytes(Number(grown.Old))} → ${bytes(Number(grown.New))}` : words
 }
