@@ -12,7 +12,7 @@ from tests.http.conftest import SETTINGS, quiet_log, serve
 from tests.http.guarded import MANAGEMENT
 from tests.process.agents import until
 from volstore.api.lifecycle import registering
-from volstore.cli.volumes import bulk
+from volstore.cli.volumes import bulk, snapshots
 from volstore.client import (
     Client,
     Connection,
@@ -260,3 +260,9 @@ async def test_the_python_client_has_typed_calls(agent):
         return plain.find(Volume), plain.find(Snapshot)
 
     assert await asyncio.to_thread(clean_up) == ([], [])
+
+
+def test_a_snapshot_with_an_impossible_date_is_listed(capsys):
+    row = {"Name": "monday", "ID": "s", "SizeBytes": 1, "IsReady": True, "ExternalSourceVolumeID": "disk-1"}
+    snapshots._table_as_nomads([row | {"CreateTime": 1_798_261_292_000}], verbose=False)
+    assert "disk-1" in capsys.readouterr().out

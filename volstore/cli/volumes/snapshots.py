@@ -21,6 +21,8 @@ from volstore.common.text import command_line
 
 _OF_PLUGINS, OURS = "/v1/volumes/snapshot", "/v1/snapshots"
 _PER_PAGE = "30"
+_LAST_DATE = datetime(9999, 12, 31, tzinfo=UTC).timestamp()
+"""Python has no later dates, but a driver that confuses milliseconds with seconds reports them."""
 
 
 @click.group(cls=Group)
@@ -35,7 +37,7 @@ _VERBOSE = click.option("--verbose", is_flag=True, help="Show whole IDs of disks
 def _facts(snapshot: dict[str, Any]) -> list[object]:
     made = (
         datetime.fromtimestamp(snapshot["CreateTime"], UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-        if snapshot["CreateTime"]
+        if 0 < snapshot["CreateTime"] <= _LAST_DATE
         else ""
     )
     return [bytes_text(snapshot["SizeBytes"]), made, snapshot["IsReady"]]
