@@ -132,7 +132,7 @@ def test_a_partition_loses_nothing_and_an_objective_that_is_missed_is_told_by_th
 def test_a_drill_that_is_interrupted_twice_leaves_nothing(begun: subprocess.Popen[str]) -> None:
     begun.send_signal(signal.SIGINT)
     assert begun.stdout is not None
-    assert any("stopping the cluster" in line for line in begun.stdout)
+    assert any("cleaning up" in line for line in begun.stdout)
     begun.send_signal(signal.SIGTERM)
     _, errors = begun.communicate(timeout=LIMIT)
     assert begun.returncode == 130, errors

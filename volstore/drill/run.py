@@ -314,7 +314,7 @@ class _Drill:
                 if self._exchange is not None:
                     await self._exchange.close()
             finally:
-                self.progress.phase("stopping the cluster")
+                self.progress.phase("cleaning up")
                 await self.target.stop()
         return failures
 
