@@ -4,6 +4,7 @@ import asyncio
 import errno
 import mmap
 import os
+import signal
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,7 +12,7 @@ from unittest import mock
 
 import pytest
 
-from tests.csi.world import needs_root
+from tests.csi.world import needs_root, until
 from tests.linux import threaded
 from tests.node.reconcile.helpers import running
 from volstore.linux import namespaces, open_files, proc_stat, processes, syscalls
@@ -75,6 +76,76 @@ async def test_a_process_that_starts_during_the_pass_is_read(file, monkeypatch):
         listings = [[Path(f"/proc/{os.getpid()}")], *[[Path(f"/proc/{pid}")]] * 2]
         monkeypatch.setattr(processes, "every", mock.Mock(side_effect=listings))
         assert await writers_in(file.parent) == {pid}
+
+
+_CHANGES = """
+import ctypes, mmap, os, signal, sys, threading
+file, number = sys.argv[1], os.open(sys.argv[1], os.O_RDWR)
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+def change():
+    {before}
+    print(flush=True)
+    signal.sigwait([signal.SIGUSR1])
+    {change}
+    os.mkdir(file + ".changed")
+    sys.stdin.read()
+{start}
+"""
+_MAPS = "mmap.mmap(os.open(file, os.O_RDWR), 0); os.closerange(3, 99)"
+
+
+def change_and_wait(pid, file):
+    os.kill(pid, signal.SIGUSR1)
+    until(Path(f"{file}.changed").exists, "the program has made its change")
+
+
+@pytest.mark.parametrize(
+    ("before", "change"),
+    [("", "os.open(file, os.O_RDWR); os.close(number)"), (f"mapped = {_MAPS}", f"mapped = {_MAPS}")],
+    ids=["descriptor", "mapping"],
+)
+async def test_a_writer_that_replaces_its_file_during_the_pass_is_found(file, monkeypatch, before, change):
+    def too_late(path, link=os.readlink):
+        if link(path) == str(file):
+            monkeypatch.undo()
+            change_and_wait(pid, file)
+        return link(path)
+
+    program = _CHANGES.format(before=before, change=change, start="change()")
+    with running(sys.executable, "-ISc", program, str(file)) as pid:
+        monkeypatch.setattr(os, "readlink", too_late)
+        assert await writers_in(file.parent) == {pid}
+
+
+async def test_a_writer_whose_second_thread_starts_a_program_during_the_pass_is_found(file, monkeypatch):
+    def too_late(process, id, thread_of=proc_stat.thread_of):
+        if int(process.name) == pid != id:
+            monkeypatch.undo()
+            change_and_wait(pid, file)
+        return thread_of(process, id)
+
+    program = _CHANGES.format(
+        before="while os.path.exists(f'/proc/{os.getpid()}/cwd'): os.sched_yield()",
+        change="os.dup2(number, 9); os.execlp('sh', 'sh', '-c', 'mkdir $0.changed 9>&-; read line', file)",
+        start="threading.Thread(target=change).start(); ctypes.CDLL(None).pthread_exit(0)",
+    )
+    with running(sys.executable, "-ISc", program, str(file)) as pid:
+        monkeypatch.setattr(proc_stat, "thread_of", too_late)
+        files = await open_files.search()
+    assert pid in {each.pid for each in files.within(str(file))}
+    assert not files.users[pid].is_ending
+
+
+async def test_a_cancelled_caller_and_a_failed_pass_harm_no_other_search(file, monkeypatch):
+    with monkeypatch.context() as broken:
+        broken.setattr(processes, "every", mock.Mock(side_effect=MemoryError))
+        with pytest.raises(OSError, match="can't be searched"):
+            await open_files.search()
+    with file.open("a"):
+        cancelled, other = (asyncio.create_task(writers_in(file.parent)) for _ in range(2))
+        await asyncio.sleep(0)
+        cancelled.cancel()
+        assert await other == {os.getpid()}
 
 
 async def test_callers_share_a_pass_that_began_after_their_call(file, monkeypatch):

@@ -19,6 +19,7 @@ import stat
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from itertools import islice, takewhile
 from operator import attrgetter
 from pathlib import Path
@@ -32,6 +33,7 @@ T = TypeVar("T")
 
 PASS_SECONDS = 60.0
 _MOST_ROUNDS = 50
+_MOST_LISTINGS = 10
 _NAME = attrgetter("name")
 _MAPPING = re.compile(rb"^(\w+)-(\w+) ...(.) \w+ (\w+:\w+) ", re.MULTILINE)
 _ENDED = (FileNotFoundError, ProcessLookupError)
@@ -157,7 +159,7 @@ class _Pass:
         self._devices = {b"%02x:%02x" % tuple(map(int, device.split(":"))): device for device in devices}
         """The devices by their spelling in /proc/PID/maps."""
         self._users: dict[int, User] = {}
-        self._files: list[OpenFile] = []
+        self._files: set[OpenFile] = set()
         self._gaps: list[OSError] = []
         self._readers: dict[Path, threading.Thread] = {}
 
@@ -171,7 +173,7 @@ class _Pass:
             reader.join(deadline - time.monotonic())
             if reader.is_alive():  # The reader is killed when this child exits.
                 self._gaps.append(OSError(errno.EAGAIN, f"process {process.name} waits for storage, and can't be read"))
-        return pickle.dumps((self._users, self._files[:], self._gaps[:]))
+        return pickle.dumps((self._users, list(self._files), self._gaps[:]))
 
     def _until_none_is_new(self, listing: Callable[[], list[T]], what: str) -> Iterator[T]:
         """A process or a thread may start a successor and end before the pass reaches it. So one listing isn't
@@ -185,7 +187,13 @@ class _Pass:
         self._gaps.append(OSError(errno.EAGAIN, f"{what} start faster than they can be searched"))
 
     def _threads(self, process: Path) -> Iterator[int]:
-        return self._until_none_is_new(lambda: proc_stat.thread_ids(process), f"the threads of process {process.name}")
+        """A thread that starts a program takes over the ID of the first thread. So that ID comes again at the end."""
+        pid, has_others = int(process.name), False
+        for id in self._until_none_is_new(partial(proc_stat.thread_ids, process), f"the threads of process {pid}"):
+            has_others |= id != pid
+            yield id
+        if has_others:
+            yield pid
 
     def _read(self, read: Callable[[Path], None], process: Path) -> None:
         try:
@@ -200,14 +208,14 @@ class _Pass:
         user = self._users[pid] = User(pid, first.started, first.name, "", is_ending=True)
         last, waits = 0, False
         for id in self._threads(process):
-            if (thread := first if id == pid else proc_stat.thread_of(process, id)) is None:
+            if (thread := first if id == pid and not last else proc_stat.thread_of(process, id)) is None:
                 continue
             waits |= thread.waits_for_storage
             if not user.program or user.is_ending:
                 program, is_ending = processes.link(f"/proc/{id}/exe"), user.is_ending and not thread.lives
                 user = self._users[pid] = user._replace(program=program, is_ending=is_ending)
                 self._add(pid, f"/proc/{id}/exe")
-            self._read_handles(pid, id, last)
+            self._read_handles(pid, id, last if last != id else 0)
             last = id
         if user.is_ending:
             return
@@ -224,18 +232,19 @@ class _Pass:
         if not (last and syscalls.share_directories(last, thread)):
             self._add(pid, f"/proc/{thread}/cwd")
             self._add(pid, f"/proc/{thread}/root")
-        for link in descriptors(thread, last):
-            self._add(pid, link, has_mode=True)
+        self._add_all(pid, lambda: [(link, "") for link in descriptors(thread, last)])
 
     def _read_mappings(self, process: Path) -> None:
         """A process can write to a mapped file after closing it."""
         for thread in self._threads(process):
             with contextlib.suppress(*_ENDED):
-                for start, end, device in self._mapped_ranges(thread):
-                    link = f"/proc/{thread}/map_files/{start:x}-{end:x}"
-                    self._add(int(process.name), link, has_mode=True, device=device)
+                self._add_all(int(process.name), partial(self._mappings, thread))
                 if processes.link(f"/proc/{thread}/exe"):  # The thread has lasted, and all have the same memory.
                     return
+
+    def _mappings(self, thread: int) -> list[tuple[str, str]]:
+        ranges = self._mapped_ranges(thread)
+        return [(f"/proc/{thread}/map_files/{start:x}-{end:x}", device) for start, end, device in ranges]
 
     def _mapped_ranges(self, thread: int) -> list[tuple[int, int, str]]:
         with open(f"/proc/{thread}/maps", "rb", buffering=0) as maps:  # noqa: PTH123
@@ -253,16 +262,38 @@ class _Pass:
             if sharing == b"s" or device in self._devices
         ]
 
-    def _add(self, pid: int, link: str, *, has_mode: bool = False, device: str = "") -> None:
-        """With `has_mode`, the link's own mode says how its file was opened."""
-        name = processes.link(link)  # This is also "" if the name is too long for the kernel to tell.
+    def _add_all(self, pid: int, listing: Callable[[], list[tuple[str, str]]]) -> None:
+        """Add the listed links, each of which comes with its device or with "".
+
+        A link that has gone may have a successor, as when a log is rotated or a mapping grows. So the links are then
+        listed again. A busy server closes connections all the time, so it is no gap if the listings never settle.
+        """
+        read: set[str] = set()
+        for _ in range(_MOST_LISTINGS):
+            new = {link: device for link, device in listing() if link not in read}
+            read.update(link for link, device in new.items() if self._add(pid, link, has_mode=True, device=device))
+            if read.issuperset(new):
+                return
+
+    def _add(self, pid: int, link: str, *, has_mode: bool = False, device: str = "") -> bool:
+        """Return False if the link may have gone while it was read. With `has_mode`, the link's own mode says how its
+        file was opened."""
+        try:
+            name = os.readlink(link)  # noqa: PTH115
+        except PermissionError:  # The process is hidden, which its mappings will show.
+            return True
+        except _ENDED:
+            return False
+        except OSError:  # The name is too long for the kernel to tell.
+            name = ""
         if name and not name.startswith("/"):
-            return
+            return True
         facts = syscalls.file_facts(link)
         if facts is None and not processes.link(link):  # The file was closed meanwhile.
-            return
-        with contextlib.suppress(*_ENDED):
+            return False
+        try:
             is_for_writing = has_mode and bool(os.lstat(link).st_mode & stat.S_IWUSR)
-            self._files.append(
-                OpenFile(name, link, pid, device or (facts.device if facts else ""), facts, is_for_writing)
-            )
+        except _ENDED:
+            return False
+        self._files.add(OpenFile(name, link, pid, device or (facts.device if facts else ""), facts, is_for_writing))
+        return facts is not None
