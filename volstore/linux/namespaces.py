@@ -33,6 +33,8 @@ class Namespace:
     """A mount namespace. `number` is its inode number, and `table` is the content of its mountinfo.
 
     `processes` are those that have a thread in the namespace, so a process may be in several namespaces.
+    `residents` leaves out those that only have a thread visiting other processes, as monitoring programs do. Go by the
+    residents to decide whom to pause or kill.
     `enter` moves the calling process into the namespace, where the table's paths are valid. Call it only in a child.
     """
 
@@ -40,6 +42,7 @@ class Namespace:
     processes: list[Path]
     table: bytes
     enter: _Enter
+    residents: list[Path] = field(default_factory=list)
     _parsed: dict[str, list[Mount]] = field(default_factory=dict)
     _ids: dict[str, frozenset[int]] = field(default_factory=dict)
 
@@ -83,11 +86,13 @@ class Namespace:
 
 class _Inhabitant(NamedTuple):
     """A thread in a namespace. A thread sees only the mounts below its root directory, so the thread with the lowest
-    `rank` sees the most: that of this process, or else the one with the shortest root path."""
+    `rank` sees the most: that of this process, or else the one with the shortest root path. A thread
+    `is_visiting` if the first living thread of its process is in another namespace."""
 
     rank: int
     process: Path
     thread: int
+    is_visiting: bool
 
 
 async def every() -> AsyncIterator[Namespace]:
@@ -144,7 +149,7 @@ async def _inhabited() -> tuple[dict[int, list[_Inhabitant]], set[int]]:
             threads = proc_stat.thread_ids(process)
         except PermissionError:  # The process's namespace is hidden from this user too.
             continue
-        last = number = rank = 0
+        last = number = rank = first_number = 0
         for thread in threads:
             # Threads that share their directories are in the same namespace.
             if not (last and syscalls.share_directories(last, thread)):
@@ -156,7 +161,8 @@ async def _inhabited() -> tuple[dict[int, list[_Inhabitant]], set[int]]:
                         kernels.add(_number(namespace))
                     continue
                 last, number, rank = thread, _number(namespace), 0 if thread == own else len(root)
-            found.setdefault(number, []).append(_Inhabitant(rank, process, thread))
+                first_number = first_number or number
+            found.setdefault(number, []).append(_Inhabitant(rank, process, thread, number != first_number))
     return {number: sorted(some, key=itemgetter(0)) for number, some in found.items()}, kernels
 
 
@@ -172,7 +178,8 @@ def _through_a_thread(number: int, some: list[_Inhabitant]) -> Namespace | None:
             continue
         if processes.link(f"{thread}/ns/mnt") == f"mnt:[{number}]":  # An engine's thread may only have been visiting.
             inside = list(dict.fromkeys(each.process for each in some))
-            return Namespace(number, inside, table, partial(_enter_as, thread))
+            residents = list(dict.fromkeys(each.process for each in some if not each.is_visiting))
+            return Namespace(number, inside, table, partial(_enter_as, thread), residents or inside)
     return None
 
 

@@ -48,6 +48,16 @@ while True:
     libc.mprotect(address, 4096, 3)
     time.sleep(0.01)
 """
+VISITS = """
+import ctypes, os, sys, threading
+def visit():
+    libc = ctypes.CDLL(None)
+    assert libc.unshare(0x200) == libc.setns(os.open(f"/proc/{sys.argv[1]}/ns/mnt", os.O_RDONLY), 0) == 0
+    print(flush=True)
+    sys.stdin.readline()
+threading.Thread(target=visit).start()
+threading.Event().wait()
+"""
 IDLE = Use(mounted=True)
 
 
@@ -166,6 +176,17 @@ async def test_an_idle_container_whose_first_thread_has_ended_is_killed(lab, tmp
     await lab.mount()
     idle = shlex.join(threaded.writer("first thread ended", os.devnull))
     await lab.kills(lab.container(f"mount --bind {lab.path} {tmp_path}; exec {idle}"))
+
+
+async def test_a_monitor_whose_thread_visits_a_container_is_not_killed_with_it(lab, tmp_path):
+    await lab.mount()
+    user = lab.container(f"mount --bind {lab.path} {tmp_path}")
+    monitor = lab.container("exec " + shlex.join([sys.executable, "-ISc", VISITS, str(user.pid)]))
+    lab.note(state=CLOSED, frozen=True)
+    await lab.users.kill(lab.device)
+    assert user.wait(60) == -signal.SIGKILL
+    assert proc_stat.living_threads(Path(f"/proc/{monitor.pid}"))
+    await lab.kills(monitor)  # It has stayed, and now it alone keeps the container's mounts.
 
 
 @pytest.mark.parametrize(("opening", "use"), [("<", IDLE), ("<>", Use(kernel=True, mounted=True))])

@@ -44,7 +44,7 @@ async def containers_using(table: MountTable, base: str, targets: Collection[str
     own = container_of(os.getpid())
     found: dict[Container, set[Process]] = {}
     for users in (await hold_users.mounted_by(table, base, targets)).values():
-        for process in _processes(directory for namespace in users for directory in namespace.processes):
+        for process in _processes(directory for namespace in users for directory in namespace.residents):
             if (container := container_of(process.pid)) not in (None, own):
                 assert container is not None
                 found.setdefault(container, set()).add(process)
@@ -58,7 +58,7 @@ async def containers_by_target(table: MountTable, base: str, targets: Collection
     """Return the containers that have mounted each target. Raises OSError."""
     own, found = container_of(os.getpid()), {}
     for target, users in (await hold_users.mounted_by(table, base, targets)).items():
-        pids = (int(directory.name) for namespace in users for directory in namespace.processes)
+        pids = (int(directory.name) for namespace in users for directory in namespace.residents)
         found[target] = {container for container in map(container_of, pids) if container and container != own}
     return found
 

@@ -96,7 +96,7 @@ async def _containers(reconciler: Reconciler, targets: Collection[str]) -> list[
     for target, users in (await hold_users.mounted_by(table, reconciler.paths.base, targets)).items():
         for namespace in users:
             if _may_write(namespace, table.at(target)[-1]):
-                pids |= {int(process.name) for process in namespace.processes}
+                pids |= {int(process.name) for process in namespace.residents}
     if not pids:
         return []
     drivers = {hold_stop.container_behind(plugin.settings.socket) for plugin in reconciler.plugins.all()}
