@@ -1,5 +1,7 @@
 """Whose backups a disk gets if it has several names or moves to another namespace, and who may decide about them."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from tests.core.acl.access import do_as, put_policy, put_token
@@ -12,6 +14,7 @@ from volstore.core.kept.commands import DeleteKept, ForgetKept, RestoreVolume, R
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.commands import CreateVolumes, DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot
 from volstore.core.namespaces.commands import PutNamespace
+from volstore.core.usage.storages import takers
 from volstore.core.volume_backups import notices
 from volstore.core.volume_backups.commands import BackUpVolume, CreateFromBackup, DeleteBackups, RevertToBackup
 from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
@@ -71,6 +74,14 @@ def test_a_backup_under_a_second_name_keeps_the_earlier_backups_and_their_protec
         assert "is protected" in fleet.do(DeleteBackups("default", id)).text
 
 
+def test_the_room_of_a_disk_counts_for_its_main_volume():
+    fleet = site()
+    fleet.done(name("alpha", "v"))
+    storage = SimpleNamespace(plugin_id="p", contents=SimpleNamespace(disks={DISK: (4096, 1)}, snapshots={}))
+    assert len(takers(fleet.state, storage, lambda namespace: namespace == "default")) == 1
+    assert takers(fleet.state, storage, lambda namespace: namespace == "alpha") == []
+
+
 def test_a_backup_shares_the_mount_of_a_service_that_uses_the_second_name():
     fleet = site()
     scheduled_after(fleet, name("default", "z"), SetFacts(*V, {"backup_pause": "5s"}))
@@ -113,6 +124,27 @@ def test_a_restore_of_the_registry_leaves_a_moved_disk_with_its_new_owner():
     scheduled_after(fleet, *GIVE_UP, name(*MOVED))
     fleet.restore(registry)
     assert scheduled_after(fleet) == [MOVED]
+
+
+@pytest.mark.parametrize(
+    "since",
+    [
+        [DeregisterVolume("default", "a")],
+        [DeregisterVolume(*V)],
+        [DeregisterVolume(*V), DeregisterVolume("default", "a")],
+        [DeregisterVolume(*V), name(*V)],
+    ],
+)
+@pytest.mark.parametrize("level", [11, 12])
+def test_a_restore_of_the_registry_gives_no_disk_to_its_second_name(since, level):
+    fleet = site(level)
+    fleet.done(name("default", "a"))
+    fleet.done(SetFacts("default", "a", SHORT))
+    registry = fleet.backup()
+    scheduled_after(fleet, AdoptLevel(12), SetFacts("default", "a", {"backup_schedule": ""}), *since)
+    fleet.restore(registry)
+    assert fleet.volume("a") is not None
+    assert scheduled_after(fleet) == [V]
 
 
 @pytest.mark.parametrize("has_nodes", [True, False])

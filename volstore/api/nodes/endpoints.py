@@ -26,6 +26,7 @@ from volstore.core.acl.callers import Rights, may_control, may_join, sees_alloca
 from volstore.core.attachments.claiming import reaches
 from volstore.core.claims.rows import Allocation
 from volstore.core.events import NodeChanged
+from volstore.core.lifecycle.lives import main_volume
 from volstore.core.lifecycle.placement import topology_of
 from volstore.core.nodes import commands as node_commands
 from volstore.core.nodes.executors import as_no_executor
@@ -573,8 +574,8 @@ class NodeRemovedView(View):
 
 def _volumes_only_on(state: State, node_id: str) -> list[str]:
     """Name the volumes whose disks the node has made, or was found to have, and that no other node reaches."""
-    disks = (disk for disk in state.lifecycle.disks if disk.home == node_id)
-    volumes = filter(None, (state.first_on_disk(disk.plugin_id, disk.external_id) for disk in disks))
+    disks = (key for key, disk in state.lifecycle.disks.rows.items() if disk.home == node_id)
+    volumes = filter(None, (main_volume(state, *disk) or state.first_on_disk(*disk) for disk in disks))
     return sorted(f"{volume.namespace}/{volume.id}" for volume in volumes if not _is_reached(state, volume))
 
 

@@ -19,7 +19,7 @@ from volstore.core.classes.use import follow_root
 from volstore.core.failover.rows import grouped
 from volstore.core.kept import after_restore
 from volstore.core.kept.safeguards import with_safeguards
-from volstore.core.lifecycle import lives
+from volstore.core.lifecycle import lives, owners
 from volstore.core.nodes.plugins import set_registered
 from volstore.core.state import State
 
@@ -77,6 +77,7 @@ def _plugins(state: State, backup: Backup) -> None:
 
 def _volumes(state: State, backup: Backup) -> None:
     after_restore.bring_back(state, backup.state, backup.gone)
+    owners.follow_restore(state, backup.state)
 
 
 def _namespaces(state: State, backup: Backup) -> None:

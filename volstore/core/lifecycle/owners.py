@@ -54,6 +54,32 @@ def follow_upgrade(state: State) -> None:
         state.volume_backups.targets.put(replace(target, planned_to=""))
 
 
+def follow_restore(state: State, backup: State) -> None:
+    """A restore brings back the schedules of all of a disk's names. So the name that counted in the backup must count
+    again, or a second name's schedule would prune the disk's backups. No disk changes its namespace here."""
+    if not state.has(levels.MAIN_VOLUMES):
+        return
+    shared = (volume for volume in backup.oldest_volumes() if backup.sharing_disk(volume, 1))
+    for disk in sorted({(volume.plugin_id, volume.external_id) for volume in shared}):
+        namespace = lives.owner(state, *disk)
+        names = {volume.id: volume for volume in state.on_disk_in(*disk, namespace)}
+        if former := [volume for volume in backup.on_disk_in(*disk, namespace) if volume.id in names]:
+            main = names[min(former, key=lambda volume: _rank(backup, volume)).id]
+            if lives.is_second_name(state, main):
+                lives.pin(state, main)
+                _note(state, main)
+            for volume in names.values():
+                schedules.plan(state, volume)
+
+
+def _rank(backup: State, volume: Volume) -> tuple[bool, bool, int]:
+    """The main volume has the lowest rank. In the backup of an earlier release, a name that was saved comes first, as
+    in the upgrade."""
+    disk = backup.lifecycle.disk_of(volume)
+    is_noted = disk is not None and disk.volume_id == volume.id
+    return not settings.schedule_of(backup, volume).every, not is_noted, volume.create_index
+
+
 def _is_only_saved_name(state: State, volume: Volume) -> bool:
     """Earlier releases saved a disk under each of its names, so its users may have switched the older name's schedule
     off. The upgrade must not end the backups of such a disk."""

@@ -127,7 +127,7 @@ def takers(state: State, storage: Storage, is_visible: Callable[[str], bool]) ->
     if contents is None:
         return []
     for id, (size, inodes) in contents.disks.items():
-        if (volume := state.first_on_disk(plugin_id, id)) is not None:
+        if (volume := lives.main_volume(state, plugin_id, id) or state.first_on_disk(plugin_id, id)) is not None:
             found.append(Taker(VOLUMES, volume, size, inodes))
         elif kept := state.kept.on_disk(plugin_id, id):
             found.append(Taker(BIN if kept[-1].in_bin else KEPT, kept[-1].volume, size, inodes))
