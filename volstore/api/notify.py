@@ -69,11 +69,11 @@ def _is_url(text: str) -> bool:
 
 async def _set(call: http.Call) -> http.Reply:
     given = _read(call, _SETTINGS)
-    return (await http.commit(call, SetReceivers(given.get("url"), given.get("alive_url")))).reply(index_only=True)
+    return (await http.commit(call, SetReceivers(given.get("url"), given.get("alive_url")))).reply()
 
 
 async def _turn_off(call: http.Call) -> http.Reply:
-    return (await http.commit(call, SetReceivers(off=True))).reply(index_only=True)
+    return (await http.commit(call, SetReceivers(off=True))).reply()
 
 
 READ = http.Read(
