@@ -136,3 +136,10 @@ def test_a_long_error_leaves_the_cure_whole():
     cure = "Run `volstore volume backup create -- db12`."
     news = News([], [Trouble("restic says " * 50, cure=cure)], [], [], Told(WEBHOOK, 0))
     assert message_of(news, "a").text.splitlines()[1].endswith(f"…. {cure}")
+
+
+def test_the_end_of_many_problems_hides_the_end_of_no_other_kind():
+    servers = Servers()
+    servers.spend(6, {f"one-copy/v{n}": Trouble(f"v{n} has one copy") for n in range(9)} | FULL)
+    servers.spend(4)
+    assert "- db is full\n- and 4 more" in message_of(servers.sent[-1], "a").text

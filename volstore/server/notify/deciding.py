@@ -82,7 +82,8 @@ def decide(timers: Timers, told: Told, look: Look) -> tuple[Timers, News | None]
     absent = {id: timers.absent.get(id, 0.0) + look.elapsed for id in told.problems if id not in look.problems}
     begun = {id: trouble for id, (seconds, trouble) in lasted.items() if seconds >= LASTS}
     staying = {id: text for id, text in told.problems.items() if absent.get(id, 0.0) < GONE}
-    ended = [Trouble(text) for id, text in told.problems.items() if id not in staying]
+    # An ID begins with its kind, which the message needs in order to list some problems of each kind.
+    ended = [Trouble(text, id.partition("/")[0]) for id, text in told.problems.items() if id not in staying]
     failovers = [Trouble(text) for index, text in look.failovers if index > told.index]
     reminds = look.now - told.listed_at >= REMIND
     lasting = [look.problems.get(id, Trouble(text)) for id, text in staying.items() if reminds]
