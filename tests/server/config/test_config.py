@@ -112,6 +112,7 @@ EXAMPLES: dict[str, tuple[str, str, Any]] = {
     "acl_readable_secrets": ("true", "true", True),
     "metrics_require_token": ("true", "true", True),
     "audit_file": ("audit", '"audit"', Path("audit")),
+    "notify_program": ("tell", '"tell"', Path("tell")),
     "audit_enforce": ("true", "true", True),
     "limits_requests_per_second": ("7", "7", 7),
     "limits_namespace_bytes": ("0", "0", 0),

@@ -67,5 +67,5 @@ def test_health_names_a_server_whose_election_time_out_is_too_short_for_another_
 
     usual, patient, older = server("s2", 0.05, 0.3), server("s3", 0.05, 3), server("s4", 0, 0)
     assert list(differences([usual, patient, older])) == []
-    (problem,) = differences([server("s1", 0.5, 3), usual, patient, older])
+    ((_, problem),) = differences([server("s1", 0.5, 3), usual, patient, older])
     assert problem.startswith("s2 may unseat a healthy leader, as its election_timeout_min of 300ms")
