@@ -41,8 +41,9 @@ def follow(state: State, events: Iterable[Event]) -> None:
 
 
 def follow_upgrade(state: State) -> None:
-    """Choose the main volumes of the disks that an earlier release has stored, and have all backups planned again."""
-    for row in sorted(state.volume_backups.plans, key=lambda plan: plan.id):
+    """Choose the main volumes of the disks that an earlier release has stored, and adjust their plans of backups."""
+    plans = sorted(state.volume_backups.plans, key=lambda plan: plan.id)
+    for row in plans:
         volume = state.volume(row.namespace, row.volume_id)
         if row.every and volume is not None and _is_only_saved_name(state, volume):
             lives.pin(state, volume)
@@ -50,8 +51,9 @@ def follow_upgrade(state: State) -> None:
     for disk in sorted(state.lifecycle.disks.rows):
         if (main := lives.main_volume(state, *disk)) is not None:
             _note(state, main)
-    for target in list(state.volume_backups.targets):
-        state.volume_backups.targets.put(replace(target, planned_to=""))
+    for row in plans:
+        if (volume := state.volume(row.namespace, row.volume_id)) is not None:
+            schedules.plan(state, volume)
 
 
 def follow_restore(state: State, backup: State) -> None:
