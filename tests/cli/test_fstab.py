@@ -8,6 +8,7 @@ import pytest
 
 from volstore.cli import main
 from volstore.cli.attachments.fstab import read_options
+from volstore.linux.mount_points import written_options
 
 
 def test_options_are_volstores_the_paths_or_for_others() -> None:
@@ -35,6 +36,18 @@ def test_a_refusal_has_exit_code_32(
 ) -> None:
     assert main(["node", "mount-helper", source, str(tmp_path), "-o", f"{options},socket={tmp_path}/none"]) == 32
     assert said in capsys.readouterr().err
+
+
+def test_uid_and_gid_are_the_owner_and_the_group() -> None:
+    assert read_options("uid=daemon,gid=5", sloppy=False).own == {"owner": "daemon", "group": "5"}
+
+
+@pytest.mark.parametrize("words", ["-o owner=2", "-oowner=2", "-vo owner=2", "--options owner=2", "--options=owner=2"])
+def test_the_options_that_mount_drops_are_found_where_they_were_written(tmp_path: Path, words: str) -> None:
+    (fstab := tmp_path / "fstab").write_text("bare /srv/bare volstore\ndb /srv/db/ volstore ro,group=1 0 0\n")
+    command = ["mount", *words.split(), "/srv/db"]
+    assert written_options("db", "/srv/db", command, fstab) == ["ro", "group=1", "owner=2"]
+    assert written_options("another", "/srv/db", command, fstab) == ["owner=2"]
 
 
 def test_a_fake_mount_asks_nobody(tmp_path: Path) -> None:

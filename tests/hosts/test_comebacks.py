@@ -224,3 +224,7 @@ def test_options_for_one_volume_and_readers_on_several_hosts(lab):
     b.sh("mkdir /srv/copy /srv/own; mount -t volstore -o clone=db1 copy /srv/copy")
     b.sh("mount -t volstore -o class=fast,owner=daemon,group=5,strictatime own /srv/own")
     assert b.sh("cat /srv/copy/file; stat -c %U:%g /srv/own") == "two\ndaemon:5\n"
+    for name, options in (("ids", "uid=daemon,gid=5"), ("words", "owner=daemon,group=5")):
+        b.sh(f"echo '{name} /srv/{name} volstore _netdev,noauto,class=fast,{options}' >>/etc/fstab")
+        b.sh(f"mkdir /srv/{name}; mount /srv/{name}")
+        assert b.sh(f"stat -c %U:%g /srv/{name}") == "daemon:5\n"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from volstore.linux.mountinfo import plain
@@ -28,8 +28,21 @@ def configured(fstab: Path = FSTAB, unit_directories: Iterable[Path] = UNIT_DIRE
     The mount points themselves aren't touched: their file systems may be dead, or a look may trigger an automount.
     """
     units = (file for directory in unit_directories for file in directory.glob("*.mount"))
-    paths = (Path(os.path.normpath(path)) for path in (*_of_fstab(fstab), *_of_units(units)) if path.startswith("/"))
-    return {str(path.parent.resolve() / path.name) for path in paths}
+    paths = (*(path for _, path, _ in _of_fstab(fstab)), *_of_units(units))
+    return {_resolved(path) for path in paths if path.startswith("/")}
+
+
+def written_options(source: str, path: str, command: Sequence[str], fstab: Path = FSTAB) -> list[str]:
+    """Return the options that the user has written for this mount: first those in fstab, and then those in the
+    `command` line of mount(8)."""
+    lists = [options for name, point, options in _of_fstab(fstab) if (name, _resolved(point)) == (source, path)][:1]
+    lists += re.findall(r"\0(?:-[a-np-z]*o\0?|--options[=\0])([^\0]+)", "\0".join(command))
+    return [option for options in lists for option in options.split(",")]
+
+
+def _resolved(point: str) -> str:
+    path = Path(os.path.normpath(point))
+    return str(path.parent.resolve() / path.name)
 
 
 def _content(file: Path) -> bytes:
@@ -40,10 +53,11 @@ def _content(file: Path) -> bytes:
         return b""
 
 
-def _of_fstab(file: Path) -> Iterator[str]:
+def _of_fstab(file: Path) -> Iterator[tuple[str, str, str]]:
+    """Yield the source, the mount point and the options of each of volstore's lines."""
     for fields in map(bytes.split, _content(file).splitlines()):
         if fields[2:3] == [b"volstore"] and not fields[0].startswith(b"#"):
-            yield plain(fields[1])
+            yield plain(fields[0]), plain(fields[1]), plain(b"".join(fields[3:4]))
 
 
 def _of_units(files: Iterable[Path]) -> Iterator[str]:

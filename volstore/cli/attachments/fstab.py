@@ -37,7 +37,9 @@ _NODE_CONFIG = Path("/etc/volstore/node.toml")
 _ASK_SECONDS = 0.25
 _QUIET_SECONDS = 1.0
 _PREFIX = "volstore:"
-_OWN = ("class", "size", "namespace", "access-mode", "wait", "socket", *OF_ONE_VOLUME)
+_SYNONYMS = {"uid": "owner", "gid": "group"}
+"""mount(8) has flags called owner and group, so fstab has these further names for the two options."""
+_OWN = ("class", "size", "namespace", "access-mode", "wait", "socket", *OF_ONE_VOLUME, *_SYNONYMS)
 _FLAGS = frozenset({"ro", "nosuid", "nodev", "noexec", "nosymfollow", "noatime", "nodiratime", "strictatime"})
 _FOR_OTHERS = frozenset(
     {"defaults", "rw", "auto", "noauto", "nofail", "_netdev", "nouser", "comment"}
@@ -62,7 +64,7 @@ def read_options(text: str, *, sloppy: bool) -> Options:
         if name in _OWN:
             if not value:
                 raise Failed(f"the option {name} needs a value: {name}=...")
-            own[name] = value
+            own[_SYNONYMS.get(name, name)] = value
         elif option in _FLAGS:
             flags.add(option)
         elif option == "rw":
@@ -77,6 +79,17 @@ def read_options(text: str, *, sloppy: bool) -> Options:
                 "Options of the file system belong in the volume's mount flags"
             )
     return Options(own, frozenset(flags))
+
+
+def _dropped_by_mount(source: str, path: str) -> list[str]:
+    """Find the options owner= and group= where the user has written them. The mount(8) of Debian 13 takes both for its
+    own flags, and doesn't pass them on, so a new volume would silently belong to root."""
+    caller = Path(f"/proc/{os.getppid()}/cmdline")
+    command = os.fsdecode(caller.read_bytes()).split("\0") if caller.exists() else [""]
+    if Path(command[0]).name != "mount":
+        return []
+    written = mount_points.written_options(source, path, command)
+    return [option for option in written if option.startswith(("owner=", "group="))]
 
 
 def _request(source: str, path: str, options: Options) -> dict[str, Any]:
@@ -218,8 +231,11 @@ def mount_helper(
     """
     before = signal.signal(signal.SIGTERM, _stopped)
     try:
+        path = os.path.realpath(path)
         read = read_options(",".join(options), sloppy=sloppy)
-        request = _request(source, os.path.realpath(path), read)
+        if read.own.keys() & {"class", "snapshot", "clone"}:
+            read = read_options(",".join([*_dropped_by_mount(source, path), *options]), sloppy=sloppy)
+        request = _request(source, path, read)
         if not fake:
             _mount(Path(read.own.get("socket", socket_path)), request, read.flags, unrecorded=unrecorded)
     except (click.ClickException, OSError) as error:
