@@ -337,7 +337,8 @@ def _ways_into_sandboxes() -> list[shipped.File]:
     so after `pipx install`, and in a clone in a home directory."""
     hidden = [place for place in _places_of_program() if any(place.is_relative_to(folder) for folder in _HIDDEN)]
     binds = "".join(f'BindReadOnlyPaths="{str(place).replace("%", "%%")}"\n' for place in hidden)
-    text = f"[Service]\nProtectHome=tmpfs\n{binds}"
+    # ProtectHome=tmpfs would hide the same folders, but in systemd 257 only root may then enter /root.
+    text = f"[Service]\nProtectHome=no\nTemporaryFileSystem=/home:ro /root:ro /run/user:ro\n{binds}"
     return [shipped.File(_UNITS / f"{unit}.d/program.conf", text, 0o644) for unit in _SANDBOXED if hidden]
 
 
