@@ -18,22 +18,24 @@ import time
 import uuid
 from pathlib import Path
 
-from tests.hosts.root import PATH
+from tests.hosts.root import PATH, SUITE
 from volstore import shipped
 
 CHECKOUT = Path(__file__).parents[2]
-_LIBRARIES = [Path(path) for path in sys.path if Path(path).is_dir() and any(Path(path).glob("*.dist-info"))]
+LIBRARIES = [Path(path) for path in sys.path if Path(path).is_dir() and any(Path(path).glob("*.dist-info"))]
 _PROGRAM = {
     **{CHECKOUT / name: f"/opt/source/{name}" for name in ("volstore", "cluster", "deploy", "tests")},
-    **{path: f"/opt/libraries/{number}" for number, path in enumerate(_LIBRARIES)},
+    **{path: f"/opt/libraries/{number}" for number, path in enumerate(LIBRARIES)},
 }
 """At places of their own: the units don't see /home and /tmp, where a checkout may be."""
+_DOCKER_STORAGE = "vfs" if SUITE == "bookworm" else "overlay2"
+"""With vfs on the overlay of the root, Debian 13's Docker fails the tests of mounts with `rslave`."""
 _FILES = {
     "/opt/volstore/pyvenv.cfg": "home = /usr/bin\ninclude-system-site-packages = false\n",
     f"/opt/volstore/lib/python3.{sys.version_info.minor}/site-packages/lab.pth": "/opt/source\n"
-    + "".join(f"{_PROGRAM[path]}\n" for path in _LIBRARIES),
+    + "".join(f"{_PROGRAM[path]}\n" for path in LIBRARIES),
     "/etc/docker/daemon.json": '{"bridge": "none", "iptables": false, "ip6tables": false, "ip-forward": false,'
-    ' "ip-masq": false, "storage-driver": "vfs", "exec-opts": ["native.cgroupdriver=cgroupfs"],'
+    f' "ip-masq": false, "storage-driver": "{_DOCKER_STORAGE}", "exec-opts": ["native.cgroupdriver=cgroupfs"],'
     ' "default-ulimits": {"nofile": {"Name": "nofile", "Hard": 1024, "Soft": 1024}}}\n',
     "/etc/containers/storage.conf": '[storage]\ndriver = "vfs"\nrunroot = "/run/containers/storage"\n'
     'graphroot = "/var/lib/containers/storage"\n',
@@ -42,7 +44,8 @@ _FILES = {
     '[engine]\nruntime = "runc"\ncgroup_manager = "cgroupfs"\nevents_logger = "file"\npull_policy = "never"\n',
     # Without CAP_SYS_RESOURCE nobody may lower a score or raise a limit.
     "/etc/systemd/system/service.d/lab.conf": "[Service]\nOOMScoreAdjust=0\n",
-    "/etc/systemd/system/docker.service.d/lab.conf": "[Service]\nLimitNOFILE=4096\nOOMScoreAdjust=0\n",
+    "/etc/systemd/system/docker.service.d/lab.conf": "[Service]\nLimitNOFILE=4096\nOOMScoreAdjust=0\n"
+    "Environment=DOCKER_ALLOW_IPV6_ON_IPV4_INTERFACE=1\n",  # Docker 26 would write to the read-only /proc/sys.
     "/etc/systemd/system/containerd.service.d/lab.conf": "[Service]\nExecStartPre=\nLimitNOFILE=4096\n"
     "OOMScoreAdjust=0\n",
 }
@@ -93,6 +96,10 @@ class Host:
     def _install(self):
         for part in ("root", "upper", "work", "lib"):
             (self.disk / part).mkdir(parents=True)
+        if _DOCKER_STORAGE == "overlay2":  # An overlay can't lie on another overlay.
+            for name in ("docker", "containerd"):
+                (self.disk / name).mkdir()
+                self.binds = {**self.binds, self.disk / name: f"/var/lib/{name}"}
         (self.disk / "base").symlink_to(self.lab.root)
         texts = {**_FILES, "/etc/machine-id": f"{uuid.uuid4().hex}\n", "/etc/hostname": f"{self.name}\n"}
         for file in (

@@ -1,7 +1,7 @@
 """The manual's Compose project on two hosts of a lab, with a client in the hub. The tests and a benchmark share it.
 
 The lab pulls no images. So the manual's two images are busybox here, and an override file lets them run the host's
-PostgreSQL and a small web server. `docker compose` is Debian's Compose v1, or the program that LAB_COMPOSE names.
+PostgreSQL and a small web server. `docker compose` is Compose 2, or the program that LAB_COMPOSE names.
 """
 
 from __future__ import annotations
@@ -9,23 +9,18 @@ from __future__ import annotations
 import contextlib
 import itertools
 import json
-import os
 import re
 import shutil
 import sys
 from pathlib import Path
 
+from tests.hosts import root
 from tests.hosts.host import CHECKOUT
 from tests.hosts.lab import until
 from tests.hosts.switches import FENCE_PROGRAM, plug_into_switch, power_switch
 
 ADDRESS = "10.0.0.50"
 _EXAMPLE = (CHECKOUT / "docs" / "failover.md").read_text().split("\n## Example: a Compose")[1].split("\n## ")[0]
-_V1_AS_PLUGIN = """\
-#!/bin/sh
-[ "$1" = docker-cli-plugin-metadata ] && exec echo '{"SchemaVersion": "0.1.0", "Vendor": "Debian"}'
-shift; exec docker-compose "$@"
-"""
 _TICKS = 'while :; do echo "$HOST" >> {}; /bin/sleep 0.1; done &'
 """Each container notes its host's name on its volume ten times a second, so that two writers at once would show."""
 _DATABASE = f"""\
@@ -73,10 +68,9 @@ def block(beginning):
 
 
 def install_compose(host):
-    plugin = "/usr/local/lib/docker/cli-plugins/docker-compose"
-    host.write(plugin, _V1_AS_PLUGIN, "755")
-    if program := os.environ.get("LAB_COMPOSE"):
-        shutil.copy(program, f"/proc/{host.pid}/root{plugin}")
+    plugins = "/usr/local/lib/docker/cli-plugins"
+    host.sh(f"mkdir -p {plugins}")
+    shutil.copy(root.compose(), f"/proc/{host.pid}/root{plugins}/docker-compose")
 
 
 def _override(host):
@@ -135,7 +129,9 @@ def project(lab):
     for host in hosts:
         plug_into_switch(lab, host)
         host.engine("docker")
-        host.sh("docker tag bb myapp; docker tag bb postgres:17; systemctl enable docker")
+        host.sh("systemctl enable docker")
+        for image in re.findall(r"image: (\S+)", block("services:")):
+            host.sh(f"docker tag bb {image}")
         host.sh("command -v wget || ln -s /bin/busybox /usr/bin/wget")
         install_compose(host)
         shutil.copy(Path(shutil.which("arping")), f"/proc/{host.pid}/root/usr/bin")

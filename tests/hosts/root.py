@@ -1,7 +1,7 @@
 """The root file system of the lab's hosts, built once by `python -m tests.hosts.root` or by the first test.
 
-It is the Debian whose Python is that of the tests, so it runs their libraries. The variable LAB_CACHE names the folder
-that keeps it. Nothing is installed on the machine.
+It is the Debian whose Python is that of the tests, so it runs their libraries; `make LAB_DEBIAN=13` chooses that
+Python. The variable LAB_CACHE names the folder that keeps the root. Nothing is installed on the machine.
 """
 
 from __future__ import annotations
@@ -11,9 +11,11 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 SUITE = {(3, 11): "bookworm", (3, 13): "trixie"}.get(sys.version_info[:2])
+POSTGRESQL = f"/usr/lib/postgresql/{15 if SUITE == 'bookworm' else 17}/bin"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 PACKAGES = (
     "systemd dbus procps iproute2 python3 e2fsprogs postgresql python3-pexpect python3-pycurl"
@@ -59,6 +61,15 @@ archive=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 
 DEBOOTSTRAP_DIR=$PWD/usr/share/debootstrap unshare -m usr/sbin/debootstrap --variant=minbase \\
     --keyring="$PWD/usr/share/keyrings/debian-archive-keyring.gpg" "$1" "$2" "$archive"
 """
+# Debian 12 has only Compose 1. Debian 13's Compose 2 is a single program, which runs on both releases.
+_FETCH_COMPOSE = """
+archive=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | head -n 1)
+echo "deb [signed-by=$1/tools/usr/share/keyrings/debian-archive-keyring.gpg] $archive trixie main" > sources.list
+mkdir lists
+set -- -qq -o Dir::Etc::SourceList=/dev/null -o Dir::Etc::SourceParts="$PWD" -o Dir::State::Lists="$PWD/lists" \\
+    -o Dir::Cache="$PWD" -o APT::Sandbox::User=root -o Acquire::Check-Date=false -o Acquire::Languages=none
+apt-get "$@" update; apt-get "$@" download docker-compose/trixie; dpkg -x docker-compose_*.deb .
+"""
 
 
 def lacking() -> str:
@@ -96,7 +107,7 @@ def build() -> Path:
     cache.mkdir(parents=True, exist_ok=True)
     root = cache / f"root-{SUITE}"
     built = root / ".built"
-    with (cache / "lock").open("w") as lock:
+    with (cache / f"lock-{SUITE}").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if built.exists() and built.read_text() == _INSTALL:
             return root
@@ -106,5 +117,18 @@ def build() -> Path:
     return root
 
 
+def compose() -> Path:
+    """The program of Compose 2, or the program that LAB_COMPOSE names. Needs an earlier `build`."""
+    if named := os.environ.get("LAB_COMPOSE"):
+        return Path(named)
+    program = cache_folder() / "docker-compose"
+    if not program.exists():
+        with tempfile.TemporaryDirectory(dir=cache_folder()) as folder:
+            subprocess.run(["sh", "-ec", _FETCH_COMPOSE, "-", cache_folder()], cwd=folder, check=True)
+            Path(folder, "usr/libexec/docker/cli-plugins/docker-compose").rename(program)
+    return program
+
+
 if __name__ == "__main__" and not lacking():
     build()
+    compose()

@@ -9,6 +9,7 @@ import pytest
 
 from tests.hosts.engines import ENGINES, QUIET, kill_agent, lab, until_nothing_is_left, volumes
 from tests.hosts.lab import until
+from tests.hosts.project import install_compose
 
 __all__ = ["lab"]
 
@@ -60,12 +61,13 @@ def test_data_follows_a_container_to_the_other_host_and_engine(lab, a, b):
 
 
 def test_compose_and_prune_delete_only_what_the_class_allows(lab, a, b):
+    install_compose(a)
     a.write("/root/p/docker-compose.yml", COMPOSE)
-    a.sh("cd /root/p; docker-compose up --exit-code-from s")
+    a.sh("cd /root/p; docker compose up --exit-code-from s")
     assert volumes(lab).keys() >= {"orders", "p_work"}
     b.sh("podman volume reload")
 
-    a.sh("cd /root/p; docker-compose down -v")
+    a.sh("cd /root/p; docker compose down -v")
 
     assert "p_work" not in volumes(lab)
     assert "orders" in b.sh("podman volume ls")  # although one of its volumes is gone
