@@ -4,6 +4,20 @@
 PYTHON ?= $(shell /usr/bin/python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
 	&& echo /usr/bin/python3 || echo python3)
 VENV := .venv
+
+# Both labs run the Debian that has the Python of the tests, because hosts and guests use the tests' libraries.
+# LAB_DEBIAN=12 or 13 chooses the release. If that takes another Python, micromamba fetches it for a second environment.
+ifdef LAB_DEBIAN
+PYTHON_OF_12 := 3.11
+PYTHON_OF_13 := 3.13
+LAB_PYTHON := $(or $(PYTHON_OF_$(LAB_DEBIAN)),$(error LAB_DEBIAN must be 12 or 13, not $(LAB_DEBIAN)))
+ifeq ($(filter $(LAB_PYTHON).%,$(shell $(or $(wildcard .venv/bin/python),$(PYTHON)) --version)),)
+VENV := .venv-debian$(LAB_DEBIAN)
+FETCHED := $(or $(LAB_CACHE),$(HOME)/.cache/volstore-lab)/python$(LAB_PYTHON)
+PYTHON := $(FETCHED)/bin/python
+endif
+endif
+
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 RUNS := $(or $(wildcard $(READY)),$(VENV)/.runs)
@@ -11,6 +25,14 @@ RUNS := $(or $(wildcard $(READY)),$(VENV)/.runs)
 .PHONY: setup install run cluster drill test test-slow test-hosts test-machines check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
+
+ifdef FETCHED
+$(READY): | $(filter $(FETCHED)/%,$(PYTHON))
+$(FETCHED)/bin/python:
+	@command -v micromamba >/dev/null || { echo "Debian $(LAB_DEBIAN) has Python $(LAB_PYTHON). Install micromamba," \
+		"or name such a Python: make PYTHON=python$(LAB_PYTHON) ..." >&2; exit 1; }
+	micromamba create -y -q -p $(FETCHED) -c conda-forge python=$(LAB_PYTHON)
+endif
 
 # $(call install,LOCK): the libraries in LOCK, and this program as it is in the clone.
 # "compat" is a line in a .pth file. The default, a finder in Python, doubles the start of every process here.
@@ -65,10 +87,8 @@ test-hosts: $(READY)
 	$(BIN)/python -m tests.hosts.root
 	$(BIN)/python -m pytest -n 5 --dist loadfile tests/hosts $(ARGS)
 
-# Guests of qemu with Debian's own kernel, NFS, iSCSI and IPMI; as root on Debian 12. The first run builds their disk
-# (3 GB) beside that of test-hosts. `make test-machines ARGS="-m short_scenario"` runs the short scenarios of .ci/run.
-# All scenarios take about three hours on two cores. Those that need other CSI drivers or csi-sanity are skipped, unless
-# LAB_DRIVERS names a folder with these programs.
+# Guests of qemu with Debian's own kernel, DRBD, NFS, iSCSI and IPMI; as root on Debian. ARGS="-m short_scenario" runs
+# the short scenarios of .ci/run, and ARGS=--resume continues an interrupted run. See tests/machines/README.md.
 test-machines: export PYTHONDONTWRITEBYTECODE =
 test-machines: $(READY)
 	$(BIN)/python -m tests.machines.image
@@ -99,8 +119,8 @@ lowest:
 simulate: $(READY)
 	$(BIN)/python -m tests.simulation --minutes $(or $(MINUTES),10) --jobs $(or $(JOBS),1) $(ARGS)
 
-# What takes too long for CI: an hour and more, for a machine that has nothing else to do, as a gauntlet breaks clocks,
-# disks and links of its own servers.
+# What takes too long for CI: several hours, for a machine that has nothing else to do, as a gauntlet breaks clocks,
+# disks and links of its own servers. The labs at the end need root.
 nightly: $(READY)
 	$(BIN)/volstore drill gauntlet --minutes 20
 	$(BIN)/python -m tests.simulation --seeds 5000 --jobs $(or $(JOBS),1)
@@ -114,6 +134,9 @@ nightly: $(READY)
 	$(BIN)/python -m tests.bench.costs --acl
 	$(BIN)/python -m tests.bench.large_state
 	FUZZ=100 $(BIN)/python -m pytest tests/http/server/test_fuzz.py -k refused_body
+	$(MAKE) test-machines LAB_DEBIAN=12 ARGS=--resume
+	$(MAKE) test-hosts LAB_DEBIAN=13
+	$(MAKE) test-machines LAB_DEBIAN=13 ARGS=--resume
 
 # The tables of docs/performance.md, as root: make bench ARGS="nomad mounts --write"
 bench: $(READY)

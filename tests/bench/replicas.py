@@ -161,7 +161,7 @@ def rows(options: Options) -> Iterator[Row]:
     if reason := image.lacking():
         raise SystemExit(reason)
     with Lab(image.build()) as lab:
-        replicas = Replicas(Cluster(lab))
+        replicas = Replicas(Cluster(lab), spare_disks="ab")
         replicas.start()
         yield from writes(replicas, 10 * options.rounds)
         yield from failover(replicas, options.rounds)

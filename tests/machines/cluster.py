@@ -1,52 +1,29 @@
-"""volstore in a lab, set up as the README does it: one secured server in the hub, and nodes in guests."""
+"""volstore in a lab, set up as the README does it: one secured server in the hub, and nodes in guests.
+
+A boot and a set-up take a guest minutes. So each is done once for each version of the code, in a lab of its own, and
+the guests are saved with their memory. Every scenario then gets a copy of those guests, which runs within seconds.
+"""
 
 from __future__ import annotations
 
-import compileall
 import json
-import os
-import re
 import shlex
 import shutil
+import subprocess
 import sys
 import time
 from functools import partial
 from pathlib import Path
 
-from tests.hosts.host import CHECKOUT
 from tests.hosts.root import PATH
-from tests.machines.lab import HUB, SAN, at_once
+from tests.machines import program
+from tests.machines.cache import cached
+from tests.machines.disks import USUAL, Model, copy_sparse
+from tests.machines.lab import HUB, SAN, Lab, at_once
 
 NAS = "10.0.0.9"
 """Guests also know it by the name `nas`."""
 EXPORT = "/export/volumes"
-OWN_DISK_BYTES = 2**30
-
-_LIBRARIES = [Path(path) for path in sys.path if Path(path).is_dir() and any(Path(path).glob("*.dist-info"))]
-_PROGRAM = {
-    CHECKOUT: "/opt/source",
-    **{path: f"/opt/libraries/{number}" for number, path in enumerate(_LIBRARIES)},
-}
-_DRIVERS = {Path(folder): "/opt/drivers" for folder in [os.environ.get("LAB_DRIVERS")] if folder}
-"""A folder with CSI drivers that were built elsewhere."""
-_RESTIC = {Path(program).resolve().parent: "/opt/restic" for program in [shutil.which("restic")] if program}
-"""The guests' Debian has too old a restic. This machine's is linked statically."""
-_COMMAND = """#!/opt/volstore/bin/python
-import sys
-from volstore.cli import main
-if sys.argv[1:2] == ["setup"]:  # on a busy machine, a guest's services need longer to start than setup waits for them
-    from volstore.setup import services
-    services.WAIT_SECONDS = 800
-sys.exit(main())
-"""
-# What `pip install` would leave, without copying the libraries into each guest.
-_INSTALL = f"""
-mkdir -p /opt/volstore/bin /opt/volstore/lib/python3.11/site-packages; cd /opt/volstore
-printf 'home = /usr/bin\\ninclude-system-site-packages = false\\n' > pyvenv.cfg
-printf '%s\\n' {" ".join(_PROGRAM.values())} > lib/python3.11/site-packages/lab.pth
-printf %s {shlex.quote(_COMMAND)} > bin/volstore
-chmod 755 bin/volstore; ln -s /usr/bin/python3 bin/python; ln -s /opt/volstore/bin/volstore /usr/local/bin/; sync
-"""
 
 
 def until(condition, what, seconds=600):
@@ -59,23 +36,58 @@ def until(condition, what, seconds=600):
 
 
 class Cluster:
-    """The server is s1, at HUB. The nodes `a` and `b` both have the empty disks /dev/disk/by-id/virtio-shared0 to 2."""
+    """The server is s1, at HUB. All nodes have the empty disks /dev/disk/by-id/virtio-shared0 to 2.
 
-    def __init__(self, lab):
-        self.lab = lab
+    The cluster begins as the function `set_up(cluster)` has left it. That function must be in a helper, not in a file
+    of tests, and may change only the guests, the shared disks and the server, because nothing else is saved. With
+    `new_guests`, each guest really boots, and so has a machine ID that no other cluster has seen.
+    """
+
+    def __init__(self, lab, set_up=None, *, new_guests=False):
+        self.lab, self._new_guests = lab, new_guests
         self.folder = lab.work / "s1"
         """The server's files, such as `volstore.toml` and `volstore.log`."""
-        self.shared_disks = [lab.disk(f"shared{number}", 4 * 2**30) for number in range(3)]
+        self.shared_disks = _shared_disks(lab)
         self._guests, self._joined = {}, set()
-        for package in ("volstore", "cluster"):
-            compileall.compile_dir(CHECKOUT / package, quiet=1)  # a guest can't write there, and compiles slowly
-        printed = self.start_server()
-        self.join_token = re.search(r"setup node --join (\S+)", printed)[1]
+        if set_up is None:
+            self.start_server()
+        else:
+            self._load(_prepared(lab, f"{set_up.__module__}.{set_up.__name__}", partial(_save_cluster, set_up)))
+        self.join_token = self.api("PUT", "/v1/join/token", {"Role": "node", "TTL": "24h"})["Token"]
+
+    # Prepared clusters
+
+    def save(self, folder):
+        """The server ends first, so that no guest is saved while it waits for an answer that will never come."""
+        self.kill_server()
+        for guest in self._guests.values():
+            guest.pause(True)
+        at_once(*(partial(guest.save, folder / name) for name, guest in self._guests.items()))
+        for disk in self.shared_disks:
+            copy_sparse(disk, folder / disk.name)
+        shutil.copytree(self.folder, folder / "s1")
+        models = {name: guest.model for name, guest in self._guests.items()}
+        notes = {"folder": str(self.folder), "models": models, "joined": sorted(self._joined)}
+        (folder / "notes.json").write_text(json.dumps(notes))
+
+    def _load(self, folder):
+        notes = json.loads((folder / "notes.json").read_text())
+        shutil.copytree(folder / "s1", self.folder)
+        for settings in (self.folder / "volstore.toml", *self.folder.glob("volstore/contexts*")):
+            settings.write_text(settings.read_text().replace(notes["folder"], str(self.folder)))
+        for disk in self.shared_disks:
+            copy_sparse(folder / disk.name, disk)
+        self._joined = set(map(tuple, notes["joined"]))
+        for name, model in notes["models"].items():
+            self._guests[name] = _machine(self.lab, name, self.shared_disks, Model(*model))
+        at_once(*(partial(guest.load, folder / name) for name, guest in self._guests.items()))
+        self.start_server()
+        at_once(*(guest.wake for guest in self._guests.values()))
 
     # The server
 
     def _environment(self):
-        own = {"HOME": str(self.lab.work), "XDG_CONFIG_HOME": str(self.folder), "PYTHONPATH": str(CHECKOUT)}
+        own = {"HOME": str(self.lab.work), "XDG_CONFIG_HOME": str(self.folder), "PYTHONPATH": str(program.source())}
         return {"PATH": f"{Path(sys.executable).parent}:{PATH}", **own}
 
     def run(self, script, **more):
@@ -102,19 +114,27 @@ class Cluster:
 
     # Guests
 
-    def guest(self, name):
-        """The guest of this name, switched on, with volstore installed. The first call boots it.
+    def guest(self, name, model=USUAL):
+        """The guest of this name, switched on, with volstore installed. The first call chooses its disks' model.
 
         `a` is at 10.0.0.11, `b` at 10.0.0.12, and so on to `z`. /opt/source in the guest is this checkout. The
         empty disk /dev/disk/by-id/virtio-own-NAME belongs to this guest alone.
         """
         if name not in self._guests:
-            number = 11 + ord(name) - ord("a")
-            disks = [*self.shared_disks, self.lab.disk(f"own-{name}", OWN_DISK_BYTES)]
-            guest = self.lab.machine(name, number, _PROGRAM | _DRIVERS | _RESTIC, disks)
-            guest.sh(_INSTALL)
+            guest = _machine(self.lab, name, self.shared_disks, model)
+            if self._new_guests:
+                _install(guest)
+            else:
+                kind = "-".join(map(str, ("guest", name, *model)))
+                guest.load(_prepared(self.lab, kind, partial(_save_guest, name, model)) / name)
+                guest.wake()
             self._guests[name] = guest
-        return _switched_on(self._guests[name])
+        if not self._guests[name].is_on:
+            self._guests[name].boot()
+        return self._guests[name]
+
+    def has_joined(self, name):
+        return (name, "") in self._joined
 
     def node(self, name, options=""):
         """The guest of this name, after `volstore setup node OPTIONS`. The same options aren't given twice."""
@@ -129,14 +149,8 @@ class Cluster:
         return at_once(*(partial(self.node, name, options) for name in names))
 
     def nas(self):
-        """A guest whose kernel serves EXPORT with NFS 3 and 4. The first call boots it."""
-        if "nas" not in self._guests:
-            guest = self._guests["nas"] = self.lab.machine("nas", 9)
-            guest.write("/etc/exports", f"{EXPORT} 10.0.0.0/16(rw,no_root_squash,no_subtree_check)\n")
-            # After its start, an NFS server refuses to open files until its old clients have had time to come back.
-            guest.write("/etc/nfs.conf.d/lab.conf", "[nfsd]\ngrace-time = 10\nlease-time = 30\n")
-            guest.sh(f"mkdir -p {EXPORT}; systemctl enable --now rpcbind.socket nfs-server; sync")
-        return _switched_on(self._guests["nas"])
+        """A guest whose kernel serves EXPORT with NFS 3 and 4."""
+        return self.guest("nas")
 
     def give_fence_device(self, guest):
         patience = "--status-timeout 90s --off-timeout 2m"  # a fence agent is slow to start in a guest
@@ -150,7 +164,53 @@ class Cluster:
         return device
 
 
-def _switched_on(guest):
-    if not guest.is_on:
-        guest.boot()
-    return guest
+def nfs_nodes(cluster):
+    """The nodes a and b, with the NAS's export."""
+    at_once(*(partial(cluster.guest, name) for name in ("nas", "a", "b")))
+    return cluster.nodes(f"--nfs nas:{EXPORT}")
+
+
+def _shared_disks(lab):
+    return [lab.disk(f"shared{number}", 4 * 2**30) for number in range(3)]
+
+
+def _machine(lab, name, shared_disks, model):
+    if name == "nas":
+        return lab.machine(name, 9, {}, (), model)
+    return lab.machine(name, 11 + ord(name) - ord("a"), program.disks(), shared_disks, model)
+
+
+def _install(guest):
+    guest.boot()
+    if guest.name == "nas":
+        guest.write("/etc/exports", f"{EXPORT} 10.0.0.0/16(rw,no_root_squash,no_subtree_check)\n")
+        # After its start, an NFS server refuses to open files until its old clients have had time to come back.
+        guest.write("/etc/nfs.conf.d/lab.conf", "[nfsd]\ngrace-time = 10\nlease-time = 30\n")
+        guest.sh(f"mkdir -p {EXPORT}; systemctl enable --now rpcbind.socket nfs-server; sync")
+    else:
+        guest.sh(program.INSTALL)
+
+
+def _prepared(like, name, save):
+    """The folder that `save(lab, folder)` has filled, in a lab like this one."""
+
+    def fill(folder):
+        with Lab(like.image, like.processors) as lab:
+            save(lab, folder)
+
+    # A guest's memory fits only the very disks that it had, so their dates count. The week keeps certificates young.
+    disks = [(disk, disk.stat().st_mtime) for disk in (like.image.disk, *program.disks().values())]
+    version = (disks, like.processors, subprocess.check_output(["qemu-img", "--version"]), time.strftime("%G-%V"))
+    return cached(name, version, fill)
+
+
+def _save_guest(name, model, lab, folder):
+    guest = _machine(lab, name, _shared_disks(lab), model)
+    _install(guest)
+    guest.save(folder / name)
+
+
+def _save_cluster(set_up, lab, folder):
+    cluster = Cluster(lab)
+    set_up(cluster)
+    cluster.save(folder)

@@ -1,4 +1,5 @@
-"""The scenarios of a file share one lab and one cluster, because a boot is costly.
+"""The scenarios of a file share one lab and one cluster. If the file has `SET_UP = function`, that cluster begins as
+the function has left it.
 
 So a scenario gives its volumes, classes and paths names of its own, and leaves its guests with their cables plugged
 in and not paused. It may leave a guest switched off: the next scenario that asks for that guest boots it.
@@ -12,10 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.machines import image
+from tests.machines import image, program
 from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab
-from tests.machines.replicas import Replicas
+from tests.machines.progress import Progress
+from tests.machines.replicas import Replicas, with_writer
 
 
 @pytest.fixture(scope="session")
@@ -23,20 +25,15 @@ def guest_image():
     if reason := image.lacking():
         pytest.skip(reason)
     before = os.umask(0o022)  # not all that reads a guest's files is root
+    program.disks()
     yield image.build()
     os.umask(before)
 
 
-def _scope_of_cluster(fixture_name, config):
-    """Each file gets a new cluster, because a guest loses its iSCSI disks at a boot. The plugins of those disks would
-    keep the cluster unhealthy, and the guest busy, in all later files. CI's short scenarios boot no guest twice."""
-    return "session" if config.option.markexpr == "short_scenario" else "module"
-
-
-@pytest.fixture(scope=_scope_of_cluster)
-def cluster(guest_image):
+@pytest.fixture(scope="module")
+def cluster(guest_image, request):
     with Lab(guest_image) as lab:
-        yield Cluster(lab)
+        yield Cluster(lab, getattr(request.module, "SET_UP", None))
 
 
 @pytest.fixture
@@ -50,7 +47,7 @@ def own_cluster(guest_image):
 def replicas_as_left(guest_image):
     """These scenarios have a cluster of their own, because a pulled cable would also cut a guest's NFS and iSCSI."""
     with Lab(guest_image) as lab:
-        replicas = Replicas(Cluster(lab))
+        replicas = Replicas(Cluster(lab, with_writer))
         replicas.start()
         yield replicas
 
@@ -62,6 +59,16 @@ def replicas(replicas_as_left):
     return replicas_as_left
 
 
+def pytest_addoption(parser):
+    parser.addoption("--resume", action="store_true", help="leave out the files that have passed on this product code")
+
+
+def pytest_configure(config):
+    if not image.lacking():
+        record = image.cache_folder() / "passed" / program.product_version()
+        config.pluginmanager.register(Progress(record, Path(__file__).parent))
+
+
 def pytest_collection_modifyitems(items):
     for item in items:
         if item.path.is_relative_to(Path(__file__).parent):
@@ -71,7 +78,7 @@ def pytest_collection_modifyitems(items):
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item):
     """A failure shows the end of the server's log, and of each guest's journal. Its traceback is also printed at once,
-    because pytest's own report comes only at the end of the run, which takes hours."""
+    because pytest's own report comes only at the end of the run, which is long."""
     report = yield
     if report.failed:
         print(f"\n{report.longreprtext}", flush=True)  # noqa: T201

@@ -1,8 +1,8 @@
 """The disk and the kernel of the lab's guests, built once by `python -m tests.machines.image` or by the first test.
 
-A guest is Debian 12 with Debian's own kernel, because NFS, iSCSI and LVM live in the kernel, and the hosts of
-tests/hosts have only the kernel of the machine. The variable LAB_CACHE names the folder that keeps the result. Nothing
-is installed on the machine.
+A guest has the Debian of tests/hosts, but with Debian's own kernel, because DRBD, NFS, iSCSI and LVM live in the
+kernel, and the hosts of tests/hosts have only the kernel of the machine. The variable LAB_CACHE names the folder that
+keeps the result. Nothing is installed on the machine.
 """
 
 from __future__ import annotations
@@ -12,19 +12,23 @@ import hashlib
 import lzma
 import os
 import shutil
+import struct
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests.hosts import root as hosts_root
 
+DISK_BYTES = 8 * 2**30
+_IS_12 = hosts_root.SUITE == "bookworm"
 PACKAGES = (
     "systemd systemd-sysv udev dbus kmod procps iproute2 iputils-arping iptables busybox-static python3 strace curl"
     " sudo e2fsprogs xfsprogs lvm2 thin-provisioning-tools open-iscsi multipath-tools sg3-utils targetcli-fb tgt"
     " nfs-common nfs-kernel-server cifs-utils samba bindfs fuse3"
     " python3-pexpect python3-pycurl ipmitool openipmi postgresql podman crun conmon netavark"
-    " drbd-utils wireguard-tools docker.io"
+    " drbd-utils wireguard-tools docker.io" + ("" if _IS_12 else " docker-cli python3-requests")
 )
+_FENCE_AGENTS = "fence-agents" if _IS_12 else "fence-agents-common fence-agents-ipmilan fence-agents-vmware-rest"
 _DISABLED = (
     "nfs-server rpcbind.service rpcbind.socket nfs-blkmap tgt rtslib-fb-targetctl openipmi ipmievd smbd nmbd"
     " samba-ad-dc postgresql podman.service podman.socket podman-restart podman-auto-update.service"
@@ -33,9 +37,9 @@ _DISABLED = (
 _MASKED = "getty.target systemd-logind timers.target e2scrub_reap systemd-pstore"
 _UNUSED_GENERATORS = (
     "postgresql systemd-cryptsetup systemd-getty systemd-gpt-auto systemd-hibernate-resume systemd-integritysetup"
-    " systemd-rc-local systemd-run systemd-system-update systemd-veritysetup"
+    " systemd-rc-local systemd-run systemd-system-update systemd-veritysetup systemd-ssh systemd-tpm2"
 )
-_BOOT_MODULES = "virtio_pci virtio_blk virtio_net virtio_console virtio_rng crc32c_generic ext4 9pnet_virtio 9p"
+_BOOT_MODULES = "virtio_pci virtio_blk virtio_net virtio_console virtio_rng crc32c_generic ext4"
 
 # Runs the lab's commands. It listens on a serial port, so it works while the guest's cable is pulled.
 _COMMANDS = r"""
@@ -69,7 +73,7 @@ Delegate=yes
 [Install]
 WantedBy=multi-user.target
 """
-# The initial RAM disk gives the guest the name and the address that are on the kernel's command line.
+# The initial RAM disk gives the guest the name, address and mounts that are on the kernel's command line.
 _INIT = r"""#!/busybox sh
 export PATH=/; /busybox --install -s /; mkdir -p /dev /new; mount -t devtmpfs dev /dev
 for module in $(cat /modules); do insmod /$module; done
@@ -79,8 +83,8 @@ mount -t ext4 /dev/vda /new
 echo InitiatorName=iqn.2026-01.test.lab:$lab_name > /new/etc/iscsi/initiatorname.iscsi
 printf "[Match]\nName=eth0\n[Network]\nAddress=$lab_address/16\nLinkLocalAddressing=no\n" \
   > /new/etc/systemd/network/lab.network
-n=0; for place in $(echo $lab_binds | tr , ' '); do
-  mkdir -p /new$place; mount -t 9p -o ro,trans=virtio,cache=loose,msize=512000 bind$n /new$place; n=$((n + 1))
+set -- b c d e f g h i; for place in $(echo $lab_mounts | tr , ' '); do
+  mkdir -p /new$place; mount -t ext4 -o ro /dev/vd$1 /new$place; shift
 done
 exec switch_root /new /lib/systemd/systemd
 """
@@ -115,8 +119,9 @@ apt-get clean
 # These two are only unpacked: the kernel depends on a slow initramfs, and the agents on the libraries of all clouds.
 if ! ls /boot/vmlinuz-* 2>/dev/null; then
     cd "$(mktemp -d)"
-    $apt download fence-agents $(apt-cache depends linux-image-amd64 | awk '/Depends/ {{print $2}}')
+    $apt download {_FENCE_AGENTS} $(apt-cache depends linux-image-amd64 | awk '/Depends/ {{print $2}}')
     for package in *.deb; do dpkg -x $package .; done
+    [ -e lib/modules ] || ln -s usr/lib lib
     rm -r lib/modules/*/kernel/sound lib/modules/*/kernel/drivers/gpu lib/modules/*/kernel/drivers/media
     rm -r lib/modules/*/kernel/drivers/net/wireless lib/modules/*/kernel/drivers/net/ethernet
     mv usr/sbin/* /usr/sbin; mv usr/share/fence /usr/share; mkdir -p /lib/modules; mv lib/modules/* /lib/modules
@@ -127,7 +132,8 @@ version=$(ls /lib/modules); depmod $version
 cd /initrd; cp /bin/busybox .; chmod 755 init; : > modules
 for module in $(modprobe -S $version -a --show-depends {_BOOT_MODULES} | awk '/^insmod/ && !seen[$2]++ {{print $2}}')
 do
-    cp $module .; basename $module >> modules
+    name=$(basename $module .xz); echo $name >> modules
+    case $module in *.xz) busybox xzcat $module;; *) cat $module;; esac > $name
 done
 find . | busybox cpio -o -H newc > /boot/initrd
 
@@ -138,7 +144,7 @@ rm -r "$PWD"; cd /
 
 systemctl enable lab-commands systemd-networkd; systemctl mask {_MASKED}
 for unit in {_DISABLED}; do systemctl disable $unit || true; done
-python3 -m compileall -q /usr/lib/python3.11 /usr/share/fence || true
+python3 -m compileall -q /usr/lib/python3.* /usr/share/fence || true
 ldconfig; touch /etc/.updated /var/.updated; rm -f /var/lib/dbus/machine-id
 for file in machine-id resolv.conf hosts hostname; do : > /etc/$file; done
 """
@@ -155,15 +161,20 @@ class Image:
 
 def lacking() -> str:
     """What this machine lacks for guests, as the reason of a skip."""
-    if hosts_root.SUITE != "bookworm" or os.uname().machine != "x86_64":
-        return "there is no Python 3.11 for x86-64, whose libraries the guests' Debian 12 could run"
-    missing = [name for name in ("qemu-system-x86_64", "qemu-img", "mke2fs") if not shutil.which(name)]
+    if os.uname().machine != "x86_64":
+        return "there is no Python for x86-64, whose libraries the guests could run"
+    programs = ("qemu-system-x86_64", "qemu-img", "nbdkit", "mke2fs", *(() if _IS_12 else ("zstd",)))
+    missing = [name for name in programs if not shutil.which(name)]
     return hosts_root.lacking() or (f"there is no {missing[0]}" if missing else "")
+
+
+def cache_folder() -> Path:
+    return hosts_root.cache_folder() / f"machines-{hosts_root.SUITE}"
 
 
 def build() -> Image:
     """Needs an earlier `apt-get update`. Each recipe has a disk of its own, so guests that run keep theirs."""
-    cache = hosts_root.cache_folder() / "machines"
+    cache = cache_folder()
     recipe = hashlib.sha256(repr((_FILES, _INSTALL)).encode()).hexdigest()[:12]
     folder = cache / recipe
     image = Image(cache / "root", folder / "disk", folder / "kernel", folder / "initrd")
@@ -185,13 +196,21 @@ def _install(root: Path) -> None:
     hosts_root.run_inside(root, _INSTALL)
 
 
+def _unpacked(kernel: bytes) -> bytes:
+    """A guest would need seconds to unpack its kernel. The offsets are those of Linux's boot protocol for x86."""
+    offset, length = struct.unpack_from("<II", kernel, 0x248)
+    start = (kernel[0x1F1] + 1) * 512 + offset
+    packed = kernel[start : start + length - 4]  # The last four bytes are the unpacked size.
+    return lzma.decompress(packed) if _IS_12 else subprocess.check_output(["zstd", "-d"], input=packed)
+
+
 def _pack(image: Image) -> None:
-    packed = next(image.root.glob("boot/vmlinuz-*")).read_bytes()  # a guest would need seconds to unpack its kernel
-    image.kernel.write_bytes(lzma.LZMADecompressor().decompress(packed[packed.index(b"\xfd7zXZ\0\0") :]))
+    image.kernel.write_bytes(_unpacked(next(image.root.glob("boot/vmlinuz-*")).read_bytes()))
     shutil.copy(image.root / "boot/initrd", image.initrd)
     unfinished = image.disk.with_suffix(".new")
     unfinished.unlink(missing_ok=True)
-    subprocess.run(["mke2fs", "-q", "-t", "ext4", "-d", image.root, unfinished, "8G"], check=True)
+    making = ["mke2fs", "-q", "-t", "ext4", "-b", "4096"]
+    subprocess.run([*making, "-d", image.root, unfinished, f"{DISK_BYTES // 1024}k"], check=True)
     unfinished.rename(image.disk)
 
 

@@ -13,7 +13,7 @@ import shutil
 import subprocess
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
 
 from tests.hosts.host import remove_cgroup
@@ -25,8 +25,11 @@ HUB, SAN = "10.0.0.1", "10.0.0.8"
 
 def at_once(*functions):
     """Their results. Guests mostly wait for their own processor, so work on several of them goes side by side."""
-    with ThreadPoolExecutor(len(functions)) as pool:
-        return [future.result() for future in [pool.submit(function) for function in functions]]
+    pool = ThreadPoolExecutor(len(functions))
+    futures = [pool.submit(function) for function in functions]
+    pool.shutdown(wait=False)  # After Ctrl-C the lab closes at once, which ends the functions that wait for its guests.
+    wait(futures)
+    return [future.result() for future in futures]
 
 
 class Lab:
@@ -43,6 +46,8 @@ class Lab:
         self.debian = ["chroot", f"{self.work}/.root"]
         """Put before a command in the hub, it takes the program from the guests' Debian. The program sees `work`."""
         self._started, self._targets = [], 0
+        self._starter = ThreadPoolExecutor(1)
+        """Debian 12's nbdkit ends when the thread that has started it ends. This thread lasts as long as the lab."""
         (self.cgroup / "hub").mkdir(parents=True)
         # If this program dies, the hub's input ends, and it kills all that the lab has started.
         hub = ["unshare", "-nm", "sh", "-c", f"echo; read never; echo 1 > {self.cgroup}/cgroup.kill"]
@@ -59,6 +64,7 @@ class Lab:
 
     def close(self):
         self._hub.communicate()
+        self._starter.shutdown()
         for machine in self.machines:
             machine.power_cut()
         for process in self._started:
@@ -97,7 +103,8 @@ class Lab:
     def start_in_hub(self, arguments, cgroup=None, **more):
         """The process is killed when the lab closes."""
         entering = self._entering(cgroup or self.cgroup / "hub")
-        process = subprocess.Popen([*entering, *map(os.fspath, arguments)], start_new_session=True, **more)
+        command = [*entering, *map(os.fspath, arguments)]
+        process = self._starter.submit(subprocess.Popen, command, start_new_session=True, **more).result()
         self._started.append(process)
         return process
 
@@ -120,7 +127,7 @@ class Lab:
         return target
 
     def disk(self, name, size=2**30):
-        """An empty file, for the `disks` of `machine`."""
+        """An empty file, for the `shared_disks` of `machine`."""
         file = self.work / name
         with file.open("xb") as opened:
             opened.truncate(size)
@@ -128,20 +135,14 @@ class Lab:
 
     # Guests
 
-    def machine(self, name, number, binds=None, disks=()):
-        """A booted guest at 10.0.0.NUMBER (9 to 254).
+    def machine(self, name, number, mounts, shared_disks, model):
+        """A guest at 10.0.0.NUMBER (9 to 254), which is still off. `model` describes its root disk and its own disk.
 
-        `binds` is {folder of this machine: place in the guest}. They are read-only and cached, so a guest may not see a
-        changed file before its next boot. `disks` are files that several guests may have at once, each as
-        /dev/disk/by-id/virtio-FILENAME.
+        `mounts` is {place in the guest: file with an ext4}, and they are read-only. `shared_disks` are files that
+        several guests may have at once, each as /dev/disk/by-id/virtio-FILENAME. Like a SAN, those disks lose nothing
+        when a guest loses power.
         """
-        machine = Machine(self, name, number, binds or {}, disks)
+        machine = Machine(self, name, number, mounts, shared_disks, model)
         self.machines.append(machine)
-        machine.folder.mkdir()
-        machine.cgroup.mkdir()
-        self.in_hub(f"""
-            qemu-img create -q -f qcow2 -F raw -b {self.image.disk} {machine.folder}/disk.qcow2
-            ip tuntap add tap{number} mode tap; ip link set tap{number} master br0 up
-        """)
-        machine.boot()
+        self.in_hub(f"ip tuntap add tap{number} mode tap; ip link set tap{number} master br0 up")
         return machine

@@ -15,6 +15,10 @@ import subprocess
 import threading
 import time
 
+from tests.machines.disks import Disk, copy_sparse
+from tests.machines.image import DISK_BYTES
+
+OWN_DISK_BYTES = 2**30
 PATIENCE = 900
 """Seconds for a boot or a command. Only a hang takes that long, but a busy machine comes near."""
 
@@ -54,15 +58,23 @@ class Machine:
     """`Lab.machine` makes one. Its `folder` has `console`, with the messages of the kernel and of systemd, and
     `ttyS1`, with all that the guest's programs write to that serial port."""
 
-    def __init__(self, lab, name, number, binds, disks):
-        self.lab, self.name, self.number, self.binds, self.disks = lab, name, number, binds, disks
+    def __init__(self, lab, name, number, mounts, shared_disks, model):
+        self.lab, self.name, self.number = lab, name, number
+        self.mounts, self.shared_disks, self.model = mounts, shared_disks, model
         self.address = f"10.0.0.{number}"
         self.folder, self.cgroup = lab.work / name, lab.cgroup / name
+        self.folder.mkdir()
+        self.cgroup.mkdir()
+        self.root_disk = Disk(self, "root", DISK_BYTES, lab.image.disk)
+        self.own_disk = Disk(self, f"own-{name}", OWN_DISK_BYTES)
+        self._disks = (self.root_disk, self.own_disk)
+        self.pool = None
+        """Its storage for replicated volumes (pools.py), if `Replicas` has given it any."""
         self.boots = 0
         self._qemu = self._port = self._bmc_options = None
         self._command_numbers = itertools.count(1)
         self._waiting = {}
-        self._sending = threading.Lock()
+        self._sending, self._asking = threading.Lock(), threading.Lock()
 
     # Power
 
@@ -70,33 +82,51 @@ class Machine:
         """Switches the guest on with the disk that it had, and waits until systemd has started everything."""
         self.power_cut()
         boots = self.boots
+        self._switch_on()
+        self.wait_for_boot(boots, timeout)
+
+    def _switch_on(self, *more):
         self._port, theirs = socket.socketpair()
         with theirs, (self.folder / "qemu.log").open("a") as log:
             self._qemu = self.lab.start_in_hub(
-                self._qemu_arguments(theirs.fileno()), self.cgroup,
-                stdin=subprocess.PIPE, stdout=log, stderr=log, bufsize=0, pass_fds=[theirs.fileno()],
+                [*self._qemu_arguments(theirs.fileno()), *self._start_disks(), *more], self.cgroup,
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, bufsize=0, pass_fds=[theirs.fileno()],
             )  # fmt: skip
         threading.Thread(target=self._listen, args=[self._port], daemon=True).start()
-        self.wait_for_boot(boots, timeout)
+        self.ask_qemu("qmp_capabilities")
 
     def _qemu_arguments(self, port):
         image = self.lab.image
-        options = f"""-accel tcg -m 1024 -nodefaults -display none -monitor stdio -serial chardev:log
+        options = f"""-accel tcg -m 1024 -nodefaults -display none -qmp stdio -serial chardev:log
             -chardev file,id=log,append=on,path={self.folder}/console -kernel {image.kernel} -initrd {image.initrd}
             -chardev file,id=second,append=on,path={self.folder}/ttyS1 -serial chardev:second
-            -drive if=none,id=root,cache=unsafe,file={self.folder}/disk.qcow2 -device virtio-blk,drive=root
             -netdev tap,id=net,ifname=tap{self.number},script=no,downscript=no
             -device virtio-net,netdev=net,romfile=,mac=02:00:00:00:00:{self.number:02x}
             -chardev socket,id=port,fd={port} -device virtio-serial -device virtserialport,chardev=port
             -device virtio-rng -device i6300esb -smp {self.lab.processors}"""
-        for index, source in enumerate(self.binds):
-            options += f" -virtfs local,path={source},mount_tag=bind{index},security_model=none,readonly=on"
-            options += ",multidevs=remap"
-        for index, disk in enumerate(self.disks):
+        own = f"lab_name={self.name} lab_address={self.address} lab_mounts={','.join(self.mounts)}"
+        return ["qemu-system-x86_64", *options.split(), "-append", f"{_KERNEL_WORDS} {own}"]
+
+    def _start_disks(self):
+        """Returns qemu's arguments. The initial RAM disk finds the root disk and the mounts by their order."""
+        options = ""
+        for index, disk in enumerate(self.mounts.values()):
+            options += f" -drive if=none,id=m{index},format=raw,readonly=on,file={disk}"
+            options += f" -device virtio-blk,drive=m{index}"
+        for index, disk in enumerate(self.shared_disks):
             options += f" -drive if=none,id=d{index},format=raw,file.locking=off,file={disk}"
             options += f" -device virtio-blk,drive=d{index},serial={disk.name}"
-        own = f"lab_name={self.name} lab_address={self.address} lab_binds={','.join(self.binds.values())}"
-        return ["qemu-system-x86_64", *options.split(), "-append", f"{_KERNEL_WORDS} {own}"]
+        return [*self.root_disk.switch_on(), *options.split(), *self.own_disk.switch_on()]
+
+    def ask_qemu(self, command, **arguments):
+        """The result of a command of QMP, qemu's protocol."""
+        with self._asking:
+            self._qemu.stdin.write(json.dumps({"execute": command, "arguments": arguments}).encode() + b"\n")
+            for answer in map(json.loads, self._qemu.stdout):
+                assert "error" not in answer, f"{self.name}: {command}: {answer}"
+                if "return" in answer:
+                    return answer["return"]
+        raise RuntimeError(f"{self.name} is off: {(self.folder / 'qemu.log').read_text()}")
 
     def _listen(self, port):
         with port, contextlib.suppress(OSError), port.makefile("rb") as lines:
@@ -125,15 +155,18 @@ class Machine:
         self.wait_for_boot(boots, timeout)
 
     def power_cut(self):
-        """The guest loses its page cache. Its disks keep all writes that have reached them."""
+        """The guest loses its page cache, and its two disks lose the writes that it hasn't flushed."""
         if self._qemu is not None:
             self._qemu.kill()
             self._qemu.wait()
             self._qemu.stdin.close()
+            self._qemu.stdout.close()
+        for disk in self._disks:
+            disk.switch_off()
 
     def pause(self, paused):
-        """Its clocks and its watchdog stand still meanwhile."""
-        self._qemu.stdin.write(b"stop\n" if paused else b"cont\n")
+        """Its clocks and its watchdog stand still meanwhile. qemu flushes the disks of a guest that it pauses."""
+        self.ask_qemu("stop" if paused else "cont")
 
     @property
     def is_on(self):
@@ -151,6 +184,45 @@ class Machine:
             self.lab.start_in_hub([*self.lab.debian, *simulator.split()])
             self._bmc_options = f"ip={address} lanplus=1 cipher=3 username=admin password=secret"
         return self._bmc_options
+
+    # Snapshots, as a hypervisor takes them
+
+    def save(self, folder):
+        """Stores the guest's memory and its two disks in a new folder, and leaves the guest paused."""
+        self.pause(True)
+        folder.mkdir()
+        self.ask_qemu("migrate-set-parameters", **{"max-bandwidth": 2**40})
+        memory = shlex.quote(str(folder / "memory"))
+        self.ask_qemu("migrate", uri=f"exec:cat >{memory}.new && mv {memory}.new {memory}")
+        self._wait_for_migration(lambda: (folder / "memory").exists())
+        for disk in self._disks:
+            copy_sparse(disk.file, folder / disk.name)
+
+    def load_disks(self, folder):
+        """Switches the guest off, and gives it the disks that `save` has stored."""
+        self.power_cut()
+        for disk in self._disks:
+            copy_sparse(folder / disk.name, disk.file)
+
+    def load(self, folder):
+        """Takes the guest back to the moment of `save`. It stays paused until `wake`."""
+        self.load_disks(folder)
+        self.boots += 1
+        self._switch_on("-S", "-incoming", f"exec:cat {shlex.quote(str(folder / 'memory'))}")
+        self._wait_for_migration(lambda: self.ask_qemu("query-status")["status"] == "paused")
+
+    def _wait_for_migration(self, has_arrived):
+        end = time.monotonic() + PATIENCE
+        while (state := self.ask_qemu("query-migrate")).get("status") != "completed" or not has_arrived():
+            assert state.get("status") != "failed", f"{self.name}: {state}"
+            assert time.monotonic() < end, f"{self.name}: {state}"
+            time.sleep(0.1)
+
+    def wake(self):
+        """Ends a pause, and corrects the guest's date."""
+        self.pause(False)
+        self.sh("date")  # The first command is slow, and would set a date that has passed.
+        self.sh(f"date -s @{time.time()}")
 
     # Commands
 

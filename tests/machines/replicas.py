@@ -16,9 +16,9 @@ from collections import Counter
 from functools import partial
 from typing import NamedTuple
 
-from tests.machines import own_disk
 from tests.machines.cluster import until
 from tests.machines.lab import HUB, at_once
+from tests.machines.pools import PoolFile, SpareDisk
 
 VOLUME, PATH, ADDRESS = "ledger", "/srv/ledger", "10.0.0.60"
 PATIENCE = 180
@@ -75,9 +75,16 @@ def late_files(records):
     return [file for file, count in late.items() if count > 1]
 
 
+def with_writer(cluster):
+    """A `set_up` for `Cluster`, after which `Replicas.start` finds its work done."""
+    Replicas(cluster).start()
+
+
 class Replicas:
-    def __init__(self, cluster):
-        self.cluster, self.lab = cluster, cluster.lab
+    """The hosts named in `spare_disks` have their copies in a volume group, and all others in a pool file."""
+
+    def __init__(self, cluster, spare_disks="b"):
+        self.cluster, self.lab, self._spare_disks = cluster, cluster.lab, spare_disks
         self.hosts = {}
         self.accepted_losses = set()
         self._announced = self.lab.work / "announced"
@@ -92,14 +99,22 @@ class Replicas:
         at_once(*(partial(self.start_writer, host) for host in hosts))
         self.settle()
 
-    def host(self, name):
-        """A node with replicated storage: a and b have a volume group on their own disk, and c has a pool file."""
+    def guest(self, name):
+        """A guest whose `pool` is ready for `volstore setup node`."""
         guest = self.cluster.guest(name)
+        if guest.pool is None:
+            guest.pool = SpareDisk(guest) if name in self._spare_disks else PoolFile(guest)
+            if not self.cluster.has_joined(name):
+                guest.pool.make()
+        return guest
+
+    def host(self, name):
+        """A node with replicated storage."""
+        guest = self.guest(name)
         if name not in self.hosts:
-            if name != "c":
-                own_disk.install(guest)
-            self.cluster.node(name, f"--replicated {'1GiB' if name == 'c' else 'vg0'}")
-            guest.write(f"/etc/systemd/system/{VOLUME}.service", _UNIT)
+            if not self.cluster.has_joined(name):
+                guest.write(f"/etc/systemd/system/{VOLUME}.service", _UNIT)
+                self.cluster.node(name, f"--replicated {guest.pool.option}")
             following = f"tail -n 0 -s 0.05 -f {guest.folder}/ttyS1 | grep -a --line-buffered . >> {self._announced}"
             self.lab.start_in_hub(["sh", "-c", following])
             self.hosts[name] = guest
@@ -307,7 +322,7 @@ class Replicas:
             if volume in self.hub("volstore volume bin list"):
                 self.hub(f"volstore volume bin empty {volume}")
 
-    # Faults. Those of one host are in machine.py and own_disk.py.
+    # Faults. Those of one host are in machine.py and pools.py.
 
     def link_between(self, up):
         """Cuts or mends the way from host to host. They still reach the servers. All cables must be plugged in."""
@@ -323,8 +338,7 @@ class Replicas:
                 host.boot()
             host.pause(False)
             self.on(host, "ip neigh flush dev eth0 nud permanent; while ip rule del pref 7; do :; done")
-            if host.name != "c":
-                own_disk.restore(host)
+            host.pool.restore()
 
         if not self.hub(f"ss -Hltn src {HUB}:4646"):
             self.cluster.start_server()

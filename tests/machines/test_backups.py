@@ -11,6 +11,7 @@ from functools import partial
 import pytest
 
 from tests.hosts.paused_backups import recipe
+from tests.hosts.root import POSTGRESQL
 from tests.machines import lvm
 from tests.machines.cluster import EXPORT, Cluster, until
 from tests.machines.lab import HUB, Lab, at_once
@@ -18,7 +19,6 @@ from tests.machines.lab import HUB, Lab, at_once
 TARGET = f"rest:http://{HUB}:8000/"
 BANK = "/opt/source/tests/plugins/dir/bank.py"
 SOUND = f"python3 -c 'import runpy, sys; print(runpy.run_path(sys.argv[1])[\"is_sound\"](sys.argv[2]))' {BANK}"
-PROGRAMS = "/usr/lib/postgresql/15/bin"
 CLASSES = {"nfs": "nfs", "lvm": "lvm-own"}
 ACCOUNTS = """
 create table accounts as select id, 0 as balance, repeat(md5(id::text), 30) as filler from generate_series(1, 2000) id;
@@ -45,7 +45,7 @@ def new_cluster(image, target, *, with_nas=True):
         if shutil.which(program) is None:
             pytest.skip(f"there is no {program}")
     with Lab(image, processors=2) as lab:
-        cluster = Cluster(lab)
+        cluster = Cluster(lab, new_guests=True)
         lab.start_in_hub(["rclone", "serve", "restic", f"--addr={HUB}:8000", target], stderr=subprocess.DEVNULL)
         a, *_ = at_once(partial(cluster.guest, "a"), *[cluster.nas] * with_nas)
         a.write("/usr/local/bin/restic", RESTIC, "755")
@@ -80,12 +80,12 @@ def serve(guest, volume, command, options=""):
 class PostgreSQL:
     def __init__(self, cluster, guest, volume):
         self._lab, self._guest, self._volume = cluster.lab, guest, volume
-        self._psql = f"{shlex.join(self._lab.debian)} {PROGRAMS}/psql -qAt -h {guest.address} -U postgres"
+        self._psql = f"{shlex.join(self._lab.debian)} {POSTGRESQL}/psql -qAt -h {guest.address} -U postgres"
 
     def start(self):
         options = "--user postgres --stop-signal INT --stop-timeout 5m --health-cmd 'pg_isready -q -t 20'"
         options += " --health-timeout 30s --health-retries 1"
-        command = f"{PROGRAMS}/postgres -D /srv/{self._volume}/data -c 'listen_addresses=*'"
+        command = f"{POSTGRESQL}/postgres -D /srv/{self._volume}/data -c 'listen_addresses=*'"
         serve(self._guest, self._volume, command, options)
         until(lambda: self._lab.run_in_hub(f"{self._psql} -c 'select 1'").returncode == 0, "PostgreSQL runs")
 
@@ -171,9 +171,9 @@ def test_a_new_cluster_brings_back_databases_that_were_saved_under_load(guest_im
         said = cluster.sh(f"volstore volume backup setup {TARGET} 2>/dev/null; volstore volume backup schedule --off")
         password = re.search(r"^Password += (\S+)$", said, re.M)[1]
         a.sh(
-            f"cd /; runuser -u postgres -- {PROGRAMS}/initdb -N -k --wal-segsize 1 -A trust /var/tmp/data; "
+            f"cd /; runuser -u postgres -- {POSTGRESQL}/initdb -N -k --wal-segsize 1 -A trust /var/tmp/data; "
             "echo 'host all all all trust' >>/var/tmp/data/pg_hba.conf; "
-            f"runuser -u postgres -- {PROGRAMS}/postgres --single -D /var/tmp/data postgres <<<'{WITHOUT_TEMPLATES}'"
+            f"runuser -u postgres -- {POSTGRESQL}/postgres --single -D /var/tmp/data postgres <<<'{WITHOUT_TEMPLATES}'"
         )
         for name in ("nfs-sqlite", "nfs-pg"):
             cluster.sh(f"volstore volume create {name} --class nfs")

@@ -11,6 +11,8 @@ from tests.machines import lvm
 from tests.machines.cluster import until
 from tests.machines.lab import SAN, at_once
 
+SET_UP = lvm.shared_hosts
+
 
 @pytest.fixture
 def hosts(cluster):

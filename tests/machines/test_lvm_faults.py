@@ -12,6 +12,8 @@ from tests.machines.lab import SAN, at_once
 
 TARGET = "iqn.2026-01.test.lab:"
 
+SET_UP = lvm.shared_hosts
+
 
 @pytest.fixture
 def hosts(cluster):

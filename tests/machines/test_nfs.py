@@ -2,17 +2,16 @@
 
 import pytest
 
-from tests.machines.cluster import EXPORT, NAS, until
+from tests.machines.cluster import EXPORT, NAS, nfs_nodes, until
 from tests.machines.helpers import check_that_only_the_used_volume_stays
 from tests.machines.lab import at_once
 
-NFS = f"--nfs nas:{EXPORT}"
+SET_UP = nfs_nodes
 
 
 @pytest.fixture
 def nodes(cluster):
-    at_once(cluster.nas, lambda: cluster.guest("a"), lambda: cluster.guest("b"))
-    return cluster.nodes(NFS)
+    return nfs_nodes(cluster)
 
 
 def is_healthy(cluster, guest, plugin="nfs"):

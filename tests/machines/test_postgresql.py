@@ -10,15 +10,16 @@ import signal
 from functools import partial
 
 from tests.hosts.host import CHECKOUT
+from tests.hosts.root import POSTGRESQL
 from tests.machines import lvm
 from tests.machines.cluster import until
 from tests.machines.lab import SAN, at_once
 
 EXAMPLE = (CHECKOUT / "docs/failover.md").read_text().split("\n## Example: PostgreSQL")[1]
-BLOCKS = re.findall(r"^```\w+\n(.*?)^```$", EXAMPLE, re.M | re.S)
+BLOCKS = re.findall(r"^```\w+\n(.*?)^```$", EXAMPLE.replace("/usr/lib/postgresql/15/bin", POSTGRESQL), re.M | re.S)
 (CREATE_DATABASE,) = [block for block in BLOCKS if "initdb" in block]
 (UNIT,) = [block for block in BLOCKS if "[Service]" in block]
-PSQL = "/usr/lib/postgresql/15/bin/psql -qAt"
+PSQL = f"{POSTGRESQL}/psql -qAt"
 CONNECTION = "'host=10.0.0.50 connect_timeout=10 user=app dbname=app password=secret'"
 # A connection to a host that hangs or is off would never end, so each connection gets 30 s.
 CLIENT = """while sleep 1; do

@@ -4,7 +4,6 @@ import shutil
 
 import pytest
 
-from tests.machines import own_disk
 from tests.machines.lab import at_once
 from tests.machines.three_hosts import ThreeHosts
 
@@ -12,7 +11,7 @@ FAULTS = {
     "power": (lambda host: host.power_cut(), lambda host: host.boot()),
     "pause": (lambda host: host.pause(True), lambda host: host.pause(False)),
     "cable": (lambda host: host.link(up=False), lambda host: host.link(up=True)),
-    "disk": (own_disk.fail, own_disk.restore),
+    "disk": (lambda host: host.pool.fail(), lambda host: host.pool.restore()),
 }
 CASES = [(role, fault) for role in ("holder", "standby") for fault in FAULTS]
 CASES += [("third", fault) for fault in ("power", "pause", "cable")]
@@ -64,7 +63,7 @@ def test_the_holder_is_cut_off_while_the_third_host_is_paused(three):
 def test_all_hosts_lose_power_while_the_holder_serves_without_its_disk(three):
     """After the boot, the holder's disk works again, and looks whole. Only the standby's copy has the last commits."""
     holder, _ = three.settle()
-    own_disk.fail(holder)
+    holder.pool.fail()
     three.until(lambda: "ds:Diskless/" in three.on(holder, "cat /proc/drbd"), "DRBD has detached the disk")
     three.commits()
     at_once(*(host.boot for host in three.hosts.values()))

@@ -4,6 +4,7 @@ from tests.machines import lvm
 from tests.machines.cluster import EXPORT
 from tests.machines.lab import at_once
 
+SET_UP = lvm.shared_hosts
 CLASSES = ("nfs", "lvm-san", "lvm-leaving")
 NFS = f"--nfs nas:{EXPORT}"
 # LVM keeps copies of each group's metadata in /etc/lvm.

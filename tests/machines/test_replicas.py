@@ -5,7 +5,7 @@
 
 import pytest
 
-from tests.machines import lvm, own_disk
+from tests.machines import lvm
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import PATH, VOLUME
 
@@ -105,11 +105,11 @@ def test_without_servers_a_broken_pair_freezes_and_hangs_neither_a_connected_pai
 def test_the_other_disk_fails_and_is_not_trusted_when_it_returns(replicas):
     holder, other = replicas.settle()
     run = replicas.writes(holder)
-    own_disk.fail(other)
+    other.pool.fail()
     assert replicas.goes_on_alone(holder) == run
     replicas.until(lambda: replicas.copies()[other.name]["Fault"] == "disk-failed", "the failed disk is shown")
     holder.pause(True)
-    own_disk.restore(other)
+    other.pool.restore()
     replicas.until(lambda: replicas.drbd(other).disk not in ("", "Diskless"), "the disk is attached again")
     replicas.until(lambda: replicas.is_down(holder), "the holder is down")
     replicas.stays(lambda: replicas.drbd(other).role != "Primary", "the old disk isn't promoted", 10)
@@ -119,24 +119,24 @@ def test_the_other_disk_fails_and_is_not_trusted_when_it_returns(replicas):
 
 def test_the_other_disk_hangs(replicas):
     holder, other = replicas.settle()
-    own_disk.hang(other)
+    other.pool.hang()
     replicas.goes_on_alone(holder)
     assert replicas.copies()[other.name]["State"] != "current"
     assert not replicas.is_down(other)
-    own_disk.restore(other)
+    other.pool.restore()
     replicas.settle()
 
 
 def test_the_holders_disk_fails_and_then_the_link(replicas):
     old, new = replicas.settle()
-    own_disk.fail(old)
+    old.pool.fail()
     replicas.until(lambda: replicas.drbd(old).disk == "Diskless", "DRBD has detached the disk")
     replicas.serves(old)
     replicas.link_between(up=False)
     replicas.serves(new)
     replicas.gives_up(old)
     replicas.link_between(up=True)
-    own_disk.restore(old)
+    old.pool.restore()
     replicas.compare_copies()
 
 

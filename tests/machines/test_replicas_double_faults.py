@@ -1,10 +1,7 @@
 """A replicated volume on real DRBD, with a second fault before the first is over."""
 
-from functools import partial
-
 import pytest
 
-from tests.machines import own_disk
 from tests.machines.lab import at_once
 from tests.machines.replicas import VOLUME
 
@@ -25,7 +22,7 @@ def test_a_copy_that_fails_while_it_catches_up_gets_its_last_blocks_again(replic
     if loss == "power":
         target.power_cut()
     else:
-        own_disk.fail(target)
+        target.pool.fail()
     replicas.until(lambda: replicas.drbd(source, volume).connection != "SyncSource", "the resync has stopped")
     replicas.heal()
     replicas.in_step(volume)
@@ -38,24 +35,41 @@ def test_a_copy_that_fails_while_it_catches_up_gets_its_last_blocks_again(replic
 
 def test_both_disks_fail_under_the_writer_and_return(replicas):
     hosts = replicas.settle()
-    at_once(*(partial(own_disk.fail, host) for host in hosts))
+    at_once(*(host.pool.fail for host in hosts))
     replicas.until(lambda: "no usable copy" in replicas.problems(), "health says that no copy works")
     for host in hosts:
-        own_disk.restore(host)
+        host.pool.restore()
         replicas.until(lambda host=host: replicas.drbd(host).disk not in ("", "Diskless"), "the disk is attached")
     replicas.compare_copies()
 
 
 def test_a_holder_does_not_go_back_to_its_old_disk_while_the_copy_with_the_newest_writes_is_off(replicas):
     holder, other = replicas.settle()
-    own_disk.fail(holder)
+    holder.pool.fail()
     replicas.until(lambda: replicas.drbd(holder).disk == "Diskless", "DRBD has detached the disk")
     replicas.serves(holder)
     other.power_cut()
     replicas.gives_up(holder)
-    own_disk.restore(holder)
+    holder.pool.restore()
     replicas.until(lambda: replicas.drbd(holder).disk not in ("", "Diskless"), "the old disk is attached")
     replicas.stays(lambda: replicas.drbd(holder).role != "Primary", "the old disk isn't promoted", 10)
     assert "no usable copy" in replicas.problems()
     other.boot()
     replicas.compare_copies()
+
+
+def test_a_holder_that_loses_power_after_it_went_on_alone_still_knows_that_without_the_servers(replicas):
+    """Servers that have lost the end of their log learn only from this record that the other copy is stale."""
+    holder, _ = replicas.settle()
+    reading = "cat /var/lib/volstore/*/replicas/*.pair"
+    before = replicas.on(holder, reading)
+    replicas.on(holder, "sysctl vm.dirty_writeback_centisecs=0 vm.dirty_expire_centisecs=360000")  # Only syncs count.
+    replicas.link_between(up=False)
+    replicas.goes_on_alone(holder)
+    holder.link(up=False)
+    acted_on = replicas.on(holder, reading)
+    assert acted_on != before
+    holder.boot()
+    assert replicas.on(holder, reading) == acted_on
+    replicas.heal()
+    replicas.settle()

@@ -1,6 +1,5 @@
 """Replicated volumes when programs die, storage fills, the servers forget, or a person must act."""
 
-from tests.machines import own_disk
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import LVM, VOLUME
 
@@ -89,17 +88,18 @@ def test_a_full_pool_loses_its_copy_until_it_has_room_again(replicas):
     holder, other = hosts = replicas.settle()
     volume = replicas.create("full", hosts)
     replicas.on(holder, f"volstore mount {volume} /srv/{volume}")
-    listing = f"lvs {LVM} --noheadings --nosuffix --units m -S segtype=thin-pool -o lv_name,lv_size,data_percent vg0"
-    pool, size, percent = replicas.on(other, f"{listing} 2>/dev/null").split()
+    group = other.pool.group
+    listing = f"lvs {LVM} --noheadings --nosuffix --units m -S segtype=thin-pool -o lv_name,lv_size,data_percent"
+    pool, size, percent = replicas.on(other, f"{listing} {group} 2>/dev/null").split()
     nearly_all = int(float(size) * (1 - float(percent) / 100)) // 4 - 1
-    replicas.on(other, f"lvcreate {LVM} -V 1G -n ballast vg0/{pool}")
-    replicas.on(other, f"dd if=/dev/zero of=/dev/vg0/ballast bs=4M count={nearly_all} oflag=direct")
+    replicas.on(other, f"lvcreate {LVM} -V 1G -n ballast {group}/{pool}")
+    replicas.on(other, f"dd if=/dev/zero of=/dev/{group}/ballast bs=4M count={nearly_all} oflag=direct")
     file = f"/srv/{volume}/large"
     written = replicas.on(holder, f"head -c 24M /dev/urandom | tee {file} | md5sum; sync -f {file}")
     has_fault(replicas, other, "disk-failed", volume)
     assert "full" in replicas.problems()
     replicas.serves(holder)
-    replicas.on(other, f"lvremove {LVM} -y vg0/ballast")
+    replicas.on(other, f"lvremove {LVM} -y {group}/ballast")
     replicas.in_step(volume)
     replicas.on(holder, f"volstore unmount {volume}")
     assert written in replicas.on(other, f"volstore run {volume} /srv/{volume} -- sh -c 'md5sum <{file}'")
@@ -110,10 +110,11 @@ def test_a_full_pool_loses_its_copy_until_it_has_room_again(replicas):
 def test_a_host_boots_with_a_blank_disk_and_its_copy_is_replaced(replicas):
     holder, other = replicas.settle()
     run = replicas.writes(holder)
-    own_disk.swap_for_blank(other)
+    other.pool.swap_for_blank()
     other.boot()
     has_fault(replicas, other, "disk-failed")
-    replicas.on(other, f"vgcreate vg0 {own_disk.DEVICE}; volstore setup node --replicated vg0; sync")
+    other.pool.make()
+    replicas.on(other, f"volstore setup node --replicated {other.pool.option}; sync")
     has_fault(replicas, other, "disk-lost")
     assert f"copy replace -- {VOLUME}" in replicas.problems()
     replicas.hub(f"volstore volume copy replace {VOLUME} {other.name} {other.name}")
@@ -243,9 +244,9 @@ def test_servers_that_have_forgotten_a_takeover_thaw_nobody_until_both_hosts_hav
 def test_an_unused_volume_notices_a_dead_disk(replicas):
     _, other = hosts = replicas.settle()
     volume = replicas.create("idle", hosts)
-    own_disk.fail(other)
+    other.pool.fail()
     has_fault(replicas, other, "disk-failed", volume)
-    own_disk.restore(other)
+    other.pool.restore()
     replicas.in_step(volume)
     replicas.destroy(volume)
     replicas.compare_copies()

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.hosts.host import CHECKOUT
-from tests.machines.cluster import EXPORT, NAS, until
+from tests.machines.cluster import EXPORT, NAS, nfs_nodes, until
 from tests.machines.lab import at_once
 
 UNIT = """\
@@ -22,12 +22,12 @@ trap 'echo "$1 stops" >> $2/log; exit' TERM
 echo "$1 starts" >> $2/log
 while :; do date > $2/beat; sync $2/beat; sleep 2; done
 """
+SET_UP = nfs_nodes
 
 
 @pytest.fixture
 def nodes(cluster):
-    at_once(cluster.nas, lambda: cluster.guest("a"), lambda: cluster.guest("b"))
-    return cluster.nodes(f"--nfs nas:{EXPORT}")
+    return nfs_nodes(cluster)
 
 
 class Service:

@@ -1,8 +1,8 @@
 """The README's real cluster on three guests, each of which is a server and a node. A client in the hub inserts rows
 all the time, and notes each commit.
 
-The commands come from the README, with these differences. The lab has done step 1. Sizes are smaller, and a and b have
-the spare disk that the README offers, so that it can fail. No image can be pulled, so a stand-in runs the guests'
+The commands come from the README, with these differences. The lab has done step 1. Sizes are smaller, and b has
+the spare disk that the README offers in place of the pool file. No image can be pulled, so a stand-in runs the guests'
 PostgreSQL. The backups go to a REST server in the hub.
 """
 
@@ -13,23 +13,24 @@ import subprocess
 from functools import partial
 
 from tests.hosts.host import CHECKOUT
-from tests.machines import own_disk
+from tests.hosts.root import POSTGRESQL
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import Replicas
 
 README = (CHECKOUT / "README.md").read_text().split("\n## A real cluster\n")[1].split("\n## ")[0]
 STEPS = re.split(r"^\*\*\d\. ", README, flags=re.M)
+_PULLED = re.search(r"docker pull (\S+)", README)[1]
 ADDRESS = "10.0.0.50"
 _PLACES = {"each host": ["abc"], "a": ["a"], "c": ["c"], "b, then on c": ["b", "c"]}
 _PATIENT_SERVER = "[Service]\nEnvironment=VOLSTORE_RAFT_MULTIPLIER=5\n"
 """With shorter time-outs, emulated servers elect one leader after another."""
-_PROGRAMS, _DATA = "/usr/lib/postgresql/15/bin", "/var/lib/postgresql/data"
+_DATA = "/var/lib/postgresql/data"
 _AS_POSTGRES = "/usr/bin/setpriv --reuid postgres --regid postgres --clear-groups"
 _IMAGE = "".join(f"-v {path}:{path}:ro " for path in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group")) + "pg"
-_START = f"chown postgres {_DATA}; chmod 700 {_DATA}; exec {_AS_POSTGRES} {_PROGRAMS}/postgres -D {_DATA}"
+_START = f"chown postgres {_DATA}; chmod 700 {_DATA}; exec {_AS_POSTGRES} {POSTGRESQL}/postgres -D {_DATA}"
 # Each file costs an emulated guest much time, so the hub makes the database, and drops its templates.
 _NEW_DATABASE = f"""cd /var/tmp; rm -rf data
-{_PROGRAMS}/initdb -N -k --no-locale --wal-segsize 1 -A trust data >&2; cd data
+{POSTGRESQL}/initdb -N -k --no-locale --wal-segsize 1 -A trust data >&2; cd data
 echo 'host all all all trust' >>pg_hba.conf
 cat >postgresql.conf <<END
 listen_addresses = '*'
@@ -39,7 +40,7 @@ max_wal_size = 16MB
 dynamic_shared_memory_type = mmap
 recovery_init_sync_method = syncfs
 END
-{_PROGRAMS}/postgres --single -D . postgres >&2 <<END
+{POSTGRESQL}/postgres --single -D . postgres >&2 <<END
 update pg_database set datistemplate = false
 drop database template0
 drop database template1
@@ -68,13 +69,13 @@ class ThreeHosts:
         self.hosts, self.on, self.until = self.tools.hosts, self.tools.on, self.tools.until
         self._words = {
             "10GiB": "256MiB",
-            "postgres:17": _IMAGE,
+            _PULLED: _IMAGE,
             "s3:https://s3.example/backups --secrets-file s3.env": f"rest:http://{HUB}:8000/",
             " --watch": "",
         }
         self._noted = self.lab.work / "committed"
         connection = f"'host={ADDRESS} connect_timeout=5 user=postgres'"
-        self._psql = f"{shlex.join(self.lab.debian)} {_PROGRAMS}/psql -qAt -v ON_ERROR_STOP=1 {connection}"
+        self._psql = f"{shlex.join(self.lab.debian)} {POSTGRESQL}/psql -qAt -v ON_ERROR_STOP=1 {connection}"
 
     def follow(self, step):
         """Runs a step's commands, except those that need the internet. Returns what the last one has printed."""
@@ -86,16 +87,15 @@ class ThreeHosts:
         return printed
 
     def _type(self, name, command):
-        for word, ours in {**self._words, "50GiB": "1GiB" if name == "c" else "vg0"}.items():
+        for word, ours in {**self._words, "50GiB": self.hosts[name].pool.option}.items():
             command = command.replace(word, ours)
         with self.tools.explaining():
             return self.hosts[name].sh(command, timeout=400)
 
     def boot(self):
         def boot_one(name):
-            self.hosts[name] = self.cluster.guest(name)
+            self.hosts[name] = self.tools.guest(name)
             self.hosts[name].write("/etc/systemd/system/volstore.service.d/lab.conf", _PATIENT_SERVER)
-            own_disk.install(self.hosts[name])
 
         self.cluster.kill_server()
         self.pack_database()
@@ -122,7 +122,7 @@ class ThreeHosts:
     def run_service(self):
         unit = re.search(r"^```ini\n(.*?)^```$", STEPS[4], re.M | re.S)[1]
         for host in self.hosts.values():
-            host.write("/etc/systemd/system/pg.service", unit.replace("postgres:17", _IMAGE))
+            host.write("/etc/systemd/system/pg.service", unit.replace(_PULLED, _IMAGE))
         self.follow(4)
         at_once(*(partial(self.on, host, "sync -f /etc") for host in self.hosts.values()))
         self._noted.write_text("0\n")  # This row was in the Docker volume.
