@@ -99,7 +99,10 @@ def test_the_notices_of_backups_lead_to_a_consistent_backup():
 
 @pytest.mark.parametrize("automatic", [True, False])
 def test_a_service_with_manual_failover_has_a_notice(automatic):
-    assert ("no-failover" in kinds(running(automatic=automatic))) is not automatic
+    found = [
+        problem for problem in of_cluster(seen(running(automatic=automatic).state)) if problem.kind == "no-failover"
+    ]
+    assert ["if its host died" in notice.text for notice in found] == ([] if automatic else [True])
 
 
 def test_a_host_that_is_known_to_be_off_is_only_a_notice():

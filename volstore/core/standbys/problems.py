@@ -72,8 +72,8 @@ def without_failover(state: State, keys: Iterable[Key]) -> Iterator[Problem]:
     return per_namespace(
         NO_FAILOVER,
         filter(is_manual, keys),
-        "the service on {} wouldn't fail over, because its failover is manual",
-        "the services on {} wouldn't fail over, because their failover is manual",
+        "the service on {} wouldn't fail over if its host died, because its failover is manual",
+        "the services on {} wouldn't fail over if their hosts died, because their failover is manual",
     )
 
 
