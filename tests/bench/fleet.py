@@ -292,6 +292,9 @@ class Fleet:
                 reader, writer = await self._client.connect(self._client.next_address())
                 with closing(writer):
                     writer.write(request("GET", f"/v1/event/stream?topic=CSIVolume:{volume_id(number)}"))
+                    if not (status := await reader.readuntil(b"\r\n")).startswith(b"HTTP/1.1 200 "):
+                        self._client.refused("event streams", Refused(status[9:].decode().strip()))
+                        return
                     while await reader.read(1 << 16):
                         pass
 

@@ -27,8 +27,12 @@ def wrk(script: str, url: str, clients: int, seconds: int, *arguments: str) -> F
     command += ["-H", f"X-Nomad-Token: {TOKEN}", "-H", "Content-Type: application/json", url, "--"]
     done = subprocess.run([*command, *arguments], capture_output=True, text=True, check=True)
     figures: Figures = json.loads(done.stdout.strip().splitlines()[-1])
-    if figures["bad"] or not figures["requests"]:
-        raise RuntimeError(f"{figures['bad']:.0f} requests failed, or none was answered: {done.stdout}")
+    if figures["bad"]:
+        raise RuntimeError(f"{figures['bad']:.0f} requests failed: {done.stdout}")
+    if not figures["requests"]:
+        raise RuntimeError(
+            f"no request was answered in {seconds} s, which include {clients} TLS handshakes: raise --seconds"
+        )
     return {"per_s": figures["requests"] / figures["seconds"], "p50_ms": figures["p50_ms"], "p99_ms": figures["p99_ms"]}
 
 
