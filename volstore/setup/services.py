@@ -389,14 +389,14 @@ class Processes:
         # The new process writes its own ID into the file, so that the ID isn't lost if this command is killed right
         # after the start.
         note = 'cat /proc/$$/stat > "$0.stat" && echo $$ > "$0.pid" && exec "$@"'
-        noting = ["/bin/sh", "-c", note, str(self._directory / service.name)]
+        # Some builds of Python, such as conda-forge's, can't give a spawned process its own session, so setsid(1) does.
+        noting = ["setsid", "/bin/sh", "-c", note, str(self._directory / service.name)]
         output = (os.POSIX_SPAWN_OPEN, 1, self.log(service), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
-        pid = os.posix_spawn(
+        pid = os.posix_spawnp(
             noting[0],
             [*noting, sys.executable, "-P", "-m", "volstore", *service.arguments],
             variables,
             file_actions=[(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0), output, (os.POSIX_SPAWN_DUP2, 1, 2)],
-            setsid=True,
         )
         while self.running(service.name) != pid and not os.waitpid(pid, os.WNOHANG)[0]:
             time.sleep(0.01)
