@@ -42,6 +42,16 @@ def test_volumes_are_found_as_one_types_and_the_address_says_so(page: Page) -> N
     expect(page.locator(ROWS)).to_have_count(5)
 
 
+def test_a_field_keeps_the_focus_when_a_banner_above_the_page_goes(page: Page) -> None:
+    page.goto("#/volumes")
+    expect(page.locator(ROWS)).to_have_count(30)
+    page.get_by_role("searchbox").focus()
+    page.evaluate("document.querySelector('main').prepend(document.createElement('hr'))")
+    page.keyboard.type("k")
+    expect(page.locator("main > hr")).to_have_count(0)
+    expect(page.get_by_role("searchbox")).to_be_focused()
+
+
 def test_chips_and_choices_narrow_and_headings_sort(page: Page) -> None:
     page.goto("#/volumes")
     page.get_by_role("link", name="Can’t be mounted 11").click()

@@ -122,7 +122,7 @@ function become(parent, wanted) {
       continue
     }
     if (there === place) place = place.nextSibling
-    else parent.insertBefore(there, place)
+    else move(parent, there, place)
     update(there, next)
   }
   while (place) {
@@ -130,6 +130,16 @@ function become(parent, wanted) {
     place = place.nextSibling
     parent.removeChild(gone)
   }
+}
+
+/**
+ * A browser takes the focus from whatever is moved, as the page is when a banner above it goes.
+ * @param {Node} parent @param {Node} child @param {Node | null} place
+ */
+function move(parent, child, place) {
+  const focused = document.activeElement
+  parent.insertBefore(child, place)
+  if (focused instanceof HTMLElement && child.contains(focused)) focused.focus({ preventScroll: true })
 }
 
 /** @param {Node} node @param {Node} other */
