@@ -46,7 +46,7 @@ def test_the_recipe_of_the_manual_brings_the_deleted_data_back(site):
     (old,) = until(measured, "the disk in the bin is measured", 180)
     shown = script(site, f"{recipe}service db1 'test -s data/rows'", OLD_DISK=old["ExternalID"])
     assert re.search(rf"{old['ExternalID']} +2\.9 MiB +deleted .* UTC\s+db1 .* deregistered .* never", shown), shown
-    script(site, "volstore volume bin empty --kept db1; service db1 'test -s data/rows'")
+    script(site, "volstore volume bin empty --kept db1; service db1 'test -s data/rows'", answers="y")
     assert site.ask("GET", "/v1/volumes/kept?volume_id=db1") == []
 
 
