@@ -157,7 +157,7 @@ def test_two_hosts_create_one_volume_from_a_class(pair, service):
     [
         (["nothing", "-", "--", "true"], 1, "volume not found: nothing"),
         (["v", "-", "--", "/no/such"], 127, "there is no program /no/such"),
-        (["v", str(Path(__file__).parent), "--", "true"], 1, "frontends is not empty"),
+        (["v", str(Path(__file__).parent), "--", "true"], 1, "run is not empty"),
         (["v", __file__, "--", "true"], 1, "test_run.py is no directory"),
         (["--user=no-such", "v", "-", "--", "true"], 2, "there is no user no-such"),
         (["--user=4294967295:1", "v", "-", "--", "true"], 2, "too large"),
