@@ -43,7 +43,9 @@ def test_a_shared_folder_that_the_bin_has_filled_is_freed_by_the_advice_of_healt
             until(lambda client=client: [one["NearlyFull"] for one in client.get("/v1/volumes/storage")] == [True], "")
         code, out, err = volstore(fleet, "status")
         assert (code, out.splitlines()[-1].split()[0]) == (0, "Servers")
-        assert (err.count(str(folder)), "shared" in err, "nearly full" in err) == (1, True, True)
+        (row,) = [line for line in err.splitlines() if f"{folder}  " in line]  # Two spaces end a cell of the table.
+        assert ("shared" in row, "nearly full" in row) == (True, True)
+        assert err.count(str(folder)) == 3, "the row, and the two problems of the storage"
         done(fleet, advised(problems["storage-nearly-full"])[0])
         done(fleet, advised(problems["disk-gone"])[-1])
         until(lambda: not storage_problems(fleet), lambda: str(storage_problems(fleet)), PATIENCE)
