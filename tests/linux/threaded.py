@@ -5,6 +5,7 @@ import sys
 _PROGRAM = """
 import ctypes, mmap, os, sys, threading, time
 libc, file = ctypes.CDLL(None), sys.argv[1]
+libc.backtrace(ctypes.byref(ctypes.c_void_p()), 1)  # loads pthread_exit's library before a thread closes descriptors
 def use():
     {use}
     while {first_ends} and os.path.exists(f"/proc/{{os.getpid()}}/cwd"):
