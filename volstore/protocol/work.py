@@ -12,6 +12,7 @@ from typing import Any
 from volstore.protocol.fence_devices import OFF_SECONDS, STATUS_SECONDS
 from volstore.protocol.messages import Message
 from volstore.protocol.replicas import Replica, RetiredCopy
+from volstore.protocol.service_states import RUNNING
 
 ATTACHING, ATTACHED, LEAVING, DETACHING = "attaching", "attached", "leaving", "detaching"
 FILE_SYSTEM, BLOCK_DEVICE = "file-system", "block-device"
@@ -164,6 +165,30 @@ class Standing(Message, frozen=True, kw_only=True):
     unready: str = ""
 
 
+MOST_IMAGES, MOST_LEFT_BEHIND, LONGEST_ITEM = 64, 16, 250
+"""The limits of an `Inventory`. Each of its texts is printable, and has at most LONGEST_ITEM bytes."""
+
+
+class Inventory(Message, frozen=True, kw_only=True):
+    """What a `volstore run` has found of its service on its host. A run that reports an inventory, even an empty one,
+    thereby says that it obeys a maintenance.
+
+    - `used` maps the names of the images that the service's containers were made from in this turn to their IDs. It is
+      empty outside a turn, and doesn't shrink merely because a container is being stopped or replaced.
+    - `images` maps names to the IDs that they have on this host, or to "" if the host lacks the image. The names are
+      those in `Service.images`, and any others that this host's command is known to start.
+    - `left_behind` names the writable volumes and folders of the containers that wouldn't move with the service.
+    - `crashing` says which container keeps crashing, or is empty.
+    - `state` is the state of the service that the run has last heard, and obeys.
+    """
+
+    crashing: str = ""
+    images: dict[str, str] = {}
+    left_behind: tuple[str, ...] = ()
+    state: str = RUNNING
+    used: dict[str, str] = {}
+
+
 class Service(Message, frozen=True, kw_only=True):
     """What the servers know about the service of a queue.
 
@@ -171,15 +196,22 @@ class Service(Message, frozen=True, kw_only=True):
     - `pause_ns` is how long the service must still wait after its `failures`.
     - `was_here` says that this node was the last holder.
     - `is_sick`, `is_blocked` and `standing` say what this node has reported. Older servers take no `standing`.
+    - `inventory` is what this node's run has reported, or None. Older servers don't set `takes_inventory`.
+    - `state` is what the owner has set (service_states.py).
+    - `images` is the last `Inventory.used` of a holder.
     """
 
     failures: int = 0
+    images: dict[str, str] = {}
+    inventory: Inventory | None = None
     is_blocked: bool = False
     is_sick: bool = False
     pause_ns: int = 0
     relief: str = ""
     sickness: Sickness | None = None
     standing: Standing | None = None
+    state: str = RUNNING
+    takes_inventory: bool = False
     was_here: bool = False
 
 
