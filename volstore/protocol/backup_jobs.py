@@ -35,6 +35,7 @@ KINDS = (SETUP, SAVE, RESTORE, PRUNE, CHECK)
 GIVEN, REPORT = "job", "report"
 CATALOGUE = "volstore"
 PROGRESS_SECONDS = 2
+UNRESTORED_LIST = "volstore-not-restored.txt"
 
 RESTIC_ATTRIBUTE, NO_RESTIC = "volstore.restic", "none"
 """A node agent that knows these jobs has this attribute. Its value is restic's version, or NO_RESTIC if the host has no
@@ -116,6 +117,10 @@ class Catalogue(Struct, frozen=True, kw_only=True):
     more: bool = False
     other_namespaces: tuple[_Name, ...] = ()
     """The other namespaces that have repositories in the target."""
+    is_local: bool = False
+    """Whether the target is a folder on the node's own disk."""
+    in_storage: str = ""
+    """The folder of volumes inside which the target lies, if there is one."""
 
 
 class InRepository(Struct, frozen=True, kw_only=True):
@@ -126,6 +131,8 @@ class InRepository(Struct, frozen=True, kw_only=True):
     folder: str
     known: tuple[str, ...] = ()
     """The IDs of the backups that the servers list in this repository."""
+    bandwidth: int = 0
+    """The most bytes per second of a backup, check or prune, in each direction. 0 means no limit."""
 
 
 class Save(InRepository, frozen=True, kw_only=True):
@@ -143,6 +150,8 @@ class Save(InRepository, frozen=True, kw_only=True):
     """Read every file, even if it seems unchanged."""
     pause_seconds: float = 0
     """For how long the volume's users may be frozen. 0 allows no pause."""
+    exclude: tuple[str, ...] = ()
+    """The patterns of the paths to leave out (backup_options.py)."""
 
 
 class Restore(InRepository, frozen=True, kw_only=True):
@@ -151,6 +160,8 @@ class Restore(InRepository, frozen=True, kw_only=True):
 
     id: str
     mount: str
+    may_be_partial: bool = False
+    """Whether the servers know `Report.unrestored`. Those of version 0.4.0 would take such a report for a success."""
 
 
 class Prune(InRepository, frozen=True, kw_only=True):
@@ -184,6 +195,8 @@ class Report(Struct, frozen=True, kw_only=True):
     its work then. A target that is away, full or locked is no damage, and fails the job."""
     refusal: str = ""
     """Why a prune has removed none of its backups. The job has seen them all after its last try."""
+    unrestored: str = ""
+    """Names the files that a restore couldn't bring back. All others are on the new disk, beside UNRESTORED_LIST."""
 
 
 def reported(result: Catalogue | Report) -> dict[str, str]:

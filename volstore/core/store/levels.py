@@ -124,6 +124,14 @@ REPLICAS = 11
 RESTORE_PAUSE = 11
 """After a recovery, as after a restore, nothing is destroyed unasked until failover is resumed (backups/pause.py)."""
 
+BACKUPS_BY_DATE = 12
+"""A scheduled backup begins by the date, so that a time in which the servers were off doesn't shift it."""
+BACKUP_WARNINGS = 12
+"""The registry records backups that have vanished, and a target's folder that lies in a risky place."""
+RESTORES_COME_FIRST = 12
+"""Other jobs give way to the restore of a backup, and a restore that lacks some files leaves the others to the user."""
+RESTORES_KEEP_SIZES = 12
+"""A backup that is restored into the storage that it came from gets its volume's size, however long its files are."""
 CHECKED_IDS_OF_RESTORES = 12
 """A volume that is made from a backup can't have the ID "." or "..", like any other volume."""
 MAIN_VOLUMES = 12

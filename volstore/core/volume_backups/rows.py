@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
 from itertools import islice, takewhile
 from operator import attrgetter
@@ -11,7 +11,7 @@ from typing import TypeVar
 from volstore.core.classes.rows import Schedule
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.rows import Note, Rows
-from volstore.core.store.tables import Ordered, Sizes, Stored, Table
+from volstore.core.store.tables import Ordered, Sizes, Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
 
 TARGET, REPOSITORY, PLAN = "backup_target", "backup_repository", "backup_plan"
@@ -139,6 +139,41 @@ class Plan(Frozen, frozen=True, kw_only=True):
         return f"{self.namespace}/{self.volume_id}"
 
 
+class DatedPlan(Plan, frozen=True, kw_only=True):
+    """A plan with the field that feature level 12 added."""
+
+    date: int = 0
+    """The backup begins at this date at the latest, in nanoseconds since 1970. `due` comes too late if the servers were
+    off meanwhile. 0 means that only `due` counts."""
+
+
+class Options(Frozen, frozen=True, kw_only=True):
+    """What feature level 12 added to a namespace's target. The row goes with the target."""
+
+    namespace: str
+    thinning: str = ""
+    """Which backups outlast the schedule's `keep`, in the words of protocol/backup_options.py."""
+    bandwidth: int = 0
+    """The most bytes per second between a node and the target. 0 means no limit."""
+    local_to: str = ""
+    """The node on whose own disk the last setup has found the target's folder."""
+    in_storage: str = ""
+    """The folder of volumes inside which the last setup has found the target's folder."""
+
+
+class Loss(Frozen, frozen=True, kw_only=True):
+    """The backups that have vanished from one repository before their time. The row outlasts that of the repository."""
+
+    namespace: str
+    folder: str
+    volume_id: str
+    names: tuple[str, ...]
+
+    @property
+    def id(self) -> str:
+        return f"{self.namespace}/{self.folder}"
+
+
 class Scratch(Frozen, frozen=True, kw_only=True):
     """The temporary volume into which a restore writes. The row stays until the volume has its real ID, or is deleted.
     `operation_id` is the restore, and `create_id` the operation that makes the disk."""
@@ -168,9 +203,17 @@ class DueRows(Rows[Due]):
 
     __slots__ = ("_due", "sizes")
 
-    def __init__(self, kind: str, name: str, row_type: type[Due], tombstones: Tombstones, note: Note) -> None:
+    def __init__(
+        self,
+        kind: str,
+        name: str,
+        row_type: type[Due],
+        tombstones: Tombstones,
+        note: Note,
+        decode: Callable[[bytes], Due] | None = None,
+    ) -> None:
         self.sizes = Sizes()
-        super().__init__(kind, name, row_type, attrgetter("id"), tombstones, note, sizes=self.sizes)
+        super().__init__(kind, name, row_type, attrgetter("id"), tombstones, note, decode, self.sizes)
         self._due: Ordered[tuple[int, str]] = Ordered()
 
     def next_due(self) -> int | None:
@@ -198,6 +241,29 @@ class DueRows(Rows[Due]):
     def _unindex(self, row: Due) -> None:
         if row.due:
             self._due.remove((row.due, row.id))
+
+
+class Plans(DueRows[Plan]):
+    """The table of plans, which is also indexed by their dates."""
+
+    __slots__ = ("_by_date",)
+
+    def __init__(self, tombstones: Tombstones, note: Note) -> None:
+        super().__init__(PLAN, "backup_plans", Plan, tombstones, note, grown(Plan, DatedPlan))
+        self._by_date: Ordered[tuple[int, str]] = Ordered()
+
+    def due_by_date(self, date: int, most: int) -> list[Plan]:
+        return [self.rows[id] for _, id in islice(takewhile(lambda entry: entry[0] <= date, self._by_date), most)]
+
+    def _index(self, row: Plan) -> None:
+        super()._index(row)
+        if isinstance(row, DatedPlan) and row.date:
+            self._by_date.add((row.date, row.id))
+
+    def _unindex(self, row: Plan) -> None:
+        super()._unindex(row)
+        if isinstance(row, DatedPlan) and row.date:
+            self._by_date.remove((row.date, row.id))
 
 
 class Repositories(DueRows[Repository]):
@@ -241,12 +307,17 @@ class VolumeBackups:
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
         self.targets = Rows(TARGET, "backup_targets", Target, attrgetter("namespace"), tombstones, note)
         self.repositories = Repositories(tombstones, note)
-        self.plans = DueRows(PLAN, "backup_plans", Plan, tombstones, note)
+        self.plans = Plans(tombstones, note)
         self.scratch: Table[tuple[str, str], Scratch] = Table("backup_scratch", Scratch, attrgetter("key"))
+        self.options: Table[str, Options] = Table("backup_options", Options, attrgetter("namespace"))
+        self.losses: Table[str, Loss] = Table("backup_losses", Loss, attrgetter("id"))
+
+    def options_of(self, namespace: str) -> Options:
+        return self.options.get(namespace) or Options(namespace=namespace)
 
     def plan_of(self, namespace: str, volume_id: str) -> Plan | None:
         return self.plans.get(f"{namespace}/{volume_id}")
 
     def stored(self) -> Iterator[Stored]:
-        for table in (self.targets, self.repositories, self.plans, self.scratch):
+        for table in (self.targets, self.repositories, self.plans, self.scratch, self.options, self.losses):
             yield Stored(table, table.load, bool(table))
