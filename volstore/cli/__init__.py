@@ -34,6 +34,7 @@ configuration, 130 interrupted.
 _COMMANDS = {
     "Volumes": {
         "volume": "volstore.cli.volumes.commands:volume",
+        "service": "volstore.cli.services:service",
         "class": "volstore.cli.classes:classes",
         "apply": "volstore.cli.volumes.apply:apply",
         "import": "volstore.cli.nomad.commands:imports",

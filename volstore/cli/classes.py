@@ -86,7 +86,7 @@ _SAMPLE_JSON = """\
 
 @click.group("class", cls=Group)
 def classes() -> None:
-    """Manage classes: with one, a name and a size are enough to create a volume."""
+    """Manage classes, which hold the settings of new volumes."""
 
 
 _NAME = click.argument("name", metavar="NAME")

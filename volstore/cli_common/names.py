@@ -25,9 +25,9 @@ FIRST_SCREENS = {
             "volstore status",
         ),
         {
-            "Daily work": ("status", "volume", "volume backup", "run", "mount", "unmount", "ui"),
+            "Daily work": ("status", "volume", "volume backup", "service", "run", "mount", "unmount", "ui"),
             "When something is wrong": ("operator health", "node doctor", "node fence", "notify"),
-            "The cluster": ("setup", "node", "server", "class", "context", "acl", "operator"),
+            "The cluster": ("setup", "node", "server", "class", "context", "acl", "operator", "drill"),
         },
     ),
     "volume": FirstScreen(
@@ -100,6 +100,15 @@ INSTEAD = {
     "deployment": _SCHEDULED,
     "eval": _SCHEDULED,
     "job": _SCHEDULED,
+    "logs": (
+        "a service logs on its host, see `journalctl -u volstore-run-VOLUME`; `volstore monitor` shows a server's log"
+    ),
+    "ls": "`volstore volume ls` lists the volumes, and `volstore service list` the services",
+    "ps": "`volstore service list` lists the services, and `volstore mounts` what this host has mounted",
+    "restart": "use `volstore service stop VOLUME`, and then `volstore service start VOLUME`",
+    "rm": "`volstore volume rm VOLUME` deletes a volume, and `volstore service uninstall VOLUME` a service's unit",
+    "start": "`volstore service start VOLUME` starts a stopped service",
+    "stop": "`volstore service stop VOLUME` stops a service on all hosts",
     "node config": "the servers of a node agent are in its configuration: volstore node run -h",
     "node meta": (
         "a node's metadata is `meta` in the configuration of its node agent; volstore node status --verbose shows it"

@@ -18,7 +18,7 @@ def create_private(path: Path, content: bytes) -> None:
     Raises FileExistsError if `path` exists, even as a dangling link, and OSError for other failures.
     """
     _write(path, content)
-    _sync_folder(path.parent)
+    sync_folder(path.parent)
 
 
 def replace_private(path: Path, content: bytes, *, like: os.stat_result | None = None) -> None:
@@ -35,7 +35,7 @@ def replace_private(path: Path, content: bytes, *, like: os.stat_result | None =
     except OSError:
         unfinished.unlink()
         raise
-    _sync_folder(path.parent)
+    sync_folder(path.parent)
 
 
 def _write(path: Path, content: bytes, like: os.stat_result | None = None) -> None:
@@ -53,7 +53,7 @@ def _write(path: Path, content: bytes, like: os.stat_result | None = None) -> No
         raise
 
 
-def _sync_folder(folder: Path) -> None:
+def sync_folder(folder: Path) -> None:
     """Make the names in `folder` survive a power cut."""
     try:
         descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

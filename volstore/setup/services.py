@@ -39,7 +39,10 @@ _QUIET_SECONDS = 5.0
 _SUSPICION = re.compile(r"; is [^;?]*\?")
 """The client's errors end with questions such as "is the server running there?", which are too early during a wait."""
 _ENGINE_SOCKET = Path("/run/docker/plugins/volstore.sock")
-_UNITS, _PACKAGED = Path("/etc/systemd/system"), Path("/lib/systemd/system/volstore.service")
+UNITS, _PACKAGED = Path("/etc/systemd/system"), Path("/lib/systemd/system/volstore.service")
+RUN_PREFIX = "volstore-run-"
+"""The names of the units from `volstore service install` begin with this."""
+NEEDRESTART = Path("/etc/needrestart/conf.d")
 _RELEASING = ("volstore-containers.service", "volstore-holds.service")
 """These units release the host's volumes when they stop."""
 MARK = "# `volstore setup` replaces this file as long as it has this line.\n"
@@ -159,8 +162,7 @@ class Systemd:
 
     def check(self, service: Service) -> None:
         self.check_rights()
-        if not _PACKAGED.exists() and not (_home() / "bin/volstore").exists():
-            raise Failed(f"Error: units need {_home()}/bin/volstore: install volstore into a virtual environment")
+        program_for_units()
         if f"{service.name}.service" in _SANDBOXED:
             _check_readable()
 
@@ -175,14 +177,14 @@ class Systemd:
     def install(self) -> None:
         if not _has_user():
             place = ("--home-dir", "/var/lib/volstore", "--no-create-home", "--shell", "/usr/sbin/nologin")
-            _run("useradd", "--system", "--user-group", *place, USER)
+            output_of("useradd", "--system", "--user-group", *place, USER)
             echo(f"Created the user {USER}")
         for file in _outdated():
             file.path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
             replace_private(file.path, file.text.encode())
             file.path.chmod(file.mode)
             echo(f"Wrote {file.path}")
-        _run("systemctl", "daemon-reload")
+        output_of("systemctl", "daemon-reload")
 
     def hand_over(self, paths: Sequence[Path]) -> None:
         user = pwd.getpwnam(USER)
@@ -190,20 +192,23 @@ class Systemd:
             os.lchown(path, user.pw_uid, user.pw_gid)
 
     def start(self, service: Service, *, again: bool = False) -> None:
-        _run("systemctl", "enable", service.name)
+        output_of("systemctl", "enable", service.name)
         if self.has_ended(service):
-            _run("systemctl", "reset-failed", service.name)
+            output_of("systemctl", "reset-failed", service.name)
         if again:
-            _run("systemctl", "stop", service.name)
-        _run("systemctl", "start", "--no-block", service.name)
+            output_of("systemctl", "stop", service.name)
+        output_of("systemctl", "start", "--no-block", service.name)
         echo(f"Enabled and started {service.name}.service")
 
     def reload(self, name: str) -> None:
-        _run("systemctl", "reload", name)
+        output_of("systemctl", "reload", name)
 
     def has_ended(self, service: Service) -> bool:
         """A unit that has failed also counts as ended while it waits for its automatic restart."""
-        return _run("systemctl", "show", "--value", "--property=SubState", service.name) in ("failed", "auto-restart")
+        return output_of("systemctl", "show", "--value", "--property=SubState", service.name) in (
+            "failed",
+            "auto-restart",
+        )
 
     def log(self, service: Service) -> str:
         return f"`journalctl -u {service.name}`"
@@ -213,22 +218,23 @@ class Systemd:
         trial = subprocess.run(["test", "-w", str(directory)], user=user.pw_uid, group=user.pw_gid, extra_groups=[])
         if trial.returncode:
             raise Failed(f"Error: the user {USER} must be able to write in {directory}: allow that, and repeat this")
-        drop_in = _UNITS / "volstore.service.d/backups.conf"
+        drop_in = UNITS / "volstore.service.d/backups.conf"
         # The dash before the path lets the server start even while the folder is missing.
         text = f'[Service]\nReadWritePaths="-{str(directory).replace("%", "%%")}"\n{MARK}'
         drop_in.parent.mkdir(mode=0o755, exist_ok=True)
         replace_private(drop_in, text.encode())
         drop_in.chmod(0o644)
         echo(f"Wrote {drop_in}")
-        _run("systemctl", "daemon-reload")
+        output_of("systemctl", "daemon-reload")
 
     def installed(self) -> list[str]:
-        """The node agent's units come first, because the agent calls the plugins and the server while it stops. Mount
-        units come last."""
-        running = _run("systemctl", "list-units", "--plain", "--no-legend", "volstore*").splitlines()
-        names = {line.split()[0] for line in running} | {link.name for link in _UNITS.glob("*.wants/volstore*")}
-        names |= {file.name for file in _UNITS.glob("*.*mount") if is_marked(file)}
-        first = [*_RELEASING, "volstore-engines.socket", "volstore-node.service"]
+        """Standbys come first. The node agent's units follow, because the agent calls the plugins and the server while
+        it stops. Mount units come last."""
+        running = output_of("systemctl", "list-units", "--plain", "--no-legend", "volstore*").splitlines()
+        names = {line.split()[0] for line in running} | {link.name for link in UNITS.glob("*.wants/volstore*")}
+        names |= {file.name for file in UNITS.glob("*.*mount") if is_marked(file)}
+        runs = sorted(name for name in names if name.startswith(RUN_PREFIX))
+        first = [*runs, *_RELEASING, "volstore-engines.socket", "volstore-node.service"]
         return [name for name in first if name in names] + sorted(
             names - set(first), key=lambda name: (name.endswith("mount"), name)
         )
@@ -237,13 +243,13 @@ class Systemd:
         if name in _RELEASING:
             _stop_holds(name)
         else:
-            _run("systemctl", "stop", name)
-        if any(_UNITS.glob(f"*.wants/{glob.escape(name)}")):
-            _run("systemctl", "disable", name)
+            output_of("systemctl", "stop", name)
+        if any(UNITS.glob(f"*.wants/{glob.escape(name)}")):
+            output_of("systemctl", "disable", name)
 
     def files(self) -> list[Path]:
-        candidates = {*_UNITS.glob("*"), *_UNITS.glob("*.d/*"), *(file.path for file in shipped.files(str(_UNITS)))}
-        return sorted(filter(is_marked, candidates))
+        candidates = {*UNITS.glob("*"), *UNITS.glob("*.d/*"), *(file.path for file in shipped.files(str(UNITS)))}
+        return sorted(filter(is_marked, {*candidates, *NEEDRESTART.glob("volstore*")}))
 
     def sockets(self) -> list[Path]:
         return [_ENGINE_SOCKET]
@@ -254,11 +260,11 @@ class Systemd:
 
     def uninstall(self, kept: Sequence[Path]) -> None:
         podman = Path("/etc/containers/containers.conf.d")
-        for directory in (*_UNITS.glob("volstore*.d"), podman, podman.parent):
+        for directory in (*UNITS.glob("volstore*.d"), podman, podman.parent, NEEDRESTART, NEEDRESTART.parent):
             with suppress(OSError):  # This fails for a directory that isn't empty, which then stays.
                 directory.rmdir()
-        _run("systemctl", "daemon-reload")
-        _run("systemctl", "reset-failed", "volstore*")
+        output_of("systemctl", "daemon-reload")
+        output_of("systemctl", "reset-failed", "volstore*")
         if not _has_user():
             return
         if _PACKAGED.exists():  # The Debian package has made the user and this directory, so both stay.
@@ -267,7 +273,7 @@ class Systemd:
         elif any(path.lstat().st_uid == pwd.getpwnam(USER).pw_uid for file in kept for path in (file, file.parent)):
             echo(f"Kept the user {USER}, who owns some of the files that stay")
         else:
-            _run("userdel", USER)
+            output_of("userdel", USER)
             echo(f"Deleted the user {USER}")
 
 
@@ -278,13 +284,13 @@ def _stop_holds(name: str) -> None:
     drop_in.parent.mkdir(exist_ok=True)
     drop_in.write_text("[Unit]\nRefuseManualStop=no\n[Service]\nExecStop=\nExecStop=/bin/true\n")
     try:
-        _run("systemctl", "daemon-reload")
-        _run("systemctl", "stop", name)
+        output_of("systemctl", "daemon-reload")
+        output_of("systemctl", "stop", name)
     finally:
         drop_in.unlink()
         with suppress(OSError):  # The directory stays if it has other drop-ins.
             drop_in.parent.rmdir()
-        _run("systemctl", "daemon-reload")
+        output_of("systemctl", "daemon-reload")
 
 
 def _has_user() -> bool:
@@ -299,12 +305,21 @@ def _home() -> Path:
     return Path(sysconfig.get_path("scripts")).parent
 
 
+def program_for_units() -> Path:
+    """Return the path by which units start volstore. Raises Failed."""
+    if _PACKAGED.exists():
+        return Path(shipped.HOME, "bin/volstore")
+    if not (program := _home() / "bin/volstore").exists():
+        raise Failed(f"Error: units need {program}: install volstore into a virtual environment")
+    return program
+
+
 def _outdated() -> list[shipped.File]:
     """List the units and helpers that setup must write, because they are missing or stem from another version. If the
     Debian package is installed, it provides them all."""
     if _PACKAGED.exists():
         return []
-    wanted = [*shipped.files(str(_UNITS), str(_home())), *_ways_into_sandboxes()]
+    wanted = [*shipped.files(str(UNITS), str(_home())), *_ways_into_sandboxes()]
     marked = [shipped.File(file.path, file.text + MARK, file.mode) for file in wanted]
     return [file for file in marked if not file.path.exists() or _is_older(file)]
 
@@ -339,10 +354,10 @@ def _ways_into_sandboxes() -> list[shipped.File]:
     binds = "".join(f'BindReadOnlyPaths="{str(place).replace("%", "%%")}"\n' for place in hidden)
     # ProtectHome=tmpfs would hide the same folders, but in systemd 257 only root may then enter /root.
     text = f"[Service]\nProtectHome=no\nTemporaryFileSystem=/home:ro /root:ro /run/user:ro\n{binds}"
-    return [shipped.File(_UNITS / f"{unit}.d/program.conf", text, 0o644) for unit in _SANDBOXED if hidden]
+    return [shipped.File(UNITS / f"{unit}.d/program.conf", text, 0o644) for unit in _SANDBOXED if hidden]
 
 
-def _run(*command: str) -> str:
+def output_of(*command: str) -> str:
     program = shutil.which(command[0], path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin") or command[0]
     done = subprocess.run([program, *command[1:]], stdin=subprocess.DEVNULL, capture_output=True, text=True)
     if done.returncode:

@@ -481,7 +481,7 @@ def _object(file: str) -> dict[str, Any]:
 # The part below has the group `volstore acl` itself, and `volstore acl bootstrap`.
 
 
-@click.group(cls=Group)
+@click.group(cls=Group, short_help="Manage tokens, and the policies that give them rights.")
 def acl() -> None:
     """Manage access control: policies grant rights, and tokens have policies.
 

@@ -14,7 +14,7 @@ import subprocess
 from collections.abc import Callable
 from itertools import permutations
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -23,6 +23,9 @@ from volstore.cli_common.arguments import Duration, SingleDash
 from volstore.cli_common.output import Failed, complain
 from volstore.linux import mountinfo
 from volstore.protocol.service_events import MOST_VOLUMES
+
+if TYPE_CHECKING:
+    from volstore.run.service import Service
 
 _CLEAN_SIGNALS = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE)
 """If the command dies of one of these signals, `volstore run` dies of the same signal. systemd counts such a death as
@@ -156,21 +159,7 @@ def _duration(flag: str, default: str, help: str) -> Callable[[Callable[..., int
 @_duration("--storage-timeout", "20s", "Leave this host when the volume doesn't answer for so long; 0s: no check.")
 @namespace_option
 @socket_option
-def run(
-    volume: str,
-    path: str,
-    command: tuple[str, ...],
-    volume_class: str,
-    size: str,
-    user: str,
-    stop_signal: signal.Signals,
-    stop_timeout: float,
-    others: tuple[str, ...],
-    addresses: tuple[str, ...],
-    namespace: str,
-    socket_path: Path,
-    **options: Any,
-) -> int:
+def run(socket_path: Path, **given: Any) -> int:
     """Wait for VOLUME in a queue of hosts, mount it at PATH, and run COMMAND. Start the same on several hosts.
 
     Containers that use PATH belong to the service, which lasts while they run, as after docker compose up -d. When the
@@ -183,10 +172,34 @@ def run(
     """
     import asyncio
 
+    from volstore.run.runner import Runner
+
+    service = checked_service(**given)
+    status = asyncio.run(Runner(socket_path, service).run())
+    if -status in _CLEAN_SIGNALS:
+        signal.signal(-status, signal.SIG_DFL)
+        signal.raise_signal(-status)
+    return status if status >= 0 else 128 - status
+
+
+def checked_service(
+    volume: str,
+    path: str,
+    command: tuple[str, ...],
+    volume_class: str,
+    size: str,
+    user: str,
+    stop_signal: signal.Signals,
+    stop_timeout: float,
+    others: tuple[str, ...],
+    addresses: tuple[str, ...],
+    namespace: str,
+    **options: Any,
+) -> Service:
+    """Return the service that the arguments of `run` describe. Raises click's errors if it can't run on this host."""
     from volstore.linux.addresses import parse
     from volstore.linux.workload import account
     from volstore.run.checks import Health
-    from volstore.run.runner import Runner
     from volstore.run.service import Service
     from volstore.run.turn import NOT_FOUND
 
@@ -227,13 +240,9 @@ def run(
     on_volume = any(map(Path(command[0]).absolute().is_relative_to, places))
     if not on_volume and shutil.which(command[0]) is None:
         complain(f"Error: there is no program {command[0]}")
-        return NOT_FOUND
+        raise click.exceptions.Exit(NOT_FOUND)
     if not on_volume and not user:  # Another user may have a plugin of their own.
         _check_compose(command)
     for place in places:
         _check_mount_point(place)
-    status = asyncio.run(Runner(socket_path, service).run())
-    if -status in _CLEAN_SIGNALS:
-        signal.signal(-status, signal.SIG_DFL)
-        signal.raise_signal(-status)
-    return status if status >= 0 else 128 - status
+    return service

@@ -1,0 +1,152 @@
+"""`volstore service install` and `uninstall`, which give a `volstore run` command line a systemd unit on this host."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from volstore.cli.attachments.mount import namespace_option
+from volstore.cli.attachments.run import checked_service, run
+from volstore.cli_common.arguments import SingleDash
+from volstore.cli_common.node_socket import answer
+from volstore.cli_common.output import Failed, complain, echo
+from volstore.common.text import command_line
+
+if TYPE_CHECKING:
+    from volstore.run.service import Service
+    from volstore.setup.run_unit import RunUnit
+
+_TYPED = f"{__name__}.typed"
+_PATH_OF_UNITS = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_QUEUE_SECONDS = 30.0
+
+
+class _KeepsArguments(SingleDash):
+    """A command that notes its arguments as they were typed."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        ctx.meta[_TYPED] = tuple(args)
+        return super().parse_args(ctx, args)
+
+
+@click.command(
+    cls=_KeepsArguments,
+    params=list(run.params),
+    short_help="Run a service on this host, or wait as its standby, also after a boot.",
+    examples=[
+        "volstore service install --address 10.0.0.50/24 db1 /srv/db -- /usr/bin/mydb /srv/db",
+        "volstore service install --volume db:/srv/db app /srv/app -- docker compose up",
+    ],
+)
+@click.pass_context
+def install(ctx: click.Context, socket_path: Path, **given: Any) -> None:
+    """Write and start the systemd unit volstore-run-VOLUME, which runs `volstore run` with these arguments. Type the
+    same command on each host that shall be able to run the service.
+
+    COMMAND runs in the present directory, but without the variables of your shell. Repeat this command to update the
+    unit. A service that runs on this host isn't restarted, because a restart would move it.
+    """
+    from volstore.setup.services import program_for_units
+
+    with _unit_of(given["namespace"], given["volume"]) as unit:
+        service, directory = checked_service(**given), Path.cwd()
+        _check_surroundings(service, directory)
+        from_variables = [
+            f"{option.opts[0]}={ctx.params[option.name]}"
+            for option in ctx.command.params
+            if option.name and ctx.get_parameter_source(option.name) == click.core.ParameterSource.ENVIRONMENT
+        ]
+        command = [str(program_for_units()), "run", *from_variables, *ctx.meta[_TYPED]]
+        text = unit.text(service, command, directory)
+        if _runs_here(socket_path, service) and not unit.file.exists():
+            raise Failed(
+                f"Error: another unit or a shell runs the service {service.volume} on this host. Stop and disable that "
+                "unit first, which moves the service to a standby"
+            )
+        unit.enable(text)
+        if not unit.runs(command, directory):
+            if unit.is_running() and _runs_here(socket_path, service):
+                _warn_of_former_command(service)
+            else:
+                unit.restart()
+        echo(f"{unit.name}: {_first_news(unit, service)}")
+        echo(f"Its log: {unit.log}")
+
+
+@click.command(cls=SingleDash, examples=["volstore service uninstall db1"])
+@click.argument("volume")
+@namespace_option
+def uninstall(volume: str, namespace: str) -> None:
+    """Stop and remove a service's unit on this host.
+
+    VOLUME is the service's main volume. If the service runs on this host, a standby takes over. The volumes stay.
+    """
+    with _unit_of(namespace, volume) as unit:
+        if not unit.file.exists():
+            raise Failed(f"Error: the service {volume} isn't installed on this host: there is no {unit.file}")
+        unit.remove()
+
+
+@contextmanager
+def _unit_of(namespace: str, volume: str) -> Iterator[RunUnit]:
+    from volstore.setup.run_unit import RunUnit
+
+    if os.geteuid() != 0:
+        raise Failed("Error: this changes the units of systemd: run it as root")
+    if not Path("/run/systemd/system").is_dir():
+        raise Failed("Error: systemd doesn't run on this host: let your init system start `volstore run`")
+    try:
+        unit = RunUnit(namespace, volume)
+        unit.check_own()
+        yield unit
+    except OSError as error:
+        raise Failed(f"Error: {error.filename or 'the present directory'}: {error.strerror}") from None
+
+
+def _check_surroundings(service: Service, directory: Path) -> None:
+    """Refuse a command line that works in this shell, but wouldn't work in a unit."""
+    program = service.command[0]
+    if "/" not in program and shutil.which(program, path=_PATH_OF_UNITS) is None:
+        raise Failed(f"Error: a unit doesn't have your PATH: write {shutil.which(program)} in place of {program}")
+    if any(map(directory.is_relative_to, filter(None, service.paths.values()))):
+        raise Failed(f"Error: the unit would start in {directory}, which a standby lacks: change to another directory")
+    if {Path("/tmp"), Path("/run")} & set(directory.parents):
+        raise Failed(f"Error: the unit would start in {directory}, which a boot removes: change to another directory")
+
+
+def _runs_here(socket_path: Path, service: Service) -> bool:
+    return any(
+        hold["Kind"] == "run"
+        for claim in answer(socket_path, {"Do": "mounts"})
+        if (claim["Namespace"], claim["Volume"]) == (service.namespace, service.volume)
+        for hold in claim.get("Holds", ())
+    )
+
+
+def _warn_of_former_command(service: Service) -> None:
+    where = {} if service.namespace == "default" else {"namespace": service.namespace}
+    stop, start = (command_line(f"service {verb}", service.volume, **where) for verb in ("stop", "start"))
+    complain(
+        "Warning: the service goes on with its former command line on this host, because a restart would move it. "
+        f"Run `{stop}`, repeat this command, and run `{start}`"
+    )
+
+
+def _first_news(unit: RunUnit, service: Service) -> str:
+    """Wait until the run has heard from its node agent, and return the run's status. Raises Failed if the run ends."""
+    end = time.monotonic() + _QUEUE_SECONDS
+    while True:
+        time.sleep(1)
+        shown = unit.shown("SubState", "StatusText")
+        if shown["SubState"] != "running":
+            raise unit.failure()
+        is_early = shown["StatusText"] == f"standby: {service.volume}" or shown["StatusText"].startswith("mounting")
+        if not is_early or time.monotonic() > end:
+            return shown["StatusText"]

@@ -1,0 +1,140 @@
+"""The systemd unit that keeps a `volstore run` command line running on this host."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+
+from volstore.cli_common.output import Failed, complain, echo
+from volstore.common.private_files import replace_private, sync_folder
+from volstore.run.service import Service
+from volstore.setup.services import MARK, NEEDRESTART, RUN_PREFIX, UNITS, is_marked, output_of
+
+_LONGEST_NAME = 230
+"""A file's name may have 255 bytes, and the files that are named after a unit need room for their suffixes."""
+_TEXT = """\
+# To change this unit, repeat `volstore service install`. Put settings of your own into a drop-in: systemctl edit.
+
+[Unit]
+Description=volstore's service {name}
+Wants={wanted}
+# At a shutdown the service stops before these units, so that it can release its volumes.
+After=volstore-node.service volstore-holds.service volstore-containers.service volstore.service docker.service
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+WorkingDirectory={directory}/
+ExecStart={command}
+{reload}Restart=always
+RestartSec=2
+# systemd signals only volstore run, which needs time for the command, the containers, the hook and the volumes.
+KillMode=mixed
+TimeoutStopSec={stop_seconds:.0f}
+Delegate=yes
+
+[Install]
+WantedBy=multi-user.target
+"""
+_NO_RESTART = f"""\
+# A restart after the update of a library would move the service to another host, so needrestart only suggests it.
+$nrconf{{override_rc}}{{qr(^{RUN_PREFIX})}} = 0;
+{MARK}"""
+
+
+def _escaped(characters: str, text: str) -> str:
+    return re.sub(characters, lambda found: "".join(f"\\x{byte:02x}" for byte in found[0].encode()), text)
+
+
+def _quoted(word: str) -> str:
+    """Write an argument of ExecStart so that systemd passes it on unchanged."""
+    if re.fullmatch(r"[\w./:=,@+-]+", word, re.ASCII):
+        return word
+    inner = re.sub(r'["\\]', r"\\\g<0>", word).replace("%", "%%").replace("$", "$$")
+    return '"' + _escaped("[^ -~]", inner) + '"'
+
+
+class RunUnit:
+    """The unit of the service with this main volume. The methods raise Failed and OSError."""
+
+    def __init__(self, namespace: str, volume: str) -> None:
+        parts = [volume] if namespace == "default" else [namespace, volume]
+        self._service_name = ":".join(_escaped("[^A-Za-z0-9_.-]", part) for part in parts)
+        self.name = f"{RUN_PREFIX}{self._service_name}.service"
+        if len(self.name) > _LONGEST_NAME:
+            raise Failed(f"Error: the name {volume} is too long to be part of the name of a systemd unit")
+        self.file, self._exemption = UNITS / self.name, NEEDRESTART / f"{self.name}.conf"
+        self.log = shlex.join(["journalctl", "-u", self.name.removesuffix(".service")])
+
+    def text(self, service: Service, command: Sequence[str], directory: Path) -> str:
+        if not str(directory).isprintable():
+            raise Failed(f"Error: a unit can't have the working directory {str(directory)!r}: change to another")
+        hook_seconds = max(60, service.stop_seconds) if service.on_stop else 0
+        filled = _TEXT.format(
+            name=self._service_name,
+            wanted="volstore-node.service" + (" docker.service" if service.has_containers else ""),
+            # This setting takes no quotes. The slash after it protects a space or a backslash at the name's end.
+            directory=str(directory).rstrip("/").replace("%", "%%"),
+            command=" ".join(map(_quoted, command)),
+            reload="" if service.has_containers else "ExecReload=kill -HUP $MAINPID\n",
+            stop_seconds=2 * service.stop_seconds + hook_seconds + 60,
+        )
+        return filled + MARK
+
+    def check_own(self) -> None:
+        if os.path.lexists(self.file) and not is_marked(self.file):
+            raise Failed(f"Error: {self.file} is not from `volstore service install`, and is left as it is")
+
+    def enable(self, text: str) -> None:
+        for file, content in ((self._exemption, _NO_RESTART.encode()), (self.file, text.encode())):
+            if not file.exists() or (is_marked(file) and file.read_bytes() != content):
+                file.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
+                replace_private(file, content)
+                file.chmod(0o644)
+                echo(f"Wrote {file}")
+        output_of("systemctl", "enable", self.name)
+        sync_folder(UNITS / "multi-user.target.wants")
+
+    def shown(self, *properties: str) -> dict[str, str]:
+        lines = output_of("systemctl", "show", f"--property={','.join(properties)}", self.name).split("\n")
+        return {name: value for name, _, value in (line.partition("=") for line in lines)}
+
+    def is_running(self) -> bool:
+        return self.shown("MainPID")["MainPID"] != "0"
+
+    def runs(self, command: Sequence[str], directory: Path) -> bool:
+        """Tell whether the unit's present process was started with these arguments, and in this directory."""
+        process = Path("/proc", self.shown("MainPID")["MainPID"])
+        try:
+            line = (process / "cmdline").read_bytes()
+            return line.endswith(os.fsencode("\0".join([*command, ""]))) and (process / "cwd").samefile(directory)
+        except (FileNotFoundError, ProcessLookupError):  # The unit has no process.
+            return False
+
+    def restart(self) -> None:
+        try:
+            output_of("systemctl", "restart", self.name)
+        except Failed:
+            raise self.failure() from None
+
+    def failure(self) -> Failed:
+        """Show the end of the unit's log, and return the error that goes with it."""
+        for line in output_of("journalctl", "--quiet", "--output=cat", "--lines=8", "--unit", self.name).split("\n"):
+            complain(line)
+        return Failed(
+            f"Error: {self.name} has ended; see the lines above, or `{self.log}`. The unit stays installed, and "
+            "systemd starts it again and again"
+        )
+
+    def remove(self) -> None:
+        output_of("systemctl", "disable", "--now", self.name)
+        if self.shown("ActiveState")["ActiveState"] == "failed":
+            output_of("systemctl", "reset-failed", self.name)
+        for file in filter(is_marked, (self._exemption, self.file)):
+            file.unlink()
+            sync_folder(file.parent)
+            echo(f"Deleted {file}")
+        output_of("systemctl", "daemon-reload")
