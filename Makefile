@@ -125,7 +125,7 @@ nightly: $(READY)
 	$(BIN)/volstore drill gauntlet --minutes 20
 	$(BIN)/python -m tests.simulation --seeds 5000 --jobs $(or $(JOBS),1)
 	$(BIN)/python -m tests.simulation --minutes 5 --jobs $(or $(JOBS),1)
-	$(BIN)/python -m tests.simulation.replicas --faults 3
+	$(BIN)/python -m tests.simulation.replicas --faults 3 --moves
 	$(BIN)/python -m tests.simulation.replicas --faults 2 --slow-rounds
 	$(BIN)/python -m pytest --hypothesis-profile nightly -m hypothesis
 	$(BIN)/python -m tests.bench.soak

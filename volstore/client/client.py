@@ -340,8 +340,9 @@ class Client:
     async def replace_copy(
         self, volume_id: str, node: str, new_node: str = "", *, external_id: str = "", namespace: str = ""
     ) -> None:
-        """Give up the lost copy on `node`, and begin a new one on `new_node`, or where the servers choose. Both are
-        names or IDs. This returns before the new copy has caught up."""
+        """Give up the copy on `node`, and begin a new one on `new_node`, or where the servers choose. Both are
+        names or IDs. This returns before the new copy has caught up. A copy that works is first `leaving` for some
+        seconds, and stays if the volume fails over to it meanwhile."""
         path, body = f"/v1/volume/csi/{segment(volume_id)}/replace-copy", {"Node": node, "NewNode": new_node}
         await self.request("PUT", path, {**_within(namespace), "external_id": external_id}, body)
 

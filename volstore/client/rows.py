@@ -299,6 +299,8 @@ class Copy(Struct, frozen=True, rename=_in_the_api):
     fault: str = ""
     reason: str = ""
     loss: str = ""
+    id: str = ""
+    leaving: bool = False
 
 
 class Copies(Row, frozen=True, kw_only=True):

@@ -73,6 +73,7 @@ from volstore.node.replicas.copies import Copies, surroundings
 from volstore.node.settings import NodeSettings
 from volstore.protocol import replica_notes
 from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
+from volstore.protocol.replicas import STAYS_APART
 from volstore.protocol.tickets import ticket_directory
 
 _PR_SET_DUMPABLE = 4
@@ -280,6 +281,7 @@ def _about(
             **restic.attributes(),
             ATTRIBUTE: str(settings.fence_dir),
             GROUPS_ATTRIBUTE: "true",
+            STAYS_APART: "true",
         },
         "HostVolumes": host_volumes.report(),
     }

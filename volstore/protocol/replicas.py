@@ -14,6 +14,8 @@ PORTS = range(7800, 8800)
 """Each replicated disk has one of these TCP ports, on both of its hosts. The number of its DRBD device is the same."""
 CONTENT = "content"
 """This key of a replicated volume's context names its file system, or is "block"."""
+STAYS_APART = "volstore.stays_apart"
+"""A node has this attribute if its node agent obeys `Orders.apart`. The node agent of 0.4.0 doesn't."""
 
 # The states of a copy in the log.
 
@@ -94,6 +96,8 @@ class Orders(Struct, frozen=True):
     `pair` nor act on it."""
     recalled: bool = False
     """Whether the servers have had this host's stored pair since `doubted_since`."""
+    apart: bool = False
+    """The other copy must get no more writes, so the host stays disconnected while its own disk is up to date."""
 
 
 class Replica(Message, frozen=True, kw_only=True):

@@ -282,6 +282,8 @@ export interface CopyView {
   Cure: string
   Fault: string
   Holds: boolean
+  ID: string
+  Leaving: boolean
   Loss: string
   NodeID: string
   NodeName: string

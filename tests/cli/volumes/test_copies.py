@@ -11,12 +11,12 @@ from tests.core.replicas import troubles
 from tests.core.replicas.cluster import KEY, ask, create, hosts, replicated, sees, shown, work
 from volstore.cli.nodes import drain, removal
 from volstore.cli.operator import health
-from volstore.cli.volumes import overview
+from volstore.cli.volumes import copies, overview
 from volstore.client import HttpError, SyncClient
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.lifecycle.commands import DeleteVolume
 from volstore.core.nodes.commands import SetNodeStatus
-from volstore.protocol.replicas import DETACHED, IN_STEP, LET_GO, PARTED, TAKE_OVER
+from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, TAKE_OVER
 
 
 @pytest.fixture
@@ -75,6 +75,23 @@ async def test_a_lost_copy_is_replaced_and_the_good_one_is_not(serve, cli):
         assert (refused.code, why in refused.stderr, shown(machine)) == (1, True, "a:current* b:behind")
     assert "gets a new copy on c" in (await cli("volume", "copy", "replace", "v", "b")).stdout
     assert shown(machine) == "a:current* c:behind"
+
+
+@pytest.mark.parametrize("new", "bc")
+async def test_a_working_copy_is_moved_by_one_command(serve, cli, monkeypatch, new):
+    machine, requests = serve(troubles.healthy()), [ALONE, PARTED]
+    clock = SimpleNamespace(monotonic=lambda: 0, sleep=lambda seconds: ask(machine, "a", requests.pop(0)))
+    monkeypatch.setattr(copies, "time", clock)
+    assert f"gets a new copy on {new}" in (await cli("volume", "copy", "replace", "v", "b", new)).stdout
+    assert shown(machine) == f"a:current* {new}:behind"
+
+
+async def test_a_move_that_lapses_is_an_error(serve, cli, monkeypatch):
+    machine = serve(troubles.healthy())
+    clock = SimpleNamespace(monotonic=lambda: 0, sleep=lambda seconds: machine.done(SetNodeStatus("a", "down")))
+    monkeypatch.setattr(copies, "time", clock)
+    result = await cli("volume", "copy", "replace", "v", "b", "b")
+    assert (result.code, "the copy on b stays" in result.stderr) == (1, True)
 
 
 async def test_the_advice_for_a_binned_volume_spares_a_new_volume_of_its_name(serve, cli):

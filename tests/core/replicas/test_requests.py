@@ -48,7 +48,7 @@ def test_only_the_current_owner_ends_a_disks_blankness():
 
 def test_every_request_has_a_rule():
     words = {value for name, value in vars(replicas).items() if name.isupper() and isinstance(value, str)}
-    others = "CURRENT UNPROVEN BEHIND CONTENT DISK_FAILED DISK_LOST SPLIT_BRAIN NEEDS_RESET STUCK UNLISTED"
+    others = "CURRENT UNPROVEN BEHIND CONTENT DISK_FAILED DISK_LOST SPLIT_BRAIN NEEDS_RESET STUCK UNLISTED STAYS_APART"
     assert words - RULES.keys() == {getattr(replicas, name) for name in others.split()}
 
 
@@ -139,8 +139,8 @@ def test_two_copies_that_have_both_started_anew_wait_for_each_other():
     assert shown(machine) == "a:current* b:unproven"
 
 
-def test_only_a_copy_that_is_behind_is_replaced():
-    machine, command = held(), ReplaceCopy(*DISK, "b", "c")
+def test_level_11_replaces_only_a_copy_that_is_behind():
+    machine, command = held(level=11), ReplaceCopy(*DISK, "b", "c")
     for name in (ALONE, PARTED):
         assert "may have writes" in refusal(machine, command)
         ask(machine, "a", name)

@@ -130,7 +130,7 @@ class ScriptedHost:
         self._did("agree to" if agrees else "refuse", handler)
 
     @contextlib.asynccontextmanager
-    async def answering(self, minor, agreeing=""):
+    async def answering(self, minor, agreeing="", sparing=""):
         self.agreeing = agreeing
         yield
         self.agreeing = ""

@@ -66,6 +66,15 @@ async def test_during_a_promotion_only_the_granted_handler_agrees(handlers, star
     assert [process.wait(60) for process in processes] == [4, 1]
 
 
+async def test_a_spared_handler_can_still_agree_after_the_command(handlers, start):
+    processes = start(FENCE_PEER, "volstore-7800"), start(BEFORE_RESYNC, "minor-7800")
+    async with handlers.answering(7800, sparing=FENCE_PEER):
+        while BEFORE_RESYNC in handlers.waiting()[7800]:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+    handlers.answer(FENCE_PEER, handlers.waiting()[7800][FENCE_PEER], agrees=True)
+    assert [process.wait(60) for process in processes] == [4, 1]
+
+
 def test_a_handler_without_its_folder_refuses(handlers):
     program = handlers.install()
     handlers.split_brain_mark(7800).parent.rmdir()

@@ -4,6 +4,7 @@ import argparse
 import sys
 import time
 
+from tests.simulation.replicas.moves import ModelWithMoves
 from tests.simulation.replicas.search import Counterexample, search
 from tests.simulation.replicas.world import Model
 
@@ -12,9 +13,10 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--faults", type=int, default=3, help="how many faults may happen")
     parser.add_argument("--slow-rounds", action="store_true", help="also interrupt the rounds that have no grant")
+    parser.add_argument("--moves", action="store_true", help="also replace copies, and change addresses")
     options = parser.parse_args()
     try:
-        result = search(Model(slow_rounds=options.slow_rounds), options.faults)
+        result = search((ModelWithMoves if options.moves else Model)(slow_rounds=options.slow_rounds), options.faults)
     except Counterexample as found:
         sys.exit(str(found))
     seconds = time.process_time()

@@ -192,7 +192,7 @@ class Computer:
             self.change(drbd.agree if agrees else drbd.refuse)
 
     @contextlib.asynccontextmanager
-    async def answering(self, minor, agreeing=""):
+    async def answering(self, minor, agreeing="", sparing=""):
         self.agreeing = agreeing
         yield
         self.agreeing = ""

@@ -18,7 +18,7 @@ from volstore.core.claims.rows import WRITE
 from volstore.core.codec import Stamped
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas import demand, doubt
-from volstore.core.replicas.commands import AskAboutCopy, RecallPair
+from volstore.core.replicas.commands import AskAboutCopy, RecallPair, ReplaceCopy
 from volstore.core.standbys.commands import JoinQueue
 from volstore.protocol.replicas import Pair
 
@@ -34,6 +34,7 @@ class Log(Struct, frozen=True, cache_hash=True):
     stored: tuple = ()
     """While the row is in doubt, the pairs that the two hosts have stored."""
     recalled_by: tuple = ()
+    leaving: tuple = ()
 
 
 class Pressure(NamedTuple):
@@ -55,6 +56,7 @@ class Servers:
         self._fresh = replicated()
         self._row = self._fresh.state.replicas.get(DISK)
         self.orders, self.ask, self.recall = cache(self._orders), cache(self._ask), cache(self._recall)
+        self.replace = cache(self._replace)
 
     def first_log(self):
         """Both copies are current, and a has the volume."""
@@ -67,6 +69,11 @@ class Servers:
             state = self._states[key] = self._arranged(*key)
         row = replace(self._row, pair=log.pair, recalled_at=state.unbroken_since, recalled_by=log.recalled_by)
         state.replicas.put(row)
+        for table in (state.replicas.leaving, state.replicas.retired):
+            for copy_id in list(table.rows):
+                table.remove(copy_id)
+        for leaving in log.leaving:
+            state.replicas.leaving.put(leaving)
         state.take_events()
         return state
 
@@ -94,6 +101,9 @@ class Servers:
         # The standby gets the claim that its request has revoked.
         return status, replace(after, holder=node) if after.holder != log.holder else after
 
+    def _replace(self, log, node):
+        return _apply(self._state(log, node, CALM), log, ReplaceCopy(*DISK, node, node))
+
     def _recall(self, log, node):
         state = self._state(log, node, CALM)
         return _apply(state, log, RecallPair(*DISK, node, state.unbroken_since, log.stored[NODES.index(node)]))
@@ -108,4 +118,4 @@ def _apply(state, log, command):
     row = state.replicas.get(DISK)
     if doubt.doubted_since(state, row):
         return status, Log(row.pair, _holder(state), log.stored, row.recalled_by)
-    return status, Log(row.pair, _holder(state))
+    return status, Log(row.pair, _holder(state), leaving=tuple(state.replicas.leaving))

@@ -1,4 +1,4 @@
-"""The endpoints that show the copies of replicated volumes, replace a lost copy, and choose a copy.
+"""The endpoints that show the copies of replicated volumes, replace a copy, and choose a copy.
 
 They also serve volumes that are kept or in the bin, whose disks have copies like any other.
 """
@@ -44,6 +44,7 @@ class CopyView(View):
       starting, unconnected, waiting, frozen, or the `Fault`.
     - `Fault` is what the host reports: disk-failed, disk-lost, split-brain, needs-reset, stuck or nothing.
     - `Cure` is replace or use, if that is what to do with this copy in case the trouble lasts.
+    - `Leaving` says that the copy is replaced once the other copy has gone on alone. A new copy has another `ID`.
     - `Loss` says what would be lost if this copy were chosen, and the other discarded.
     """
 
@@ -51,6 +52,8 @@ class CopyView(View):
     cure: str
     fault: str
     holds: bool
+    id: str
+    leaving: bool
     loss: str
     node_id: str
     node_name: str
@@ -90,6 +93,8 @@ def _copy_view(state: State, row: ReplicatedDisk, own: Condition, other: Conditi
         cure=cures.cure_of(state, row, own, other),
         fault=own.fault,
         holds=own.holds,
+        id=own.copy.id,
+        leaving=own.copy.id in state.replicas.leaving.rows,
         loss=cures.loss_by_using(state, row, own, other),
         node_id=own.node_id,
         node_name=host_name(state, own.node_id),
@@ -257,7 +262,7 @@ LIST = http.Read(
 REPLACE = http.Write(
     route="PUT /v1/volume/csi/{id}/replace-copy",
     name="replaceVolumeCopy",
-    summary="Give up the lost copy on Node, and make a new one on NewNode, or on a node that the servers choose",
+    summary="Give up the copy on Node, and make a new one on NewNode, or on a node that the servers choose",
     parameters=(http.NAMESPACE, _DISK),
     statuses=(404, 409),
     body=_REPLACE,

@@ -1,7 +1,8 @@
-"""`volstore volume copy`: lists the copies of replicated volumes, replaces a lost copy, and chooses a copy."""
+"""`volstore volume copy`: lists the copies of replicated volumes, replaces a copy, and chooses a copy."""
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 import click
@@ -13,16 +14,17 @@ from volstore.cli_common.paging import Paging, choice_options
 from volstore.client import SyncClient, segment
 from volstore.common.text import printable
 
+_LOOK_SECONDS, _LEAVING_SECONDS = 0.5, 120
 _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 _DISK = click.option("--disk", metavar="EXTERNAL-ID", default="", help="Which disk, if several have had this ID.")
 
 
 @click.group(cls=Group)
 def copy() -> None:
-    """List and repair the copies of replicated volumes.
+    """List, move and repair the copies of replicated volumes.
 
-    A copy that was away catches up by itself when its host or disk returns. You need `replace` and `use` only if it
-    won't return. They also work for volumes in the bin.
+    A copy that was away catches up by itself when its host or disk returns. You need `replace` and `use` if it won't
+    return, and `replace` also moves a copy that works. Both also work for volumes in the bin.
     """
 
 
@@ -59,7 +61,28 @@ def _copy_on(volume: dict[str, Any], host: str) -> Any:
     return found[0]
 
 
-@copy.command(short_help="Make a new copy in place of a lost one.", examples=["volstore volume copy replace db1 b c"])
+def _when_replaced(client: SyncClient, volume_id: str, disk: str, old: dict[str, Any]) -> Any:
+    """Return the volume once the copy `old` has left it. Servers of 0.4.0 show no IDs, and replace a copy at once."""
+    end, host = time.monotonic() + _LEAVING_SECONDS, old["NodeName"]
+    while True:
+        volume = _read(client, volume_id, disk)
+        still = next((one for one in volume["Copies"] if "ID" in old and one.get("ID") == old["ID"]), None)
+        if still is None:
+            return volume
+        if not still["Leaving"]:
+            raise Failed(
+                f"Error: the copy on {host} stays, because the volume has moved there, or another host or disk has "
+                "failed meanwhile. Repeat this command to see what stands in the way"
+            )
+        if time.monotonic() > end:
+            raise Failed(
+                f"Error: the other host hasn't disconnected from {host} yet: see `journalctl -u volstore-node` on that "
+                "other host. The copy will be replaced as soon as it has"
+            )
+        time.sleep(_LOOK_SECONDS)
+
+
+@copy.command(short_help="Move a copy, or replace a lost one.", examples=["volstore volume copy replace db1 b c"])
 @_ID
 @click.argument("old", metavar="OLD_HOST")
 @click.argument("new", metavar="[NEW_HOST]", default="")
@@ -67,15 +90,16 @@ def _copy_on(volume: dict[str, Any], host: str) -> Any:
 @connected
 def replace(client: SyncClient, volume_id: str, old: str, new: str, disk: str) -> None:
     """Give up the copy on OLD_HOST, and make a new one on NEW_HOST, or on a host that the servers choose. NEW_HOST may
-    be OLD_HOST, if that has a new disk.
+    be OLD_HOST, whose copy is then made anew.
 
-    The volume stays in use. No write is lost: the command is refused unless the other copy has them all.
+    The volume stays in use. No write is lost: the command is refused unless the other copy has them all, and while
+    OLD_HOST itself uses the volume. The volume can't fail over until the new copy has caught up.
     """
     with failing("replacing the copy"):
         before = _read(client, volume_id, disk)
         lost, disk = _copy_on(before, old), before["ExternalID"]
         client.replace_copy(volume_id, lost["NodeID"], new, external_id=disk)
-        after = _read(client, volume_id, disk)
+        after = _when_replaced(client, volume_id, disk, lost)
     kept = next(one["NodeID"] for one in before["Copies"] if one is not lost)
     made = next(one["NodeName"] for one in after["Copies"] if one["NodeID"] != kept)
     echo(printable(f'Volume "{volume_id}" gets a new copy on {made}. To follow it: volstore volume copy list --watch'))

@@ -10,13 +10,12 @@ from volstore.core.acl.callers import Rights, is_node_of_all
 from volstore.core.backups.restored import cause
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import COPY_CHOSEN, COPY_REPLACED, REQUEST, TAKEN_OVER
-from volstore.core.lifecycle import lives
-from volstore.core.replicas import access, demand, disks, doubt, epochs, placement, requests
-from volstore.core.replicas.placement import LONGEST_TEXT, Need, Place
+from volstore.core.replicas import access, demand, doubt, epochs, replacing, requests
+from volstore.core.replicas.placement import LONGEST_TEXT
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.rules import Refusal, Result, quoted, short
 from volstore.core.state import State
-from volstore.protocol.replicas import BEHIND, CURRENT, DISK_LOST, PROMOTE, SPLIT_BRAIN, TAKE_OVER, UNPROVEN, Copy, Pair
+from volstore.protocol.replicas import BEHIND, CURRENT, PROMOTE, TAKE_OVER, UNPROVEN, Copy, Pair
 
 OUTDATED = 412
 """The status of a request that names another epoch than the present one. Its sender must read and look again."""
@@ -144,75 +143,20 @@ def _has_lost(pair: Pair, node_id: str) -> bool:
 
 class ReplaceCopy(OfDisk, frozen=True, tag="replace-copy"):
     """Give up the copy on `node_id`, and make an empty one on `new_node_id`, which may be the same node. If that is
-    empty, the host with the most room is chosen."""
+    empty, the host with the most room is chosen. A copy that still gets writes is replaced only after the other copy
+    has gone on alone (replacing.py)."""
 
     node_id: str
     new_node_id: str = ""
-
-
-def _renewed(state: State, row: ReplicatedDisk, kept: Copy, place: Place) -> Pair:
-    """Return the pair that has `kept` as its only current copy, beside an empty one."""
-    pair, copies = row.pair, (replace(kept, state=CURRENT), disks.new_copy(state, row.external_id, place, BEHIND))
-    owner, ousted, chosen = (id if id == kept.id else "" for id in (pair.owner, pair.ousted, pair.chosen))
-    return Pair(copies, pair.epoch, owner=owner, ousted=ousted, chosen=chosen)
-
-
-def _loss_refusal(state: State, row: ReplicatedDisk, old: Copy, kept: Copy) -> Refusal | None:
-    """It isn't enough that the remaining copy is current, because its disk may have failed a moment ago."""
-    if SPLIT_BRAIN in (access.fault_of(state, old), access.fault_of(state, kept)):
-        return Refusal(409, "each copy has writes that the other lacks: first choose one with volstore volume copy use")
-    if old.state == BEHIND:
-        why = access.absence(state, kept)
-        return Refusal(409, f"no new copy could be filled: the copy on node {kept.node_id} {why}") if why else None
-    if why := access.weakness(state, row, kept):
-        advice = f"that other copy {why}"
-    elif not access.absence(state, old):
-        advice = "a copy that works is replaced only while its host is switched off"
-    elif state.attachments.get((*row.key, old.node_id)) is not None:
-        advice = (
-            f"first stop using the volume there, or, if that host is off for good: volstore node fence {old.node_id}"
-        )
-    else:
-        advice = "repeat this in a moment, when that other copy has gone on alone"
-    text = f"the copy on node {old.node_id} may have writes that the one on node {kept.node_id} lacks"
-    return Refusal(409, f"{text}: {advice}")
-
-
-def _new_place(state: State, row: ReplicatedDisk, old: Copy, kept: Copy, node_id: str) -> Place | Refusal:
-    """Unasked, the old host gets the new copy only if it has a new disk. It is then the best host, because the volume's
-    standby runs there."""
-    volume = lives.volume_on(state, *row.key)
-    within = volume.requested_topologies.required if volume and volume.requested_topologies else ()
-    need = Need(row.plugin_id, lives.owner(state, *row.key), row.size, () if node_id else within)
-    but = [kept.node_id] if access.fault_of(state, old) == DISK_LOST else [kept.node_id, old.node_id]
-    places = placement.choose(state, need, 1, given=[node_id] if node_id else [], preferred=[old.node_id], but=but)
-    return places if isinstance(places, Refusal) else places[0]
 
 
 def _replace(state: State, command: ReplaceCopy) -> Refusal | None:
     row = _row(state, command, command.node_id)
     if isinstance(row, Refusal):
         return row
-    old, kept = row.pair.sides(command.node_id)
-    if command.new_node_id == kept.node_id:
+    if command.new_node_id == row.pair.sides(command.node_id)[1].node_id:
         return Refusal(400, "validation: the two copies must be on different nodes")
-    if refusal := _doubt_refusal(state, row) or (None if row.pair.blank else _loss_refusal(state, row, old, kept)):
-        return refusal
-    place = _new_place(state, row, old, kept, command.new_node_id)
-    if isinstance(place, Refusal):
-        return place
-    if row.pair.blank:  # There is no data, and perhaps no copy that could fill the other. So both begin anew.
-        first, second = (disks.new_copy(state, row.external_id, at) for at in (_present_place(state, row, kept), place))
-        pair = Pair((first, second), row.pair.epoch, blank=True)
-    else:
-        pair = _renewed(state, row, kept, place)
-    epochs.revoke(state, row, old.node_id)
-    epochs.begin(state, row, pair)
-    return None
-
-
-def _present_place(state: State, row: ReplicatedDisk, copy: Copy) -> Place:
-    return placement.place_on(state, row.plugin_id, copy.node_id) or Place(copy.node_id, copy.pool, copy.address)
+    return _doubt_refusal(state, row) or replacing.begin(state, row, command.node_id, command.new_node_id)
 
 
 class UseCopy(OfDisk, frozen=True, tag="use-copy"):
@@ -260,7 +204,7 @@ def _use(state: State, command: UseCopy) -> Refusal | None:
     if (seen := state.replicas.seen(kept)) is not None and seen.connected and not access.absence(state, other):
         return Refusal(409, "the copies are connected, so they become equal by themselves, and nothing need be lost")
     if kept.state == CURRENT or _is_whole(state, kept):
-        pair = _renewed(state, row, kept, _present_place(state, row, other))
+        pair = replacing.renewed(state, row, kept, replacing.present_place(state, row, other))
     else:  # The other copy may be the only whole one. So this only ends the doubt, and `settle_choice` does the rest.
         pair = Pair((replace(kept, state=UNPROVEN), replace(other, state=UNPROVEN)), row.pair.epoch, ousted=other.id)
     epochs.revoke(state, row, other.node_id)
@@ -279,7 +223,7 @@ def settle_choice(state: State, row: ReplicatedDisk, node_id: str) -> None:
     if not demand.is_fenced(state, other.node_id) or (seen is not None and seen.disk == access.INCONSISTENT):
         epochs.begin(state, row, replace(row.pair, chosen=""))
     elif _is_whole(state, kept):
-        epochs.begin(state, row, _renewed(state, row, kept, _present_place(state, row, other)))
+        epochs.begin(state, row, replacing.renewed(state, row, kept, replacing.present_place(state, row, other)))
 
 
 def _is_own_node(state: State, rights: Rights, command: AskAboutCopy | RecallPair) -> bool:

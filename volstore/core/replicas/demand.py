@@ -33,6 +33,8 @@ def is_wanted(state: State, row: ReplicatedDisk, node_id: str) -> bool:
     own, theirs = (state.attachments.get((*row.key, id)) for id in (node_id, other.node_id))
     if (own is not None and own.live) or row.pair.chosen == copy.id:  # DRBD trusts a chosen copy only once promoted.
         return True
+    if other.id in state.replicas.leaving.rows:
+        return True  # Only a promotion makes DRBD record that the copies have parted.
     if other.state == CURRENT and not gone:
         return False  # Either host can serve, so the claims and the queue of standbys choose as for any volume.
     held = None if is_fenced(state, other.node_id) else theirs
@@ -55,8 +57,16 @@ def _names(state: State, row: ReplicatedDisk, held: Attachment | None) -> list[V
     return [volume for volume in volumes if volume is not None]
 
 
+def _stays_apart(state: State, row: ReplicatedDisk, node_id: str) -> bool:
+    """Whether the other copy must get no more writes, because it is leaving or its node was removed. A copy that isn't
+    current may need that other copy."""
+    own, other = row.pair.sides(node_id)
+    is_removed = state.has(levels.MOVING_COPIES) and state.node(other.node_id) is None and not unchecked(state)
+    return own.state == CURRENT and (is_removed or other.id in state.replicas.leaving.rows)
+
+
 def orders_for(state: State, row: ReplicatedDisk, node_id: str) -> Orders:
     """Return what the host of one of the row's copies is told."""
     if since := doubt.doubted_since(state, row):
         return Orders(node_id, row.pair, doubted_since=since, recalled=node_id in doubt.recalled_by(state, row))
-    return Orders(node_id, row.pair, wanted=is_wanted(state, row, node_id))
+    return Orders(node_id, row.pair, wanted=is_wanted(state, row, node_id), apart=_stays_apart(state, row, node_id))

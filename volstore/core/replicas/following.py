@@ -7,14 +7,17 @@ needn't know about copies, because `follow` runs after each command.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import cache
 
 from msgspec.structs import replace
 
 from volstore.core.events import Event, NodeChanged, Restored, VolumeChanged
 from volstore.core.lifecycle import lives
-from volstore.core.replicas import access, demand, disks, doubt, epochs
+from volstore.core.nodes.declared import declared_on
+from volstore.core.replicas import access, demand, disks, doubt, epochs, replacing
 from volstore.core.replicas.rows import ReplicatedDisk, Retired
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.protocol.replicas import BEHIND, CURRENT, Copy
 
 
@@ -23,17 +26,38 @@ def follow(state: State, events: Iterable[Event]) -> None:
         if isinstance(event, VolumeChanged) and event.new is not None and not event.claimants:
             if (row := state.replicas.of(event.new)) is not None:
                 epochs.update_volumes(state, row)
-        elif isinstance(event, NodeChanged) and event.new is None:
-            _forget_node(state, event.id)
+        elif isinstance(event, NodeChanged) and (event.old is None or event.new is None):
+            for row in state.replicas.on_node(event.id) if state.has(levels.MOVING_COPIES) else ():
+                disks.wake(state, [row.pair.sides(event.id)[1]])  # That host disconnects, or connects again.
+            if event.new is None:
+                _forget_node(state, event.id)
         elif isinstance(event, Restored):
             for row in state.replicas:
                 epochs.update_volumes(state, row)
                 disks.wake(state, row.pair.copies)
+    for leaving in list(state.replicas.leaving):
+        replacing.follow(state, leaving)
+    if state.has(levels.MOVING_COPIES):
+        _follow_addresses(state)
     _follow_demand(state)
     for retired in list(state.replicas.retired):
         if (erase := _may_erase(state, retired)) != retired.erase:
             state.replicas.retired.put(replace(retired, erase=erase))
             disks.wake(state, [retired.copy])
+
+
+def _follow_addresses(state: State) -> None:
+    """Give each copy the address that its host declares now. Both hosts then disconnect and connect again, which is a
+    broken link to the protocol, and so needs no new epoch. A host whose plugin hasn't started declares no address."""
+    declared = cache(lambda node_id, plugin_id: declared_on(state, node_id, plugin_id, "").replicates_on)
+    for row in list(state.replicas):
+        first, second = row.pair.copies
+        one = declared(first.node_id, row.plugin_id) or first.address
+        two = declared(second.node_id, row.plugin_id) or second.address
+        if one != first.address or two != second.address:
+            copies = replace(first, address=one), replace(second, address=two)
+            state.replicas.put(replace(row, pair=replace(row.pair, copies=copies)))
+            disks.wake(state, copies)
 
 
 def _follow_demand(state: State) -> None:

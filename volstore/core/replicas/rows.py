@@ -83,6 +83,19 @@ class HostCopies(Frozen, frozen=True):
     copies: dict[str, SeenCopy]
 
 
+class Leaving(Frozen, frozen=True):
+    """A copy that is replaced by a new one on `new_node_id` as soon as it is behind (replacing.py)."""
+
+    plugin_id: str
+    external_id: str
+    copy_id: str
+    new_node_id: str
+
+    @property
+    def disk(self) -> tuple[str, str]:
+        return self.plugin_id, self.external_id
+
+
 class Retired(Frozen, frozen=True):
     """A copy that was replaced, or whose disk was deleted. The row stays until the host has erased the copy, or until
     its node is removed. The host may still run the copy, so no new disk gets its `port`."""

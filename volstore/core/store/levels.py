@@ -136,6 +136,8 @@ CHECKED_IDS_OF_RESTORES = 12
 """A volume that is made from a backup can't have the ID "." or "..", like any other volume."""
 MAIN_VOLUMES = 12
 """Each disk belongs to one of its volumes, and passes to another namespace if it is given up (lifecycle/lives.py)."""
+MOVING_COPIES = 12
+"""A working copy of a replicated disk can be replaced, and copies follow their host's address and its removal."""
 OWN_PASSWORDS = 12
 """A namespace that leaves a shared backup target for a new target gets a new password."""
 RIGHTS_FOR_BACKUP_SCHEDULES = 12

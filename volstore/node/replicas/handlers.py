@@ -80,14 +80,16 @@ class Handlers:
             pipe.unlink(missing_ok=True)
 
     @contextlib.asynccontextmanager
-    async def answering(self, minor: int, agreeing: str = "") -> AsyncIterator[None]:
-        """Answer the device's handlers during a command that may wait for them. All but `agreeing` refuse."""
+    async def answering(self, minor: int, agreeing: str = "", *, sparing: str = "") -> AsyncIterator[None]:
+        """Answer the device's handlers during a command that may wait for them. The handler `agreeing` agrees,
+        `sparing` goes on waiting, and any other refuses."""
 
         async def answer() -> None:
             while True:
                 await asyncio.sleep(_LOOK_SECONDS)
                 for handler, pipes in self.waiting().get(minor, {}).items():
-                    self.answer(handler, pipes, agrees=handler == agreeing)
+                    if handler != sparing:
+                        self.answer(handler, pipes, agrees=handler == agreeing)
 
         task = Supervisor().start(answer())
         try:

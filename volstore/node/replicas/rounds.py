@@ -258,7 +258,7 @@ class Rounds:
         if steps.must_give_up(orders, seen):
             seen = await self._with_users(note, seen)
         elif note.link != link_of(replica) and seen.connection not in (drbd.DOWN, drbd.STANDALONE):
-            return await self._do(Do.DISCONNECT, note)  # The other copy was replaced.
+            return await self._do(Do.DISCONNECT, note)  # The other copy was replaced, or an address has changed.
         elif self.disk_gives_errors:
             return await self._do(Do.DETACH, note)
         elif awaits_handler:
@@ -349,7 +349,8 @@ class Rounds:
             async with host.handlers.answering(note.minor, agreeing):
                 await commands.on_device("primary", *(["--force=yes"] if step is Do.PROMOTE_BY_FORCE else []))
         elif step in (Do.DISCONNECT, Do.DOWN):
-            async with host.handlers.answering(note.minor):
+            # A primary freezes when it disconnects, and the next round needs its handler (see HANDLER_SECONDS).
+            async with host.handlers.answering(note.minor, sparing=drbd.FENCE_PEER if step is Do.DISCONNECT else ""):
                 if note.link and self._state(note.minor).connection not in (drbd.DOWN, drbd.STANDALONE):
                     await commands.disconnect(note.link)
                 if step is Do.DOWN:

@@ -160,6 +160,8 @@ def _keep_in_touch(orders: Orders, seen: Seen) -> Step | None:
     own, other = pair.sides(orders.node_id)
     if _has_parted(seen) and own.state == CURRENT and other.state != BEHIND and pair.owner != other.id:
         return Ask(replicas.PARTED)
+    if orders.apart and seen.disk == UP_TO_DATE:
+        return None if seen.connection == drbd.STANDALONE else Do.DISCONNECT
     if seen.connection == drbd.STANDALONE and pair.ousted != other.id:  # A connection could thaw an ousted primary.
         return Do.CONNECT
     are_new = (seen.connection, seen.disk, seen.peer_disk) == (drbd.CONNECTED, drbd.INCONSISTENT, drbd.INCONSISTENT)

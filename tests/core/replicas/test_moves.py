@@ -1,0 +1,113 @@
+"""Copies that work are replaced, lose their node, or get a new address."""
+
+import pytest
+
+from tests.core.replicas.cluster import (
+    DISK,
+    KEY,
+    ask,
+    held,
+    host,
+    pair,
+    refusal,
+    replicated,
+    retired,
+    sees,
+    shown,
+    wanted,
+)
+from volstore.core.backups.commands import NoteRecovery
+from volstore.core.claims.commands import ClaimVolume
+from volstore.core.claims.rows import WRITE
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.core.replicas.commands import RecallPair, ReplaceCopy
+from volstore.core.replicas.demand import orders_for
+from volstore.protocol.replicas import ALONE, DETACHED, DISK_FAILED, PARTED, TAKE_OVER
+
+
+def apart(machine):
+    row = machine.state.replicas.get(DISK)
+    return "".join(copy.node_id for copy in row.pair.copies if orders_for(machine.state, row, copy.node_id).apart)
+
+
+def is_woken(machine, node):
+    return machine.state.index == machine.state.attachments.host(node).work_index
+
+
+@pytest.mark.parametrize("new", "bc")
+@pytest.mark.parametrize(("make", "going_on"), [(held, ALONE), (replicated, TAKE_OVER)])
+def test_a_working_copy_is_replaced_only_when_it_is_behind(make, going_on, new):
+    machine = make()
+    machine.done(ReplaceCopy(*DISK, "b", new))
+    assert is_woken(machine, "a")
+    machine = machine.restored()
+    for name in (going_on, PARTED):
+        assert (apart(machine), wanted(machine), retired(machine)) == ("a", "a", {})
+        ask(machine, "a", name)
+    assert (shown(machine), apart(machine), retired(machine)) == (f"a:current* {new}:behind", "", {"b": False})
+    assert not machine.state.replicas.leaving
+
+
+@pytest.mark.parametrize(
+    "happen",
+    [
+        lambda machine: machine.done(SetNodeStatus("a", "down")),
+        lambda machine: machine.done(ClaimVolume(*KEY, "b", WRITE)),
+        lambda machine: machine.done(NoteRecovery()),
+        lambda machine: ask(machine, "a", DETACHED),
+        lambda machine: sees(machine, "a", fault=DISK_FAILED),
+        lambda machine: (machine.done(SetNodeStatus("c", "down")), ask(machine, "a", TAKE_OVER, PARTED)),
+    ],
+)
+def test_a_replacement_lapses_when_the_old_copy_is_needed_or_the_new_host_is_gone(happen):
+    machine = replicated()
+    machine.done(ReplaceCopy(*DISK, "b", "c"))
+    happen(machine)
+    assert (apart(machine), retired(machine), list(machine.state.replicas.leaving)) == ("", {}, [])
+    assert is_woken(machine, "a")
+
+
+def test_a_refused_replacement_parts_nothing():
+    machine = held()
+    assert "`volstore volume move -- v b`" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))
+    assert "has no replicated storage" in refusal(machine, ReplaceCopy(*DISK, "b", "x"))
+    machine.done(host("a", is_old=True))
+    assert "upgrade that node" in refusal(machine, ReplaceCopy(*DISK, "b", "c"))
+    assert apart(machine) == ""
+
+
+def test_only_one_copy_leaves_at_a_time():
+    machine = replicated()
+    machine.done(ReplaceCopy(*DISK, "b", "c"))
+    assert "is being replaced" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))
+
+
+def test_a_removed_node_gets_no_writes_until_it_registers_again():
+    machine = held(standby=False)
+    ask(machine, "a", ALONE, PARTED)
+    machine.done(DeleteNode("b"))
+    assert (apart(machine), is_woken(machine, "a")) == ("a", True)
+    machine.done(host("b"))
+    assert (apart(machine), is_woken(machine, "a")) == ("", True)
+
+
+def test_a_copy_that_may_lack_writes_still_meets_a_removed_node():
+    machine = replicated()
+    machine.done(DeleteNode("b"))
+    ask(machine, "a", DETACHED)
+    assert apart(machine) == ""
+
+
+def test_copies_follow_the_address_of_their_host_after_an_upgrade_and_after_a_recovery():
+    machine = held(level=11)
+    before = pair(machine)
+    machine.done(host("b", address="10.9.0.2"))
+    assert pair(machine) == before
+    machine.done(AdoptLevel(12))
+    assert (pair(machine).copies[1].address, is_woken(machine, "a"), is_woken(machine, "b")) == ("10.9.0.2", True, True)
+    machine.done(NoteRecovery())
+    for node in "ab":
+        machine.done(RecallPair(*DISK, node, machine.state.unbroken_since, before))
+    assert [copy.address for copy in pair(machine).copies] == ["address-of-a", "10.9.0.2"]
+    assert (shown(machine), retired(machine)) == ("a:current* b:current", {})
