@@ -40,6 +40,8 @@ UNRESTORED_LIST = "volstore-not-restored.txt"
 RESTIC_ATTRIBUTE, NO_RESTIC = "volstore.restic", "none"
 """A node agent that knows these jobs has this attribute. Its value is restic's version, or NO_RESTIC if the host has no
 restic that is new enough. Such a node gets a job only if no other node can do it, and says how to get restic."""
+OWNERS_ATTRIBUTE = "volstore.backup-owners"
+"""A node agent with this attribute reads the owners in the catalogue, and recognizes repaired and copied backups."""
 
 PASSWORD = "RESTIC_PASSWORD"
 VARIABLES = (
@@ -78,7 +80,7 @@ class Backup(Struct, frozen=True, kw_only=True):
     """A good backup. Records store this as JSON, so a field is never renamed, and a new field needs a default."""
 
     id: SnapshotId
-    """restic's ID of the snapshot with the data."""
+    """restic's ID of the snapshot with the data. The backup keeps this ID if restic gives the snapshot another."""
     time: Annotated[int, Meta(ge=0, lt=2**33)]
     """When the data was read, in seconds since 1970."""
     source: Source
@@ -87,6 +89,18 @@ class Backup(Struct, frozen=True, kw_only=True):
     files: _Count
     consistent: bool
     """Whether the backup shows a single moment."""
+
+
+class Owner(Struct, frozen=True, kw_only=True):
+    """Whose a repository is. The catalogue stores this, so a field is never renamed. Version 0.4.0 stored none."""
+
+    cluster: Annotated[str, Meta(pattern=r"\A[0-9a-f]{8}\Z")]
+    since: _Count
+    """The index at which that cluster began the repository."""
+    plugin_id: str
+    external_id: str
+    born: _Count
+    """With the two fields before it, this names the disk whose volume is saved there."""
 
 
 class Setup(Struct, frozen=True, kw_only=True):
@@ -98,6 +112,11 @@ class Setup(Struct, frozen=True, kw_only=True):
     """Whether to make the catalogue if there is none. Otherwise a missing catalogue fails the job."""
     after: str = ""
     """Only folders that sort after this one are reported."""
+    read_only: bool = False
+    """Write nothing, not even for a test."""
+    volume: str = ""
+    folders: tuple[str, ...] = ()
+    """With `volume`, only the repositories that the catalogue names for that ID are reported, and these `folders`."""
 
 
 class Found(Struct, frozen=True, kw_only=True):
@@ -107,6 +126,9 @@ class Found(Struct, frozen=True, kw_only=True):
     volume: _Name
     backups: tuple[Backup, ...] = ()
     damage: str = ""
+    owners: tuple[Owner, ...] = ()
+    """The latest claim of each cluster. There are several if version 0.4.0 let two clusters write there."""
+    repaired: tuple[SnapshotId, ...] = ()
 
 
 class Catalogue(Struct, frozen=True, kw_only=True):
@@ -144,6 +166,8 @@ class Save(InRepository, frozen=True, kw_only=True):
     """The volume's definition without secrets. It goes into the record, for people who have only restic."""
     may_create: bool = False
     """The repository has had no backup yet. The job makes it if it is missing, and enters it in the catalogue."""
+    owner: Owner | None = None
+    """The job enters this in the catalogue, unless it is there."""
     parent: str = ""
     """The ID of the last backup. If it is empty, or the repository has lost that snapshot, every file is read."""
     force: bool = False
@@ -165,7 +189,7 @@ class Restore(InRepository, frozen=True, kw_only=True):
 
 
 class Prune(InRepository, frozen=True, kw_only=True):
-    """Forget these backups, each record before its data, and all data that has no record. Then free the space."""
+    """Forget these backups, and the leftovers that a record names. Then free the space."""
 
     forget: tuple[str, ...]
 
@@ -174,6 +198,8 @@ class Check(InRepository, frozen=True, kw_only=True):
     """Check the repository, and read the part `subset` of its data, such as "3/8". An empty text means all data."""
 
     subset: str = ""
+    may_lock: bool = True
+    """This is false for a cluster that only reads the target."""
 
 
 class Report(Struct, frozen=True, kw_only=True):
@@ -190,6 +216,10 @@ class Report(Struct, frozen=True, kw_only=True):
     """The backups among `known` whose data or record the repository lacks."""
     unknown: tuple[Backup, ...] = ()
     """The other backups that have both, as when the report of an earlier attempt was lost."""
+    repaired: tuple[SnapshotId, ...] = ()
+    """The backups whose files a person has changed with `restic repair` or `restic rewrite`."""
+    rival: Owner | None = None
+    """Another cluster's claim to the repository, which a backup has seen in the catalogue."""
     damage: str = ""
     """restic's words if the repository is damaged, or is missing although the catalogue is there. The job hasn't done
     its work then. A target that is away, full or locked is no damage, and fails the job."""

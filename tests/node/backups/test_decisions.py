@@ -34,17 +34,17 @@ def snapshot(id, *tags, minutes=DAY):
 
 
 def data(id, **age):
-    return snapshot(id, DATA_TAG, **age)
+    return snapshot(id, DATA_TAG, "batch=1", **age)
 
 
 def record(id, **age):
-    return snapshot(f"record-{id[0]}", RECORD_TAG, *tags_of(backup(id)), **age)
+    return snapshot(f"record-{id[0]}", RECORD_TAG, *tags_of(backup(id)), "batch=1", **age)
 
 
 def test_a_good_backup_has_both_its_data_and_its_record():
     listing = Listing([record(A, minutes=1), data(A), data(B), record(B), data(C), record(NEW)])
     assert list(listing.good.items()) == [(B, backup(B)), (A, backup(A))]
-    assert listing.records == {A: "record-a", B: "record-b"}
+    assert {id: pair.record.id for id, pair in listing.pairs.items()} == {A: "record-a", B: "record-b"}
 
 
 @pytest.mark.parametrize("consistent", [True, False])
@@ -55,12 +55,42 @@ def test_a_record_says_the_same_when_it_is_read_back(consistent):
     assert Listing([data(A), snapshot("no record", *tags)]).good == {}
 
 
-@pytest.mark.parametrize(("minutes", "leftovers"), [(61, [B, "record-c"]), (59, []), (-DAY, [])])
-def test_only_old_halves_of_our_own_backups_are_leftovers(minutes, leftovers):
-    of_people = snapshot("by hand"), snapshot("same tag", RECORD_TAG, "size=large")
-    snapshots = data(A), record(A), *of_people, data(B, minutes=minutes), record(C, minutes=minutes)
-    assert sorted(Listing(snapshots).leftovers(NOW)) == leftovers
-    assert Listing(snapshots, is_complete=False).leftovers(NOW) == []
+def changed(one, id, *tags, tree="other"):
+    return replace(one, id=id, original=one.id, tags=(*one.tags, *tags), tree=tree)
+
+
+def test_only_what_a_record_names_is_a_leftover():
+    of_people = snapshot("by hand", DATA_TAG), snapshot("same tag", RECORD_TAG, "size=large"), changed(data(B), "kept")
+    unproven = snapshot("lost its record", DATA_TAG, "batch=2"), record(C, minutes=2 * DAY)
+    snapshots = data(A), record(A), data(B), *of_people, *unproven
+    assert Listing(snapshots).leftovers() == [B]
+    assert Listing(snapshots, is_complete=False).leftovers() == []
+
+
+@pytest.mark.parametrize("has_tree", [True, False])
+@pytest.mark.parametrize(
+    ("versions", "is_copy", "chosen", "is_repaired"),
+    [
+        ([changed(data(A), "copy", tree="saved")], True, "copy", False),
+        ([changed(data(A), "mended")], False, "mended", True),
+        ([changed(changed(data(A), "once"), "twice"), changed(data(B, minutes=DAY + 1), "pass")], True, "twice", True),
+        ([data(A), changed(data(A), "beside", "repaired")], False, "beside", True),
+        ([data(A), changed(data(A), "beside", "rewrite")], False, A, False),
+    ],
+)
+def test_a_backup_outlasts_the_change_of_its_snapshots(versions, is_copy, chosen, is_repaired, has_tree):
+    note = replace(record(A), tags=record(A).tags + ("tree=saved",) * has_tree)
+    note = changed(note, "copied") if is_copy else note
+    listing = Listing([*versions, note])
+    assert (listing.pairs, listing.leftovers()) == ({A: (backup(A), note, listing.snapshots[chosen], is_repaired)}, [])
+    assert listing.parent(A) == ("" if is_repaired else chosen)
+    assert set(listing.parts([A])) - {A} == {note.id, chosen} - {A}
+
+
+def test_a_backup_that_was_copied_in_from_another_repository_is_not_taken_for_the_volumes():
+    copied = changed(data(B), "data"), changed(record(B), "record", "folder=web-0b")
+    assert list(Listing([data(A), record(A), *copied], folder="db-0a").good) == [A]
+    assert list(Listing(copied, folder="renamed").good) == [B]
 
 
 class Site:
@@ -72,6 +102,7 @@ class Site:
         self.snapshots, self.commands = [data(A), record(A), data(B), record(B), data(C)], []
         self.failures, self.warnings, self.is_append_only = {}, [], False
         self.reading, self.forces, self.folder = Reading(None, UNCHANGED), [False], folder
+        self.home = folder / "home"
         self.jobs = jobs.BackupJobs(self, folder, "a")
 
     async def run(self, verb, *arguments, **how):
@@ -82,7 +113,7 @@ class Site:
         if verb == "forget" and not self.is_append_only:
             self.snapshots = [one for one in self.snapshots if one.id not in arguments]
         if verb == "backup":
-            tags = [word.removeprefix("--tag=") for word in arguments if word.startswith("--tag=")]
+            tags = ",".join(word.removeprefix("--tag=") for word in arguments if word.startswith("--tag=")).split(",")
             self.snapshots.append(made := snapshot(NEW if DATA_TAG in tags else "record-e", *tags))
             counts = {"total_bytes_processed": 7, "total_files_processed": 2, "files_new": 0, "files_changed": 0}
             return Output(summary={"snapshot_id": made.id, **counts})
@@ -100,7 +131,7 @@ class Site:
 
     async def open_for_backup(self, entry, *, may_create):
         assert not may_create
-        return await self.open(entry.folder)
+        return *await self.open(entry.folder), None
 
     async def read(self, namespace, volume, one_pass, *, pause_seconds):
         result = None

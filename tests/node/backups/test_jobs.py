@@ -7,7 +7,6 @@ import shutil
 import signal
 import stat
 import subprocess
-from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -15,7 +14,7 @@ import pytest
 from tests.csi.world import needs_root, until
 from tests.node.backups.conftest import FOLDER, PASSWORD, on_small_disk
 from tests.node.backups.helpers import flip_a_byte, largest, refusal
-from volstore.node.backups import listing, process, program, target, top_directory
+from volstore.node.backups import process, program, target, top_directory
 from volstore.node.moments.access import Yielded
 from volstore.protocol.backup_jobs import Catalogue, Check, Found, Prune, Report, Save, Setup, Source
 
@@ -60,7 +59,7 @@ def test_no_unchanged_file_is_read_at_another_path_unless_that_is_forced(node):
     assert [saved.files_read for saved in node.passes] == [1, 1, 2, 2]
 
 
-def test_only_a_last_pass_that_kept_its_volume_is_good_and_a_prune_removes_the_others(node, monkeypatch):
+def test_only_a_last_pass_that_kept_its_volume_is_good_and_a_prune_removes_the_others(node):
     def lose_the_volume():
         raise Yielded("the volume is needed elsewhere")
 
@@ -72,7 +71,6 @@ def test_only_a_last_pass_that_kept_its_volume_is_good_and_a_prune_removes_the_o
     assert node.passes[-1].files_read == 1
     foreign = json.loads(node.restic("backup", "--json", "--quiet", "--tag=good", str(node.volume)))["snapshot_id"]
 
-    monkeypatch.setattr(listing, "LEFTOVER_AGE", timedelta(0))
     known = (node.first.id, report.made.id)
     assert node.do(Prune, folder=FOLDER, known=known, forget=known[:1]) == Report(gone=known[:1])
 
@@ -81,8 +79,7 @@ def test_only_a_last_pass_that_kept_its_volume_is_good_and_a_prune_removes_the_o
     node.must_restore(report.made.id)
 
 
-def test_a_prune_spares_a_listed_backup_whose_record_it_does_not_see(node, monkeypatch):
-    monkeypatch.setattr(listing, "LEFTOVER_AGE", timedelta(0))
+def test_a_prune_spares_a_listed_backup_whose_record_it_does_not_see(node):
     (record,) = (file for file in (node.repository / "snapshots").iterdir() if file.name != node.first.id)
     hidden = record.rename(node.folder / "hidden")
     assert node.do(Prune, folder=FOLDER, known=(node.first.id,), forget=()) == Report(gone=(node.first.id,))

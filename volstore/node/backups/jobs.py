@@ -98,9 +98,9 @@ class BackupJobs:
 
     async def _save(self, job: Job, target: Target, save: Save) -> Report:
         volume = save.source.volume
-        entry = Entry(save.folder, save.namespace, volume)
-        repository, listing = await target.open_for_backup(entry, may_create=save.may_create)
-        last = save.parent if save.parent in listing.good and not save.force else ""
+        entry = Entry(save.folder, save.namespace, volume, save.owner)
+        repository, listing, rival = await target.open_for_backup(entry, may_create=save.may_create)
+        last = "" if save.force else listing.parent(save.parent)
         began = time.time()
 
         async def one_pass(this: Pass[Saved]) -> Saved:
@@ -131,7 +131,7 @@ class BackupJobs:
         log.info("backup_made", volume=volume, id=made.id[:8], files=saved.files, files_read=saved.files_read)
         await reserve.keep(target.place)
         why = "" if reading.how else reading.why_not
-        return _report(save, listing, made=made, why_inconsistent=why, may_be_parent=reading.may_be_parent)
+        return _report(save, listing, made=made, why_inconsistent=why, may_be_parent=reading.may_be_parent, rival=rival)
 
     async def _restore(self, job: Job, target: Target, restore: Restore) -> Report:
         repository, listing = await target.open(restore.folder)
@@ -142,7 +142,7 @@ class BackupJobs:
                 self._access.held(restore.namespace, restore.mount) as directory,
                 being_filled(directory, job.id, self._home / "last-restore"),
             ):
-                await repository.restore(listing.records[restore.id], directory, job.progress)
+                await repository.restore(listing.pairs[restore.id], directory, job.progress)
         except NotNew:
             text = f"the new volume {restore.mount} has files already, and a restore overwrites nothing"
             raise JobFailed(f"{text}: check the parameters of its class", _REFUSED) from None
@@ -191,4 +191,4 @@ def _report(given: InRepository, listing: Listing, **fields: Any) -> Report:
     known = set(given.known)
     unknown = [backup for id, backup in listing.good.items() if id not in known]
     gone = tuple(id for id in given.known if id not in listing.good)
-    return Report(gone=gone, unknown=tuple(unknown[-backup_jobs.MOST_BACKUPS :]), **fields)
+    return Report(gone=gone, unknown=tuple(unknown[-backup_jobs.MOST_BACKUPS :]), repaired=listing.repaired(), **fields)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from volstore.linux import children
-from volstore.protocol.backup_jobs import NO_RESTIC, RESTIC_ATTRIBUTE
+from volstore.protocol.backup_jobs import NO_RESTIC, OWNERS_ATTRIBUTE, RESTIC_ATTRIBUTE
 
 OLDEST = (0, 18)
 """Older versions can't restore sparse files, or give the same exit code for a wrong password and for no repository."""
@@ -63,7 +63,7 @@ class ResticWatch:
         self._file: tuple[str, int] | None = None
 
     def attributes(self) -> dict[str, str]:
-        return {RESTIC_ATTRIBUTE: self._version}
+        return {RESTIC_ATTRIBUTE: self._version, OWNERS_ATTRIBUTE: "true"}
 
     async def run(self) -> None:
         while True:

@@ -13,9 +13,20 @@ from typing import Any, TypeVar
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
-from volstore.node.backups import top_directory
-from volstore.node.backups.listing import DATA_TAG, NOTE_FILE, RECORD_TAG, Listing, Record, Snapshot, tags_of
+from volstore.node.backups import batches, top_directory
+from volstore.node.backups.listing import (
+    DATA_TAG,
+    NOTE_FILE,
+    RECORD_TAG,
+    Listing,
+    Origin,
+    Pair,
+    Record,
+    Snapshot,
+    tags_of,
+)
 from volstore.node.backups.restic import (
     FAILED,
     INCOMPLETE,
@@ -77,6 +88,7 @@ class Repository:
     def __init__(self, restic: Restic) -> None:
         self._restic = restic
         self.place = restic.repository
+        self._folder = self.place.rpartition("/")[2]
         # A folder is as quick to read as a cache, and damage in the folder is noticed sooner without a cache.
         self._cache = "--no-cache" if self.place.startswith("/") else "--cleanup-cache"
 
@@ -95,7 +107,8 @@ class Repository:
             raise
         # restic exits with 0 although it has skipped snapshots.
         is_complete = not any(line.startswith("Ignoring") for line in output.complaints)
-        return Listing(_decoded(output, list[Snapshot], "list of snapshots"), is_complete=is_complete)
+        snapshots = _decoded(output, list[Snapshot], "list of snapshots")
+        return Listing(snapshots, is_complete=is_complete, folder=self._folder)
 
     async def look_again(self) -> Listing:
         if (found := await self.look()) is None:
@@ -125,7 +138,7 @@ class Repository:
         Without a parent every file is read."""
         top = await top_directory.read(directory)
         if top.empty:
-            return Saved(await self._add_file(_EMPTY_FILE, b"The volume was empty.\n", [DATA_TAG]), top)
+            return Saved(await self._add_file(_EMPTY_FILE, b"The volume was empty.\n", [self._data_tags()]), top)
         for _ in range(_REPEATS):
             try:
                 return await self._save_once(directory, top, parent, progress)
@@ -139,34 +152,55 @@ class Repository:
 
     async def _save_once(self, directory: str, top: TopDirectory, parent: str, progress: Progress | None) -> Saved:
         # With a relative path and an explicit parent, restic recognises files on any host and at any mount point.
-        arguments = ("--json", f"--tag={DATA_TAG}", f"--parent={parent}" if parent else "--force", ".")
+        arguments = ("--json", f"--tag={self._data_tags()}", f"--parent={parent}" if parent else "--force", ".")
         made = _made(await self._run("backup", *arguments, directory=directory, progress=progress))
         read = made.files_new + made.files_changed
         return Saved(made.snapshot_id, top, made.total_bytes_processed, made.total_files_processed, read)
 
+    def _data_tags(self) -> str:
+        return ",".join([DATA_TAG, *tags_of(Origin(batches.mark(self._restic.home, self.place)))])
+
     async def record(self, backup: Backup, top: TopDirectory, definition: dict[str, Any]) -> None:
         """Declare that the data `backup.id` is a good backup."""
-        await self.add_note(RECORD_TAG, backup, Record(backup, top, definition))
+        output = await self._run("snapshots", "--json", "--no-lock", backup.id, patience=OPEN_SECONDS)
+        data = [one for one in _decoded(output, list[Snapshot], "list of snapshots") if one.id == backup.id]
+        if not data:
+            raise ResticFailed(f"{self.place} lacks the snapshot that restic has just written", FAILED, output)
+        origin = Origin(batches.close(self._restic.home, self.place), self._folder, data[0].tree)
+        await self.add_note(RECORD_TAG, backup, Record(backup, top, definition), *tags_of(origin))
 
-    async def add_note(self, tag: str, in_tags: msgspec.Struct, in_file: msgspec.Struct) -> None:
+    async def add_note(self, tag: str, in_tags: msgspec.Struct, in_file: msgspec.Struct, *more_tags: str) -> None:
         """Add a snapshot that has one value in its tags, and another in its only file."""
         content = msgspec.json.format(msgspec.json.encode(in_file)) + b"\n"
-        await self._add_file(NOTE_FILE, content, [tag, *tags_of(in_tags)])
+        await self._add_file(NOTE_FILE, content, [tag, *tags_of(in_tags), *more_tags])
 
     async def _add_file(self, name: str, content: bytes, tags: list[str]) -> str:
         arguments = ("--json", "--force", "--stdin", f"--stdin-filename={name}", *(f"--tag={tag}" for tag in tags))
         return _made(await self._run("backup", *arguments, text=content)).snapshot_id
 
-    async def restore(self, record_id: str, directory: str, progress: Progress | None = None) -> None:
+    async def restore(self, pair: Pair, directory: str, progress: Progress | None = None) -> None:
         """Write the backup of a record into a new volume's directory, and read it back.
 
         This takes no lock, so that neither a full target nor a stale lock keeps data from coming back. restic checks
         all that it reads, so a prune at the same time could only make the restore fail.
         """
-        record = _decoded(await self._run("dump", "--no-lock", record_id, f"/{NOTE_FILE}"), Record, "record")
+        record = await self._record_of(pair, directory)
         if not record.top_directory.empty:
             await self._restore_files(record, directory, progress)
         await top_directory.write(directory, record.top_directory)
+
+    async def _record_of(self, pair: Pair, directory: str) -> Record:
+        """Read a backup's record, and give it the ID that the data has now. If a repair or a rewrite has taken the
+        record's file, the top directory stays as it is in the new volume."""
+        backup = replace(pair.backup, id=pair.data.id)
+        try:
+            record = _decoded(await self._run("dump", "--no-lock", pair.record.id, f"/{NOTE_FILE}"), Record, "record")
+        except ResticFailed as error:
+            if not (pair.record.original and (error.code == 0 or "not found in snapshot" in str(error))):
+                raise
+            log.warning("top_directory_not_restored", backup=pair.backup.id[:8], reason=str(error))
+            return Record(backup, replace(await top_directory.read(directory), empty=False), {})
+        return replace(record, backup=backup)
 
     async def _restore_files(self, record: Record, directory: str, progress: Progress | None) -> None:
         arguments = (record.backup.id, "--no-lock", "--json", "--sparse", "--verify", "--target=.", _NO_LABELS)
@@ -189,9 +223,9 @@ class Repository:
         `listed` are the backups that the servers know. If one that shall stay is missing, a cache on the way to the
         target may be hiding it. Its data would count as unused, so no space is freed until the next call.
         """
-        doomed = [one for id in ids if id in before.good for one in (before.records[id], id)]
+        doomed = before.parts(ids)
         sees_all = before.good.keys() >= set(listed) - set(ids)
-        doomed += before.leftovers(datetime.now(UTC)) if sees_all else ()
+        doomed += before.leftovers() if sees_all else ()
         after = before
         if doomed:
             try:

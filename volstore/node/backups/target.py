@@ -20,7 +20,7 @@ from volstore.node.backups.listing import Listing
 from volstore.node.backups.repository import Damaged, Repository
 from volstore.node.backups.restic import WRONG_PASSWORD, Restic, ResticFailed
 from volstore.protocol import phrases
-from volstore.protocol.backup_jobs import CATALOGUE, MOST_BACKUPS, PAGE, Catalogue, Folder, Found, Setup
+from volstore.protocol.backup_jobs import CATALOGUE, MOST_BACKUPS, PAGE, Catalogue, Folder, Found, Owner, Setup
 
 SETUP_SECONDS = 15.0
 """How long `setup` waits for the target's first answer. A user is waiting, and may have mistyped the address."""
@@ -31,12 +31,14 @@ class WrongTarget(Exception):
     """The target isn't as it must be, and trying again won't help. The text says what to do."""
 
 
-class Entry(msgspec.Struct, frozen=True, order=True):
-    """One line of the catalogue, which is stored as the tags of a snapshot."""
+class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
+    """One line of the catalogue, which is stored as the tags of a snapshot. A folder gets a further line when its
+    owner or its volume's ID has changed."""
 
     folder: Folder
     namespace: str
     volume: str
+    owner: Owner | None = None
 
 
 @dataclass(frozen=True)
@@ -62,7 +64,7 @@ class Target:
             if entries is None and setup.may_create:
                 await catalogue.create()
                 return Catalogue(created=True)
-            if entries == []:
+            if entries == [] and not setup.read_only:
                 # A target that has backups needn't be writable: they must come back also if it is full or read-only.
                 await catalogue.test_writing(SETUP_SECONDS)
         except (ResticFailed, Damaged) as error:
@@ -80,18 +82,29 @@ class Target:
             raise WrongTarget(text) from None
 
     async def _page(self, entries: list[Entry], setup: Setup) -> Catalogue:
-        ours = [entry for entry in entries if entry.namespace == setup.namespace and entry.folder > setup.after]
+        lines: dict[str, list[Entry]] = {}
+        for entry in entries:
+            if entry.namespace == setup.namespace and entry.folder > setup.after:
+                lines.setdefault(entry.folder, []).append(entry)
+        named = {entry.folder for entry in entries if setup.volume in ("", entry.volume)}
+        ours = sorted(lines.keys() & {*named, *setup.folders})
         page: list[Found] = []
-        for entry in ours:
+        for folder in ours:
             if sum(1 + len(found.backups) for found in page) >= PAGE:
                 break
-            try:
-                backups = tuple((await self.open(entry.folder))[1].good.values())
-                page.append(Found(folder=entry.folder, volume=entry.volume, backups=backups[-MOST_BACKUPS:]))
-            except Damaged as damage:
-                page.append(Found(folder=entry.folder, volume=entry.volume, damage=str(damage)))
+            page.append(await self._read(lines[folder]))
         others = sorted({entry.namespace for entry in entries} - {setup.namespace})
         return Catalogue(repositories=tuple(page), more=len(page) < len(ours), other_namespaces=tuple(others))
+
+    async def _read(self, lines: list[Entry]) -> Found:
+        """Read the repository that has these lines in the catalogue."""
+        owners = {entry.owner.cluster: entry.owner for entry in lines if entry.owner is not None}
+        found = partial(Found, folder=lines[-1].folder, volume=lines[-1].volume, owners=tuple(owners.values()))
+        try:
+            _, listing = await self.open(lines[-1].folder)
+        except Damaged as damage:
+            return found(damage=str(damage))
+        return found(backups=tuple(listing.good.values())[-MOST_BACKUPS:], repaired=listing.repaired())
 
     async def open(self, folder: str) -> tuple[Repository, Listing]:
         """Return a repository that must exist, with its snapshots. Also raises Damaged."""
@@ -101,23 +114,25 @@ class Target:
             raise _gone(repository)
         return repository, found
 
-    async def open_for_backup(self, entry: Entry, *, may_create: bool) -> tuple[Repository, Listing]:
+    async def open_for_backup(self, entry: Entry, *, may_create: bool) -> tuple[Repository, Listing, Owner | None]:
         """Do as `open`, but make the repository if it is new, and see to it that the catalogue names it and that it
-        has no stale lock."""
-        is_named = any(other.folder == entry.folder for other in await self._entries())
+        has no stale lock. The third value is the claim of another cluster to the repository, if there is one."""
+        lines = [other for other in await self._entries() if other.folder == entry.folder]
         repository = self.repository(entry.folder)
         if (found := await self._look(repository)) is None:
-            if is_named or not may_create:
+            if lines or not may_create:
                 raise _gone(repository)
             await repository.create()
         else:
             await repository.unlock()
-        if not is_named:
+        if not lines or (entry.owner is not None and entry not in lines):
             try:
                 await self.repository(CATALOGUE).add_note(_ENTRY_TAG, entry, entry)
             except Damaged as damage:
                 raise self._damaged_catalogue(damage) from None
-        return repository, found or Listing()
+        claims = (other.owner for other in lines if other.owner is not None)
+        rival = next((claim for claim in claims if entry.owner and claim.cluster != entry.owner.cluster), None)
+        return repository, found or Listing(), rival
 
     async def _look(self, repository: Repository) -> Listing | None:
         try:
@@ -134,7 +149,7 @@ class Target:
         return entries
 
     async def _entries_if_any(self, patience: float | None = None) -> list[Entry] | None:
-        """Return the catalogue's entries, sorted by folder, or None if there is no catalogue."""
+        """Return the catalogue's entries, oldest first, or None if there is no catalogue."""
         try:
             found = await self.repository(CATALOGUE).look(patience, cached=True)
         except Damaged as damage:
@@ -147,7 +162,7 @@ class Target:
             raise
         if found is None:
             return None
-        return sorted({entry for one in found.snapshots.values() if (entry := one.value(_ENTRY_TAG, Entry))})
+        return [entry for one in found.snapshots.values() if (entry := one.value(_ENTRY_TAG, Entry))]
 
     def _no_catalogue(self) -> WrongTarget:
         question = "Is it mounted on this node?" if self.place.startswith("/") else "Is the address right?"
