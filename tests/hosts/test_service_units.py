@@ -18,7 +18,7 @@ WORDS = [
     "\\",
     "\\n",
     "1\n2\t3",
-    "é€\uffff",
+    "é€\u2028😀",
     "-x",
     "#",
 ]
@@ -53,6 +53,7 @@ def test_a_unit_is_installed_updated_and_removed(lab):
         ("cp /bin/true /root/mydb; PATH=$PATH:/root volstore service install db /srv/db -- mydb", "write /root/mydb"),
         ("mkdir /srv/in; cd /srv/in; volstore service install db /srv/in -- true", "which a standby lacks"),
         ("cd $(mktemp -d); volstore service install db /srv/db -- true", "which a boot removes"),
+        ("volstore service install db /srv/db -- echo \uffff", "noncharacters"),
         ("volstore service uninstall db", "isn't installed on this host"),
     ):
         refused = a.run(typed)

@@ -53,8 +53,10 @@ def _quoted(word: str) -> str:
     """Write an argument of ExecStart so that systemd passes it on unchanged."""
     if re.fullmatch(r"[\w./:=,@+-]+", word, re.ASCII):
         return word
+    if any(0xFDD0 <= code <= 0xFDEF or code & 0xFFFE == 0xFFFE for code in map(ord, word)):
+        raise Failed(f"Error: systemd refuses the argument {word!a}, because it has one of Unicode's noncharacters")
     inner = re.sub(r'["\\]', r"\\\g<0>", word).replace("%", "%%").replace("$", "$$")
-    return '"' + _escaped("[^ -~]", inner) + '"'
+    return '"' + _escaped(r"[\x00-\x1f\x7f]", inner) + '"'
 
 
 class RunUnit:
