@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import ipaddress
 import re
+import shlex
 import socket
 import sys
+from collections.abc import Collection
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -43,6 +45,17 @@ _directory = click.option(
     help="Put all files into DIR, and start plain processes instead of units: for a rehearsal.",
 )
 _dry_run = click.option("--dry-run", is_flag=True, help="Say what it would write and start, and do nothing.")
+_OF_PLUGINS: dict[str, SetupOptions] = {folder: module.SETUP for folder, module in modules("verb").items()}
+_BY_NAME = [folder for folder, options in _OF_PLUGINS.items() if options.by_name]
+_STORAGE = [option for options in _OF_PLUGINS.values() for option in options.options]
+_plugin = click.option(
+    "--plugin",
+    "plugins",
+    metavar="ID=SOCKET",
+    multiple=True,
+    help="A CSI plugin on this machine; may be repeated. "
+    + " ".join(f"`{folder}` alone also starts `volstore plugin {folder}`." for folder in _BY_NAME),
+)
 
 
 @click.group(cls=Group)
@@ -54,13 +67,22 @@ def setup() -> None:
     s2$ volstore setup server --join TOKEN
     h1$ volstore setup node --join TOKEN --nfs nas:/export/volumes
 
-    A machine may be both. `volstore setup remove` undoes both. Each command is safe to repeat, and never
-    overwrites a secret.
+    A server that is given storage, such as --replicated 50GiB, also becomes a node. `volstore setup remove` undoes
+    both. Each command is safe to repeat, and never overwrites a secret.
     """
 
 
-@setup.command(examples=["volstore setup server", "volstore setup server --join TOKEN --host 10.0.0.2"])
+@setup.command(
+    examples=[
+        "volstore setup server",
+        "volstore setup server --join TOKEN --host 10.0.0.2",
+        "volstore setup server --join TOKEN --replicated 50GiB",
+    ],
+    params=list(_STORAGE),
+    sections=dict.fromkeys(["plugins", *(option.name or "" for option in _STORAGE)], "Storage of a node"),
+)
 @_join
+@_plugin
 @_name
 @click.option("--host", metavar="HOST", help="The address or DNS name at which others reach it. [its IP address]")
 @click.option("--port", type=click.IntRange(1, 65534), help="The port of HTTPS; Raft has the next one. [4646]")
@@ -80,6 +102,8 @@ def server(
     ca_cert: Path | None,
     directory: Path | None,
     dry_run: bool,
+    plugins: tuple[str, ...],
+    **storage: Any,
 ) -> None:
     """Start the first server of a new cluster, or with --join a further one.
 
@@ -87,23 +111,27 @@ def server(
     It prints join tokens until another machine has joined; after that, use `volstore setup token create`. A server that
     joins gets the cluster's settings for encryption, backups, audit, revocation, limits and time-outs. On a server,
     repeat the command with another --host to correct its address.
+
+    With an option for storage, the machine also becomes a node; see `volstore setup node --help`.
     """
     # These are imported here, because they load the library cryptography, which is slow.
     from volstore.setup.machine import Machine
+    from volstore.setup.own_node import OwnNode
     from volstore.setup.server import ServerSetup, Wishes
 
     if join is not None and ca_cert is not None:
         raise click.UsageError("--ca-cert is for a new cluster: with --join the token pins the authority")
     wishes = Wishes(_token(join, "server"), name, None if host is None else _host(host), port, ca_cert)
-    steps = ServerSetup(Machine(directory), wishes, _own_name(name))
+    machine = Machine(directory)
+    options = _for_other_machines({"plugins", *storage})
+    own_node = OwnNode(machine, plugins, storage, options) if options else None
+    steps = ServerSetup(machine, wishes, _own_name(name), own_node)
     if dry_run:
         steps.plan()
     else:
         steps.run()
 
 
-_OF_PLUGINS: dict[str, SetupOptions] = {folder: module.SETUP for folder, module in modules("verb").items()}
-_BY_NAME = [folder for folder, options in _OF_PLUGINS.items() if options.by_name]
 _NODE_HELP = """Start a node agent that mounts the cluster's volumes on this machine.
 
 The node may mount the volumes of the namespace default, and create them from classes. The command line on this machine
@@ -116,17 +144,10 @@ gets a context that may read. On a node, repeat it to add a plugin."""
         *(example for options in _OF_PLUGINS.values() for example in options.examples),
         "volstore setup node --join TOKEN --plugin ebs=/run/ebs/csi.sock",
     ],
-    params=[option for options in _OF_PLUGINS.values() for option in options.options],
+    params=list(_STORAGE),
 )
 @_join
-@click.option(
-    "--plugin",
-    "plugins",
-    metavar="ID=SOCKET",
-    multiple=True,
-    help="A CSI plugin on this machine; may be repeated. "
-    + " ".join(f"`{folder}` alone also starts `volstore plugin {folder}`." for folder in _BY_NAME),
-)
+@_plugin
 @_name
 @_directory
 @_dry_run
@@ -179,6 +200,18 @@ def remove(yes: bool, force: bool, directory: Path | None, dry_run: bool) -> Non
             step.do()
         removal.tidy()
     echo("This machine is no part of a cluster any more")
+
+
+def _for_other_machines(names: Collection[str]) -> str:
+    """Repeat those of these options that were typed. Each machine has its own address, so addresses stay open."""
+    ctx = click.get_current_context()
+    words = []
+    for option in ctx.command.params:
+        if option.name in names and ctx.get_parameter_source(option.name) == click.core.ParameterSource.COMMANDLINE:
+            given = "ADDRESS" if option.metavar == "ADDRESS" else ctx.params[option.name]
+            for value in given if option.multiple else [given]:
+                words += [option.opts[0]] if value is True else [option.opts[0], str(value)]
+    return shlex.join(words)
 
 
 def _confirm_removal() -> None:

@@ -44,6 +44,7 @@ from volstore.setup.machine import (
     write_once,
 )
 from volstore.setup.members import end_token
+from volstore.setup.own_node import OwnNode
 from volstore.setup.services import Service, services_of, wait_for
 from volstore.tls import certificates
 from volstore.tls.authority import Authority
@@ -72,8 +73,8 @@ class Wishes:
 class ServerSetup:
     """Sets up the server on a machine. The methods raise Failed."""
 
-    def __init__(self, machine: Machine, wishes: Wishes, name: str) -> None:
-        self._machine, self._wishes, self._name = machine, wishes, name
+    def __init__(self, machine: Machine, wishes: Wishes, name: str, node: OwnNode | None = None) -> None:
+        self._machine, self._wishes, self._name, self._node = machine, wishes, name, node
         self._services = services_of(machine)
         self._settings, self._secret = machine.etc / "volstore.toml", machine.etc / "admin-token"
         self._variables = machine.etc / "join.env"
@@ -96,6 +97,8 @@ class ServerSetup:
         show_plan([self._secret, self._key, *ca_key, self._machine.ca, self._certificate, self._settings])
         echo(f"Would keep a context in {context_file(self._machine)}")
         self._services.plan([self._service])
+        if self._node is not None:
+            self._node.plan(self._name)
 
     def run(self) -> None:
         self._services.check(self._service)
@@ -121,8 +124,10 @@ class ServerSetup:
         echo(f"{config.name} is a server of the cluster, at {url}")
         if is_moving:
             echo("A node that knows no other server needs `volstore setup node --join TOKEN` again, with a new token")
-        if self._wishes.token is None and _is_alone(client):
-            _invite(client)
+        if self._node is not None:
+            self._node.run(client, config.name)
+        if self._wishes.token is None and _is_alone(client, own_nodes=int(self._node is not None)):
+            _invite(client, self._node.options if self._node is not None else "")
         elif self._wishes.token is None:
             _invite_further_nodes(client)
             echo("To add a server or a node: volstore setup token create --help")
@@ -470,18 +475,18 @@ def _check_own(host: str) -> None:
         complain(f"Warning: {host} is no address of this machine. If it is mistyped, repeat this with the right one")
 
 
-def _is_alone(client: SyncClient) -> bool:
-    """Tell whether no other server and no node has joined yet. Only then does setup make a token for servers unasked,
-    because that token gives its holder every right, and must not end up in the log of an upgrade."""
+def _is_alone(client: SyncClient, own_nodes: int) -> bool:
+    """Tell whether no other machine has joined yet. Only then does setup make a token for servers unasked, because
+    that token gives its holder every right, and must not end up in the log of an upgrade."""
     with failing("listing the cluster's machines"):
-        return len(client.get("/v1/status/peers")) == 1 and not client.get("/v1/nodes", per_page="1")
+        return len(client.get("/v1/status/peers")) == 1 and len(client.get("/v1/nodes", per_page="2")) <= own_nodes
 
 
-def _print_join_command(client: SyncClient, role: str) -> None:
+def _print_join_command(client: SyncClient, role: str, storage: str = "") -> None:
     """Raises ClientError."""
-    where, more = ("each further server", "") if role == "server" else ("each node", " --nfs HOST:/PATH")
+    where, more = ("each further server", "") if role == "server" else ("each node", "--nfs HOST:/PATH")
     token = client.put("/v1/join/token", {"Role": role, "TTL": TTLS[role]})["Token"]
-    echo(f"\nOn {where}, within {TTLS[role]}:\n  volstore setup {role} --join {token}{more}")
+    echo(f"\nOn {where}, within {TTLS[role]}:\n  volstore setup {role} --join {token} {storage or more}".rstrip())
 
 
 def _invite_further_nodes(client: SyncClient) -> None:
@@ -492,12 +497,14 @@ def _invite_further_nodes(client: SyncClient) -> None:
         complain(f"Warning: no join token for nodes was made: {error}")
 
 
-def _invite(client: SyncClient) -> None:
+def _invite(client: SyncClient, storage: str) -> None:
     with failing("making a join token"):
-        _print_join_command(client, "server")
-        _print_join_command(client, "node")
-    echo("\nFor copies on the hosts' own disks, write --replicated 50GiB in place of --nfs HOST:/PATH")
-    echo("For other storage than NFS, such as --lvm VG or --plugin dir: volstore setup node --help")
+        _print_join_command(client, "server", storage)
+        _print_join_command(client, "node", storage)
+    echo()
+    if not storage:
+        echo("For copies on the hosts' own disks, write --replicated 50GiB in place of --nfs HOST:/PATH")
+        echo("For other storage than NFS, such as --lvm VG or --plugin dir: volstore setup node --help")
     echo("For new tokens: volstore setup token create --help")
 
 
