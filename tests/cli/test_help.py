@@ -196,3 +196,19 @@ def test_help_shows_one_name_of_an_option_and_the_older_one_stays(words: str, sh
 async def test_long_lists_of_commands_are_grouped_whole(cli: Cli) -> None:
     for group in ("volume", "node", "operator"):
         assert "\nCommands:" not in (await cli(group, "--help-all")).stdout
+
+
+@pytest.mark.parametrize(
+    ("typed", "hint"),
+    [
+        ("ps", "volstore service list"),
+        ("ls", "volstore volume ls"),
+        ("rm", "volstore volume rm"),
+        ("logs", "journalctl -u volstore-run-"),
+        ("stop", "volstore service stop"),
+        ("restart", "volstore service start"),
+    ],
+)
+async def test_a_verb_of_docker_at_the_top_is_told_our_command(typed, hint, cli):
+    refused = await cli(typed, "db")
+    assert (refused.code, hint in refused.stderr) == (2, True), refused

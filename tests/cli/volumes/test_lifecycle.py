@@ -66,7 +66,7 @@ def volume(cli, agent):
 
 async def test_a_volume_of_a_class_goes_through_its_life(volume, agent):
     assert await volume("create db --class fast --size 2MiB") == "Created external volume pid-1 with ID db\n"
-    assert await volume("create db --class fast") == "Created external volume pid-1 with ID db\n"
+    assert await volume("create db --class fast") == "Kept external volume pid-1 with ID db\n"
     assert await volume("expand db --size 3MiB") == 'Expanded volume "db" to 3.0 MiB\n'
     assert await volume("expand db --size 1MiB") == 'Volume "db" has 3.0 MiB already\n'
     assert "the largest of class fast is 64 MiB" in await volume("expand db --size 1GiB", 1)
@@ -224,7 +224,7 @@ async def test_the_history_shows_schedules_and_tells_a_delete_from_a_deregister(
     await volume("snapshot delete monday")
     await volume("delete db")
     assert [line[21:].split(", by ")[0] for line in (await volume("history db")).splitlines()] == [
-        "registered",
+        "created",
         'updated: snapshot_schedule "" → "off"',
         'updated: snapshot_schedule "off" → ""',
         'updated: snapshot_schedule "" → "every 6h, kept for 48h"',
@@ -266,3 +266,16 @@ def test_a_snapshot_with_an_impossible_date_is_listed(capsys):
     row = {"Name": "monday", "ID": "s", "SizeBytes": 1, "IsReady": True, "ExternalSourceVolumeID": "disk-1"}
     snapshots._table_as_nomads([row | {"CreateTime": 1_798_261_292_000}], verbose=False)
     assert "disk-1" in capsys.readouterr().out
+
+
+async def test_rm_takes_what_ls_prints_and_its_f_skips_no_check(volume, agent):
+    assert await volume("ls -q") == ""
+    for name in "abc":
+        await volume(f"create {name} --class fast")
+    await volume("protect b")
+    assert (listed := await volume("ls -q")) == "a\nb\nc\n"
+    refused = await volume(f"rm -f {listed}", 1)
+    assert "b: Error deleting volume" in refused
+    assert "protected" in refused
+    assert await volume("ls -q") == "b\n"
+    assert "--quiet lists only IDs" in await volume("ls -q --json", 2)

@@ -147,6 +147,11 @@ CAUSES = {
     history_changes.COPY_CHOSEN: "an operator chose one copy, and gave up the other",
     history_changes.CANCELLED: "an operator took its detach for done",
 }
+_ARRIVALS = {
+    history_changes.CREATED: "created",
+    history_changes.FROM_BACKUP: "created from a backup",
+    history_changes.BROUGHT_BACK: "restored",
+}
 _BESIDE = {
     history_changes.PLUGIN_LOST: "can't be mounted: its plugin has no healthy instance",
     history_changes.PLUGIN_BACK: "can be mounted again: its plugin is healthy",
@@ -219,10 +224,8 @@ def change_words(change: history_changes.Change, state: State | None = None) -> 
     ):
         text = f"current on {hosts[1]}" if hosts[1] else "no copy is known to be current"
         return f"{text} ({CAUSES[change.cause]})" if change.cause in CAUSES else text
-    if change.came and change.cause == history_changes.FROM_BACKUP:
-        return "created from a backup"
     if change.came:
-        return "restored" if change.cause == history_changes.BROUGHT_BACK else "registered"
+        return _ARRIVALS.get(change.cause, "registered")
     if change.gone:
         return {history_changes.DELETED: "deleted with its disk", history_changes.BINNED: "deleted into the bin"}.get(
             change.cause, "deregistered"

@@ -79,6 +79,7 @@ _ID = click.argument("volume_id", metavar="ID", shell_complete=complete_volume)
 @click.option("--node-pool", metavar="NAME", help="List host volumes of this node pool.")
 @click.option("--short", is_flag=True, help="Omit topologies, capabilities, allocations and claims.")
 @click.option("--verbose", is_flag=True, help="Show whole IDs of allocations and nodes; in a list, the disks, too.")
+@click.option("-q", "--quiet", is_flag=True, help="List only the IDs, each on a line.")
 @list_options
 @output_options
 @reading
@@ -92,6 +93,7 @@ def status(
     node_pool: str | None,
     short: bool,
     verbose: bool,
+    quiet: bool,
     form: output.Form,
 ) -> None:
     """Show a volume, or list all volumes.
@@ -101,6 +103,8 @@ def status(
     On a terminal, the list shows each volume's size, use, class, holder and last snapshot. In a pipe it has Nomad's
     columns, and --output wide has both.
     """
+    if quiet and (volume_id is not None or verbose or form.wide or not form.for_people):
+        raise click.UsageError("--quiet lists only IDs: leave out the ID, --verbose and other forms of output")
     if volume_id is not None:
         if plugin_id or node_id or node_pool or paging.given:
             raise click.UsageError(
@@ -122,7 +126,10 @@ def status(
     for volume_type in kinds:
         options = {"node_id": node_id or "", "node_pool": node_pool or "", "plugin_id": plugin_id or ""}
         volumes = views.list_volumes(client, paging, type=volume_type, **options)
-        if not form.prints(volumes) and (volumes or volume_type == kinds[-1]):
+        if quiet:
+            for listed in volumes:
+                output.echo(listed["ID"])
+        elif not form.prints(volumes) and (volumes or volume_type == kinds[-1]):
             _print_list(client, volume_type, volumes, verbose=verbose or form.wide, wide=form.wide)
             if verbose and volume_type == "csi" and client.of_volstore:
                 views.show_external(client, volumes, every=not (node_id or paging.given))

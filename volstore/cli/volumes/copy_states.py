@@ -26,7 +26,7 @@ def replicated_volumes(client: SyncClient, node_id: str = "") -> list[Row]:
 
 def name_of(volume: Row) -> str:
     name = volume["ID"] if volume["Namespace"] == "default" else f"{volume['Namespace']}/{volume['ID']}"
-    return name if volume["Registered"] else f"{name} (unregistered disk {volume['ExternalID']})"
+    return name if volume["Registered"] else f"{name} (disk {volume['ExternalID']} in the bin)"
 
 
 def _state(copy: Row) -> str:

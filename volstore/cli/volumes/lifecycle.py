@@ -13,7 +13,7 @@ from volstore.cli.volumes import backups, from_backup
 from volstore.cli.volumes.bin_table import kept_volumes
 from volstore.cli.volumes.facts import facts_if_known
 from volstore.cli.volumes.inconsistent import warn_of_volume
-from volstore.cli.volumes.kept import asks, confirm, despite_snapshots_option, tell_of_bin, yes_option
+from volstore.cli.volumes.kept import asks, confirm, despite_snapshots_option, tell_of_bin
 from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option, wait_for
 from volstore.cli.volumes.overview import read_overview
 from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table, volume_of
@@ -180,11 +180,11 @@ def _create(
     for (namespace, id), external_id in made.items():
         if (namespace, id) in unchanged and copies:
             echo(f'Volume "{id}" exists already, and keeps its content: nothing was copied')
+        elif (namespace, id) in unchanged:
+            echo(f"Kept external volume {external_id} with ID {id}")  # Scripts find both IDs where Nomad has them.
+            complain(f'Volume "{id}" exists already, and keeps its disk')
         else:
-            # Scripts expect Nomad's line, even if the volume existed already.
             echo(f"Created external volume {external_id} with ID {id}")
-            if (namespace, id) in unchanged:
-                complain(f'Volume "{id}" exists already, and keeps its disk')
         if (found := read_overview(client, id, namespace)) and (local_to := found["Overview"]["LocalTo"]):
             complain(f'The disk of volume "{id}" is on node {local_to}')
         if found and (names := [copy["NodeName"] for copy in found["Overview"].get("Copies", ())]):
@@ -236,15 +236,37 @@ def expand(client: SyncClient, volume_id: str, size: int, current_size: int | No
     short_help="Delete a volume with its content.",
     examples=["volstore volume delete db1", "volstore volume delete --type=host 0b2f7a1c"],
 )
-@_ID
+@click.argument("volume_ids", metavar="ID...", nargs=-1, required=True, shell_complete=complete_volume)
 @click.option("--type", "kind", type=click.Choice(["host", "csi"]), help="Of which. [whichever has this ID]")
 @click.option("--force", is_flag=True, help="Forget a host volume, too, if its node is down or can't remove it.")
 @despite_snapshots_option
-@yes_option
+@click.option("-y", "-f", "--yes", is_flag=True, help="Don't ask. All checks stay. A script is never asked.")
 @secret_option
 @detach_option
 @connected
-def delete(
+def delete(client: SyncClient, volume_ids: tuple[str, ...], **options: Any) -> int:
+    """Delete a volume and its disk. If its class has keep_deleted, `volume restore` brings it back for so long;
+    otherwise it is gone for good. Typed by hand, this asks first. To keep the disk, use `deregister`.
+
+    It is refused while the volume is in use or protected. Its snapshots stay, but some plugins destroy them with the
+    disk: unless the plugin is known to keep them, a volume with snapshots needs --despite-snapshots.
+
+    A CSI volume needs its whole ID; for a host volume the beginning will do. A registered host volume keeps its files.
+    If one of several volumes can't be deleted, the others are still deleted, and the exit code is 1.
+    """
+    if not all(volume_ids):
+        raise click.UsageError("ID is empty")
+    code = 0
+    for volume_id in dict.fromkeys(volume_ids):
+        try:
+            _delete(client, volume_id, **options)
+        except Failed as error:
+            complain(f"{volume_id}: {error.message}" if len(volume_ids) > 1 else error.message)
+            code = 1
+    return code
+
+
+def _delete(
     client: SyncClient,
     volume_id: str,
     kind: str | None,
@@ -254,14 +276,6 @@ def delete(
     secrets: dict[str, str],
     detach: bool,
 ) -> None:
-    """Delete a volume and its disk. If its class has keep_deleted, `volume restore` brings it back for so long;
-    otherwise it is gone for good. Typed by hand, this asks first. To keep the disk, use `deregister`.
-
-    It is refused while the volume is in use or protected. Its snapshots stay, but some plugins destroy them with the
-    disk: unless the plugin is known to keep them, a volume with snapshots needs --despite-snapshots.
-
-    A CSI volume needs its whole ID; for a host volume the beginning will do. A registered host volume keeps its files.
-    """
     path = _path(volume_id, "/delete")
     if (kind or _kind_of(client, volume_id)) == "host":
         if secrets or detach or despite_snapshots:

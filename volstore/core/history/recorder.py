@@ -108,6 +108,7 @@ class Recorder:
             history_changes.SWEPT,
             history_changes.BROUGHT_BACK,
             history_changes.FROM_BACKUP,
+            history_changes.CREATED,
         ):
             self.table.begin(state.index)
             return  # No change is stored, because reading.py can rebuild it from the volume's row.

@@ -13,6 +13,7 @@ from volstore.core.backups import pause
 from volstore.core.classes.use import filled
 from volstore.core.facts.values import set_facts
 from volstore.core.failover.rules import set_failover
+from volstore.core.history.changes import CREATED
 from volstore.core.kept import reverting, taken_names
 from volstore.core.lifecycle import (
     clean_ups,
@@ -361,6 +362,8 @@ def _register(
     if (reverted := reverting.volume_of(state, create)) is not None:
         volume = reverting.swap_disk(state, reverted, create, result)
     else:
+        if state.has(levels.CREATES_IN_HISTORY):
+            state.recorder.begin(state.recorder.caller, CREATED)
         volume = put_volume(state, given, RegisterVolumes((), empty={(given.namespace, given.id): create.empty}))
         set_failover(state, volume, create.failover)
     made = rows.Disk(

@@ -144,6 +144,8 @@ RIGHTS_FOR_BACKUP_SCHEDULES = 12
 """A volume's schedule of backups prunes backups, so setting it needs the same rights as deleting them."""
 FAILURES_IN_HISTORY = 12
 """A volume's history says when its host, its service or its backup has failed (history/failures.py)."""
+CREATES_IN_HISTORY = 12
+"""A volume's history tells a volume that was created from a volume that was registered."""
 SIZES_FIT_CSI = 12
 """The restore of a backup asks for no disk whose size is beyond the 63 bits that a plugin can be told."""
 PROVIDERS_COME_LATER = 12
