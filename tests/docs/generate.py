@@ -56,15 +56,32 @@ These are the settings of `volstore node run`. The key `state_dir` is also the f
 volumes stay mounted.
 """
 
+_METRICS = """\
+# Metrics
+
+Counters and histograms begin at the server's start. Every server reports the metrics of nodes, mounts and plugins for
+the whole cluster, so take their maximum and not their sum. Some metrics appear only once they apply: with TLS, after a
+backup, or with the first node agent. The servers replicate each change as an *entry* in the Raft log, and an *index* is
+the number of an entry.
+
+The 1,000 fullest volumes each have their own series in the metrics, and the other volumes are added together. In a
+cluster with access control, volumes have their own series only if `metrics_require_token` is set, because anybody could
+read their names otherwise.
+"""
+
 
 def pages() -> dict[str, str]:
-    """The text of each page, by the name of its file."""
+    """The text of each page, by its path from docs/."""
     settings = (f"{_MARK}\n", _SETTINGS, _SERVER, _settings(SETTINGS), _NODE_AGENT, _settings(NODE_SETTINGS))
     by_hand, mark, _ = (DOCS / "monitoring.md").read_text(encoding="utf-8").partition(_MARK_OF_THE_REST)
-    assert mark, "monitoring.md has lost the line after which the metrics are listed"
+    assert mark, "monitoring.md has lost the line after which the kinds of problems are listed"
     metrics = _table(("metric", "type", "labels", "meaning"), map(_metric_row, _metrics()))
     kinds = f"## Kinds of problems\n\n{_kinds(PROBLEM)}\nThese kinds are notices:\n\n{_kinds(NOTICE)}"
-    return {"settings.md": "\n".join(settings), "monitoring.md": f"{by_hand}{mark}\n\n{metrics}\n{kinds}"}
+    return {
+        "settings.md": "\n".join(settings),
+        "monitoring.md": f"{by_hand}{mark}\n\n{kinds}",
+        "../deploy/prometheus/metrics.md": f"{_MARK}\n\n{_METRICS}\n{metrics}",
+    }
 
 
 def _kinds(weight: str) -> str:
