@@ -23,7 +23,7 @@ from tests.hosts.switches import plug_into_switch
 
 def _said(host: Host, text: str, since: float) -> float:
     """When `volstore run` first said this after `since`. All hosts share the machine's clock."""
-    entries = map(json.loads, host.sh("journalctl -b -u app -o json").splitlines())
+    entries = map(json.loads, host.sh("journalctl -b -u volstore-run-app -o json").splitlines())
     times = (int(entry["__REALTIME_TIMESTAMP"]) / 1e6 for entry in entries if text in str(entry["MESSAGE"]))
     return next(at for at in times if at >= since)
 

@@ -9,6 +9,7 @@ import re
 import subprocess
 import sys
 from collections.abc import AsyncIterator, Sequence
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from tests.process.agents import free_ports, until
 ROOT = Path(__file__).parents[2]
 BESIDE_MAKE_RUN = ("README.md", "docs/api.md", "docs/cli.md", "docs/volumes.md", "deploy/drivers.md")
 AS_ROOT = {
-    "README.md": ("volstore volume restore ", "volstore volume create ", "volstore mount "),
+    "docs/quickstart.md": ("volstore volume create ", "volstore mount "),
     "docs/nomad.md": ("volstore volume create ",),
 }
 """Pages that start a node agent, each with the commands that its walk must contain."""
@@ -115,12 +116,13 @@ def test_three_servers_a_killed_leader_and_a_drill(tmp_path):
     assert len(list(tmp_path.glob("volstore-drills/*/report.html"))) == 1
 
 
-def test_the_real_cluster_takes_at_most_twenty_commands_and_each_says_where_it_runs():
+def test_the_real_cluster_takes_at_most_fifteen_typed_commands_and_each_says_where_it_runs():
     section = (ROOT / "README.md").read_text(encoding="utf-8").split("\n## A real cluster\n")[1].split("\n## ")[0]
     blocks = re.findall(r"^```sh\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
     commands = "".join(blocks).replace("\\\n", "").splitlines()
-    files_to_write = ("pg.service", "s3.env")
-    assert 0 < len(commands) <= 20 - len(files_to_write)
+    setting_up = takewhile(lambda line: not line.startswith("volstore status"), commands)
+    typed = sum(3 if line.endswith("each host") else 1 + line.count(", then on ") for line in setting_up)
+    assert 0 < typed + len(["git clone", "write s3.env"]) <= 15
     assert [line for line in commands if not re.search(r" # (in the clone|on .+)$", line)] == []
 
 

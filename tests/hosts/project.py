@@ -1,7 +1,8 @@
 """The manual's Compose project on two hosts of a lab, with a client in the hub. The tests and a benchmark share it.
 
 The lab pulls no images. So the manual's two images are busybox here, and an override file lets them run the host's
-PostgreSQL and a small web server. `docker compose` is Compose 2, or the program that LAB_COMPOSE names.
+PostgreSQL and a small web server. `docker compose` is Compose 2, or the program that LAB_COMPOSE names. The
+volumes lie in a shared folder, and the hosts have fence devices.
 """
 
 from __future__ import annotations
@@ -48,6 +49,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
 http.server.HTTPServer.server_bind = http.server.socketserver.TCPServer.server_bind  # without a look-up of its name
 http.server.ThreadingHTTPServer(("", 8080), Handler).serve_forever()
 """
+_CURL = '#!/bin/sh\nfor url; do :; done; exec busybox wget -q -O /dev/null "$url"\n'
+"""The lab's hosts have no curl."""
 _CLIENT = f"""\
 import time, urllib.request
 with open("orders", "a", buffering=1) as orders:
@@ -130,9 +133,10 @@ def project(lab):
         plug_into_switch(lab, host)
         host.engine("docker")
         host.sh("systemctl enable docker")
+        host.sh(f"docker {'save bb -o' if host is hosts[0] else 'load -i'} /srv/shared/bb.tar")
         for image in re.findall(r"image: (\S+)", block("services:")):
             host.sh(f"docker tag bb {image}")
-        host.sh("command -v wget || ln -s /bin/busybox /usr/bin/wget")
+        host.write("/usr/local/bin/curl", _CURL, "755")
         install_compose(host)
         shutil.copy(Path(shutil.which("arping")), f"/proc/{host.pid}/root/usr/bin")
         host.write("/usr/sbin/fence_lab", FENCE_PROGRAM, "755")
@@ -141,16 +145,15 @@ def project(lab):
         host.write("/etc/app/db.sh", _DATABASE)
         host.write("/etc/app/web.sh", f"{_TICKS.format('/data/ticks')}\nexec python3 /etc/app/web.py")
         host.write("/etc/app/web.py", _WEB)
-        host.write("/etc/systemd/system/app.service", block("[Unit]"))
     with power_switch(lab, before_off={}) as fenced:
         made = Project(lab, hosts, fenced)
         for node in lab.api("GET", "/v1/nodes"):
             device = {"Program": "fence_lab", "Options": {"plug": node["Name"]}}
             lab.api("PUT", f"/v1/node/{node['ID']}/fence-device", device)
         for host in hosts:
-            host.sh("systemctl enable --now app")
+            host.sh(block("cd /etc/app"))
             until(lambda host=host: f"{host.name}:" in made.queue(), f"{host.name} is in the queue")
-        hosts[0].sh(block("volstore volume failover"))
+        hosts[0].sh("volstore volume failover app automatic; volstore volume failover db automatic")
         lab.start_in_hub([sys.executable, "-c", _CLIENT])
         made.is_served_by(hosts[0])
         yield made

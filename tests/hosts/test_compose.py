@@ -46,7 +46,7 @@ def test_a_client_of_the_project_keeps_every_order_through_each_fault(lab):
         lab.volstore("volume", "move", "app", "a")
         app.is_served_by(a)
 
-        a.sh("systemctl kill --kill-whom=main -s KILL app")
+        a.sh("systemctl kill --kill-whom=main -s KILL volstore-run-app")
         app.is_served_by(b)
 
         # Without a standby that has a link, the holder keeps the service.

@@ -22,7 +22,7 @@ from volstore.drill.hosts import disk as drill_disk
 
 EXAMPLE = (CHECKOUT / "docs" / "failover.md").read_text().split("\n## Example: PostgreSQL")[1].split("\n## ")[0]
 EXAMPLE = EXAMPLE.replace("/usr/lib/postgresql/15/bin", POSTGRESQL)
-ADDRESS = "10.0.0.50"
+ADDRESS, UNIT = "10.0.0.50", "volstore-run-pg"
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSH = 0x8004587D, 2
 
 
@@ -76,7 +76,7 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
     a, b, c = hosts = [lab.host(name, devices=[devices[name]], wait=False) for name in "abc"]
     client = lab.host("client", wait=False)
     lab.in_hub("ip link add switch type bridge; ip link set switch up")
-    unit = block("[Unit]").replace("--health-cmd", "--health-interval 1s --stop-timeout 10s --health-cmd")
+    installing = block("cd /").replace("--health-cmd", "--health-interval 1s --stop-timeout 10s --health-cmd")
     for host in (*hosts, client):
         host.wait_for_boot()
         plug_into_switch(lab, host)
@@ -84,7 +84,6 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
         plugin = f"/opt/volstore/bin/python -m tests.hosts.ext4_plugin {devices[host.name]}"
         host.write("/etc/systemd/system/csi-dir.service.d/ext4.conf", f"[Service]\nExecStart=\nExecStart={plugin}\n")
         host.write("/usr/sbin/fence_lab", FENCE_PROGRAM, "755")
-        host.write("/etc/systemd/system/pg.service", unit)
         host.sh("cp /srv/shared/arping /usr/bin")
     lab.serve_on(hosts)
     lab.join(hosts)
@@ -119,11 +118,14 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
         a.sh(block("volstore run pg"))
         assert "own address on eth1" in a.run("volstore run --address 10.0.0.1/24 pg - -- true").stdout
         for host in hosts:
-            host.sh("systemctl enable --now pg")
+            host.sh(installing)
             until(lambda host=host: f"{host.name}:" in queue(), f"{host.name} is in the queue")
         until(lambda: a.run("pg_isready").returncode == 0, "PostgreSQL runs on a")
         assert queue() == "a:holding b:waiting c:waiting"
-        assert b.sh("systemctl show -P StatusText pg; systemctl is-active pg") == "standby: pg is on node a\nactive\n"
+        assert (
+            b.sh(f"systemctl show -P StatusText {UNIT}; systemctl is-active {UNIT}")
+            == "standby: pg is on node a\nactive\n"
+        )
         postmaster = "$(head -1 /srv/pg/data/postmaster.pid)"
         assert a.sh(f"stat -fc %T /srv/pg; stat -c %U /proc/{postmaster}").split() == ["ext2/ext3", "postgres"]
 
@@ -144,15 +146,15 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
         assert a.sh("volstore volume move pg b").endswith('Volume "pg" is on node b\n')
         comes_to(b)
         assert queue() == "b:holding c:waiting a:waiting"
-        assert "database system is shut down" in a.journal("pg")
+        assert "database system is shut down" in a.journal(UNIT)
         assert a.run("test -e /srv/pg").returncode == 1
 
-        until(lambda: "health check passes" in b.journal("pg"), "the start period is over")
+        until(lambda: "health check passes" in b.journal(UNIT), "the start period is over")
         b.sh(f"kill -STOP {postmaster}")
         comes_to(c)
-        assert "stopping the command: its health check" in b.journal("pg")
+        assert "stopping the command: its health check" in b.journal(UNIT)
 
-        c.sh("systemctl kill --kill-whom=main -s KILL pg")
+        c.sh(f"systemctl kill --kill-whom=main -s KILL {UNIT}")
         comes_to(a)
         until(lambda: queue() == "a:holding b:waiting c:waiting", "c is the last standby")
 
@@ -170,7 +172,7 @@ def test_a_client_of_one_address_keeps_every_commit_through_each_fault(disk, lab
         shut_down_disk(c, image, devices["c"])
         c.power_cut()
         comes_to(a, 180)
-        assert "automatic recovery in progress" in a.journal("pg")
+        assert "automatic recovery in progress" in a.journal(UNIT)
         is_back(c, "a:holding b:waiting c:waiting")
 
         client.sh("systemctl stop client")

@@ -18,7 +18,7 @@ from tests.machines.lab import SAN, at_once
 EXAMPLE = (CHECKOUT / "docs/failover.md").read_text().split("\n## Example: PostgreSQL")[1]
 BLOCKS = re.findall(r"^```\w+\n(.*?)^```$", EXAMPLE.replace("/usr/lib/postgresql/15/bin", POSTGRESQL), re.M | re.S)
 (CREATE_DATABASE,) = [block for block in BLOCKS if "initdb" in block]
-(UNIT,) = [block for block in BLOCKS if "[Service]" in block]
+(INSTALL,) = [block for block in BLOCKS if "service install" in block]
 PSQL = f"{POSTGRESQL}/psql -qAt"
 CONNECTION = "'host=10.0.0.50 connect_timeout=10 user=app dbname=app password=secret'"
 # A connection to a host that hangs or is off would never end, so each connection gets 30 s.
@@ -37,16 +37,15 @@ def test_a_client_keeps_writing_through_a_move_a_hang_a_lost_storage_path_and_a_
     cluster.sh("volstore volume create pg --class lvm-pg --size 256MiB")
     for guest in hosts:
         cluster.give_fence_device(guest)
-        guest.write("/etc/systemd/system/pg.service", UNIT)
     cluster.sh("volstore volume failover pg automatic")
     a.sh(CREATE_DATABASE)
-    a.sh("systemctl enable --now pg; sync")
+    a.sh(INSTALL)
     as_postgres = f"cd /; runuser -u postgres -- {PSQL}"
     until(lambda: a.run(f"{as_postgres} -c 'select 1'").returncode == 0, "PostgreSQL runs on a")
     a.sh(f"""{as_postgres} -c "create user app password 'secret'" -c 'create database app owner app'""")
     psql = f"{shlex.join(lab.debian)} {PSQL} {CONNECTION}"
     lab.in_hub(f"{psql} -c 'create table rows (number bigint)'")
-    b.sh("systemctl enable --now pg; sync")
+    b.sh(INSTALL)
 
     noted = lab.work / "committed"
     with noted.open("w") as file:
@@ -57,7 +56,10 @@ def test_a_client_keeps_writing_through_a_move_a_hang_a_lost_storage_path_and_a_
 
     def is_served_by(guest):
         # Until the check has passed once, a hang would count only after five minutes.
-        until(lambda: "check passes" in guest.sh("systemctl show -P StatusText pg"), f"{guest.name} runs PostgreSQL")
+        until(
+            lambda: "check passes" in guest.sh("systemctl show -P StatusText volstore-run-pg"),
+            f"{guest.name} runs PostgreSQL",
+        )
         before = len(noted.read_text().split())
         until(lambda: len(noted.read_text().split()) > before + 20, f"the client writes to {guest.name}")
         committed = set(noted.read_text().split())
@@ -100,6 +102,6 @@ def test_a_client_keeps_writing_through_a_move_a_hang_a_lost_storage_path_and_a_
     finally:
         os.killpg(client.pid, signal.SIGKILL)
     for guest in (b, a):
-        guest.sh("systemctl disable --now pg")
+        guest.sh("volstore service uninstall pg")
     cluster.sh("volstore volume failover pg manual")
     cluster.sh("volstore node fence-device delete a; volstore node fence-device delete b")

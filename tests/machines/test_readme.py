@@ -29,7 +29,8 @@ def three(cluster):
 
 def test_the_status_shows_two_current_copies(three):
     three.settle()
-    assert three.follow(5).count("current") >= 2
+    assert "pg" in three.follow(5)
+    assert three.on(three.hosts["c"], "volstore volume status pg").count("current") >= 2
 
 
 @pytest.mark.parametrize(("role", "fault"), CASES)
@@ -78,8 +79,9 @@ def test_a_backup_brings_back_a_dropped_table(three):
     three.settle()
     three.start_backup_target()
     before = three.committed()
-    three.follow(6)
+    three.follow(4)
+    three.follow(6, slice(1))
     three.sql("drop table rows")
-    three.follow(7)
+    three.follow(6, slice(1, None))
     three.commits()
     assert before <= set(three.sql("select number from rows"))

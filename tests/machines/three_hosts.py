@@ -3,13 +3,14 @@ all the time, and notes each commit.
 
 The commands come from the README, with these differences. The lab has done step 1. Sizes are smaller, and b has
 the spare disk that the README offers in place of the pool file. No image can be pulled, so a stand-in runs the guests'
-PostgreSQL. The backups go to a REST server in the hub.
+PostgreSQL. The backups and the notifications go to servers in the hub.
 """
 
 import json
 import re
 import shlex
 import subprocess
+import sys
 from functools import partial
 
 from tests.hosts.host import CHECKOUT
@@ -19,11 +20,19 @@ from tests.machines.replicas import Replicas
 
 README = (CHECKOUT / "README.md").read_text().split("\n## A real cluster\n")[1].split("\n## ")[0]
 STEPS = re.split(r"^\*\*\d\. ", README, flags=re.M)
-_PULLED = re.search(r"docker pull (\S+)", README)[1]
+_PULLED = re.search(r" (postgres:\S+)", README)[1]
 ADDRESS = "10.0.0.50"
-_PLACES = {"each host": ["abc"], "a": ["a"], "c": ["c"], "b, then on c": ["b", "c"]}
+_PLACES = {"each host": ["abc"], "a": ["a"], "c": ["c"], "a, then on b": ["a", "b"], "b, then on c": ["b", "c"]}
 _PATIENT_SERVER = "[Service]\nEnvironment=VOLSTORE_RAFT_MULTIPLIER=5\n"
 """With shorter time-outs, emulated servers elect one leader after another."""
+_SHARED_DISK = "/dev/disk/by-id/virtio-shared0"
+_NTFY = f"""import http.server
+class Topic(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.send_response(200)
+        self.end_headers()
+http.server.socketserver.TCPServer(("{HUB}", 8001), Topic).serve_forever()"""
 _DATA = "/var/lib/postgresql/data"
 _AS_POSTGRES = "/usr/bin/setpriv --reuid postgres --regid postgres --clear-groups"
 _IMAGE = "".join(f"-v {path}:{path}:ro " for path in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group")) + "pg"
@@ -71,16 +80,17 @@ class ThreeHosts:
             "10GiB": "256MiB",
             _PULLED: _IMAGE,
             "s3:https://s3.example/backups --secrets-file s3.env": f"rest:http://{HUB}:8000/",
+            "https://ntfy.sh": f"http://{HUB}:8001",
             " --watch": "",
         }
         self._noted = self.lab.work / "committed"
         connection = f"'host={ADDRESS} connect_timeout=5 user=postgres'"
         self._psql = f"{shlex.join(self.lab.debian)} {POSTGRESQL}/psql -qAt -v ON_ERROR_STOP=1 {connection}"
 
-    def follow(self, step):
-        """Runs a step's commands, except those that need the internet. Returns what the last one has printed."""
-        for command, turns in commands_of(step):
-            for names in () if command.startswith(("docker pull", "curl")) else turns:
+    def follow(self, step, part=slice(None)):
+        """Runs a step's commands. Returns what the last one has printed."""
+        for command, turns in commands_of(step)[part]:
+            for names in turns:
                 printed = "".join(at_once(*(partial(self._type, name, command) for name in names)))
                 for role, token in re.findall(r"setup (server|node) --join (\S+)", printed):
                     self._words.setdefault(f"{role.upper()}_TOKEN", token)
@@ -113,24 +123,21 @@ class ThreeHosts:
 
     def take_over_database(self):
         change = shlex.quote(f"CMD {json.dumps(['/bin/sh', '-ec', _START])}")
-        importing = f"systemctl start docker; docker import -c {change} /busybox.tar pg"
-        at_once(*(partial(self.on, host, importing) for host in self.hosts.values()))
-        unpacking = "tar -xf /dev/disk/by-id/virtio-shared0 -C /var/lib/docker/volumes/old/_data"
-        self.on(self.hosts["a"], f"docker create --name db -v old:{_DATA} {_IMAGE}; {unpacking}")
-        self.follow(3)
+        self.on(self.hosts["a"], f"systemctl start docker; docker import -c {change} /busybox.tar pg")
+        unpacking = f"volstore mount pg /mnt/pg; tar -xf {_SHARED_DISK} -C /mnt/pg; volstore unmount pg"
+        self.on(self.hosts["a"], f"{unpacking}; docker save pg | dd of={_SHARED_DISK} bs=1M conv=fsync")
+        self.on(self.hosts["b"], f"systemctl start docker; head -c 8M {_SHARED_DISK} | docker load")
 
     def run_service(self):
-        unit = re.search(r"^```ini\n(.*?)^```$", STEPS[4], re.M | re.S)[1]
-        for host in self.hosts.values():
-            host.write("/etc/systemd/system/pg.service", unit.replace(_PULLED, _IMAGE))
-        self.follow(4)
+        self.follow(3)
         at_once(*(partial(self.on, host, "sync -f /etc") for host in self.hosts.values()))
-        self._noted.write_text("0\n")  # This row was in the Docker volume.
+        self._noted.write_text("0\n")  # This row was in the packed database.
         self.lab.start_in_hub(["bash", "-c", _CLIENT.format(psql=self._psql, noted=self._noted)])
 
     def start_backup_target(self):
         (target := self.lab.work / "backups").mkdir(exist_ok=True)
         self.lab.start_in_hub(["rclone", "serve", "restic", f"--addr={HUB}:8000", target], stderr=subprocess.DEVNULL)
+        self.lab.start_in_hub([sys.executable, "-c", _NTFY], stderr=subprocess.DEVNULL)
         for host in self.hosts.values():
             self.on(host, "install /opt/restic/restic /usr/local/bin/")
 

@@ -273,7 +273,8 @@ async def test_rm_takes_what_ls_prints_and_its_f_skips_no_check(volume, agent):
     for name in "abc":
         await volume(f"create {name} --class fast")
     await volume("protect b")
-    assert (listed := await volume("ls -q")) == "a\nb\nc\n"
+    listed = await volume("ls -q")
+    assert listed == "a\nb\nc\n"
     refused = await volume(f"rm -f {listed}", 1)
     assert "b: Error deleting volume" in refused
     assert "protected" in refused
