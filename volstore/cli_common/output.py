@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from volstore.client import ClientError
+from volstore.client import ClientError, HttpError
 from volstore.common.private_files import replace_private
 from volstore.common.text import bytes_text as bytes_text
 from volstore.common.text import in_quotes, json_text, printable
+from volstore.protocol.refusals import AMBIGUOUS
 
 if TYPE_CHECKING:
     from volstore.cli_common.template import Template
@@ -42,6 +43,14 @@ class Failed(click.ClickException):
 
 class NotFound(Failed):
     """There is no such object."""
+
+
+class _Ambiguous(Failed):
+    """The user must choose, and each choice has a line of its own."""
+
+    def show(self, file: Any = None) -> None:
+        for line in self.message.splitlines():
+            complain(line)
 
 
 def complain(text: str) -> None:
@@ -63,6 +72,8 @@ def failing(doing: str) -> Iterator[None]:
     try:
         yield
     except ClientError as error:
+        if isinstance(error, HttpError) and error.reason == AMBIGUOUS:
+            raise _Ambiguous(f"Error {doing}: {error.text}") from None
         raise Failed(f"Error {doing}: {error}") from None
 
 

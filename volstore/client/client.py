@@ -204,8 +204,7 @@ class Client:
     async def restore(self, volume_id: str, *, new_id: str = "", external_id: str = "", namespace: str = "") -> Volume:
         """Bring back a volume that was deregistered or is in the bin, and return it.
 
-        `new_id` gives it another ID. If several disks have had the ID, `external_id` chooses among them; the default is
-        the latest.
+        `new_id` gives it another ID. If several disks have had the ID, `external_id` must choose among them.
         """
         from volstore.client.rows import Volume
 

@@ -60,6 +60,8 @@ VOLUME_EXISTS = "volume-exists"
 """409: a volume has this ID, and the register, create or restore can't change that volume."""
 LAST_COPY = "last-copy"
 """409: the node can't be removed, because it may have the last good copy of a replicated volume."""
+AMBIGUOUS = "ambiguous"
+"""409: the name fits several disks or backups. After its first line, the text has a line for each choice."""
 UNKNOWN_FIELD = "unknown-field"
 """400: the body has a field that the server doesn't know. No server sends this code: it is derived from the text."""
 

@@ -34,17 +34,20 @@ async def test_a_person_must_choose(run, cli, cluster, by_hand):
     await deleted_twice(run)
     by_hand()
     refused = await run("restore db", code=1)
-    assert all(word in refused for word in ("pid-1", "pid-2", "Used", "deleted", "restore --disk=DISK -- db"))
+    assert all(word in refused for word in ("deleted 20", "restore --disk=pid-1 -- db", "restore --disk=pid-2 -- db"))
     assert "pid-1" in await run("bin empty db", stdin="n\n", code=1)
     assert (await cli("volume", "restore", "db", "--disk", "pid-1")).stderr == ""
     assert disk_of(cluster, "db") == "pid-1"
 
 
-async def test_a_script_gets_the_latest_and_hears_of_the_others(run, cli, cluster):
-    await deleted_twice(run)
-    restored = await cli("volume", "restore", "db")
-    assert (restored.code, len(restored.stdout.splitlines()), disk_of(cluster, "db")) == (0, 1, "pid-2")
-    assert 'Left in the bin: "pid-1" (deleted ' in restored.stderr
+@pytest.mark.parametrize("verb", ["delete", "deregister"])
+async def test_a_program_must_choose_too(run, cli, cluster, verb):
+    for words in ("create db --class fast", "delete db", "create db --class fast", f"{verb} db"):
+        await run(words)
+    assert (await cluster.admin("PUT", "/v1/volume/csi/db/restore"))[0] == 409
+    _, _, latest = (await run("restore db", code=1)).splitlines()
+    await run(latest.partition("volstore volume ")[2])
+    assert disk_of(cluster, "db") == "pid-2"
     assert "volume restore --disk=pid-2 -- db" in (await cli("volume", "delete", "db")).stderr
     assert "pid-1" in await run("bin forget db", code=1)
 

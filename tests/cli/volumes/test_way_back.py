@@ -115,7 +115,10 @@ async def test_the_python_client_knows_the_way_back(cluster):
             client.destroy("db")
         client.protect_volume("db", protected=False)
         client.destroy("db")
-        assert client.restore("db").external_id == "pid-3"
+        with pytest.raises(HttpError) as unclear:
+            client.restore("db")
+        assert unclear.value.reason == "ambiguous"
+        assert client.restore("db", external_id="pid-3").external_id == "pid-3"
         (former,) = client.find(KeptVolume)
         client.destroy_kept(former)
         return refused.value.reason, former.why, client.find(KeptVolume)

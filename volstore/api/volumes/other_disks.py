@@ -15,6 +15,7 @@ from itertools import islice
 from volstore.common.text import bytes_text
 from volstore.core.classes.use import class_of
 from volstore.core.facts.values import advice
+from volstore.core.kept.commands import RestoreVolume, fitting
 from volstore.core.kept.keeping import in_remade_namespace
 from volstore.core.kept.rows import KeptVolume
 from volstore.core.kept.taken_names import kept_under
@@ -23,10 +24,11 @@ from volstore.core.rules import quoted
 from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Volume
 from volstore.http import toolkit as http
-from volstore.protocol.refusals import DISK_KEPT, NO_VOLUME, VOLUME_EXISTS
+from volstore.protocol.refusals import AMBIGUOUS, DISK_KEPT, NO_VOLUME, VOLUME_EXISTS
 
 _NAMED = 5
 """A text names at most this many disks, and an answer warns of at most this many volumes."""
+_CHOICES = 20
 _LOOKED_AT = 1000
 """Only so many volumes of a batch are looked at, so that a large batch doesn't hold the server up."""
 
@@ -48,7 +50,24 @@ def described(call: http.Call, rows: Sequence[KeptVolume]) -> str:
     return ", ".join(map(words, rows[-_NAMED:])) + more
 
 
-def how_to_change_disks(volume: Volume) -> str:
+def refuse_to_guess(call: http.Call, command: RestoreVolume) -> None:
+    """Raise ApiError if the restore fits several disks. The latest is often an empty disk that a service has made."""
+    state = call.service.registry.state
+    sees_all = call.caller.rights(state).acl.management
+    rows = [row for row in fitting(state, command) if sees_all or not in_remade_namespace(state, row)]
+    if len({row.volume.external_id for row in rows}) < 2:
+        return
+    new_id = command.new_id or ("NEW-ID" if state.volume(command.namespace, command.id) else "")
+    lines = [f"{len(rows)} disks have had the ID {quoted(command.id)}. Choose one by its external ID:"]
+    for row in rows[-_CHOICES:]:
+        options = {"disk": row.volume.external_id} | ({"as": new_id} if new_id else {})
+        lines.append(f"* {described(call, [row])}: {advice('volume restore', row.volume, **options)}")
+    if len(rows) > _CHOICES:
+        lines.append(f"* For the earlier disks, see {advice('volume bin list', rows[0].volume)}")
+    raise ApiError(409, "\n".join(lines), AMBIGUOUS)
+
+
+def _how_to_change_disks(volume: Volume) -> str:
     return (
         f"{advice('volume bin list', volume)} lists its disks. To use another disk, delete or deregister the volume, "
         f"and run {advice('volume restore --disk=DISK', volume)}"
@@ -148,12 +167,12 @@ def _warnings(call: http.Call, given: Volume, before: int) -> Iterator[str]:
     if is_copy and (row := kept_under(state, given.namespace, given.id)) is not None:
         yield (
             f"volume {given.id} gets the content of its source, but the data that it last had is on the disk "
-            f"{described(call, [row])}: {how_to_change_disks(given)}"
+            f"{described(call, [row])}: {_how_to_change_disks(given)}"
         )
     elif volume is not None and (later := _later_disks(call, volume)):
         yield (
             f"volume {volume.id} gets the outdated disk {quoted(volume.external_id)}, and the data that it last had is "
-            f"on {described(call, later)}: {how_to_change_disks(volume)}"
+            f"on {described(call, later)}: {_how_to_change_disks(volume)}"
         )
     its_class = class_of(state, volume) if volume is not None else None
     if volume is not None and its_class is not None and its_class.schedule and disk_rights.other_owner(state, volume):

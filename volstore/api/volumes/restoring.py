@@ -15,14 +15,14 @@ from volstore.api.common.views import View, encode
 from volstore.api.lifecycle import registering
 from volstore.api.operator.cluster_admin import ClusterAdmin
 from volstore.api.volumes.endpoints import MISSING_ID
-from volstore.api.volumes.other_disks import described, how_to_change_disks
+from volstore.api.volumes.other_disks import refuse_to_guess
 from volstore.core.acl.callers import MOUNT, WRITE_VOLUME, Rights
 from volstore.core.facts.commands import RegisterWithFacts
 from volstore.core.facts.values import advice, own_facts
 from volstore.core.history.changes import BINNED, DELETED
 from volstore.core.history.reading import own_changes
 from volstore.core.history.table import RESTORES
-from volstore.core.kept.commands import RestoreVolume, fitting, has_secrets, meant_by
+from volstore.core.kept.commands import RestoreVolume, has_secrets, meant_by
 from volstore.core.kept.rows import DamagedVolume, KeptVolume
 from volstore.core.rules import Refusal
 from volstore.core.schedules.commands import SetSchedule
@@ -64,6 +64,7 @@ def restore_volume(admin: ClusterAdmin) -> http.Admin:
         )
         call.audited.concerns((f"{command.namespace}/{command.id}",))
         await call.barrier()
+        refuse_to_guess(call, command)
         kept = meant_by(call.service.registry.state, command)
         is_chosen = bool(command.external_id or command.new_id)
         if isinstance(kept, Refusal) and is_chosen:
@@ -103,7 +104,6 @@ async def _from_the_state(call: http.Call, command: RestoreVolume, kept: KeptVol
     id = command.new_id or command.id
     if call.service.registry.state.volume(command.namespace, id) is None:
         await _ask_for_the_disk(call, _registering(replace(kept.volume, id=id)))
-    others = [row for row in fitting(call.service.registry.state, command) if row.id != kept.id]
     try:
         done = await http.commit(http.further(call), replace(command, external_id=kept.volume.external_id))
     except http.Refused as refused:
@@ -113,11 +113,6 @@ async def _from_the_state(call: http.Call, command: RestoreVolume, kept: KeptVol
             )
         raise
     state = call.service.registry.state
-    if others:
-        call.remarks.append(
-            f"several disks have had the ID {command.id}, and the latest was taken, {described(call, [kept])}. Left in "
-            f"the bin: {described(call, others)}. {how_to_change_disks(kept.volume)}"
-        )
     if isinstance(kept, DamagedVolume):
         call.remarks.append(f"files may be missing, because operation {kept.operation_id} had begun to delete its disk")
     disk = state.lifecycle.disks.get(kept.disk)

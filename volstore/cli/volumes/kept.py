@@ -69,10 +69,6 @@ def tell_of_bin(client: SyncClient, volume_id: str) -> None:
             complain(f"Earlier disks of this ID can come back too: {bin_table.advice('volume bin list', row)}")
 
 
-def _several(rows: Sequence[bin_table.Row]) -> str:
-    return f'{len(rows)} disks have had the ID "{rows[0]["ID"]}":'
-
-
 @click.command(
     cls=SingleDash,
     short_help="Bring back a volume that was deleted or deregistered.",
@@ -88,20 +84,15 @@ def restore(client: SyncClient, volume_id: str, new_id: str, disk: str) -> None:
     """Register the volume with exactly this ID again, as it was before it left: with its disk, secrets, class,
     schedule, failover setting and protection, and without claims. It is refused if the ID is registered again.
 
-    `volume bin list` shows what can come back. If several disks have had the ID, choose one with --disk; a script that
-    doesn't gets the latest, and a warning. For a deregistered volume that isn't listed, a server's log must reach back
-    to that; `volstore operator backup list` shows how far each one does.
+    `volume bin list` shows what can come back. If several disks have had the ID, you must choose one with --disk. For
+    a deregistered volume that isn't listed, a server's log must reach back to that; `volstore operator backup list`
+    shows how far each one does.
     """
     # This is imported here, because the other commands read no backups and start faster without it.
     from volstore.cli.backups import ask_far_back
 
     path = _path(volume_id, "restore")
     with failing("restoring volume"):
-        if not disk and len(rows := bin_table.kept_volumes(client, volume_id)) > 1:
-            bin_table.show_choice(_several(rows), rows)
-            if is_typed_by_hand():
-                choose = bin_table.advice("volume restore --disk=DISK", rows[0], **({"as": new_id} if new_id else {}))
-                raise Failed(f"Nothing was changed. Choose a disk: {choose}")
         answer, headers = ask_far_back(
             client, lambda patient: patient.ask("PUT", path, {"new_id": new_id, "external_id": disk})
         )
@@ -302,7 +293,7 @@ def for_each(names: Sequence[str], act: Callable[[str], None]) -> None:
 
 def _refuse_if_several(rows: Sequence[bin_table.Row], verb: str) -> None:
     if len(rows) > 1:
-        bin_table.show_choice(_several(rows), rows)
+        bin_table.show_choice(f'{len(rows)} disks have had the ID "{rows[0]["ID"]}":', rows)
         raise Failed(f"Error: several disks fit. Choose one: {bin_table.advice(f'{verb} --disk=DISK', rows[0])}")
 
 

@@ -91,7 +91,7 @@ def fitting(state: State, command: AboutKept) -> list[KeptVolume]:
 
 def meant_by(state: State, command: AboutKept) -> KeptVolume | Refusal:
     """Find the kept volume that the command refers to. Only a restore may leave the choice between several disks open.
-    It takes the latest, as programs expect, and its endpoint warns of the others."""
+    It takes the latest, as earlier releases did, but its endpoint refuses such a request."""
     rows = fitting(state, command)
     where = {None: "kept or in the bin", True: "in the bin", False: "kept"}[command.in_bin]
     if not rows:
