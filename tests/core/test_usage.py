@@ -98,3 +98,15 @@ def test_metrics_name_volumes_only_where_that_is_allowed(named, name):
     found = {one.name: one.samples for one in families(board, mounted().state, named=named)}
     assert [(one.labels["volume"], one.value) for one in found["volstore_volume_used_bytes"]] == [(name, 95)]
     assert [one.value for one in found["volstore_volume_nearly_full"]] == [1]
+
+
+def test_a_new_holder_shows_the_newest_figures_of_its_disk_and_not_those_of_its_earlier_mount():
+    board, (on_a, on_b) = Board(b"1"), (("p", "disk", node) for node in "ab")
+    board.tell(on_b, Usage(28), 0)
+    board.tell(on_a, Usage(900), 10)
+    node, measured = board.newest(on_b, 20)
+    assert (node, measured.usage) == ("a", Usage(900))
+    board.tell(("p", "another", "a"), Usage(1), 1000)
+    assert board.newest(on_b, 1000) is None
+    board.tell(on_b, Usage(901), 1001)
+    assert board.newest(on_b, 1002)[0] == "b"

@@ -234,6 +234,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("replicas", WORLD),
     OfCluster("copy_pools", WORLD),
     OfCluster("copy_reports", WORLD),
+    OfCluster("copy_lags", WORLD),
     OfCluster("leaving_copies", WORLD),
     OfCluster("retired_copies", WORLD),
     # An earlier URL may have been given up, and messages to it would reach nobody or a stranger.

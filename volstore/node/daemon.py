@@ -13,6 +13,7 @@ import fcntl
 import os
 import signal
 import ssl
+import traceback
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
@@ -367,6 +368,8 @@ def _raise(error: BaseException) -> NoReturn:
     """Raise a part's failure, as CannotRun if the host is at fault and not the program."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
+    if isinstance(error, OSError) and error.errno and error.filename is None:  # Its text doesn't say what has failed.
+        log.error("part_failed", traceback="".join(traceback.format_exception(error)))
     if isinstance(error, RecordStoreError | HostRefused | OSError):
         raise CannotRun(str(error)) from None
     raise error

@@ -40,6 +40,8 @@ class Properties:
     """The topology key that binds a volume to a single host, if the plugin has such a key."""
     replicates_on: str = ""
     """This host's IP address for DRBD, if the plugin's disks have two copies (volstore/core/replicas/README.md)."""
+    sector_size: int = 0
+    """The bytes in a sector of this host's storage for copies, or 0 while that storage hasn't started."""
 
     def texts(self, prefix: str) -> dict[str, str]:
         """Return the declared properties as entries of a manifest or of a node's attributes."""
@@ -68,7 +70,7 @@ def read(texts: Mapping[str, str], prefix: str, provider: str) -> Properties:
     """Read the properties of the driver `provider` from a manifest or from a node's attributes. A value that can't be
     read counts as not declared."""
     size, key = texts.get(f"{prefix}default_size", ""), texts.get(f"{prefix}host_key", "")
-    address = texts.get(f"{prefix}replicates_on", "")
+    address, sector = texts.get(f"{prefix}replicates_on", ""), texts.get(f"{prefix}sector_size", "")
     declared = Properties(
         keeps_snapshots=texts.get(f"{prefix}keeps_snapshots") == "true",
         probes_storage=texts.get(f"{prefix}probes_storage") == "true",
@@ -78,5 +80,6 @@ def read(texts: Mapping[str, str], prefix: str, provider: str) -> Properties:
         default_size=int(size) if size.isascii() and size.isdecimal() and len(size) <= 18 else None,
         host_key=key if len(key) <= _LONGEST_KEY and key.isprintable() else "",
         replicates_on=address if len(address) <= _LONGEST_KEY and address.isprintable() else "",
+        sector_size=int(sector) if address and sector.isascii() and sector.isdecimal() and len(sector) <= 9 else 0,
     )
     return declared if declared != Properties() else _RELEASED.get(provider, declared)

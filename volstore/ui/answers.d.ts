@@ -278,8 +278,10 @@ export interface CopiesView {
 }
 
 export interface CopyView {
+  Address: string
   Cause: string
   Cure: string
+  CurrentUntil: number
   Fault: string
   Holds: boolean
   ID: string

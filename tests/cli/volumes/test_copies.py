@@ -68,6 +68,13 @@ async def test_a_dead_host_with_many_volumes_is_one_cause(serve, cli, command):
     assert (cause, effect[:12]) == ("* host b is down", "- 50 volumes")
 
 
+async def test_a_piped_status_names_a_volume_that_lacks_a_copy(serve, cli, monkeypatch):
+    serve(troubles.dead_peer())
+    monkeypatch.setattr(overview, "on_terminal", lambda: False)
+    result = await cli("status")
+    assert "volume v has only one good copy" in result.stdout + result.stderr
+
+
 async def test_a_lost_copy_is_replaced_and_the_good_one_is_not(serve, cli):
     machine = serve(troubles.dead_peer())
     for given, why in (("a c", "may have writes"), ("c", "copies are on a and b"), ("b x", 'node not found: "x"')):
@@ -111,7 +118,7 @@ async def test_an_older_copy_is_used_only_after_the_warning_and_the_fence(serve,
     assert "volstore node fence -- a" in (await use("--accept-loss")).stderr
     machine.done(FenceNode("a", True, force=True))
     told = await use()
-    assert "everything that was written since it fell behind is lost" in told.stdout
+    assert "everything that was written since it fell behind is lost. It fell behind at 20" in told.stdout
     assert (told.code, "b:behind" in shown(machine)) == (1, True)
     assert ((await use("--accept-loss")).code, shown(machine)) == (0, "b:current a:behind")
 

@@ -1,4 +1,4 @@
-"""A driver that runs, and fails its probe or NodeGetInfo, still unmounts."""
+"""A driver that runs, and fails its probe or NodeGetInfo, still unmounts. One whose pool starts late is asked again."""
 
 import asyncio
 
@@ -6,6 +6,7 @@ import pytest
 
 from tests.node.helpers import Family
 from volstore.csi.calls import CallFailed
+from volstore.node.plugins import plugins
 from volstore.node.plugins.plugins import Plugin
 from volstore.node.settings import PluginSettings
 
@@ -43,3 +44,33 @@ async def test_a_failed_probe_stops_unmounts_only_if_the_driver_does_not_answer(
         watching.cancel()
     view = plugin.view()
     assert ("no route" in view.why_not, view.stages, not view.why_no_unmount) == (True, True, unmounts)
+
+
+class StartsItsPoolLate(Family):
+    asked = 0
+
+    async def call(self, name, request, *, timeout_seconds):
+        answer = await super().call(name, request, timeout_seconds=timeout_seconds)
+        if name != "GetPluginInfo":
+            return answer
+        self.asked += 1
+        size = "4096" if self.asked > 2 else ""
+        return answer | {"manifest": {"volstore.replicates_on": "10.0.0.1", "volstore.sector_size": size}}
+
+    async def lost(self):
+        await asyncio.Event().wait()
+
+
+async def test_a_plugin_is_asked_until_it_knows_its_sector_size_and_stays_healthy(monkeypatch):
+    monkeypatch.setattr(plugins, "LONGEST_DIAL_SECONDS", 0.001)
+    changes = asyncio.Queue()
+
+    def note(plugin_id):
+        changes.put_nowait((plugin.why_not, plugin.fingerprint.properties.sector_size))
+
+    plugin = Plugin("p", PluginSettings("/nowhere.sock"), note)
+    plugin.driver = StartsItsPoolLate("democratic")
+    async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        watching = tasks.create_task(plugin.watch())
+        assert [await changes.get(), await changes.get()] == [("", 0), ("", 4096)]
+        watching.cancel()

@@ -122,3 +122,11 @@ def test_each_look_reads_the_kernel_anew(tmp_path, monkeypatch):
     (tmp_path / "size").write_text("8\n")
     host.use_handler(Path("/our/handler"))
     assert (host.size(MINOR), (tmp_path / "usermode_helper").read_text()) == (4096, "/our/handler")
+
+
+def test_a_device_that_goes_away_during_the_read_has_no_size(monkeypatch):
+    def read_text(path):
+        raise OSError(errno.ENODEV, "No such device")
+
+    monkeypatch.setattr(Path, "read_text", read_text)
+    assert Kernel().size(MINOR) == 0

@@ -7,7 +7,7 @@ from tests.node.replicas.scripted import FROZEN, LONE, PRIMARY, SEEKING, SOURCE,
 from volstore.core.replicas.requests import RULES
 from volstore.node.replicas import drbd
 from volstore.node.replicas.drbd import CONSISTENT, DISKLESS, INCONSISTENT, OUTDATED, Seen
-from volstore.node.replicas.steps import Ask, Do, next_step
+from volstore.node.replicas.steps import Ask, Do, next_step, why_closed
 from volstore.protocol.replicas import BEHIND, CURRENT, RESYNC, TAKE_OVER, UNPROVEN
 
 
@@ -141,3 +141,9 @@ def test_a_copy_that_is_behind_never_overwrites_the_other_copy():
 def test_only_a_blank_pair_skips_its_first_sync(blank):
     seen = Seen(drbd.CONNECTED, disk=drbd.INCONSISTENT, peer_disk=drbd.INCONSISTENT)
     assert next_step(orders(UNPROVEN, UNPROVEN, blank=blank), seen) is (Do.SKIP_FIRST_SYNC if blank else Do.WAIT)
+
+
+def test_a_mount_that_waits_for_a_connection_names_the_addresses_and_the_port():
+    seeking = replace(NEW, connection=drbd.CONNECTING)
+    assert why_closed(BLANK, seeking, 7801).endswith("10.0.0.1 reaches 10.0.0.2 on TCP port 7801")
+    assert "port" not in why_closed(BLANK, NEW, 7801)

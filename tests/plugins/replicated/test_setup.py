@@ -100,12 +100,14 @@ def test_a_setup_that_was_killed_after_any_command_can_be_repeated(fresh):
     assert commands > 4
 
 
-def test_address_and_storage_change_only_without_copies(fresh):
+def test_the_address_changes_under_copies_and_the_storage_does_not(fresh):
     assert fresh.set_up("vg", "10.0.0.12").set_up().settings.address == ADDRESS
     asyncio.run(fresh.provide(may_create=True))
-    for change in (("vg", "10.0.0.12"), ("256MiB", None)):
-        with pytest.raises(Failed, match="can't change while it has copies"):
-            fresh.set_up(*change)
+    before = fresh.settings.pool, list(fresh.writes)
+    assert fresh.set_up(None, "10.0.0.12").settings.address == "10.0.0.12"
+    assert (fresh.settings.pool, fresh.writes) == before
+    with pytest.raises(Failed, match="can't change while it has copies"):
+        fresh.set_up("256MiB", None)
 
 
 def test_the_file_is_allocated_and_grows_with_its_data_and_never_shrinks(tmp_path):

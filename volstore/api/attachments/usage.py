@@ -160,8 +160,7 @@ class _Found(NamedTuple):
 
 
 def _latest(board: Board, volume: Key, rows: Iterable[Attachment], now: float) -> _Found | None:
-    found = (_Found(volume, row.node_id, measured) for row in rows if (measured := board.get(row.key, now)))
-    return max(found, key=lambda mounted: mounted.measured.at, default=None)
+    return next((_Found(volume, *newest) for row in rows if (newest := board.newest(row.key, now))), None)
 
 
 def _view(found: _Found) -> UsageView:
@@ -193,9 +192,9 @@ def _all(board: Board, state: State) -> list[_Found]:
     """List each measured disk with its latest figures, under the name of the volume for which it was attached."""
     now, found = time.monotonic(), dict[tuple[str, str], _Found]()
     for row in state.attachments.rows:
-        measured, known = board.get(row.key, now), found.get(disk := (row.plugin_id, row.external_id))
-        if measured is not None and (known is None or known.measured.at < measured.at):
-            found[disk] = _Found((row.namespace, row.volume_id), row.node_id, measured)
+        newest, disk = board.newest(row.key, now), (row.plugin_id, row.external_id)
+        if newest is not None and (disk not in found or newest[0] == row.node_id):
+            found[disk] = _Found((row.namespace, row.volume_id), *newest)
     return list(found.values())
 
 

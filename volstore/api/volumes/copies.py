@@ -20,7 +20,7 @@ from volstore.api.common.views import View
 from volstore.common.text import without_node_ids
 from volstore.core.kept.keeping import in_remade_namespace
 from volstore.core.lifecycle.lives import volume_on
-from volstore.core.replicas import cures
+from volstore.core.replicas import access, cures
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.replicas.condition import CATCHING_UP, CURRENT, Condition, conditions
 from volstore.core.replicas.problems import is_being_made
@@ -44,12 +44,16 @@ class CopyView(View):
       starting, unconnected, waiting, frozen, or the `Fault`.
     - `Fault` is what the host reports: disk-failed, disk-lost, split-brain, needs-reset, stuck or nothing.
     - `Cure` is replace or use, if that is what to do with this copy in case the trouble lasts.
+    - `Address` is the IP address on which the host replicates.
+    - `CurrentUntil` is when the copy ceased to get every write, in nanoseconds since 1970, or 0 if that isn't known.
     - `Leaving` says that the copy is replaced once the other copy has gone on alone. A new copy has another `ID`.
     - `Loss` says what would be lost if this copy were chosen, and the other discarded.
     """
 
+    address: str
     cause: str
     cure: str
+    current_until: int
     fault: str
     holds: bool
     id: str
@@ -82,15 +86,17 @@ def copies_of(state: State, volume: Volume) -> list[CopyView]:
     first, second = conditions(state, row)
     views = [_copy_view(state, row, first, second), _copy_view(state, row, second, first)]
     if is_being_made(state, row, volume, time.time_ns()):
-        new = partial(replace, state=CATCHING_UP, cause="", reason="it is being made")
+        new = partial(replace, state=CATCHING_UP, cause="", reason=f"it is being made{access.port_hint(state, row)}")
         views = [view if view.state == CURRENT else new(view) for view in views]
     return sorted(views, key=lambda view: view.node_name)
 
 
 def _copy_view(state: State, row: ReplicatedDisk, own: Condition, other: Condition) -> CopyView:
     return CopyView(
+        address=own.copy.address,
         cause=own.cause,
         cure=cures.cure_of(state, row, own, other),
+        current_until=lag.since if (lag := state.replicas.lags.get(own.copy.id)) else 0,
         fault=own.fault,
         holds=own.holds,
         id=own.copy.id,

@@ -193,8 +193,7 @@ def usage_of(state: State, board: Board, volume: Volume) -> Usage | None:
     """Return the latest measurement of the volume's use. For a block device this is None, because a node knows only its
     size."""
     now = time.monotonic()
-    figures = (measured for row in _attachments(state, volume) if (measured := board.get(row.key, now)))
-    latest = max(figures, key=lambda measured: measured.at, default=None)
+    latest = next((newest[1] for row in _attachments(state, volume) if (newest := board.newest(row.key, now))), None)
     return latest.usage if latest is not None and (latest.usage.used_bytes or latest.usage.available_bytes) else None
 
 

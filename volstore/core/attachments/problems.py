@@ -285,9 +285,11 @@ def _way_to_list(state: State, mount: UnexpectedMount) -> str:
 def of_hosts(state: State) -> Iterator[Problem]:
     """Yield the hosts that have mounts which they shouldn't have: unlisted ones, or those that a fence has taken."""
     for host in state.attachments.hosts:
-        if host.unexpected:
-            first = host.unexpected[0]
-            text = for_people(state, f"node {host.id} has {len(host.unexpected)} mounts") + (
+        # A former holder of a replicated volume removes its mount by itself.
+        ousted = {disk for row in host.revoked if (disk := (row.plugin_id, row.external_id)) in state.replicas.rows}
+        if unexpected := [mount for mount in host.unexpected if (mount.plugin_id, mount.external_id) not in ousted]:
+            first = unexpected[0]
+            text = for_people(state, f"node {host.id} has {len(unexpected)} mounts") + (
                 f" that the registry doesn't list, as {first.external_id or first.path}: {_way_to_list(state, first)}"
             )
             yield Problem(NODE_MOUNTS, text + fence_advice(state, host.id), host.id)

@@ -6,13 +6,15 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from volstore.core.classes.rows import GuardedClass, PausingClass, VolumeClass, guarded
-from volstore.core.classes.rules import class_refusal, hides_a_secret, may_be_secret
+from volstore.core.classes.rules import class_refusal, hides_a_secret, host_names, hosts_refusal, may_be_secret
 from volstore.core.classes.use import follow_root, not_found, volumes_of
 from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.failover.rules import own_failover
 from volstore.core.history.changes import REQUEST
 from volstore.core.legacy import bin_obstacles
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.nodes.declared import replicates
+from volstore.core.replicas.rows import HOSTS, USUAL_PLUGIN_ID
 from volstore.core.rules import Refusal, quoted
 from volstore.core.standbys.one_writer import automatic_refusal
 from volstore.core.state import State
@@ -90,6 +92,11 @@ def _in_use(state: State, name: str) -> str:
 def _conflict(state: State, row: VolumeClass, old: VolumeClass | None) -> Refusal | None:
     if row.mount_options is not None and REDACTED in row.mount_options.mount_flags:
         return Refusal(400, f"validation: {REDACTED} stands for mount flags that reads hide: give the flags themselves")
+    # To another driver, `hosts` may mean anything. The names aren't looked up, because a host may join later.
+    hosts = row.parameters.get(HOSTS) if state.has(levels.PLACES_OF_COPIES) else None
+    is_malformed = hosts is not None and len(set(host_names(hosts))) != 2
+    if is_malformed and (row.plugin_id == USUAL_PLUGIN_ID or replicates(state, row.plugin_id)):
+        return hosts_refusal(row.parameters[HOSTS])
     if old is None and len(state.classes) >= MOST_CLASSES:
         return Refusal(409, f"there are {MOST_CLASSES} classes, and {quoted(row.name)} would be one more")
     if old is not None and old.plugin_id != row.plugin_id and (why := _in_use(state, row.name)):

@@ -38,6 +38,16 @@ def class_refusal(row: VolumeClass) -> Refusal | None:
     return Refusal(400, f"validation: {'; '.join(faults[:10])}") if faults else None
 
 
+def host_names(text: str) -> list[str]:
+    """Split the parameter `hosts` of a replicated volume. The list is empty unless the text has two names."""
+    names = [word.strip() for word in text.split(",")]
+    return names if len(names) == 2 and all(names) else []
+
+
+def hosts_refusal(text: str) -> Refusal:
+    return Refusal(400, f'validation: hosts must name two different hosts, as in "a,b", and is {quoted(text)}')
+
+
 def schedule_fault(schedule: Schedule) -> str:
     """Say why the schedule is invalid. The result is empty if it is valid."""
     if schedule.every < SHORTEST_PERIOD:

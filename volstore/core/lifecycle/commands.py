@@ -40,6 +40,7 @@ from volstore.core.lifecycle import (
 from volstore.core.lifecycle.lives import may_change_disk, may_write, owner_allows
 from volstore.core.nodes.executors import CREATE_DELETE
 from volstore.core.quota import namespace_full
+from volstore.core.replicas import disks as replicated_disks
 from volstore.core.rules import Refusal, Result, operations_begun, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -66,7 +67,7 @@ class CreateVolumes(Registration, frozen=True, tag="create-volumes"):
 
     `classes` has the class of each volume that names one. With `if_missing`, existing volumes stay as they are, and a
     running create is joined even if its definition differs. `node_id` is a node that must be able to reach the new
-    disks.
+    disks. With both, the volumes are those of one service, so replicated ones go to the same hosts.
     """
 
     classes: dict[Key, str] = field(default_factory=dict)
@@ -121,6 +122,9 @@ def _plan_new(state: State, command: CreateVolumes, given: Volume) -> rows.Volum
     if isinstance(plan, Refusal):
         return plan
     plan = replace(plan, failover=command.failover.get(key, ""))
+    if plan.replicates and command.if_missing and command.node_id and state.has(levels.PLACES_OF_COPIES):
+        ids = [volume.id for volume in command.volumes if volume.namespace == given.namespace]
+        plan = replicated_disks.among(plan, ids) if len(ids) > 1 else plan
     if running is not None and (running.volume, running.class_name) == (plan.volume, plan.class_name):
         return replace(running, secrets=plan.secrets or running.secrets, failover=plan.failover or running.failover)
     # A running create that only gets errors is replaced, because the user is probably correcting its definition.

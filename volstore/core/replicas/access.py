@@ -47,7 +47,18 @@ def weakness(state: State, row: ReplicatedDisk, copy: Copy) -> str:
     if fault_of(state, copy) == SPLIT_BRAIN:
         return "has split from its peer"
     is_current = copy.state == CURRENT and not doubt.doubted_since(state, row)
-    return absence(state, copy) or ("" if is_current else "isn't current yet")
+    return absence(state, copy) or ("" if is_current else f"isn't current yet{port_hint(state, row)}")
+
+
+def port_hint(state: State, row: ReplicatedDisk) -> str:
+    """Return a remark that names the port if both copies have started and don't find each other, and otherwise ""."""
+    if not state.has(levels.MOVING_COPIES) or row.pair.ousted or doubt.doubted_since(state, row):
+        return ""
+    for copy in row.pair.copies:
+        seen = state.replicas.seen(copy)
+        if seen is None or seen.connected or seen.fault or seen.disk == "Diskless" or is_gone(state, copy.node_id):
+            return ""
+    return f" (the copies aren't connected: check that {_hosts(state, row)} reach each other on TCP port {row.port})"
 
 
 def is_revoked(state: State, host: Host, volume: Volume) -> bool:
@@ -71,7 +82,7 @@ def obstacle(state: State, volume: Volume, node_id: str) -> str:
     if row.pair.owner == own.id:  # An owner whose disk has failed serves from the other copy.
         return ""
     why = damage(state, own) or {CURRENT: "", BEHIND: "is behind"}.get(own.state, "isn't current yet")
-    return why and f"its copy of volume {volume.id} {why}"
+    return why and f"its copy of volume {volume.id} {why}{port_hint(state, row)}"
 
 
 def no_copy_refusal(state: State, volume: Volume, node_id: str) -> Refusal | None:
@@ -95,6 +106,7 @@ def claim_refusal(state: State, volume: Volume, node_id: str) -> Refusal | None:
     is_overwritten = other.state == CURRENT and seen is not None and seen.disk == INCONSISTENT and not row.pair.blank
     if own.state == BEHIND or row.pair.owner == other.id or is_overwritten:
         text = f"the copy of volume {volume.id} on node {node_id} is behind the one on node {other.node_id}"
+        text += port_hint(state, row)
         return Refusal(409, f"{text}: use the volume there, or wait until this copy has caught up")
     return None
 

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
+from volstore.common.text import command_line
 from volstore.core.failover.rules import is_automatic
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.replicas import access, condition, doubt
 from volstore.core.replicas.condition import GONE, Condition
+from volstore.core.replicas.placement import mismatch, place_on
 from volstore.core.replicas.rows import ReplicatedDisk
+from volstore.core.standbys.queue import volumes_of
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
-from volstore.core.wording import host_name
+from volstore.core.wording import host_name, node_argument
 from volstore.protocol.replicas import BEHIND, SPLIT_BRAIN
 
 REPLACE, USE = "replace", "use"
@@ -39,6 +45,8 @@ def loss_by_using(state: State, row: ReplicatedDisk, own: Condition, other: Cond
         lost = f"The copy on {kept} has every acknowledged write, but it is the only copy until the other is rebuilt."
     elif own.copy.state == BEHIND and not doubt.doubted_since(state, row):
         lost = f"The copy on {kept} is older: everything that was written since it fell behind is lost."
+        if (lag := state.replicas.lags.get(own.copy.id)) is not None:
+            lost += f" It fell behind at {datetime.fromtimestamp(lag.since // 10**9, UTC):%Y-%m-%d %H:%M:%S} UTC."
     else:
         lost = f"The copy on {kept} may lack writes that only {erased} has. Those are lost, and can't be counted."
     return f"The copy on {erased} is discarded, and made anew from the one on {kept}. {lost}"
@@ -54,6 +62,34 @@ def fence_frees(state: State, key: Key, node_id: str) -> bool:
     if is_automatic(state, volume) and not state.failover.pause.paused:
         return False
     return any(one.is_good and one.node_id != node_id for one in condition.conditions(state, row))
+
+
+def service_lacks(state: State, key: Key, node_id: str) -> bool:
+    """Whether the node has no usable copy of some volume of this volume's service."""
+    return any(access.obstacle(state, volume, node_id) for volume in volumes_of(state, state.standbys.queue_of(key)))
+
+
+def gathering(state: State, service: Key, holder: str) -> str:
+    """Return the sentence that says how a standby gets a copy of each of the service's volumes, or "" if one has them
+    all. It names the standby that lacks the fewest copies."""
+    pairs = {one.id: row.pair for one in volumes_of(state, service) if (row := state.replicas.of(one))}
+    plugin_ids = {one.plugin_id for one in volumes_of(state, service) if one.id in pairs}
+    options = {} if service[0] == DEFAULT_NAMESPACE else {"namespace": service[0]}
+
+    def moves_to(node_id: str) -> list[str]:
+        olds = {id: pair.sides(holder)[1].node_id for id, pair in pairs.items() if not pair.is_on(node_id)}
+        new = node_argument(state, node_id)
+        return [
+            f"`{command_line('volume copy replace', id, node_argument(state, old), new, **options)}`"
+            for id, old in olds.items()
+        ]
+
+    def suits(node_id: str) -> bool:
+        return all(place_on(state, id, node_id) and not mismatch(state, id, holder, node_id) for id in plugin_ids)
+
+    standbys = (row.node_id for row in state.standbys.of_volume(*service) if row.node_id != holder)
+    plans = [moves_to(node_id) for node_id in standbys if suits(node_id) and not access.is_gone(state, node_id)]
+    return f". To move the copies to a standby, run {' and '.join(min(plans, key=len))}" if plans and all(plans) else ""
 
 
 def lacks_a_copy(state: State, volume: Volume) -> bool:

@@ -20,8 +20,9 @@ from volstore.core.state import State
 from volstore.core.volumes.rows import TopologyRequest
 from volstore.protocol.replicas import CONTENT, PORTS, UNPROVEN, Copy, Pair
 
-_USER, _PREFERRED = "node", "preferred"
-"""These keys of a create's own `parameters` name the node that must get a copy, and the nodes that should."""
+_USER, _PREFERRED, _SERVICE = "node", "preferred", "service"
+"""These keys of a create's own `parameters` name the node that must get a copy, the nodes that should, and the
+volumes that are used together with the new one."""
 
 
 def wake(state: State, copies: Iterable[Copy]) -> None:
@@ -53,6 +54,11 @@ def beside(create: VolumeOperation, row: ReplicatedDisk) -> VolumeOperation:
     return replace(create, parameters=create.parameters | {_PREFERRED: nodes})
 
 
+def among(create: VolumeOperation, volume_ids: Iterable[str]) -> VolumeOperation:
+    """Let a create prefer the hosts of the first of these volumes that has any when the disk is made."""
+    return replace(create, parameters=create.parameters | {_SERVICE: "\0".join(volume_ids)})
+
+
 def _places(state: State, create: VolumeOperation, size: int) -> list[Place] | Refusal:
     assert create.volume is not None
     named, user = placement.named_hosts(state, create.volume), create.parameters.get(_USER)
@@ -63,14 +69,23 @@ def _places(state: State, create: VolumeOperation, size: int) -> list[Place] | R
         return Refusal(409, f"validation: {text}")
     if not ports.free_port(state, ""):
         return Refusal(409, f"all {len(PORTS)} ports for replicated volumes are taken: delete some, and empty the bin")
+    preferred, service = (_listed(create, key) for key in (_PREFERRED, _SERVICE))
+    if not preferred and (others := placement.hosts_of_service(state, create.namespace, create.name, service)):
+        preferred = others[0]
+        if service and user not in preferred:  # The service can't run on the node that has asked for its volumes.
+            user = ""
     within = (create.volume.requested_topologies or TopologyRequest()).required
     return placement.choose(
         state,
         Need(create.plugin_id, create.namespace, size, within),
         2,
         given=named or ([user] if user else []),
-        preferred=create.parameters.get(_PREFERRED, "").split("\0"),
+        preferred=preferred,
     )
+
+
+def _listed(create: VolumeOperation, key: str) -> list[str]:
+    return create.parameters[key].split("\0") if key in create.parameters else []
 
 
 def make(state: State, create: VolumeOperation, result: NewDisk) -> ReplicatedDisk | Refusal:

@@ -9,9 +9,10 @@ from volstore.core.events import HostChanged
 from volstore.core.history.changes import COPIES
 from volstore.core.kept import keeping
 from volstore.core.lifecycle import operations
-from volstore.core.replicas import disks
-from volstore.core.replicas.rows import ReplicatedDisk
+from volstore.core.replicas import disks, doubt
+from volstore.core.replicas.rows import Lag, ReplicatedDisk
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume, dated
 from volstore.core.wording import node_name
 from volstore.protocol.replicas import CURRENT, Pair
@@ -45,10 +46,22 @@ def _follow_copies(state: State, old: ReplicatedDisk, new: ReplicatedDisk) -> No
         state.replicas.retired.remove(copy_id)
     disks.retire(state, old, (copy for copy in old.pair.copies if copy.id not in staying))
     update_volumes(state, new)
+    if state.has(levels.MOVING_COPIES):
+        _follow_lags(state, old, new)
     before, after = _current_hosts(state, old.pair), _current_hosts(state, new.pair)
     is_renewed = staying != {copy.id for copy in old.pair.copies}
     for volume in _volumes_on(state, new) if before != after or is_renewed else ():
         state.recorder.facts(state, (volume.namespace, volume.id), {COPIES: (before, after)})
+
+
+def _follow_lags(state: State, old: ReplicatedDisk, new: ReplicatedDisk) -> None:
+    """A recall brings news of an unknown age, so it records no date."""
+    lagging = {copy.id for copy in new.pair.copies if copy.state != CURRENT}
+    for copy in old.pair.copies:
+        if copy.id in lagging and copy.state == CURRENT and not doubt.doubted_since(state, old):
+            state.replicas.lags.put(Lag(copy.id, state.stamp))
+        elif copy.id not in lagging and copy.id in state.replicas.lags.rows:
+            state.replicas.lags.remove(copy.id)
 
 
 def _current_hosts(state: State, pair: Pair) -> str:

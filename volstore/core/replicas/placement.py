@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from itertools import combinations
 from typing import NamedTuple
 
 from volstore.core.acl.callers import MOUNT
 from volstore.core.attachments.claiming import reaches
+from volstore.core.classes.rules import host_names, hosts_refusal
 from volstore.core.lifecycle.placement import topology_of
 from volstore.core.lifecycle.sizes import exactly
 from volstore.core.nodes.declared import declared_on
@@ -15,6 +17,7 @@ from volstore.core.replicas import access
 from volstore.core.replicas.rows import HOSTS, POOL_KEY
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.usage.storage_board import FULL
 from volstore.core.volumes.rows import Topology, Volume
 
@@ -87,6 +90,31 @@ def _room(state: State, plugin_id: str, node_id: str) -> int:
     return -promised if pool is None else min(pool.free, pool.size - promised)
 
 
+def mismatch(state: State, plugin_id: str, first: str, second: str) -> str:
+    """Say why two nodes can't have the copies of one disk, or return "". A node of 0.4.0 declares no sector size."""
+    if not state.has(levels.PLACES_OF_COPIES):
+        return ""
+    one, two = (declared_on(state, node_id, plugin_id, "") for node_id in (first, second))
+    if one.sector_size and two.sector_size and one.sector_size != two.sector_size:
+        sizes = f"node {first} has sectors of {one.sector_size} bytes and node {second} of {two.sector_size}"
+        return f"{sizes}, and DRBD doesn't convert between sector sizes"
+    if one.replicates_on and two.replicates_on and (":" in one.replicates_on) != (":" in two.replicates_on):
+        ends = f"node {first} replicates on {one.replicates_on} and node {second} on {two.replicates_on}"
+        return f"{ends}, but both need IPv4 or both IPv6"
+    return ""
+
+
+def hosts_of_service(state: State, namespace: str, volume_id: str, named: Sequence[str] = ()) -> list[list[str]]:
+    """Return the two hosts of each replicated volume that is used together with this volume, those of the main volume
+    first. `named` lists the volumes of a service that may have no queue yet."""
+    if not state.has(levels.PLACES_OF_COPIES):
+        return []
+    service = state.standbys.service(state.standbys.queue_of((namespace, volume_id)))
+    ids = named or (() if service is None else (service.volume_id, *service.others))
+    volumes = filter(None, (state.volume(namespace, id) for id in ids if id != volume_id))
+    return [[copy.node_id for copy in row.pair.copies] for row in filter(None, map(state.replicas.of, volumes))]
+
+
 def choose(
     state: State,
     need: Need,
@@ -95,8 +123,10 @@ def choose(
     given: Sequence[str] = (),
     preferred: Collection[str] = (),
     but: Collection[str] = (),
+    peer: str = "",
 ) -> list[Place] | Refusal:
-    """Return `count` places: those on the `given` nodes, then on `preferred` nodes, then where there is most room."""
+    """Return `count` places: those on the `given` nodes, then on `preferred` nodes, then where there is most room. A
+    single place must suit the node `peer`, and two places must suit each other."""
     others = [id for id in state.instances.node_ids(need.plugin_id)[1] if id not in given and id not in but]
     others.sort(key=lambda id: (id not in preferred, -_room(state, need.plugin_id, id), id))
     places, reasons = list[Place](), list[str]()
@@ -108,8 +138,13 @@ def choose(
             return Refusal(409, f"node {short(node_id)} can't take a copy: it {offer}")
         else:
             reasons.append(f"node {node_id} {offer}")
-        if len(places) == count:
-            return places
+    for chosen in combinations(places, count):
+        node_ids = [place.node_id for place in chosen]
+        if node_ids[: len(given)] != list(given):
+            break
+        if not (why := mismatch(state, need.plugin_id, peer or node_ids[0], node_ids[-1])):
+            return list(chosen)
+        reasons.insert(0, why)
     why = "; ".join(reasons[:_MOST_NAMED]) or "give another host such storage with volstore setup node --replicated"
     return Refusal(409, f"a replicated volume needs two hosts with working replicated storage: {why}")
 
@@ -118,16 +153,16 @@ def named_hosts(state: State, volume: Volume) -> list[str] | Refusal:
     """Return the IDs of the two nodes that the volume's parameter names, or none if it lacks the parameter."""
     if (text := volume.parameters.get(HOSTS)) is None:
         return []
-    words, found = [word.strip() for word in text.split(",")], []
+    words, found = host_names(text), []
     nodes = list(filter(None, map(state.node, state.instances.node_ids(volume.plugin_id)[1])))
-    for word in words if len(words) == 2 and all(words) else ():
+    for word in words:
         ids = [node.id for node in nodes if node.id == word] or [node.id for node in nodes if node.name == word]
         if len(ids) != 1:
             problem = "is the name of several nodes: give an ID" if ids else "is no node with replicated storage"
             return Refusal(400, f"validation: {HOSTS}: {quoted(word)} {problem}")
         found += ids
     if len(set(found)) != 2:
-        return Refusal(400, f'validation: {HOSTS} must name two different hosts, as in "a,b", and is {quoted(text)}')
+        return hosts_refusal(text)
     return found
 
 

@@ -14,12 +14,12 @@ from volstore.common.text import command_line
 from volstore.core.lifecycle.lives import volume_on
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
-from volstore.core.replicas import condition, cures, demand, doubt
+from volstore.core.replicas import condition, cures, demand, doubt, placement
 from volstore.core.replicas.condition import BAD_DISK, CATCHING_UP, CURRENT, GONE, Condition
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume, dated
-from volstore.core.wording import host_name, node_argument
+from volstore.core.wording import for_people, host_name, node_argument
 from volstore.protocol import replicas
 from volstore.protocol.volume_users import listed
 
@@ -33,6 +33,7 @@ COPY_STUCK = declare("copy-stuck", PROBLEM, "A host can't make a change to its c
 COPY_LEFT_OVER = declare(
     "copy-left-over", NOTICE, "A host has copies that the registry doesn't list.", IN_TEXT, is_warning=True
 )
+UNLIKE_HOSTS = declare("unlike-hosts", PROBLEM, "The hosts of a replicated volume don't suit each other.", IN_TEXT)
 UNUSABLE = (NO_COPY, COPIES_IN_DOUBT, VOLUME_FROZEN, SPLIT_BRAIN)
 """A volume has at most one problem of these kinds, and can't be relied on while it does."""
 NEW_SECONDS = 120
@@ -76,6 +77,7 @@ def of_all(state: State, now: int) -> Iterator[Problem]:
             text = f"{len(members)} volumes ({names}) have {_VERDICTS[shared.kind]}: {shared.why}"
             yield Problem(shared.kind, text, shared.node_id, subject=shared.subject, number=len(members))
     yield from _left_over(state)
+    yield from _on_unlike_hosts(state)
 
 
 def of_one(state: State, volume: Volume, now: int) -> Iterator[Problem]:
@@ -103,6 +105,21 @@ def _troubled(state: State, now: int) -> Iterator[_Wording]:
             volume = volume_on(state, *row.key)
             if volume is not None and not is_being_made(state, row, volume, now):
                 yield _Wording(state, row, volume, is_one_of_many=True)
+
+
+def _on_unlike_hosts(state: State) -> Iterator[Problem]:
+    """Release 0.4.0 made such pairs, and a host may get another address or disk later."""
+    by_hosts: dict[tuple[str, ...], list[ReplicatedDisk]] = {}
+    for row in state.replicas:
+        by_hosts.setdefault((row.plugin_id, *sorted(copy.node_id for copy in row.pair.copies)), []).append(row)
+    for (plugin_id, first, second), rows in sorted(by_hosts.items()):
+        if why := for_people(state, placement.mismatch(state, plugin_id, first, second)):
+            volumes = filter(None, (volume_on(state, *row.key) for row in rows))
+            names = listed(sorted(label((volume.namespace, volume.id)) for volume in volumes))
+            cure = "Move one copy of each to a suitable host with `volstore volume copy replace ID HOST`"
+            if names:
+                text = f"a failover of {names} may not work: {why}. {cure}"
+                yield Problem(UNLIKE_HOSTS, text, subject=f"{first} {second}")
 
 
 def _left_over(state: State) -> Iterator[Problem]:
@@ -210,7 +227,10 @@ class _Wording:
             ends = " and ".join(sorted(f"{self._host(one)} ({one.copy.address})" for one in self._copies))
             every = f"ports {replicas.PORTS[0]} to {replicas.PORTS[-1]}"
             ports = every if self._is_one_of_many else f"port {self.row.port}"
-            return f"the copies aren't connected. If that lasts, check that {ends} reach each other on TCP {ports}"
+            return (
+                f"the copies aren't connected. If that lasts, check that {ends} reach each other on TCP {ports}. "
+                "On a host that has a new address, run `volstore setup node --replicate-on ADDRESS`"
+            )
         is_alive = other.seen is not None and other.seen.connected
         cure = {
             condition.HOST_DOWN: f"Start that host{' or its node agent' if is_alive else ''} again",
@@ -239,6 +259,8 @@ class _Wording:
             return f"{lead}, first let the volume move to {there} ({move}), and then run {replace}"
         if cures.fence_frees(self._state, self._key, lost.node_id):
             return f"{lead}, run {self._fencing(lost)}{replace}"
+        if cures.service_lacks(self._state, self._key, good.node_id):
+            return f". A copy that is lost for good is replaced with {replace}, once its service runs again"
         start = f". Meanwhile the volume's container or service can start on {there}"
         return f"{start}. After that, a copy that is lost for good is replaced with {replace}"
 

@@ -114,10 +114,14 @@ def _leaving_refusal(state: State, row: ReplicatedDisk, old: Copy, kept: Copy, *
 
 def _new_place(state: State, row: ReplicatedDisk, old: Copy, kept: Copy, node_id: str) -> Place | Refusal:
     """Unasked, the old host gets the new copy only if it has a new disk. It is then the best host, because the volume's
-    standby runs there."""
+    standby runs there. The same holds for the hosts of the service's other volumes."""
     volume = lives.volume_on(state, *row.key)
     within = volume.requested_topologies.required if volume and volume.requested_topologies else ()
     need = Need(row.plugin_id, lives.owner(state, *row.key), row.size, () if node_id else within)
     but = [kept.node_id] if access.fault_of(state, old) == DISK_LOST else [kept.node_id, old.node_id]
-    places = placement.choose(state, need, 1, given=[node_id] if node_id else [], preferred=[old.node_id], but=but)
+    others = placement.hosts_of_service(state, volume.namespace, volume.id) if volume else []
+    preferred = [old.node_id, *(id for hosts in others for id in hosts)]
+    places = placement.choose(
+        state, need, 1, given=[node_id] if node_id else [], preferred=preferred, but=but, peer=kept.node_id
+    )
     return places if isinstance(places, Refusal) else places[0]

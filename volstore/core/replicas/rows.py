@@ -6,6 +6,8 @@ from volstore.core.store.frozen import Frozen
 from volstore.core.volumes.rows import Topology
 from volstore.protocol.replicas import Copy, Pair
 
+USUAL_PLUGIN_ID = "replicated"
+"""`volstore setup` gives the plugin this ID, so a class may name it before any node has joined."""
 POOL_KEY = "replicated.csi.volstore/pool"
 """This segment of a node's topology identifies its pool."""
 HOSTS = "hosts"
@@ -94,6 +96,13 @@ class Leaving(Frozen, frozen=True):
     @property
     def disk(self) -> tuple[str, str]:
         return self.plugin_id, self.external_id
+
+
+class Lag(Frozen, frozen=True):
+    """The date at which a copy ceased to be current, in nanoseconds since 1970."""
+
+    copy_id: str
+    since: int
 
 
 class Retired(Frozen, frozen=True):

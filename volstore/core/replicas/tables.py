@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
-from volstore.core.replicas.rows import HostCopies, Leaving, Pool, ReplicatedDisk, Retired, SeenCopy
+from volstore.core.replicas.rows import HostCopies, Lag, Leaving, Pool, ReplicatedDisk, Retired, SeenCopy
 from volstore.core.store.tables import Stored, Table
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.replicas import Copy
@@ -14,7 +14,7 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
     """The disks by plugin and external ID, with the hosts' `reports` by node, the `leaving` and the `retired` copies
     by their ID, and the `pools` by plugin and node."""
 
-    __slots__ = ("_by_node", "leaving", "pools", "reports", "retired")
+    __slots__ = ("_by_node", "lags", "leaving", "pools", "reports", "retired")
 
     def __init__(self) -> None:
         super().__init__("replicas", ReplicatedDisk, lambda row: row.key)
@@ -22,6 +22,7 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
         self.retired: Table[str, Retired] = Table("retired_copies", Retired, lambda row: row.copy.id)
         self.pools: Table[tuple[str, str], Pool] = Table("copy_pools", Pool, lambda row: row.key)
         self.leaving: Table[str, Leaving] = Table("leaving_copies", Leaving, lambda row: row.copy_id)
+        self.lags: Table[str, Lag] = Table("copy_lags", Lag, lambda row: row.copy_id)
         self._by_node: dict[str, set[tuple[str, str]]] = {}
 
     @property
@@ -29,7 +30,7 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
         return bool(self.rows or self.retired.rows or self.reports.rows or self.pools.rows)
 
     def stored(self) -> Iterator[Stored]:
-        for table in (self, self.reports, self.retired, self.pools, self.leaving):
+        for table in (self, self.reports, self.retired, self.pools, self.leaving, self.lags):
             yield Stored(table, table.load, bool(table))
 
     def of(self, volume: Volume) -> ReplicatedDisk | None:
@@ -52,6 +53,9 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
 
     def remove(self, key: tuple[str, str]) -> ReplicatedDisk:
         self._unindex(self.rows[key])
+        for copy in self.rows[key].pair.copies:
+            if copy.id in self.lags.rows:
+                self.lags.remove(copy.id)
         return super().remove(key)
 
     def _set(self, key: tuple[str, str], row: ReplicatedDisk, frame: bytes) -> ReplicatedDisk | None:

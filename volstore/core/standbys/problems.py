@@ -12,7 +12,7 @@ from volstore.common.text import command_line
 from volstore.core.failover.rules import is_automatic
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label, per_namespace
-from volstore.core.replicas.cures import fence_frees, lacks_a_copy
+from volstore.core.replicas.cures import fence_frees, gathering, lacks_a_copy
 from volstore.core.standbys import queue, sickness
 from volstore.core.standbys.rows import HOLDING, ReportedStandby, Service, Sickness, Standby, standing_of
 from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
@@ -128,7 +128,8 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
         yield Problem(SERVICE_DOWN, text, "", "", *key)
     if automatic and holder is not None and queue.next_up(state, *service.key) is None:
         if not any(lacks_a_copy(state, volume) for volume in queue.volumes_of(state, service.key)):
-            yield Problem(NO_STANDBY, f"{name} can't fail over: {_why_alone(state, rows)}", holder.node_id, "", *key)
+            why = _why_alone(state, rows) + gathering(state, service.key, holder.node_id)
+            yield Problem(NO_STANDBY, f"{name} can't fail over: {why}", holder.node_id, "", *key)
     elif holder is not None:
         for row in rows:
             if row is not holder and row.obstacle and row.obstacle == standing_of(row).obstacle:

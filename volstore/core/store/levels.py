@@ -138,6 +138,8 @@ MAIN_VOLUMES = 12
 """Each disk belongs to one of its volumes, and passes to another namespace if it is given up (lifecycle/lives.py)."""
 MOVING_COPIES = 12
 """A working copy of a replicated disk can be replaced, and copies follow their host's address and its removal."""
+PLACES_OF_COPIES = 12
+"""New copies go beside those of their service, and only to hosts that can replicate to each other."""
 OWN_PASSWORDS = 12
 """A namespace that leaves a shared backup target for a new target gets a new password."""
 RIGHTS_FOR_BACKUP_SCHEDULES = 12

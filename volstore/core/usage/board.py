@@ -122,11 +122,17 @@ class SharedBoard(Generic[K, V]):
             known = self._figures.get(key)
             if known is None or known.at <= now - age:
                 self._number += 1
-                self._figures[key] = Measured(usage, now - age, self._number)
-                self._figures.move_to_end(key)
+                self._put(key, Measured(usage, now - age, self._number))
         while self._figures and self.get(oldest := next(iter(self._figures)), now) is None:
-            del self._figures[oldest]
-            self._told.pop(oldest, None)
+            self._forget(oldest)
+
+    def _put(self, key: K, measured: Measured[V]) -> None:
+        self._figures[key] = measured
+        self._figures.move_to_end(key)
+
+    def _forget(self, key: K) -> None:
+        del self._figures[key]
+        self._told.pop(key, None)
 
 
 class Board(SharedBoard[AttachmentKey, Usage]):
@@ -134,3 +140,20 @@ class Board(SharedBoard[AttachmentKey, Usage]):
 
     def __init__(self, id: bytes) -> None:
         super().__init__(id, KEPT_SECONDS, MOST_AT_ONCE)
+        self._newest: dict[tuple[str, str], AttachmentKey] = {}
+
+    def newest(self, key: AttachmentKey, now: float) -> tuple[str, Measured[Usage]] | None:
+        """Return the latest figures of an attachment's disk, with the node that has measured them. That may be an
+        earlier holder. Just after a failover, the attachment's own figures are those of an even earlier mount."""
+        key = self._newest.get(key[:2], key)
+        return (key[2], found) if (found := self.get(key, now)) else None
+
+    def _put(self, key: AttachmentKey, measured: Measured[Usage]) -> None:
+        super()._put(key, measured)
+        if self._figures[self._newest.get(key[:2], key)].at <= measured.at:
+            self._newest[key[:2]] = key
+
+    def _forget(self, key: AttachmentKey) -> None:
+        super()._forget(key)
+        if self._newest.get(key[:2]) == key:
+            del self._newest[key[:2]]

@@ -35,7 +35,8 @@ def of_one(state: State, board: Board, now: float, volume: Volume) -> Iterator[P
 def _latest(board: Board, rows: Iterable[Attachment], now: float) -> dict[Key, Measured[Usage]]:
     found: dict[Key, Measured[Usage]] = {}
     for row in rows:
-        if (measured := board.get(row.key, now)) is not None:
+        if (newest := board.newest(row.key, now)) is not None:
+            _, measured = newest
             for key in row.volumes:
                 if key not in found or found[key].at < measured.at:
                     found[key] = measured

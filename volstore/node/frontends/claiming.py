@@ -406,10 +406,15 @@ class Claiming:
         except RegistryUnavailable as error:
             raise RequestFailed(f"the registry can't be asked: {error}") from None
 
-    async def ask_to_create(self, wanted: WantedMount) -> None:
-        """Send the request that creates the volume if it is missing. Raises Refused and RegistryUnavailable."""
-        if await self.is_lost(wanted.namespace, wanted.volume):
-            raise Refused(409, lost_text(wanted.namespace, wanted.volume), refusals.NEVER)
+    async def ask_to_create(self, wanted: WantedMount, *others: str) -> None:
+        """Send the request that creates the volume if it is missing. Raises Refused and RegistryUnavailable.
+
+        `others` are the further volumes of a service, which has no `options`. They are part of the same request, so
+        that the servers put replicated volumes on the same hosts.
+        """
+        for id in (wanted.volume, *others):
+            if await self.is_lost(wanted.namespace, id):
+                raise Refused(409, lost_text(wanted.namespace, id), refusals.NEVER)
         path, node_id = f"/v1/volume/csi/{segment(wanted.volume)}", self._registry.identity.id
         parameters = {"namespace": wanted.namespace, "wait": _CREATE_WAIT}
         volume = {"Class": wanted.volume_class, "RequestedCapacityMin": wanted.size}
@@ -418,7 +423,7 @@ class Claiming:
             await self._registry.done("PUT", f"{path}/first-use", body, parameters=parameters)
         else:
             parameters |= {"node_id": node_id, "if_missing": "true"}
-            volumes = {"Volumes": [{"ID": wanted.volume, **volume}]}
+            volumes = {"Volumes": [{"ID": id, **volume} for id in (wanted.volume, *others)]}
             await self._registry.done("PUT", f"{path}/create", volumes, parameters=parameters)
 
     async def summary(self, namespace: str, volume: str, seconds: float = ANSWER_SECONDS) -> Summary:

@@ -264,8 +264,7 @@ class LocalStandbys:
             except Refused as error:
                 if error.reason != NO_VOLUME or not may_create:
                     raise
-                for volume in run.paths:
-                    await self._holds.claiming.ask_to_create(dataclasses.replace(wanted, volume=volume))
+                await self._holds.claiming.ask_to_create(wanted, *others)
                 answer = await join()
         except Refused as error:
             if error.reason == NODE_UNREPORTED:

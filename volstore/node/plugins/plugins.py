@@ -240,10 +240,12 @@ class Plugin:
 
     async def _while_well(self) -> None:
         """Probe the plugin regularly, and return when its fingerprint must be read again."""
-        missed = 0
+        assert self.fingerprint is not None
+        missed, declared = 0, self.fingerprint.properties
+        is_incomplete = declared.replicates_on and not declared.sector_size  # The pool starts after its plugin.
         while True:
             try:
-                async with asyncio.timeout(PROBE_SECONDS):
+                async with asyncio.timeout(LONGEST_DIAL_SECONDS if is_incomplete else PROBE_SECONDS):
                     await self.driver.lost()
             except TimeoutError:
                 pass
@@ -263,6 +265,8 @@ class Plugin:
             else:
                 missed = 0
                 self._is("" if ready else f"plugin {self.id} is starting again")
+                if is_incomplete:
+                    return
 
     def _is(self, why_not: str, fingerprint: Fingerprint | None = None, *, error: Exception | None = None) -> None:
         """Store the plugin's state, and announce it if it has changed.

@@ -90,7 +90,9 @@ class Kernel:
     def size(self, minor: int) -> int:
         try:
             return int(Path(f"/sys/block/drbd{minor}/size").read_text()) * 512
-        except FileNotFoundError:
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.ENODEV):  # A device that goes away during the read gives ENODEV.
+                raise
             return 0
 
     async def unreadable(self, minors: Collection[int]) -> list[int]:

@@ -251,7 +251,7 @@ class Rounds:
         if seen.catches_up or (has_lost_disk and not self._gave_up_disk):
             self._host.pairs.note_holes(self.key, possible=True)
         if not (seen.primary and orders.wanted):
-            self.change_note(state=CLOSED, why=steps.why_closed(orders, seen))
+            self.change_note(state=CLOSED, why=steps.why_closed(orders, seen, replica.port))
         if not seen.primary:
             self.backing.forget_format()  # The other host may begin to format the disk anew.
         awaits_handler = self._awaits_handler(seen)

@@ -180,7 +180,7 @@ def _has_parted(seen: Seen) -> bool:
     return seen.peer_disk in (drbd.OUTDATED, drbd.INCONSISTENT) or (seen.primary and not seen.frozen)
 
 
-def why_closed(orders: Orders, seen: Seen) -> str:
+def why_closed(orders: Orders, seen: Seen, port: int) -> str:
     """Say why a copy that isn't a wanted primary can't be mounted."""
     own, other = orders.pair.sides(orders.node_id)
     if seen.disk == DISKLESS and not seen.primary:
@@ -188,7 +188,9 @@ def why_closed(orders: Orders, seen: Seen) -> str:
     if seen.catches_up:
         return "its copy on this host is catching up"
     if own.state != CURRENT or seen.disk != UP_TO_DATE:
-        return "its copy on this host may lack writes, and waits for the other copy"
+        why = f"its copy on this host {'is new' if orders.pair.blank else 'may lack writes'}"
+        check = f": check that the other host runs, and that {own.address} reaches {other.address} on TCP port {port}"
+        return f"{why}, and waits for the other copy{'' if seen.connected else check}"
     if orders.pair.owner == other.id:
         return "the other host hasn't let go of it"
     return "the servers haven't given it to this host yet"

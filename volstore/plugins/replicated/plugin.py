@@ -10,7 +10,7 @@ from volstore.csi import storage_report
 from volstore.csi.serving import Answer, plugin_info
 from volstore.plugins.lvm.locks import Locks
 from volstore.plugins.lvm.plugin import get_plugin_capabilities
-from volstore.plugins.replicated import NAME, PROPERTIES, controller
+from volstore.plugins.replicated import NAME, PROPERTIES, controller, sectors
 from volstore.plugins.replicated.copies import Copies
 from volstore.plugins.replicated.node import Node
 from volstore.plugins.replicated.pool import Pool
@@ -22,12 +22,12 @@ from volstore.protocol import replica_notes
 
 def answers(settings: Settings, node_id: str, node_socket: Path) -> dict[str, Answer]:
     """The served calls by name."""
-    info = plugin_info(NAME, replace(PROPERTIES, replicates_on=settings.address))
     locks, notes = Locks(locks_in(node_socket.parent)), replica_notes.directory_of(node_socket)
     pool = Pool(settings, locks)
 
     async def get_plugin_info(request: dict[str, Any]) -> dict[str, Any]:
-        return info
+        sector_size = sectors.size_in(settings.group)
+        return plugin_info(NAME, replace(PROPERTIES, replicates_on=settings.address, sector_size=sector_size))
 
     async def probe(request: dict[str, Any]) -> dict[str, Any]:
         """The plugin is healthy without its disk, because a primary then serves from the other host's copy."""

@@ -53,6 +53,8 @@ def from_options(
     token: JoinToken | None,
 ) -> list[ReplicatedStorage]:
     """Raises click.UsageError."""
+    if replicated is None and replicate_on is not None and (machine.etc / _SETTINGS).exists():
+        replicated = _option_for(load(machine.etc / _SETTINGS))
     if replicated is None:
         if replicate_on is not None or allow_public_address:
             raise click.UsageError("--replicate-on and --allow-public-address need --replicated STORAGE")
@@ -64,6 +66,13 @@ def from_options(
     except ValueError:
         raise click.UsageError(f"--replicate-on: {replicate_on!r} is no IP address, such as 10.0.0.11") from None
     return [ReplicatedStorage(machine, replicated, address, token, may_be_public=allow_public_address)]
+
+
+def _option_for(present: Settings) -> str | None:
+    """Return the value of --replicated that leaves the storage as it is, or None if the storage's file is gone."""
+    if not present.file:
+        return present.group
+    return f"{Path(present.file).stat().st_size // 2**20}MiB" if Path(present.file).exists() else None
 
 
 def left_behind(machine: Machine) -> list[Path]:
@@ -139,7 +148,7 @@ class ReplicatedStorage:
         host.check_no_other_manager()
         _run(host.check_drbd())
         _run(self._check_storage())
-        if present is not None and (present.address, present.group) != (self._address, self._group):
+        if present is not None and present.group != self._group:
             _run(self._check_change(present))
 
     async def _check_storage(self) -> None:
@@ -158,15 +167,15 @@ class ReplicatedStorage:
                 )
 
     async def _check_change(self, present: Settings) -> None:
-        """The servers have stored each copy with its address and its pool. Storage that is lost may be left behind."""
+        """The servers have stored each copy with its pool. Storage that is lost may be left behind."""
         if present.file and self._file.exists():
             async with locked(locks_in(self._machine.run) / GROUP_LOCK) as lock:
                 await pool_file.attach(self._file, lock)
         if (group := await _group_if_any(present.group)) is not None and group.own(COPY):
-            what = f"address {present.address}" if present.group == self._group else f"storage, {present.name},"
             raise Failed(
-                f"Error: this host's {what} can't change while it has copies of replicated volumes: move them to other "
-                f"hosts with {_REPLACE}, or delete the volumes and empty the bin. Nothing was changed"
+                f"Error: this host's storage, {present.name}, can't change while it has copies of replicated volumes: "
+                f"move them to other hosts with {_REPLACE}, or delete the volumes and empty the bin. Nothing was "
+                "changed"
             )
 
     def prepare(self, topologies: Mapping[str, Mapping[str, str]]) -> bool:
