@@ -105,7 +105,7 @@ ReportProgress ReportService ReportStanding RestorePiece ReturnTicket SetEligibi
 UpdateDrain UpdateDrainV1 AskAboutCopy RecallPair ReportCopies ReportNewDisk ReportPool
 """
 """These commands begin no call that reads, copies, changes or destroys a CSI disk."""
-OF_BACKUPS = "BackUpVolume CheckBackups CreateFromBackup DeleteBackups MoveByCopy RevertToBackup"
+OF_BACKUPS = "AcceptLostBackups BackUpVolume CheckBackups CreateFromBackup DeleteBackups MoveByCopy RevertToBackup"
 """These commands never touch another namespace's disk, whoever asks. tests/core/volume_backups/ tries that."""
 
 

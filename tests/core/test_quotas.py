@@ -52,6 +52,7 @@ STORE_TEXT = {
 }
 STORE_NO_TEXT = {
     "AbandonRestore",
+    "AcceptLostBackups",
     "AddStorageClass",
     "AskAboutCopy",
     "BootstrapAcl",

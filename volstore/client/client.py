@@ -287,7 +287,8 @@ class Client:
         return str((await self.request("GET", f"{_BACKUPS}/password", _within(namespace)))["Password"])
 
     async def create_backup(self, volume_id: str, *, namespace: str = "", progress: Progress | None = None) -> Backup:
-        """Back a volume up now. Its own schedule and its pause are the facts BackupSchedule and BackupPause."""
+        """Back a volume up now. Its settings are the facts BackupSchedule, BackupThinning, BackupExclude and
+        BackupPause."""
         from volstore.client.rows import Backup
 
         path = f"/v1/volume/csi/{segment(volume_id)}/backup"

@@ -199,6 +199,8 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     # Repositories outlast their volumes, and go with their target. A scratch row outlasts its temporary volume.
     OfCluster("backup_repos", WORLD),
     OfCluster("backup_scratch", WORLD),
+    OfCluster("backup_options", WORLD),
+    OfCluster("backup_losses", WORLD),
     # A task group's claims are removed with their host volume.
     OfCluster(
         "group_claims", WORLD, Compared("host volume claim", lambda state: state.host_volumes.claims, _in_namespace)

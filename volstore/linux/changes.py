@@ -57,8 +57,8 @@ class Watch:
     """Watches the tree at `top`, which lies in the file system of the `folder`. The methods raise OSError, and Stopped
     once `stop` is set."""
 
-    def __init__(self, top: str, folder: Path, stop: threading.Event) -> None:
-        self._top, self._folder, self._stop = top, folder, stop
+    def __init__(self, top: str, folder: Path, stop: threading.Event, skips: trees.Skips | None = None) -> None:
+        self._top, self._folder, self._stop, self._skips = top, folder, stop, skips
         holder = mountinfo.read().holding(str(folder))
         kind = holder.fs_type if holder is not None else ""
         self._is_local, self._is_nfs = kind in _LOCAL, kind in mountinfo.NFS_TYPES
@@ -71,7 +71,9 @@ class Watch:
         digest = size = inodes = fractions = 0
         reads, is_stopped = not self.trusts_timestamps, self._stop.is_set
         waits, recent = self._is_local and not is_last, time.time() - _LONGEST_WRITE_SECONDS
-        for directory, name, found in trees.once_each(trees.walk(self._top, fresh=not self._is_local)):
+        for directory, name, found in trees.once_each(
+            trees.walk(self._top, fresh=not self._is_local, skips=self._skips)
+        ):
             if is_stopped():
                 raise Stopped
             # A name needn't be in the digest, because a rename changes the timestamps of its directory.

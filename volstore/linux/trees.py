@@ -29,6 +29,8 @@ ANY_FILE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
 
 Entry = tuple[int | None, str, os.stat_result]
 """A file as the descriptor of its directory, its name and its attributes. The top of a tree has None and its path."""
+Skips = Callable[[list[str]], bool]
+"""Is given the names of a path below the top of a tree, and says whether a walk leaves that path out."""
 
 
 class Stopped(Exception):
@@ -45,7 +47,9 @@ class _Level:
     names: list[str]
 
 
-def walk(top: str, *, fresh: bool = False, entering: Callable[[int], None] | None = None) -> Iterator[Entry]:
+def walk(
+    top: str, *, fresh: bool = False, entering: Callable[[int], None] | None = None, skips: Skips | None = None
+) -> Iterator[Entry]:
     """Yield every file of a tree, and each directory after its content. Files that vanish are left out, and any other
     error raises OSError. With `fresh`, no attributes come from the cache of a network file system. `entering` is given
     each directory's descriptor before the directory's content is yielded."""
@@ -60,6 +64,8 @@ def walk(top: str, *, fresh: bool = False, entering: Callable[[int], None] | Non
                 yield levels[-1].descriptor, level.name, level.found
                 continue
             name, directory = level.names.pop(), level.descriptor
+            if skips is not None and len(levels) > 1 and skips([*(above.name for above in levels[2:]), name]):
+                continue
             try:
                 if fresh:
                     kernel.refresh(name, directory)

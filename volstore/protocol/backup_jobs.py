@@ -117,6 +117,8 @@ class Setup(Struct, frozen=True, kw_only=True):
     volume: str = ""
     folders: tuple[str, ...] = ()
     """With `volume`, only the repositories that the catalogue names for that ID are reported, and these `folders`."""
+    wants_place: bool = False
+    """Whether to report where a target's folder lies."""
 
 
 class Found(Struct, frozen=True, kw_only=True):

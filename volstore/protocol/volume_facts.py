@@ -61,6 +61,8 @@ SNAPSHOT_PARAMETERS = Fact("snapshot_parameters", level=10, longest=1024)
 PROTECTED = Fact("protected", level=10, is_switch=True)
 BACKUP_SCHEDULE = Fact("backup_schedule", level=11, normalized=_normal_schedule)
 BACKUP_PAUSE = Fact("backup_pause", level=11)
+BACKUP_THINNING = Fact("backup_thinning", level=12)
+BACKUP_EXCLUDE = Fact("backup_exclude", level=12, longest=1024)
 NEVER_PAUSE = "never"
 """With this `backup_pause`, the volume's users are never frozen, and health accepts its inconsistent backups."""
 LONGEST_PAUSE = 60
@@ -81,6 +83,8 @@ FACTS = (
     Fact("directory_mode", level=10, of_disk=True),
     BACKUP_SCHEDULE,
     BACKUP_PAUSE,
+    BACKUP_THINNING,
+    BACKUP_EXCLUDE,
 )
 BY_NAME = {fact.name: fact for fact in FACTS}
 

@@ -109,6 +109,7 @@ export interface BackupSchedule {
 
 export interface BackupScheduleView {
   Every: string
+  Exclude: string[]
   HasTarget: boolean
   IsOwn: boolean
   Keep: string
@@ -117,6 +118,7 @@ export interface BackupScheduleView {
   NotSaved: string
   Pause: string
   Problems: string[]
+  Thinning: string
   VolumeID: string
   WhyInconsistent: string
 }

@@ -14,6 +14,8 @@ SAMPLES = {
     "failover": "automatic",
     "backup_schedule": "every 1h, kept for 168h",
     "backup_pause": "10s",
+    "backup_thinning": "4 weekly, 12 monthly",
+    "backup_exclude": "/cache, *.tmp",
     "snapshot_schedule": "every 6h, kept for 168h",
 }
 """Values for the facts that don't take every text."""

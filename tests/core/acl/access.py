@@ -241,6 +241,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (backups.RunBackups(), set()),
     (backups.YieldBackup("default", "v"), set()),
     (backups.BackUpVolume("default", "v"), {"write"}),
+    (backups.TuneBackups("default"), set()),
+    (backups.AcceptLostBackups("default", "v"), {"write"}),
     (backups.CheckBackups("default", "v"), {"write"}),
     (backups.DeleteBackups("default", "v"), {"write"}),
     (backups.DeleteBackups("other", "v"), set()),

@@ -51,6 +51,7 @@ from volstore.core.volume_backups.commands import (
     RunBackups,
     ScheduleBackups,
     SetUpBackups,
+    TuneBackups,
     YieldBackup,
 )
 
@@ -105,6 +106,7 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         RunBackups,
         SetUpBackups,
         ScheduleBackups,
+        TuneBackups,
         RemoveBackupTarget,
         YieldBackup,
         PutPausingClass,

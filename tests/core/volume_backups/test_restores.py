@@ -95,7 +95,7 @@ def test_a_restore_that_does_not_succeed_leaves_nothing(fleet, end):
     assert (ids(fleet), set(fleet.driver.disks)) == (["v"], disks)
     assert not fleet.state.volume_backups.scratch
     assert not fleet.state.kept
-    problems = {"damaged": ["backup-damaged"], "gone": ["backup-old"]}.get(end, [])
+    problems = {"damaged": ["backup-damaged"], "gone": ["backup-old", "backup-vanished"]}.get(end, [])
     assert (len(fleet.listed()), fleet.problems()) == (end != "gone", problems)
 
 

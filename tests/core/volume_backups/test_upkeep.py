@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from volstore.core.lifecycle.commands import CancelVolumeOperation
-from volstore.core.volume_backups import catalogue, upkeep
+from volstore.core.volume_backups import catalogue, expiry, upkeep
 from volstore.core.volume_backups.commands import CheckBackups, CreateFromBackup, DeleteBackups
 from volstore.core.volume_backups.rows import Repository, Saved
 
@@ -48,8 +48,8 @@ def repository(kinds):
     ],
 )
 def test_a_backup_expires_only_if_it_is_old_and_three_as_good_are_newer(kinds, keep, expired):
-    assert "".join(saved.id for saved in upkeep.expired(repository(kinds), keep)) == expired
-    assert upkeep.expired(replace(repository(kinds), damage="a pack is missing"), keep) == []
+    assert "".join(saved.id for saved in expiry.expired(repository(kinds), keep)) == expired
+    assert expiry.expired(replace(repository(kinds), damage="a pack is missing"), keep) == []
 
 
 def the_repository(fleet):
@@ -63,7 +63,7 @@ def test_a_backup_that_is_being_restored_is_not_pruned(fleet):
         names.append(fleet.save(content))
         fleet.pass_(10)
     fleet.done(CreateFromBackup("default", "w", names[0]))
-    upkeep.prune(fleet.state, the_repository(fleet), keep=1)
+    upkeep.prune(fleet.state, the_repository(fleet), expiry.expired(the_repository(fleet), 1))
     fleet.live()
     assert (fleet.read("w"), fleet.saved_contents()) == ("a", [*"acde"])
 

@@ -41,7 +41,7 @@ class Node:
         self.jobs = BackupJobs(self, folder / "home", "a")
         self.passes, self.progress, self.after_pass = [], [], lambda: None
 
-    async def read(self, namespace, volume, one_pass, *, pause_seconds):
+    async def read(self, namespace, volume, one_pass, *, pause_seconds, exclude):
         self.passes.append(await one_pass(Pass(str(self.volume))))
         self.after_pass()
         if pause_seconds:

@@ -133,7 +133,7 @@ class Site:
         assert not may_create
         return *await self.open(entry.folder), None
 
-    async def read(self, namespace, volume, one_pass, *, pause_seconds):
+    async def read(self, namespace, volume, one_pass, *, pause_seconds, exclude):
         result = None
         for force in self.forces:
             result = await one_pass(Pass("/volume", result, force))

@@ -114,7 +114,7 @@ def test_a_server_that_is_away_fails_the_job_and_is_no_damage(node, monkeypatch)
                 monkeypatch.setattr(module, f"{name}_SECONDS", 0.5)
 
         node.after_pass = go_away
-        assert refusal(node.save) == "INTERNAL: restic backup made no progress for 0.5 s"
+        assert refusal(node.save) == "INTERNAL: restic check made no progress for 0.5 s"
         assert "made no progress" in refusal(node.do, Check, folder=FOLDER)
         assert refusal(node.do, Setup, may_create=True).startswith("FAILED_PRECONDITION: on node a: can't use rest:")
 

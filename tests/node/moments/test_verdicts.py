@@ -18,11 +18,11 @@ class Volume:
         self.surveys, self.trusts_timestamps, self.cgroups = list(surveys), trusts_timestamps, set(cgroups)
         self.deeds = []
 
-    async def before_pass(self, directory):
+    async def before_pass(self, directory, exclude):
         self.deeds.append("(")
         return Before(None, None, self.trusts_timestamps)
 
-    async def after_pass(self, directory, before):
+    async def after_pass(self, directory, before, exclude):
         self.deeds.append(")")
         return self.surveys.pop(0)
 

@@ -24,6 +24,7 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.volume_backups import catalogue
 from volstore.core.volume_backups.commands import (
+    AcceptLostBackups,
     BackUpVolume,
     CheckBackups,
     CreateFromBackup,
@@ -131,8 +132,10 @@ async def _check(call: http.Call) -> http.Reply:
 async def _delete(call: http.Call) -> http.Reply:
     waiting, query = Waiting(call), call.query
     which, is_damaged, is_earlier = query.text("backup"), query.flag("damaged"), query.flag("earlier")
-    if bool(which) + is_damaged + is_earlier + query.flag("all") != 1:
-        raise ApiError(400, "validation: give one of the parameters backup, damaged, earlier and all")
+    if bool(which) + is_damaged + is_earlier + query.flag("all") + query.flag("vanished") != 1:
+        raise ApiError(400, "validation: give one of the parameters backup, damaged, earlier, vanished and all")
+    if query.flag("vanished"):
+        return await _answer(call, waiting, await http.commit(call, AcceptLostBackups(*_key(call))))
     return await _answer(
         call, waiting, await http.commit(call, DeleteBackups(*_key(call), which, is_damaged, is_earlier))
     )
@@ -251,6 +254,7 @@ DELETE = _job(
         http.Parameter(
             "earlier", "All backups of earlier volumes with this ID, and none of a registered volume.", http.BOOLEAN
         ),
+        http.Parameter("vanished", "Delete nothing, and end the report about vanished backups.", http.BOOLEAN),
         http.Parameter("all", "All backups, also those of earlier volumes with this ID.", http.BOOLEAN),
         DETACH,
         http.WAIT,

@@ -16,9 +16,11 @@ from volstore.api.lifecycle.volumes import BegunView, answer
 from volstore.api.volume_backups.views import READS, TARGETS, BackupTargetView, target_view
 from volstore.core.rules import operations_in
 from volstore.core.state import State
-from volstore.core.volume_backups.commands import RemoveBackupTarget, ScheduleBackups, SetUpBackups
+from volstore.core.store.errors import ApiError
+from volstore.core.volume_backups.commands import RemoveBackupTarget, ScheduleBackups, SetUpBackups, TuneBackups
 from volstore.http import toolkit as http
 from volstore.protocol.backup_jobs import PASSWORD
+from volstore.protocol.backup_targets import target_fault
 
 _TIME = re.compile(r"([01]?[0-9]|2[0-3]):([0-5][0-9])").fullmatch
 
@@ -53,13 +55,22 @@ _SETUP: http.Object[SetUpBackups] = http.Object(
     },
     passed=http.REQUESTS,
 )
-_SCHEDULE: http.Object[ScheduleBackups] = http.Object(
-    lambda **members: ScheduleBackups("", **members), {"Off": ("off", http.Boolean()), **_TIMING}, passed=http.REQUESTS
+_SCHEDULE: http.Object[TuneBackups] = http.Object(
+    lambda **members: TuneBackups("", **members),
+    {
+        "Off": ("off", http.Boolean()),
+        "Thinning": ("thinning", http.Nullable(http.Text(longest=256))),
+        "Bandwidth": ("bandwidth", http.Nullable(http.Integer(minimum=0))),
+        **_TIMING,
+    },
+    passed=http.REQUESTS,
 )
 
 
 async def _set_up(call: http.Call) -> http.Reply:
     waiting, asked = Waiting(call), http.read_json(call.body, _SETUP)
+    if asked.address.startswith(("sftp:", "ssh:")):  # The command's own refusal takes USER@HOST for a password.
+        raise ApiError(400, f"validation: SFTP isn't offered: {target_fault('')}")
     command = replace(
         asked, namespace=call.query.namespace, address=asked.address.rstrip("/"), new_password=secrets.token_hex(20)
     )
@@ -69,9 +80,11 @@ async def _set_up(call: http.Call) -> http.Reply:
 
 
 async def _schedule(call: http.Call) -> http.Reply:
-    return (
-        await http.commit(call, replace(http.read_json(call.body, _SCHEDULE), namespace=call.query.namespace))
-    ).reply()
+    asked = replace(http.read_json(call.body, _SCHEDULE), namespace=call.query.namespace)
+    if asked.thinning is None and asked.bandwidth is None:  # This command also works during an upgrade.
+        plain = ScheduleBackups(asked.namespace, asked.every, asked.keep, asked.at, asked.off)
+        return (await http.commit(call, plain)).reply()
+    return (await http.commit(call, asked)).reply()
 
 
 async def _remove(call: http.Call) -> http.Reply:

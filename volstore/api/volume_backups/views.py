@@ -12,7 +12,7 @@ from volstore.api.common.views import View
 from volstore.core.acl.callers import WRITE_VOLUME
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
-from volstore.core.volume_backups import catalogue, problems, settings
+from volstore.core.volume_backups import catalogue, notices, problems, settings
 from volstore.core.volume_backups.rows import PLAN, REPOSITORY, TARGET, Plan, Repository, Saved, Target
 from volstore.core.volumes.rows import Volume
 from volstore.http import toolkit as http
@@ -25,20 +25,25 @@ GOOD, INCONSISTENT, DAMAGED, DELETING = "good", "inconsistent", "damaged", "dele
 class BackupTargetView(View):
     """`Every` and `Keep` are durations in Go's notation, empty if the schedule is off. `At` is a time of day in UTC.
     `IsRead` is false until the list of backups has been read from the target. `OtherNamespaces` also have backups
-    there; only a management token sees them."""
+    there; only a management token sees them. `Thinning` says which backups outlast `Keep`, like "4 weekly, 12 monthly".
+    `Bandwidth` is a node's limit in bytes per second, or 0. `Risks` says why a folder is a bad place for backups."""
 
     at: str
+    bandwidth: int
     every: str
     is_read: bool
     keep: str
     modify_index: int
     namespace: str
     other_namespaces: list[str]
+    risks: list[str]
     secret_keys: list[str]
     target: str
+    thinning: str
 
 
 def target_view(state: State, row: Target) -> BackupTargetView:
+    options = state.volume_backups.options_of(row.namespace)
     return BackupTargetView(
         at=f"{row.at // 3600:02}:{row.at // 60 % 60:02}",
         every=go_duration(row.schedule.every),
@@ -49,6 +54,9 @@ def target_view(state: State, row: Target) -> BackupTargetView:
         other_namespaces=[],
         secret_keys=sorted(row.secrets),
         target=row.address,
+        bandwidth=options.bandwidth,
+        risks=notices.risks_of_folder(state, row),
+        thinning=options.thinning,
     )
 
 
@@ -135,9 +143,11 @@ class BackupScheduleView(View):
     """How a volume is backed up. `Every` and `Keep` are durations in Go's notation, empty if no schedule saves the
     volume, and `IsOwn` says that they aren't the namespace's. `NotSaved` says why no schedule can save the volume.
     `Pause` is the pause that the volume or its class allows. `Last` is the volume's newest backup, or null. If that
-    backup is inconsistent, `WhyInconsistent` has its node's explanation."""
+    backup is inconsistent, `WhyInconsistent` has its node's explanation. `Thinning` says which backups outlast `Keep`,
+    and `Exclude` has the patterns of the paths that backups leave out."""
 
     every: str
+    exclude: list[str]
     has_target: bool
     is_own: bool
     keep: str
@@ -146,6 +156,7 @@ class BackupScheduleView(View):
     not_saved: str
     pause: str
     problems: list[str]
+    thinning: str
     volume_id: str
     why_inconsistent: str
 
@@ -153,11 +164,16 @@ class BackupScheduleView(View):
 def schedule_view(state: State, row: Plan) -> BackupScheduleView:
     volume = state.volume(row.namespace, row.volume_id)
     if volume is None:  # The volume was removed while a list was being made.
-        return BackupScheduleView("", True, False, "", None, row.namespace, "it was removed", "", [], row.volume_id, "")
+        return BackupScheduleView(
+            "", [], True, False, "", None, row.namespace, "it was removed", "", [], "", row.volume_id, ""
+        )
     schedule, last = settings.schedule_of(state, volume), last_backup(state, volume)
     own = catalogue.present_repository(state, volume) if last is not None and last.state == INCONSISTENT else None
+    thinning = settings.thinning_of(state, volume)
     return BackupScheduleView(
         every=go_duration(schedule.every),
+        exclude=list(settings.excluded_of(state, volume)),
+        thinning=str(thinning) if any(thinning) else "",
         has_target=row.namespace in state.volume_backups.targets.rows,
         is_own=bool(settings.own(state, volume, BACKUP_SCHEDULE.name)),
         keep=go_duration(schedule.keep),

@@ -12,7 +12,7 @@ from volstore.core.facts.values import facts_of
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.state import State
-from volstore.core.volume_backups import jobs, settings
+from volstore.core.volume_backups import jobs, restoring, saving, settings
 from volstore.core.volumes.commands import modes_and_capabilities
 from volstore.core.volumes.rows import Volume
 from volstore.protocol import backup_jobs
@@ -33,16 +33,21 @@ def _given(state: State, job: VolumeOperation) -> msgspec.Struct:
     asked = job.parameters
     if job.kind == backup_jobs.SETUP:
         may_create, after = bool(asked.get("may_create")), asked.get("after", "")
-        return Setup(target=asked["address"], namespace=job.namespace, may_create=may_create, after=after)
+        return Setup(
+            target=asked["address"], namespace=job.namespace, may_create=may_create, after=after, wants_place=True
+        )
     row = jobs.repository_of(state, job)
     where: dict[str, Any] = {
         "target": state.volume_backups.targets.rows[job.namespace].address,
         "namespace": job.namespace,
         "folder": row.folder,
         "known": tuple(saved.id for saved in row.backups),
+        "bandwidth": state.volume_backups.options_of(job.namespace).bandwidth,
     }
     if job.kind == backup_jobs.RESTORE:
-        return Restore(**where, id=asked["backup"], mount=asked["mount"])
+        return Restore(
+            **where, id=asked["backup"], mount=asked["mount"], may_be_partial=restoring.may_be_partial(state, job)
+        )
     if job.kind == backup_jobs.PRUNE:
         return Prune(**where, forget=tuple(asked["forget"].split()))
     if job.kind == backup_jobs.CHECK:
@@ -64,6 +69,7 @@ def _given(state: State, job: VolumeOperation) -> msgspec.Struct:
         parent=row.parent if any(saved.id == row.parent for saved in row.staying) else "",
         force=bool(asked["force"]),
         pause_seconds=parse_duration(pause) if pause not in ("", NEVER_PAUSE) else 0,
+        exclude=() if saving.is_for_a_move(state, job) else settings.excluded_of(state, volume),
     )
 
 

@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 
 import click
 
+from volstore.cli.volumes.backup_secrets import read_password, read_secrets
 from volstore.cli.volumes.kept import asks, confirm, yes_option
 from volstore.cli.volumes.operations import begin, detach_option, follow, wait_for
 from volstore.cli_common import arguments
@@ -19,11 +20,11 @@ from volstore.client import HttpError, OperationFailed, SyncClient, segment
 from volstore.common.text import bytes_text, command_line
 from volstore.common.units import format_duration, parse_duration
 from volstore.protocol import phrases
+from volstore.protocol.backup_options import thinning_of_words
 
 _BACKUPS = "/v1/volumes/backups"
 _TARGET = f"{_BACKUPS}/target"
 _PASSWORD = "RESTIC_PASSWORD"
-_VARIABLE = re.compile(r"""(?:export\s+)?(\w+)\s*=\s*(?:"(.*?)"|'(.*?)'|(.*?))(?:\s+#.*)?""", re.ASCII).fullmatch
 _USUAL = {"Every": "24h", "Keep": "720h"}
 _MEANINGS = {
     "inconsistent": "inconsistent: files changed while they were read, so a database in them may be damaged",
@@ -53,6 +54,22 @@ def backup() -> None:
 # Schedules.
 
 
+class _Period(arguments.Duration):
+    """Also reads weeks and years, such as 4w or 1y."""
+
+    def convert(self, value: Any, parameter: click.Parameter | None, ctx: click.Context | None) -> float:
+        if found := re.fullmatch(r"([0-9]{1,6})([wy])", str(value)):
+            value = f"{int(found[1]) * (7 if found[2] == 'w' else 365)}d"
+        return super().convert(value, parameter, ctx)
+
+
+class _Rate(arguments.Size):
+    """Reads bytes per second, such as 5MiB or 5MiB/s, or 0."""
+
+    def convert(self, value: Any, parameter: click.Parameter | None, ctx: click.Context | None) -> int:
+        return 0 if value == "0" else super().convert(str(value).removesuffix("/s"), parameter, ctx)
+
+
 def _in_utc(given: str | None) -> str:
     """Convert a time of day on this machine to UTC."""
     if given is None:
@@ -67,10 +84,8 @@ def _in_utc(given: str | None) -> str:
 def _timing_options(verb: Verb) -> Verb:
     for option in (
         click.option("--at", metavar="HH:MM", help="When one of them begins, in this machine's time."),
-        click.option(
-            "--keep", type=arguments.Duration(), help="Delete backups that are so much older than the newest."
-        ),
-        click.option("--every", type=arguments.Duration(), help="The time between two backups."),
+        click.option("--keep", type=_Period(), help="Delete backups that are so much older than the newest."),
+        click.option("--every", type=_Period(), help="The time between two backups."),
     ):
         verb = option(verb)
     return verb
@@ -92,7 +107,14 @@ def _schedule_text(row: Row) -> str:
 def _target_fields(target: Row) -> list[tuple[str, object]]:
     hour, minute = map(int, target["At"].split(":"))
     local = datetime.now(UTC).replace(hour=hour, minute=minute).astimezone()
-    return [("Target", target["Target"]), ("Schedule", _schedule_text(target)), ("At", f"{local:%H:%M %Z}")]
+    shown = {
+        "Target": target["Target"],
+        "Schedule": _schedule_text(target),
+        "At": f"{local:%H:%M %Z}",
+        "Also Kept": target.get("Thinning"),
+        "Bandwidth": target.get("Bandwidth") and f"{bytes_text(target['Bandwidth'])}/s",
+    }
+    return [(name, value) for name, value in shown.items() if value]
 
 
 def schedule_fields(row: Row) -> list[tuple[str, object]]:
@@ -107,7 +129,12 @@ def schedule_fields(row: Row) -> list[tuple[str, object]]:
             f"{last['Name']}, {ago(last['Time'] * 10**9, time.time())}, {last['State']}" if last else "none",
         ),
     ]
-    return [*shown, ("Backup Pause", row["Pause"])] if row["Pause"] else shown
+    more = {
+        "Backup Pause": row["Pause"],
+        "Also Kept": row.get("Thinning"),
+        "Not Backed Up": ", ".join(row.get("Exclude", ())),
+    }
+    return [*shown, *((name, value) for name, value in more.items() if value)]
 
 
 @backup.command(
@@ -115,11 +142,20 @@ def schedule_fields(row: Row) -> list[tuple[str, object]]:
         "volstore volume backup schedule db1 --every 1h --keep 7d",
         "volstore volume backup schedule db1 --pause 10s",
         "volstore volume backup schedule cache --off",
-        "volstore volume backup schedule --at 04:30",
+        "volstore volume backup schedule web --exclude /cache --exclude '*.tmp'",
+        "volstore volume backup schedule --at 04:30 --bandwidth 5MiB",
+        "volstore volume backup schedule --keep 7d --keep-weekly 4 --keep-monthly 12",
     ]
 )
 @_SOME_VOLUME
 @_timing_options
+@click.option("--keep-daily", type=click.IntRange(0), metavar="N", help="Also keep one backup a day, for N days.")
+@click.option("--keep-weekly", type=click.IntRange(0), metavar="N", help="Likewise for N weeks.")
+@click.option("--keep-monthly", type=click.IntRange(0), metavar="N", help="Likewise for N months.")
+@click.option(
+    "--exclude", metavar="PATTERN", multiple=True, help="Leave these paths out, instead of those so far; '' is none."
+)
+@click.option("--bandwidth", type=_Rate(), help="The most bytes per second for each node; 0 is no limit.")
 @click.option("--off", is_flag=True, help="Make and delete no backups unasked.")
 @click.option(
     "--pause",
@@ -135,6 +171,11 @@ def schedule(
     every: float | None,
     keep: float | None,
     at: str | None,
+    keep_daily: int | None,
+    keep_weekly: int | None,
+    keep_monthly: int | None,
+    exclude: tuple[str, ...],
+    bandwidth: int | None,
     off: bool,
     pause: str | None,
     reset: bool,
@@ -147,19 +188,35 @@ def schedule(
     volume, reads the changed files again, and thaws them.
     """
     timing = _timing(every, keep, at)
-    if bool(every or keep) + off + reset > 1:
+    given = {"daily": keep_daily, "weekly": keep_weekly, "monthly": keep_monthly}
+    counts = {name: count for name, count in given.items() if count is not None}
+    if bool(every or keep or counts) + off + reset > 1:
         raise click.UsageError("give --every and --keep, or --off, or --reset")
-    if at and volume_id is not None:
-        raise click.UsageError("--at is for the whole namespace: leave VOLUME out")
+    if (at or bandwidth is not None) and volume_id is not None:
+        raise click.UsageError(f"{'--at' if at else '--bandwidth'} is for the whole namespace: leave VOLUME out")
+    if exclude and volume_id is None:
+        raise click.UsageError("--exclude needs a VOLUME")
+    if any("," in pattern for pattern in exclude):
+        raise click.UsageError("repeat --exclude for each pattern, and write ? for a comma in a name")
     if volume_id is None and (pause is not None or reset):
         raise click.UsageError("--pause and --reset need a VOLUME; a class has the setting backup_pause")
     with failing("scheduling backups"):
         if volume_id is None:
-            if off or any(timing.values()):
-                client.put(f"{_BACKUPS}/schedule", timing | {"Off": off})
+            more: Row = {}
+            if counts or bandwidth is not None:
+                more = {"Thinning": _thinning(client.get(_TARGET), counts), "Bandwidth": bandwidth}
+            if off or more or any(timing.values()):
+                client.put(f"{_BACKUPS}/schedule", timing | more | {"Off": off})
             found = client.get(_TARGET)
         else:
             facts: dict[str, str | None] = {"BackupSchedule": None, "BackupPause": None} if reset else {}
+            if counts or exclude:
+                thinning = _thinning(client.get(_path(volume_id)), counts)
+                facts |= {"BackupThinning": thinning} if counts else {}
+                facts |= {"BackupExclude": ", ".join(filter(None, exclude))} if exclude else {}
+            # During an upgrade, the servers refuse even the removal of a fact that some of them don't know.
+            if reset and "BackupThinning" in client.get(_path(volume_id, "facts"))["Facts"]:
+                facts["BackupThinning"] = None
             if off or every or keep:
                 facts["BackupSchedule"] = "off" if off else _own_schedule(client.get(_path(volume_id)), every, keep)
             if facts := facts | ({"BackupPause": pause} if pause is not None else {}):
@@ -167,6 +224,14 @@ def schedule(
             found = client.get(_path(volume_id))
     if not form.prints(found):
         fields(_target_fields(found) if volume_id is None else schedule_fields(found))
+
+
+def _thinning(present: Row, counts: dict[str, int]) -> str:
+    """A count that isn't given keeps its present value. Raises Failed for a server that would ignore the thinning, and
+    so prune the backups that shall stay."""
+    if "Thinning" not in present:
+        raise Failed("Error scheduling backups: the server's volstore is too old for these options: upgrade it")
+    return str(thinning_of_words(present["Thinning"])._replace(**counts))
 
 
 def _own_schedule(present: Row, every: float | None, keep: float | None) -> str:
@@ -178,19 +243,6 @@ def _own_schedule(present: Row, every: float | None, keep: float | None) -> str:
 
 
 # The target.
-
-
-def _read_secrets(file: str) -> dict[str, str]:
-    """Read lines of the form NAME=VALUE, with quotes and comments as in a shell. An error doesn't quote its line,
-    which may be a secret."""
-    text, name = arguments.read_file(file)
-    found = {}
-    for number, line in enumerate(map(str.strip, re.split(r"\r\n?|\n", text)), 1):
-        if line and not line.startswith("#"):
-            if (pair := _VARIABLE(line)) is None:
-                raise Failed(f"Error in line {number} of {name}: write it as NAME=VALUE")
-            found[pair[1]] = pair[2] or pair[3] or pair[4] or ""
-    return found
 
 
 @backup.command(
@@ -238,9 +290,9 @@ def setup(
         return
     if secrets_file == password_file == "-":
         raise click.UsageError(f"only one file can be stdin: put {_PASSWORD}=… into the secrets instead")
-    secrets = _read_secrets(secrets_file) if secrets_file is not None else {}
+    secrets = read_secrets(secrets_file) if secrets_file is not None else {}
     if password_file is not None:
-        secrets[_PASSWORD] = arguments.read_file(password_file)[0].strip()
+        secrets[_PASSWORD] = read_password(password_file)
     with failing("setting up backups"):
         if not at and _target_if_any(client) is None:
             at = "02:00"
@@ -256,6 +308,8 @@ def setup(
     volumes = {row["SourceVolumeID"] for row in saved}
     has = [("Backups", f"{len(saved)} of {len(volumes)} volume(s)")] if saved else []
     fields([*_target_fields(found), *has, *([("Password", password)] if password else [])])
+    for risk in found.get("Risks", ()):
+        complain(f"Warning: {risk}")
     if found["OtherNamespaces"]:
         complain(f"The target also has backups of other namespaces: {', '.join(found['OtherNamespaces'])}")
     if password:
@@ -270,6 +324,8 @@ def _hint(error: str, secrets: dict[str, str]) -> str:
             "The target has been set up before: give its password with --password-file. If it has no folder but "
             "`volstore`, it has no backups, and you can remove that folder instead."
         )
+    if phrases.WRONG_PASSWORD in error and "=" in secrets[_PASSWORD].rstrip("="):
+        return "The file must hold only the password, without words like `Password =` before it."
     return "If the target is meant to be empty, add --new." if phrases.NO_CATALOGUE in error else ""
 
 
@@ -393,14 +449,22 @@ def check(client: SyncClient, volume_id: str, detach: bool) -> None:
 @click.option("--all", "is_all", is_flag=True, help="All that `list VOLUME` shows, also those of a volume in use.")
 @click.option("--earlier", is_flag=True, help="All of earlier volumes with this ID, such as a deleted volume.")
 @click.option("--damaged", is_flag=True, help="All damaged backups of VOLUME.")
+@click.option("--vanished", is_flag=True, help="Delete nothing, and end health's report about vanished backups.")
 @yes_option
 @detach_option
 @arguments.connected
-def delete(client: SyncClient, name: str, is_all: bool, earlier: bool, damaged: bool, yes: bool, detach: bool) -> None:
+def delete(
+    client: SyncClient, name: str, is_all: bool, earlier: bool, damaged: bool, vanished: bool, yes: bool, detach: bool
+) -> None:
     """Delete a backup for good. The beginning of its time or of its ID is enough. Typed by hand, this asks first."""
     volume_id, _, which = name.partition("/")
-    if bool(which) + is_all + earlier + damaged != 1:
+    if bool(which) + is_all + earlier + damaged + vanished != 1:
         raise click.UsageError("give VOLUME/TIME as `list` shows it, or VOLUME with --all, --earlier or --damaged")
+    if vanished:
+        with failing("accepting the loss"):
+            begin(client, "DELETE", _path(volume_id), {"vanished": "true"})
+        echo(f'Health no longer reports the vanished backups of volume "{volume_id}"')
+        return
     whose = "earlier volumes called" if earlier else "volume"
     what = f"backup {name}" if which else f'all {"damaged " * damaged}backups of {whose} "{volume_id}"'
     if asks(yes):

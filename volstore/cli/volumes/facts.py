@@ -10,9 +10,18 @@ import click
 from volstore.cli_common.arguments import SingleDash, complete_volume, connected, output_options
 from volstore.cli_common.output import Form, echo, failing, fields
 from volstore.client import HttpError, SyncClient, segment
-from volstore.protocol.volume_facts import BACKUP_PAUSE, BACKUP_SCHEDULE, FACTS, FAILOVER, PROTECTED, SCHEDULE
+from volstore.protocol.volume_facts import (
+    BACKUP_EXCLUDE,
+    BACKUP_PAUSE,
+    BACKUP_SCHEDULE,
+    BACKUP_THINNING,
+    FACTS,
+    FAILOVER,
+    PROTECTED,
+    SCHEDULE,
+)
 
-_SHOWN_ELSEWHERE = (FAILOVER, SCHEDULE, PROTECTED, BACKUP_SCHEDULE, BACKUP_PAUSE)
+_SHOWN_ELSEWHERE = (FAILOVER, SCHEDULE, PROTECTED, BACKUP_SCHEDULE, BACKUP_PAUSE, BACKUP_THINNING, BACKUP_EXCLUDE)
 """`volume status` shows these facts in lines of their own, which also count a value that comes from the volume's
 class."""
 

@@ -15,7 +15,7 @@ from volstore.core.schedules import running
 from volstore.core.schedules.giving import schedule_words
 from volstore.core.schedules.rows import OFF
 from volstore.core.state import State
-from volstore.core.volume_backups import catalogue, settings, upkeep
+from volstore.core.volume_backups import catalogue, expiry, settings
 
 DISK, SNAPSHOT, BACKUP = "disk", "snapshot", "backup"
 
@@ -73,7 +73,9 @@ def _of_backups(state: State) -> Iterator[AtStake]:
         if plan.every and volume is not None and (row := catalogue.present_repository(state, volume)) is not None:
             schedule = settings.schedule_of(state, volume)
             why = f"its schedule of backups is {schedule_words(schedule)}"
-            expired = upkeep.expired(row, schedule.keep, next_at=max(plan.due, state.log_time))
+            expired = expiry.expired(
+                row, schedule.keep, settings.thinning_of(state, volume), next_at=max(plan.due, state.log_time)
+            )
             for saved in (*expired, *(saved for saved in row.backups if saved.leaving)):
                 yield AtStake(BACKUP, plan.namespace, plan.volume_id, saved.name, why)
 

@@ -22,7 +22,18 @@ from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.core.volumes.rows import Key, Volume
-from volstore.protocol.volume_facts import BACKUP_SCHEDULE, BY_NAME, FAILOVER, PROTECTED, SCHEDULE, TRUE
+from volstore.protocol.volume_facts import (
+    BACKUP_EXCLUDE,
+    BACKUP_SCHEDULE,
+    BACKUP_THINNING,
+    BY_NAME,
+    FAILOVER,
+    PROTECTED,
+    SCHEDULE,
+    TRUE,
+)
+
+_DECIDE_WHAT_IS_SAVED = {BACKUP_SCHEDULE.name, BACKUP_THINNING.name, BACKUP_EXCLUDE.name}
 
 
 def _level_of_facts(names: Iterable[str]) -> int:
@@ -70,7 +81,7 @@ def _may_set(state: State, rights: Rights, command: SetFacts) -> bool:
     """Setting a schedule or describing the disk leads to calls of the plugin, so it needs the same rights as a
     register. A schedule of backups prunes, and needs those rights as a delete of backups does. Other facts need only
     the right to write volumes."""
-    prunes = BACKUP_SCHEDULE.name in command.values and state.has(levels.RIGHTS_FOR_BACKUP_SCHEDULES)
+    prunes = command.values.keys() & _DECIDE_WHAT_IS_SAVED and state.has(levels.RIGHTS_FOR_BACKUP_SCHEDULES)
     if prunes or SCHEDULE.name in command.values or without_disk_facts(command.values) != command.values:
         volume = state.volume(command.namespace, command.id)
         return may_write(rights, command.namespace) and (

@@ -27,7 +27,7 @@ from volstore.core.schedules.giving import own_schedule, schedule_of_words, sche
 from volstore.core.state import State
 from volstore.core.volume_backups import settings as backup_settings
 from volstore.core.volumes.rows import Volume
-from volstore.protocol import volume_facts
+from volstore.protocol import backup_options, volume_facts
 from volstore.protocol.refusals import PROTECTED as IS_PROTECTED
 
 _OF_DISKS = frozenset(fact.name for fact in volume_facts.FACTS if fact.of_disk)
@@ -89,18 +89,17 @@ def _faults(values: Mapping[str, str]) -> Iterator[str]:
             yield f"{name} is true or false, not {quoted(value)}"
     if (failover := values.get(volume_facts.FAILOVER.name, "")) not in ("", *FAILOVERS):
         yield f"unknown failover {quoted(failover)}, one of: {', '.join(FAILOVERS)}"
-    try:
-        schedule_of_words(values.get(volume_facts.SCHEDULE.name, ""))
-    except ValueError as error:
-        yield f"{volume_facts.SCHEDULE.name}: {error}"
-    try:
-        parameters_of_words(values.get(volume_facts.SNAPSHOT_PARAMETERS.name, ""))
-    except ValueError as error:
-        yield f"{volume_facts.SNAPSHOT_PARAMETERS.name}: {error}"
-    try:
-        backup_settings.schedule_of_words(values.get(volume_facts.BACKUP_SCHEDULE.name, ""))
-    except ValueError as error:
-        yield f"{volume_facts.BACKUP_SCHEDULE.name}: {error}"
+    for parsed, parse in (
+        (volume_facts.SCHEDULE, schedule_of_words),
+        (volume_facts.SNAPSHOT_PARAMETERS, parameters_of_words),
+        (volume_facts.BACKUP_SCHEDULE, backup_settings.schedule_of_words),
+        (volume_facts.BACKUP_THINNING, backup_options.thinning_of_words),
+        (volume_facts.BACKUP_EXCLUDE, backup_options.excluded_patterns),
+    ):
+        try:
+            parse(values.get(parsed.name, ""))
+        except ValueError as error:
+            yield f"{parsed.name}: {error}"
     if fault := volume_facts.pause_fault(values.get(volume_facts.BACKUP_PAUSE.name, "")):
         yield fault
     if (class_name := values.get(volume_facts.CLASS.name)) and not is_class_name(class_name):

@@ -25,6 +25,7 @@ from volstore.core.store import levels
 from volstore.core.volume_backups import (
     catalogue,
     jobs,
+    losses,
     new_disks,
     restoring,
     saving,
@@ -37,6 +38,7 @@ from volstore.core.volume_backups.catalogue import Listed
 from volstore.core.volume_backups.rows import Target
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.backup_jobs import RESTORE
+from volstore.protocol.backup_options import thinning_of_words
 from volstore.protocol.backup_targets import secrets_fault, target_fault
 from volstore.protocol.volume_facts import BACKUP_PAUSE, pause_fault
 
@@ -77,6 +79,15 @@ class ScheduleBackups(Timing, frozen=True, tag="schedule-backups"):
     off: bool = False
 
 
+class TuneBackups(Timing, frozen=True, tag="tune-backups"):
+    """Do as ScheduleBackups, and also set these fields of the namespace's `Options`, unless they are None. It is one
+    command, so that no prune comes between a shorter `keep` and the thinning that makes up for it."""
+
+    off: bool = False
+    thinning: str | None = None
+    bandwidth: int | None = None
+
+
 class RemoveBackupTarget(Command, frozen=True, tag="remove-backup-target"):
     namespace: str
 
@@ -114,7 +125,7 @@ def _set_up(state: State, command: SetUpBackups) -> Refusal | Result | None:
     return begun if isinstance(begun, Refusal) else operations_begun([begun])
 
 
-def _schedule(state: State, command: ScheduleBackups) -> Refusal | None:
+def _schedule(state: State, command: ScheduleBackups | TuneBackups) -> Refusal | None:
     target = state.volume_backups.targets.get(command.namespace)
     if target is None:
         return catalogue.target_refusal(state, command.namespace)
@@ -123,6 +134,21 @@ def _schedule(state: State, command: ScheduleBackups) -> Refusal | None:
         return timing
     targets.store(state, replace(target, schedule=OFF if command.off else timing[0], at=timing[1], planned_to=""))
     schedules.run(state)
+    return None
+
+
+def _tune(state: State, command: TuneBackups) -> Refusal | None:
+    old = state.volume_backups.options_of(command.namespace)
+    try:
+        thinning = thinning_of_words(old.thinning if command.thinning is None else command.thinning)
+    except ValueError as error:
+        return Refusal(400, f"validation: thinning: {error}")
+    bandwidth = old.bandwidth if command.bandwidth is None else command.bandwidth
+    if bandwidth and not settings.LEAST_BANDWIDTH <= bandwidth <= settings.MOST_BANDWIDTH:
+        return Refusal(400, "validation: the bandwidth is from 16KiB to 1TiB per second, or 0 for no limit")
+    if refusal := _schedule(state, command):
+        return refusal
+    state.volume_backups.options.put(replace(old, thinning=str(thinning) if any(thinning) else "", bandwidth=bandwidth))
     return None
 
 
@@ -149,6 +175,9 @@ Declaration(
     may=management_only,
     cause=REQUEST,
     names=lambda command: [command.namespace],
+)
+Declaration(
+    TuneBackups, apply=_tune, level=12, may=management_only, cause=REQUEST, names=lambda command: [command.namespace]
 )
 Declaration(
     RemoveBackupTarget,
@@ -204,6 +233,18 @@ class DeleteBackups(AboutBackups, frozen=True, tag="delete-backups"):
 
 class CheckBackups(AboutBackups, frozen=True, tag="check-backups"):
     """Read all data of the backups that the list has for this ID."""
+
+
+class AcceptLostBackups(AboutBackups, frozen=True, tag="accept-lost-backups"):
+    """End the report about the volume's vanished backups."""
+
+
+def _accept_loss(state: State, command: AcceptLostBackups) -> Refusal | Result | None:
+    if not (found := losses.of_volume(state, command.namespace, command.id)):
+        return Refusal(404, f"validation: no backups of volume {short(command.id)} are known to have vanished")
+    for loss in found:
+        state.volume_backups.losses.remove(loss.id)
+    return operations_begun([])
 
 
 def _back_up(state: State, command: BackUpVolume) -> Refusal | Result | None:
@@ -463,11 +504,12 @@ def _declare(
     apply: Callable[[State, About], Refusal | Result | None],
     may: Callable[[State, Rights, About], bool],
     quota: Callable[[State, About, int], Refusal | None] | None = None,
+    level: int = jobs.LEVEL,
 ) -> None:
     Declaration(
         kind,
         apply=apply,
-        level=jobs.LEVEL,
+        level=level,
         may=may,
         cause=REQUEST,
         quota=quota,
@@ -478,6 +520,7 @@ def _declare(
 _declare(BackUpVolume, _back_up, _may_back_up, _list_quota)
 _declare(YieldBackup, _yield, management_only)
 _declare(DeleteBackups, _delete, _may_write)
+_declare(AcceptLostBackups, _accept_loss, _may_write, level=12)
 _declare(CheckBackups, _check, _may_write)
 _declare(CreateFromBackup, _create, _may_write, _quota)
 _declare(RevertToBackup, _revert, _may_change, _quota)

@@ -21,18 +21,25 @@ from volstore.core.nodes.rows import reported
 from volstore.core.replicas import access as copies
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volume_backups.rows import Repository
 from volstore.core.volumes.rows import SINGLE_NODE_MODES, Volume
 from volstore.protocol.backup_jobs import (
+    CHECK,
     KINDS,
     NO_RESTIC,
+    PRUNE,
     REPORT,
     RESTIC_ATTRIBUTE,
+    RESTORE,
+    SAVE,
     Catalogue,
     Report,
 )
 
 LEVEL = 11
+AFTER_YIELDING = 15
+"""A job that has given way is tried again after this many seconds. By then its volume has its new host."""
 ABLE = "is up, runs volstore 0.4.0 or later, and may mount volumes of the namespace"
 Result = TypeVar("Result", Catalogue, Report)
 
@@ -144,10 +151,40 @@ def other_job_in_the_way(state: State, job: VolumeOperation) -> str:
     """Say for which other job this job must wait. A node runs one restic at a time, and so does a repository."""
     folder = job.parameters.get("folder")
     for other in state.lifecycle.running_jobs() if folder else ():
-        if (other.namespace, other.parameters.get("folder")) == (job.namespace, folder):
+        if (other.namespace, other.parameters.get("folder")) == (job.namespace, folder) and not _gives_way(
+            state, other, job
+        ):
             return f"operation {other.id} ({other.kind}) in the same repository"
-    busy = _running_on(state, node_choice(job).choose(state, job))
+    on_node = state.lifecycle.assigned_to(node_choice(job).choose(state, job))
+    busy = next((other for other in on_node if other.kind in KINDS and not _gives_way(state, other, job)), None)
     return f"operation {busy.id} ({busy.kind}) on the same node" if busy is not None else ""
+
+
+def _is_urgent(state: State, job: VolumeOperation) -> bool:
+    return (job.kind == RESTORE or bool(job.parameters.get("urgent"))) and state.has(levels.RESTORES_COME_FIRST)
+
+
+def _share_repository(one: VolumeOperation, other: VolumeOperation) -> bool:
+    return (one.namespace, one.parameters.get("folder")) == (other.namespace, other.parameters.get("folder"))
+
+
+def _gives_way(state: State, job: VolumeOperation, to: VolumeOperation) -> bool:
+    """A backup may take days, and a service may be down until a restore ends. A prune in the restore's own repository
+    goes on, because a prune that is still stopping could remove a file that the restore is about to read."""
+    if not _is_urgent(state, to) or _is_urgent(state, job):
+        return False
+    return job.kind in (SAVE, CHECK) or (job.kind == PRUNE and not _share_repository(job, to))
+
+
+def make_way(state: State) -> None:
+    """Take back the attempts beside which an urgent job has just been assigned. They are repeated after that job."""
+    for urgent in [job for job in state.lifecycle.running_jobs() if _is_urgent(state, job)]:
+        for job in state.lifecycle.running_jobs():
+            if _gives_way(state, job, urgent) and (job.executor == urgent.executor or _share_repository(job, urgent)):
+                if job.cancelled:
+                    stop(state, job, "it was cancelled")
+                else:
+                    operations.requeue(state, job, AFTER_YIELDING)
 
 
 def declare(

@@ -109,6 +109,11 @@ def for_new_volume(
         return Refusal(400, f"validation: volume {saved.volume} had {had}: name a class; see volstore class list")
     class_name = class_name or usable[0]
     if not size and (its_class := state.classes.get(class_name)) is not None:
+        # A sparse file can be longer than its volume. What had room in this very storage has room there again.
+        disk = listed.repository.disk
+        is_at_home = class_name == saved.volume_class and disk is not None and disk[0] == its_class.plugin_id
+        if is_at_home and saved.capacity and state.has(levels.RESTORES_KEEP_SIZES):
+            saved = replace(saved, size=min(saved.size, saved.capacity))
         size = _usual_size(saved, its_class.default_size, its_class.max_size, is_same=class_name == saved.volume_class)
     given = Volume(restoring.scratch_id(state, id), namespace=namespace, name=id, requested_capacity_min=size)
     return _checked(state, creating.planned(state, given, class_name, (), node_id))

@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from volstore.core.lifecycle import lives
-from volstore.core.problem import NOTICE, Problem, declare, per_namespace
+from volstore.core.problem import IN_TEXT, NOTICE, Problem, declare, per_namespace
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue, settings
-from volstore.core.volume_backups.rows import Repository, Saved
+from volstore.core.volume_backups.rows import Repository, Saved, Target
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 
@@ -49,6 +49,7 @@ LAST_INCONSISTENT = declare(
     "Files changed while a volume's last backup read them.",
     "If the volume has a database, allow a pause: see `volstore volume backup schedule --help`.",
 )
+RISKY_FOLDER = declare("backup-folder-risky", NOTICE, "A target lies on one node, or among the volumes.", IN_TEXT)
 _LACKS = {
     NO_TARGET: "no backup, because no target is set up",
     NO_SCHEDULE: "no schedule for backups",
@@ -65,7 +66,25 @@ _LastBackups = dict[tuple[str, tuple[str, str, int] | None], Saved]
 
 
 def of_all(state: State) -> Iterator[Problem]:
-    return _of_volumes(state, state.volumes(VolumeQuery()), _last_backups(state, state.volume_backups.repositories))
+    yield from _of_volumes(state, state.volumes(VolumeQuery()), _last_backups(state, state.volume_backups.repositories))
+    for target in state.volume_backups.targets:
+        if risks := risks_of_folder(state, target):
+            yield Problem(RISKY_FOLDER, "; ".join(risks), namespace=target.namespace)
+
+
+def risks_of_folder(state: State, target: Target) -> list[str]:
+    options, risks = state.volume_backups.options_of(target.namespace), []
+    if options.local_to and len(state.attachments.hosts) > 1:
+        risks.append(
+            f"the backup target {target.address} is on the own disk of node {options.local_to}, so backups and "
+            "restores fail on each node that doesn't mount that folder at the same path"
+        )
+    if options.in_storage:
+        risks.append(
+            f"the backup target {target.address} lies inside the volumes' storage {options.in_storage}, and would be "
+            "lost with the volumes: set up a target elsewhere"
+        )
+    return risks
 
 
 def of_one(state: State, volume: Volume) -> Iterator[Problem]:

@@ -10,9 +10,9 @@ from volstore.core.facts.values import facts_of
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
 from volstore.core.state import State
-from volstore.core.volume_backups import catalogue, settings, upkeep
+from volstore.core.volume_backups import catalogue, expiry, losses, settings
 from volstore.core.volume_backups.catalogue import advice
-from volstore.core.volume_backups.rows import Plan, Repository, Saved
+from volstore.core.volume_backups.rows import Loss, Plan, Repository, Saved
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.volume_facts import BACKUP_PAUSE, LONGEST_PAUSE, NEVER_PAUSE
 
@@ -30,6 +30,7 @@ BACKUP_FAILS = declare(
     "{volume}`.",
 )
 BACKUP_DAMAGED = declare("backup-damaged", PROBLEM, "A volume's backups are damaged.", IN_TEXT)
+BACKUP_VANISHED = declare("backup-vanished", PROBLEM, "Backups have left the target before their time.", IN_TEXT)
 BACKUP_EMPTY = declare("backup-empty", PROBLEM, "A volume's last backup is empty, unlike an earlier backup.", IN_TEXT)
 BACKUPS_INCONSISTENT = declare(
     "backups-inconsistent", PROBLEM, "A volume's last three backups are inconsistent.", IN_TEXT
@@ -50,6 +51,14 @@ def of_all(state: State, now: int) -> Iterator[Problem]:
     for repository in tables.repositories:
         if not _looks_fine(repository) and catalogue.is_shown(state, repository):
             yield from _of_repository(state, repository, catalogue.volume_of(state, repository))
+    for loss in tables.losses:
+        yield _of_loss(state, loss)
+
+
+def _of_loss(state: State, loss: Loss) -> Problem:
+    return Problem(
+        BACKUP_VANISHED, losses.described(state, loss), "", "", loss.namespace, losses.volume_id_of(state, loss)
+    )
 
 
 def _looks_fine(row: Repository) -> bool:
@@ -63,6 +72,8 @@ def of_one(state: State, volume: Volume, now: int) -> Iterator[Problem]:
         yield from _of_plan(state, plan, now)
         for repository in catalogue.repositories_of(state, volume):
             yield from _of_repository(state, repository, volume)
+        for loss in losses.of_volume(state, volume.namespace, volume.id):
+            yield _of_loss(state, loss)
 
 
 def is_overdue(state: State, plan: Plan, now: int) -> bool:
@@ -104,7 +115,7 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
         yield Problem(BACKUP_FAILS, f"the backups of volume {name} couldn't be checked or pruned: {row.error}", *about)
     if volume is None or row is not catalogue.present_repository(state, volume):
         return
-    if upkeep.has_lost_its_files(row):
+    if expiry.has_lost_its_files(row):
         text = (
             f"the last backup of volume {name} is empty and an earlier one isn't, so none is pruned. If the files "
             f"were meant to go, delete the earlier backups: see {advice('list', row.namespace, id)}"

@@ -5,29 +5,34 @@ A node can mount only registered volumes, so the new disk begins as a temporary 
     the disk is created ──▶ a job writes and verifies ──▶ the node has unmounted it ──▶ it gets the real ID
 
 Until then the real ID is reserved as by a create, and an existing volume keeps its disk. If the restore ends in any
-other way, the temporary volume is deleted. `follow` takes each step as soon as a command has made it possible.
+other way, the temporary volume is deleted, unless it has all but some files of the backup. `follow`
+takes each step as soon as a command has made it possible.
 """
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
+from volstore.common.text import command_line
 from volstore.core.backups import pause
 from volstore.core.belongings import remove_volume
 from volstore.core.claims.changes import ClaimChanges, free_node
 from volstore.core.classes.rows import MANUAL
-from volstore.core.facts.values import is_protected
+from volstore.core.facts.values import advice, is_protected, set_facts
 from volstore.core.history.changes import FROM_BACKUP, REQUEST
 from volstore.core.kept import bin, keeping, reverting
 from volstore.core.lifecycle import deleting, names, operations, outcomes
 from volstore.core.lifecycle import rows as lifecycle_rows
 from volstore.core.lifecycle.kinds import NodeChoice
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.rules import short
 from volstore.core.state import State
-from volstore.core.volume_backups import catalogue, jobs, saving
+from volstore.core.store import levels
+from volstore.core.volume_backups import catalogue, jobs, losses, saving
 from volstore.core.volume_backups.rows import Scratch
 from volstore.core.volumes.rows import Volume
-from volstore.protocol.backup_jobs import RESTORE, Report
-from volstore.protocol.volume_facts import FALSE, PROTECTED, SCHEDULE
+from volstore.protocol.backup_jobs import RESTORE, UNRESTORED_LIST, Report
+from volstore.protocol.volume_facts import BACKUP_SCHEDULE, FALSE, PROTECTED, SCHEDULE
 
 DELETE_AGAIN = 300 * lifecycle_rows.SECOND
 
@@ -71,16 +76,24 @@ def _waits_for(state: State, job: lifecycle_rows.VolumeOperation) -> str:
     return jobs.other_job_in_the_way(state, job)
 
 
+def may_be_partial(state: State, job: lifecycle_rows.VolumeOperation) -> bool:
+    """A move that fails leaves the volume with all its files, so nobody needs a part of them."""
+    return state.has(levels.RESTORES_COME_FIRST) and not job.partner
+
+
 def _written(state: State, job: lifecycle_rows.VolumeOperation, report: Report) -> None:
     row, is_gone = jobs.repository_of(state, job), job.parameters["backup"] in report.gone
     # A backup that another cluster or the target's own host has pruned says nothing about the others.
     report = replace(report, made=None, damage="" if is_gone else report.damage)
-    if (reported := catalogue.with_report(state, row, report)) != row:
+    if (reported := losses.with_report(state, row, report)) != row:
         catalogue.store(state, reported)
     if job.cancelled:
         jobs.stop(state, job, "it was cancelled")
     elif is_gone:
         jobs.stop(state, job, f"the target no longer has backup {job.name}", lifecycle_rows.FAILED)
+    elif report.unrestored and may_be_partial(state, job):
+        lacking = {"written": "true", "unrestored": short(report.unrestored)}
+        operations.requeue(state, replace(job, parameters=job.parameters | lacking))
     elif report.damage:
         jobs.stop(state, job, f"repository {row.folder} is damaged: {reported.damage}", lifecycle_rows.FAILED)
     else:
@@ -155,7 +168,7 @@ def _go_on(state: State, row: Scratch, job: lifecycle_rows.VolumeOperation) -> N
         operations.store(state, now)
         operations.assign_jobs(state)
     elif scratch is not None and "written" in job.parameters and _is_let_go(state, scratch):
-        _finish(state, row, job, scratch)
+        (_leave_to_user if "unrestored" in job.parameters else _finish)(state, row, job, scratch)
 
 
 def _is_attached(state: State, volume: Volume) -> bool:
@@ -170,6 +183,20 @@ def _is_let_go(state: State, scratch: Volume) -> bool:
             free_node(changes, scratch, node_id)
         changes.put()
     return not _is_attached(state, scratch)
+
+
+def _leave_to_user(state: State, row: Scratch, job: lifecycle_rows.VolumeOperation, scratch: Volume) -> None:
+    """Fail a restore that lacks some files. The disk keeps its temporary ID, so that no service starts on it."""
+    state.volume_backups.scratch.remove(row.key)
+    set_facts(state, scratch, {BACKUP_SCHEDULE.name: "off"})
+    elsewhere = {} if job.namespace == DEFAULT_NAMESPACE else {"namespace": job.namespace}
+    mount, node = command_line("mount", scratch.id, "/mnt/restored", **elsewhere), state.node(job.executor)
+    why = (
+        f"{job.parameters['unrestored']}. All other files are in the volume {scratch.id}, where {UNRESTORED_LIST} "
+        f"lists the bad paths. To get the files, run `{mount}` on node {(node and node.name) or job.executor}. That "
+        f"volume stays until you run `{advice('volume delete', scratch)}`"
+    )
+    jobs.stop(state, job, why, lifecycle_rows.FAILED)
 
 
 def _finish(state: State, row: Scratch, job: lifecycle_rows.VolumeOperation, scratch: Volume) -> None:

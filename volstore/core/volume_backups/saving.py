@@ -14,12 +14,9 @@ from volstore.core.rules import Refusal, short
 from volstore.core.standbys import queue
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.core.volume_backups import catalogue, jobs, settings, upkeep
+from volstore.core.volume_backups import catalogue, expiry, jobs, losses, settings, upkeep
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.backup_jobs import RESTORE, SAVE, Report
-
-AFTER_YIELDING = 15
-"""A backup that has given way is tried again after this many seconds. By then the volume has its new host."""
 
 
 def saving(state: State, namespace: str, volume_id: str) -> list[VolumeOperation]:
@@ -70,12 +67,12 @@ def _saved(state: State, job: VolumeOperation, report: Report) -> None:
     row, volume = jobs.repository_of(state, job), state.volume(job.namespace, job.volume_id)
     assert volume is not None, "a backup ends with its volume"
     if report.made is None or report.damage:
-        catalogue.store(state, catalogue.with_report(state, row, replace(report, made=None)))
+        catalogue.store(state, losses.with_report(state, row, replace(report, made=None)))
         why = f"repository {row.folder} is damaged, so the next backup begins a new one: {short(report.damage)}"
         jobs.stop(state, job, why if report.damage else f"node {job.executor} has reported no backup", FAILED)
         return
     row = replace(
-        catalogue.with_report(state, row, report),
+        losses.with_report(state, row, report),
         volume_id=volume.id,
         is_made=True,
         parent=report.made.id if report.may_be_parent else "",
@@ -88,9 +85,15 @@ def _saved(state: State, job: VolumeOperation, report: Report) -> None:
     if not job.scheduled:  # Scheduled backups would soon push everything else out of the history.
         state.recorder.facts(state, (volume.namespace, volume.id), {BACKUP_NAME: ("", saved.name)})
     operations.end(state, replace(job, name=saved.name, snapshot_id=saved.id), DONE)
-    is_for_a_move = any(other.partner == job.id for other in jobs.working_in(state, row, RESTORE))
-    if not is_for_a_move:
-        upkeep.prune(state, row, settings.schedule_of(state, lives.main_name(state, volume)).keep)
+    if not is_for_a_move(state, job):
+        main = lives.main_name(state, volume)
+        upkeep.prune(
+            state, row, expiry.expired(row, settings.schedule_of(state, main).keep, settings.thinning_of(state, main))
+        )
+
+
+def is_for_a_move(state: State, job: VolumeOperation) -> bool:
+    return any(other.partner == job.id for other in jobs.working_in(state, jobs.repository_of(state, job), RESTORE))
 
 
 def unreleased(volume: Volume) -> list[Claim]:
@@ -145,7 +148,7 @@ def give_way(state: State, volume: Volume, *, for_good: bool) -> None:
         if for_good:
             jobs.stop(state, job, "it gave way to a delete or a revert")
         else:
-            operations.requeue(state, job, AFTER_YIELDING)
+            operations.requeue(state, job, jobs.AFTER_YIELDING)
 
 
 def follow_standbys(state: State) -> None:

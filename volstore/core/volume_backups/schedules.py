@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import islice
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from volstore.core.events import Event, VolumeChanged
 from volstore.core.facts.rows import VolumeFacts
@@ -13,9 +13,10 @@ from volstore.core.lifecycle import guards, lives, operations, texts
 from volstore.core.lifecycle.rows import DONE, FAILED, QUEUED, SECOND, VolumeOperation
 from volstore.core.rules import short
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
 from volstore.core.volume_backups import catalogue, jobs, restoring, saving, settings, targets, upkeep
-from volstore.core.volume_backups.rows import Plan, Repository, Target
+from volstore.core.volume_backups.rows import DatedPlan, Plan, Repository, Target
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.backup_jobs import CHECK, PRUNE, SAVE, SETUP
@@ -40,6 +41,15 @@ def _next(state: State, every: int, at: int, margin: int = 0) -> int:
     return state.log_time + margin + every - (state.stamp + margin - at * SECOND) % every
 
 
+def _due_at(state: State, row: Plan, due: int) -> Plan:
+    """Make the plan due at this log time, or at the date that is as far off, whichever comes first. The date makes up
+    for a time in which the servers were off, and log time for a clock that was set back."""
+    if not state.has(levels.BACKUPS_BY_DATE):
+        return replace(row, due=due)
+    date = state.stamp + due - state.log_time if due and state.stamp else 0
+    return DatedPlan(**asdict(row) | {"due": due, "date": date})
+
+
 def plan(state: State, volume: Volume) -> None:
     """Give the volume a plan that fits its settings."""
     tables = state.volume_backups
@@ -54,7 +64,7 @@ def plan(state: State, volume: Volume) -> None:
         # A shorter period must not make the volume overdue at once, and a volume that is overdue must stay so.
         new, age = replace(new, error=old.error, is_uncovered=old.is_uncovered), old.age(state.log_time, state.stamp)
         age = age if age > 2 * old.every else min(age, every)
-    _store(state, replace(_good(state, new, age), due=every and _next(state, every, target.at)))
+    _store(state, _due_at(state, _good(state, new, age), every and _next(state, every, target.at)))
 
 
 def _good(state: State, row: Plan, ago: int = 0) -> Plan:
@@ -86,6 +96,10 @@ def next_due(state: State) -> int | None:
     return min((time for time in _due_times(state) if time is not None), default=None)
 
 
+def is_due_by_date(state: State, date: int) -> bool:
+    return bool(state.volume_backups.plans.due_by_date(date, 1))
+
+
 def run(state: State) -> None:
     tables, now = state.volume_backups, state.log_time
     for target in [target for target in tables.targets if target.planned_to is not None][:1]:
@@ -93,7 +107,8 @@ def run(state: State) -> None:
     for target in list(tables.targets):
         if target.read_again_at <= now and targets.must_be_read(state, target):
             targets.read_again(state, target)
-    plans = tables.plans.due(now, AT_ONCE)
+    either = (*tables.plans.due(now, AT_ONCE), *tables.plans.due_by_date(state.stamp, AT_ONCE))
+    plans = list({due.id: due for due in either}.values())[:AT_ONCE]
     for namespace in sorted({due.namespace for due in plans}):
         if _is_crowded(state, namespace):
             _stop_those_without_node(state, jobs.unfinished(state, namespace, SAVE))
@@ -121,7 +136,7 @@ def _stop_those_without_node(state: State, backups: list[VolumeOperation]) -> No
 def _save(state: State, due: Plan) -> None:
     volume = state.volume(due.namespace, due.volume_id)
     assert volume is not None, "a plan goes with its volume"
-    later = replace(due, due=_next(state, due.every, due.at, min(due.every // 2, _EARLY)))
+    later = _due_at(state, due, _next(state, due.every, due.at, min(due.every // 2, _EARLY)))
     source = saving.name_to_read(state, volume)
     if settings.schedule_of(state, volume).every != due.every:
         plan(state, volume)
@@ -129,7 +144,7 @@ def _save(state: State, due: Plan) -> None:
         _store(state, later)
         _stop_those_without_node(state, running)
     elif _must_wait(state, due.namespace) or guards.use_refusal(state, volume):
-        state.volume_backups.plans.put(replace(due, due=state.log_time + SOON))
+        state.volume_backups.plans.put(_due_at(state, due, state.log_time + SOON))
     elif refusal := saving.begin_refusal(state, source):
         _failed(state, later, refusal.text)
     else:
@@ -162,6 +177,7 @@ def follow(state: State, first_event: int) -> None:
         for event in events:
             _follow(state, event)
         restoring.follow(state)
+        jobs.make_way(state)
         if state.standbys.rows.rows:
             saving.follow_standbys(state)
         if state.event_count() == first_event:

@@ -13,12 +13,20 @@ from volstore.core.schedules.rows import OFF
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.volumes.rows import Volume
-from volstore.protocol.volume_facts import BACKUP_PAUSE, BACKUP_SCHEDULE, SCHEDULE_WORDS
+from volstore.protocol.backup_options import Thinning, excluded_patterns, thinning_of_words
+from volstore.protocol.volume_facts import (
+    BACKUP_EXCLUDE,
+    BACKUP_PAUSE,
+    BACKUP_SCHEDULE,
+    BACKUP_THINNING,
+    SCHEDULE_WORDS,
+)
 
 DAY = 24 * 3600 * SECOND
 NIGHTLY, AT_NIGHT = Schedule(DAY, 30 * DAY), 2 * 3600
 """A new target has this schedule, and its backups begin this many seconds after midnight."""
 MOST_KEPT = 1000
+LEAST_BANDWIDTH, MOST_BANDWIDTH = 16 << 10, 1 << 40
 _LONGEST_KEEP = 36500 * DAY
 _FOREIGN = "its disk belongs to another namespace"
 
@@ -60,6 +68,18 @@ def schedule_of(state: State, volume: Volume) -> Schedule:
     if target is None or why_not_scheduled(state, volume):
         return OFF
     return schedule_of_words(own(state, volume, BACKUP_SCHEDULE.name)) or target.schedule
+
+
+def thinning_of(state: State, volume: Volume) -> Thinning:
+    """The volume's own thinning, or else that of its namespace."""
+    usual = state.volume_backups.options_of(volume.namespace).thinning
+    return thinning_of_words(own(state, volume, BACKUP_THINNING.name) or usual)
+
+
+def excluded_of(state: State, volume: Volume) -> tuple[str, ...]:
+    """All names of a disk share their backups, so only the main volume says what these leave out."""
+    main = lives.main_name(state, volume)
+    return excluded_patterns(own(state, main, BACKUP_EXCLUDE.name)) if main.namespace == volume.namespace else ()
 
 
 def pause_of(state: State, volume: Volume) -> str:

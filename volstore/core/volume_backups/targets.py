@@ -13,7 +13,7 @@ from volstore.core.lifecycle.rows import DONE, FAILED, SECOND, JobOperation, Vol
 from volstore.core.rules import Refusal, short
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.core.volume_backups import catalogue, jobs
+from volstore.core.volume_backups import catalogue, jobs, losses
 from volstore.core.volume_backups.rows import Repository, Target
 from volstore.protocol import phrases
 from volstore.protocol.backup_jobs import PASSWORD, SETUP, Catalogue, Found
@@ -143,8 +143,18 @@ def _take_in(state: State, target: Target, found: Found) -> None:
         damage=short(found.damage) or row.damage,
         due=row.due or state.log_time + catalogue.WEEK,
     )
+    if old is not None:
+        losses.note(state, old, row)
     if row != old:
         catalogue.store(state, row)
+
+
+def _note_place(state: State, job: VolumeOperation, page: Catalogue) -> None:
+    old, node = state.volume_backups.options_of(job.namespace), state.node(job.executor)
+    local_to = (node and node.name) or job.executor if page.is_local else ""
+    new = replace(old, local_to=local_to, in_storage=short(page.in_storage))
+    if new != old and state.has(levels.BACKUP_WARNINGS):
+        state.volume_backups.options.put(new)
 
 
 def _read(state: State, job: VolumeOperation, page: Catalogue) -> None:
@@ -157,6 +167,7 @@ def _read(state: State, job: VolumeOperation, page: Catalogue) -> None:
         return
     target = state.volume_backups.targets.rows[job.namespace] if after else _opened(state, job, page)
     store(state, target)
+    _note_place(state, job, page)
     for found in page.repositories:
         _take_in(state, target, found)
     if page.more:
@@ -202,6 +213,10 @@ def remove(state: State, namespace: str) -> None:
         tables.repositories.delete(repository.id, state.index)
     for plan in [plan for plan in tables.plans if plan.namespace == namespace]:
         tables.plans.delete(plan.id, state.index)
+    for loss in [loss for loss in tables.losses if loss.namespace == namespace]:
+        tables.losses.remove(loss.id)
+    if namespace in tables.options.rows:
+        tables.options.remove(namespace)
     tables.targets.delete(namespace, state.index)
 
 
@@ -211,6 +226,8 @@ def inherit(state: State, theirs: State) -> None:
     for target in theirs.volume_backups.targets:
         if target.namespace not in state.volume_backups.targets.rows:
             store(state, replace(target, is_read=False, read_again_at=0, planned_to=""))
+            if (options := theirs.volume_backups.options.get(target.namespace)) is not None:
+                state.volume_backups.options.put(options)
             for row in theirs.volume_backups.repositories.in_namespace(target.namespace):
                 backups = tuple(replace(saved, listed_at=state.log_time) for saved in row.backups)
                 catalogue.store(state, replace(row, edition=0, backups=backups, due=0, forced_at=0, parent=""))

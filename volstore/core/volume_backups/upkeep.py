@@ -1,4 +1,4 @@
-"""Decides which backups are pruned, deletes backups, and checks repositories for damage.
+"""Prunes and deletes backups, and checks repositories for damage.
 
 Age counts from the newest good backup, so a volume whose backups fail loses none. Only a new backup leads to pruning,
 and only in its own repository, so the backups of a deleted volume stay.
@@ -15,35 +15,13 @@ from volstore.core.lifecycle import operations
 from volstore.core.lifecycle.rows import DONE, FAILED, VolumeOperation
 from volstore.core.rules import short
 from volstore.core.state import State
-from volstore.core.volume_backups import catalogue, jobs
+from volstore.core.volume_backups import catalogue, jobs, losses
 from volstore.core.volume_backups.rows import Repository, Saved
 from volstore.core.volume_backups.settings import DAY
 from volstore.protocol.backup_jobs import CHECK, PRUNE, RESTORE, Report
 
-NEWEST_KEPT = 3
 PARTS = 8
 """Each weekly check reads one of this many parts of a repository's data."""
-
-
-def has_lost_its_files(repository: Repository) -> bool:
-    """Whether the newest backup is empty although an earlier one isn't. The volume may have been wiped."""
-    backups = repository.staying
-    return bool(backups) and not backups[-1].files and any(saved.files for saved in backups)
-
-
-def expired(repository: Repository, keep: int, *, next_at: int = 0) -> list[Saved]:
-    """The backups that are old enough to be deleted. With `next_at`, these are the backups that will be old enough once
-    there is a further backup at that time."""
-    backups = repository.staying
-    if not (backups and keep) or repository.damage or has_lost_its_files(repository):
-        return []
-    if next_at:
-        backups.append(replace(backups[-1], id="", listed_at=next_at))
-    # Empty and inconsistent backups may be useless, so they never displace the last others.
-    full = [saved for saved in backups if saved.files]
-    sound = [saved for saved in full if saved.consistent]
-    spared = {saved.id for some in (backups, full, sound) for saved in some[-NEWEST_KEPT:]}
-    return [saved for saved in backups if saved.id not in spared and saved.listed_at < backups[-1].listed_at - keep]
 
 
 def being_restored(state: State, repository: Repository) -> dict[str, str]:
@@ -51,11 +29,11 @@ def being_restored(state: State, repository: Repository) -> dict[str, str]:
     return {job.parameters.get("backup", ""): job.id for job in jobs.working_in(state, repository, RESTORE)}
 
 
-def prune(state: State, repository: Repository, keep: int) -> None:
+def prune(state: State, repository: Repository, expired: Collection[Saved] = ()) -> None:
     """Begin to delete the expired backups, and those whose delete has failed."""
     if pause.reason(state) or repository.damage or jobs.working_in(state, repository, PRUNE):
         return
-    ids = {saved.id for saved in expired(repository, keep)} - being_restored(state, repository).keys()
+    ids = {saved.id for saved in expired} - being_restored(state, repository).keys()
     if ids := ids | {saved.id for saved in repository.backups if saved.leaving}:
         begin_delete(state, repository, ids, scheduled=True)
 
@@ -92,7 +70,7 @@ def _store(state: State, repository: Repository, job: VolumeOperation) -> None:
 
 
 def _pruned(state: State, job: VolumeOperation, report: Report) -> None:
-    row, ids = catalogue.with_report(state, jobs.repository_of(state, job), report), job.parameters["forget"].split()
+    row, ids = losses.with_report(state, jobs.repository_of(state, job), report), job.parameters["forget"].split()
     if report.damage:
         # These backups can't be deleted properly, and nobody wants them, so they only leave the list.
         _store(state, replace(row, backups=tuple(saved for saved in row.backups if saved.id not in ids)), job)
@@ -132,16 +110,19 @@ def begin_check(state: State, repository: Repository, *, scheduled: bool) -> str
 
 
 def _checked(state: State, job: VolumeOperation, report: Report) -> None:
-    row = catalogue.with_report(state, jobs.repository_of(state, job), report)
+    row = losses.with_report(state, jobs.repository_of(state, job), report)
+    loss = state.volume_backups.losses.get(row.id)
     if not (report.damage or job.parameters["subset"]):
         row = replace(row, damage="")
     row = replace(row, error="", checks=row.checks + job.scheduled)
     _store(state, row, job)
     if report.damage:
         jobs.stop(state, job, f"repository {row.folder} is damaged: {row.damage}", FAILED)
+    elif loss is not None and not job.scheduled:
+        jobs.stop(state, job, f"the listed backups are whole, but {losses.described(state, loss)}", FAILED)
     else:
         operations.end(state, job, DONE)
-        prune(state, row, keep=0)  # This repeats a delete that has failed, also if no further backup comes.
+        prune(state, row)  # This repeats a delete that has failed, also if no further backup comes.
 
 
 jobs.declare(CHECK, "checking the backups", Report, _checked)

@@ -16,11 +16,11 @@ import msgspec
 import structlog
 
 from volstore.common.text import command_line
-from volstore.node.backups import program, reserve
+from volstore.node.backups import placing, program, reserve
 from volstore.node.backups.listing import Listing
-from volstore.node.backups.new_disk import NotNew, being_filled
+from volstore.node.backups.new_disk import NotNew, being_filled, list_unrestored
 from volstore.node.backups.program import NoRestic
-from volstore.node.backups.repository import Damaged, Repository, Saved
+from volstore.node.backups.repository import Damaged, PartlyRestored, Repository, Saved
 from volstore.node.backups.restic import ResticFailed
 from volstore.node.backups.target import Entry, Target, WrongTarget
 from volstore.node.lifecycle.jobs import Job, JobFailed, JobFunction
@@ -33,6 +33,7 @@ from volstore.protocol.backup_targets import secrets_fault, target_fault
 G = TypeVar("G", bound=Setup | InRepository)
 
 _REFUSED = "FAILED_PRECONDITION"
+_MOST_NAMED = 10
 _S3_KEYS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 
 log = structlog.get_logger()
@@ -101,6 +102,7 @@ class BackupJobs:
         entry = Entry(save.folder, save.namespace, volume, save.owner)
         repository, listing, rival = await target.open_for_backup(entry, may_create=save.may_create)
         last = "" if save.force else listing.parent(save.parent)
+        repository.bandwidth = save.bandwidth
         began = time.time()
 
         async def one_pass(this: Pass[Saved]) -> Saved:
@@ -108,10 +110,14 @@ class BackupJobs:
             parent = last
             if this.earlier is not None:
                 parent, began = this.earlier.snapshot, time.time()
-            return await repository.save(this.directory, parent="" if this.force else parent, progress=job.progress)
+            return await repository.save(
+                this.directory, parent="" if this.force else parent, progress=job.progress, exclude=save.exclude
+            )
 
         try:
-            reading = await self._access.read(save.namespace, volume, one_pass, pause_seconds=save.pause_seconds)
+            reading = await self._access.read(
+                save.namespace, volume, one_pass, pause_seconds=save.pause_seconds, exclude=save.exclude
+            )
         except ResticFailed as error:
             # The data of backups that are missing from the listing would count as unused, and may yet be rescued.
             if error.is_full and listing.is_complete and listing.good.keys() >= set(save.known):
@@ -142,19 +148,34 @@ class BackupJobs:
                 self._access.held(restore.namespace, restore.mount) as directory,
                 being_filled(directory, job.id, self._home / "last-restore"),
             ):
-                await repository.restore(listing.pairs[restore.id], directory, job.progress)
+                try:
+                    await repository.restore(listing.pairs[restore.id], directory, job.progress)
+                except PartlyRestored as partly:
+                    if not restore.may_be_partial:
+                        raise partly.error from None
+                    await list_unrestored(directory, partly.paths)
+                    return _partial_report(partly)
         except NotNew:
             text = f"the new volume {restore.mount} has files already, and a restore overwrites nothing"
             raise JobFailed(f"{text}: check the parameters of its class", _REFUSED) from None
         return Report()
 
 
+def _partial_report(partly: PartlyRestored) -> Report:
+    is_damage = isinstance(partly.error, Damaged)
+    what = "are damaged in the backup" if is_damage else "have extended attributes that the new disk can't store"
+    names = ", ".join(map(repr, partly.paths[:_MOST_NAMED])) + ", …" * (len(partly.paths) > _MOST_NAMED)
+    return Report(unrestored=f"{len(partly.paths)} path(s) {what}: {names}", damage=str(partly) if is_damage else "")
+
+
 async def _set_up(job: Job, target: Target, setup: Setup) -> Catalogue:
-    return await target.set_up(setup)
+    page = await target.set_up(setup)
+    return await placing.with_place(page, target.place) if setup.wants_place else page
 
 
 async def _prune(job: Job, target: Target, prune: Prune) -> Report:
     repository, listing = await target.open(prune.folder)
+    repository.bandwidth = prune.bandwidth
     await repository.unlock()
     try:
         listing = await _forget(target, repository, listing, prune)
@@ -178,6 +199,7 @@ async def _forget(target: Target, repository: Repository, listing: Listing, prun
 
 async def _check(job: Job, target: Target, check: Check) -> Report:
     repository, listing = await target.open(check.folder)
+    repository.bandwidth = check.bandwidth
     await repository.unlock()
     try:
         await repository.check(check.subset)

@@ -17,6 +17,8 @@ from pathlib import Path
 
 from volstore.common.private_files import replace_private
 from volstore.linux import children
+from volstore.node.backups.restic import MOST_FAILED_FILES
+from volstore.protocol.backup_jobs import UNRESTORED_LIST
 
 _SECONDS = 60.0
 
@@ -39,6 +41,22 @@ async def being_filled(directory: str, operation_id: str, note: Path) -> AsyncIt
     yield
     replace_private(note, operation_id.encode())
     await children.in_child(mark.unlink, timeout_seconds=_SECONDS, about=directory)
+
+
+async def list_unrestored(directory: str, paths: list[str]) -> None:
+    """Leave a file that names the paths which the restore couldn't bring back. Raises OSError."""
+    lines = ["# These paths, and their hard links, are missing or have wrong content or attributes.", *paths]
+    if len(paths) >= MOST_FAILED_FILES:
+        lines.append("# Further paths have failed, and aren't listed.")
+    content = "".join(f"{line}\n" for line in lines).encode(errors="replace")
+    write = partial(_write_anew, Path(directory, UNRESTORED_LIST), content)
+    await children.in_child(write, timeout_seconds=_SECONDS, about=directory)
+
+
+def _write_anew(path: Path, content: bytes) -> None:
+    path.unlink(missing_ok=True)  # The backup may have a link of this name.
+    with path.open("xb") as file:
+        file.write(content)
 
 
 def _noted(note: Path) -> bytes:

@@ -13,9 +13,8 @@ from typing import Any, TypeVar
 
 import msgspec
 import structlog
-from msgspec.structs import replace
 
-from volstore.node.backups import batches, top_directory
+from volstore.node.backups import batches, complaints, top_directory
 from volstore.node.backups.listing import (
     DATA_TAG,
     NOTE_FILE,
@@ -32,6 +31,7 @@ from volstore.node.backups.restic import (
     INCOMPLETE,
     LOCKED,
     NO_REPOSITORY,
+    PATIENCE_SECONDS,
     Output,
     Progress,
     Restic,
@@ -56,19 +56,30 @@ _NO_NFS_ACLS = "--exclude-xattr=system.nfs4_*"
 _STALE_AFTER = timedelta(minutes=30)
 """restic removes another host's lock only when the lock has this age."""
 _LOCK = re.compile(r"(by PID \d+ on \S+).* lock was created at [^(]*\((?:(\d+)m(?!s))?")
-_DAMAGE = re.compile(
-    "ciphertext verification failed|invalid data returned|not found in (repository|index)|is damaged|missing from"
-    "|nonce is invalid|file is too short|out of bounds read|packs from index missing|already contains (keys|snapshots)"
-    r"|<data/\w+>.*(not exist|no such file|unexpected EOF)|/data/\w\w/\w{64}: no such file"
-)
-_DAMAGED_PARENT = re.compile(r"tree [0-9a-f]{64} could not be loaded")
-"""A backup reports this like a file of the volume that it can't read."""
+_WENT_ON = re.compile(r"There were \d+ errors")
+"""A restore ends with these words if it has tried every file."""
+_WILDCARD = re.compile(r"[*?\[\\]")
+_LIMITED = ("backup", "check", "prune")
+_BYTES_UNDER_WAY = 128 << 20
+"""restic shows no progress while it uploads the packs that it has filled, which have up to about so many bytes."""
 
 log = structlog.get_logger()
 
 
 class Damaged(Exception):
     """Something of a repository is missing or wrong, although the target works. The text has restic's words."""
+
+    def __init__(self, text: str, output: Output | None = None) -> None:
+        super().__init__(text)
+        self.output = output or Output()
+
+
+class PartlyRestored(Exception):
+    """A restore has brought back everything but the `paths`, which have failed with the `error`."""
+
+    def __init__(self, paths: Collection[str], error: Damaged | ResticFailed) -> None:
+        super().__init__(str(error))
+        self.paths, self.error = sorted(paths), error
 
 
 @dataclass(frozen=True)
@@ -89,6 +100,8 @@ class Repository:
         self._restic = restic
         self.place = restic.repository
         self._folder = self.place.rpartition("/")[2]
+        self.bandwidth = 0
+        """The most bytes per second of a backup, check or prune. 0 means no limit."""
         # A folder is as quick to read as a cache, and damage in the folder is noticed sooner without a cache.
         self._cache = "--no-cache" if self.place.startswith("/") else "--cleanup-cache"
 
@@ -107,11 +120,13 @@ class Repository:
             raise
         # restic exits with 0 although it has skipped snapshots.
         is_complete = not any(line.startswith("Ignoring") for line in output.complaints)
+        if not is_complete and (failed := complaints.failed_downloads(output)):
+            raise self._not_handed_over(failed, output)  # Otherwise those backups would seem to have vanished.
         snapshots = _decoded(output, list[Snapshot], "list of snapshots")
         return Listing(snapshots, is_complete=is_complete, folder=self._folder)
 
-    async def look_again(self) -> Listing:
-        if (found := await self.look()) is None:
+    async def look_again(self, *, cached: bool = False) -> Listing:
+        if (found := await self.look(cached=cached)) is None:
             raise ResticFailed(f"the repository {self.place} has gone away", NO_REPOSITORY, Output())
         return found
 
@@ -133,27 +148,34 @@ class Repository:
         if ids:
             await self._run("unlock", patience=OPEN_SECONDS)
 
-    async def save(self, directory: str, *, parent: str, progress: Progress | None = None) -> Saved:
+    async def save(
+        self, directory: str, *, parent: str, progress: Progress | None = None, exclude: Collection[str] = ()
+    ) -> Saved:
         """Make one pass over a directory. The files that haven't changed since the snapshot `parent` aren't read.
         Without a parent every file is read."""
-        top = await top_directory.read(directory)
+        top = await top_directory.read(directory, exclude)
         if top.empty:
             return Saved(await self._add_file(_EMPTY_FILE, b"The volume was empty.\n", [self._data_tags()]), top)
         for _ in range(_REPEATS):
             try:
-                return await self._save_once(directory, top, parent, progress)
+                return await self._save_once(directory, top, parent, progress, exclude)
             except ResticFailed as error:
                 if error.code != INCOMPLETE or not any(map(_VANISHED.search, error.output.complaints)):
                     raise
                 # A file that is deleted while restic reads it fails the run, and a busy volume would then never be
                 # saved. A run that builds on the failed one is short, and so is likely to succeed.
                 parent = error.output.summary.get("snapshot_id", parent)
-        return await self._save_once(directory, top, parent, progress)
+        return await self._save_once(directory, top, parent, progress, exclude)
 
-    async def _save_once(self, directory: str, top: TopDirectory, parent: str, progress: Progress | None) -> Saved:
+    async def _save_once(
+        self, directory: str, top: TopDirectory, parent: str, progress: Progress | None, exclude: Collection[str]
+    ) -> Saved:
         # With a relative path and an explicit parent, restic recognises files on any host and at any mount point.
         arguments = ("--json", f"--tag={self._data_tags()}", f"--parent={parent}" if parent else "--force", ".")
-        made = _made(await self._run("backup", *arguments, directory=directory, progress=progress))
+        # restic matches absolute paths, so a bare pattern such as "lib" would fit the mount point, and so every file.
+        below = _WILDCARD.sub(r"\\\g<0>", directory)
+        left_out = (f"--exclude={below}{'' if one.startswith('/') else '/**/'}{one}" for one in exclude)
+        made = _made(await self._run("backup", *left_out, *arguments, directory=directory, progress=progress))
         read = made.files_new + made.files_changed
         return Saved(made.snapshot_id, top, made.total_bytes_processed, made.total_files_processed, read)
 
@@ -161,13 +183,25 @@ class Repository:
         return ",".join([DATA_TAG, *tags_of(Origin(batches.mark(self._restic.home, self.place)))])
 
     async def record(self, backup: Backup, top: TopDirectory, definition: dict[str, Any]) -> None:
-        """Declare that the data `backup.id` is a good backup."""
+        """Declare that the data `backup.id` is a good backup, if the target has all its parts.
+
+        restic's success doesn't prove that. It trusts its index for the data of earlier backups, and while a folder
+        isn't mounted, it writes to the disk below the mount point.
+        """
+        try:
+            # Any other lock would keep a check from taking its own. The cache only saves the download of directories:
+            # which files the target has, and their sizes, are always asked.
+            await self._run("check", "--json", "--no-lock", "--with-cache")
+        except Damaged:
+            await self._run("check", "--json")  # Without a lock, somebody's prune can look like damage.
         output = await self._run("snapshots", "--json", "--no-lock", backup.id, patience=OPEN_SECONDS)
         data = [one for one in _decoded(output, list[Snapshot], "list of snapshots") if one.id == backup.id]
         if not data:
             raise ResticFailed(f"{self.place} lacks the snapshot that restic has just written", FAILED, output)
         origin = Origin(batches.close(self._restic.home, self.place), self._folder, data[0].tree)
         await self.add_note(RECORD_TAG, backup, Record(backup, top, definition), *tags_of(origin))
+        if backup.id not in (await self.look_again(cached=True)).good:
+            raise ResticFailed(f"the new backup hasn't arrived in {self.place}: was the target away?", 0, Output())
 
     async def add_note(self, tag: str, in_tags: msgspec.Struct, in_file: msgspec.Struct, *more_tags: str) -> None:
         """Add a snapshot that has one value in its tags, and another in its only file."""
@@ -179,33 +213,50 @@ class Repository:
         return _made(await self._run("backup", *arguments, text=content)).snapshot_id
 
     async def restore(self, pair: Pair, directory: str, progress: Progress | None = None) -> None:
-        """Write the backup of a record into a new volume's directory, and read it back.
+        """Write the backup of a record into a new volume's directory, and read it back. Also raises PartlyRestored.
 
         This takes no lock, so that neither a full target nor a stale lock keeps data from coming back. restic checks
         all that it reads, so a prune at the same time could only make the restore fail.
         """
-        record = await self._record_of(pair, directory)
-        if not record.top_directory.empty:
-            await self._restore_files(record, directory, progress)
-        await top_directory.write(directory, record.top_directory)
+        top: TopDirectory | None = None
+        failure: Damaged | ResticFailed | None = None
+        try:
+            top = await self._top_of(pair)
+        except Damaged as damage:
+            failure = damage
+        paths = [] if failure is None else ["/ (only its owner and mode)"]
+        try:
+            if top is None or not top.empty:
+                await self._restore_files(pair.data.id, top, directory, progress)
+        except (Damaged, ResticFailed) as error:
+            files = error.output.failed_files
+            has_the_rest = files and "/" not in files and any(map(_WENT_ON.search, error.output.complaints))
+            # After another kind of failure, such as a full disk or a refused download, all files can still come back.
+            if not (has_the_rest and (isinstance(error, Damaged) or all(files.values()))):
+                raise
+            paths, failure = [*paths, *files], failure or error
+        if top is not None:
+            await top_directory.write(directory, top)
+        if failure is not None:
+            raise PartlyRestored(paths, failure)
 
-    async def _record_of(self, pair: Pair, directory: str) -> Record:
-        """Read a backup's record, and give it the ID that the data has now. If a repair or a rewrite has taken the
-        record's file, the top directory stays as it is in the new volume."""
-        backup = replace(pair.backup, id=pair.data.id)
+    async def _top_of(self, pair: Pair) -> TopDirectory | None:
+        """Read the top directory from a backup's record. Return None if a repair or a rewrite has taken that file."""
         try:
             record = _decoded(await self._run("dump", "--no-lock", pair.record.id, f"/{NOTE_FILE}"), Record, "record")
         except ResticFailed as error:
             if not (pair.record.original and (error.code == 0 or "not found in snapshot" in str(error))):
                 raise
             log.warning("top_directory_not_restored", backup=pair.backup.id[:8], reason=str(error))
-            return Record(backup, replace(await top_directory.read(directory), empty=False), {})
-        return replace(record, backup=backup)
+            return None
+        return record.top_directory
 
-    async def _restore_files(self, record: Record, directory: str, progress: Progress | None) -> None:
-        arguments = (record.backup.id, "--no-lock", "--json", "--sparse", "--verify", "--target=.", _NO_LABELS)
+    async def _restore_files(
+        self, id: str, top: TopDirectory | None, directory: str, progress: Progress | None
+    ) -> None:
+        arguments = (id, "--no-lock", "--json", "--sparse", "--verify", "--target=.", _NO_LABELS)
         restore = partial(self._run, "restore", *arguments, directory=directory, progress=progress)
-        if top_directory.NFS_ACL in record.top_directory.attributes:
+        if top is not None and top_directory.NFS_ACL in top.attributes:
             try:
                 await restore()
                 return
@@ -268,6 +319,9 @@ class Repository:
         progress: Progress | None = None,
         patience: float | None = None,
     ) -> Output:
+        if self.bandwidth and arguments[0] in _LIMITED:
+            arguments += (f"--limit-upload={self.bandwidth >> 10}", f"--limit-download={self.bandwidth >> 10}")
+            patience = PATIENCE_SECONDS + _BYTES_UNDER_WAY // self.bandwidth
         try:
             return await self._restic.run(
                 *arguments, self._cache, directory=directory, text=text, progress=progress, patience=patience
@@ -275,15 +329,20 @@ class Repository:
         except ResticFailed as error:
             if error.code == LOCKED:
                 raise self._locked(error) from None
-            if error.code not in (FAILED, INCOMPLETE):
-                raise
-            signs = list(filter((_DAMAGE if error.code == FAILED else _DAMAGED_PARENT).search, error.output.complaints))
-            if not signs and not error.output.summary.get("num_errors"):
+            if complaints.has_unreadable_lock(error.output):
+                text = f"a lock can't be read. If no restic uses the repository, remove the files in {self.place}/locks"
+                raise ResticFailed(text, LOCKED, error.output) from None
+            if not (signs := complaints.signs_of_damage(error.code, error.output)):
+                if error.code in (FAILED, INCOMPLETE) and (failed := complaints.failed_downloads(error.output)):
+                    raise self._not_handed_over(failed, error.output, error.code) from None
                 raise
             if arguments[0] not in ("snapshots", "init"):
                 # Files also go missing when the target goes away under restic. This call then raises the true cause.
                 await self.look_again()
-            raise Damaged(self._restic.words(signs[:1] or list(error.output.complaints)[:1])) from None
+            raise Damaged(self._restic.words(signs[:1]), error.output) from None
+
+    def _not_handed_over(self, failed: list[str], output: Output, code: int | None = FAILED) -> ResticFailed:
+        return ResticFailed(f"restic can't read from the target: {self._restic.words(failed[:1])}", code, output)
 
     def _locked(self, error: ResticFailed) -> ResticFailed:
         if (lock := _LOCK.search(" ".join(error.output.complaints))) is None:

@@ -31,10 +31,12 @@ _RETRY = re.compile(r" returned error, retrying after \S+:")
 _FOR_BACKUPS = {"RESTIC_FEATURES": "device-id-for-hardlinks"}
 """A volume's device number changes with each mount, and without this feature restic would then store every directory
 again. A restic that has dropped the feature refuses to run with it, so restores and other commands don't get it."""
-_PASSED_ON = ("PATH", "SSL_CERT_FILE", "SSL_CERT_DIR")
+_PROXIES = ("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy", "NO_PROXY", "no_proxy")
+_PASSED_ON = ("PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", *_PROXIES)
 """The variables that restic gets from the node agent's own environment."""
 _SECRET_NAME = re.compile("PASSWORD|SECRET|TOKEN|KEY")
 _SHOWN_LINES, _SHOWN_CHARACTERS = 3, 300
+MOST_FAILED_FILES = 100_000
 
 Progress = Callable[[int, int], None]
 """Is told how many bytes are done, and how many there are in all."""
@@ -56,12 +58,15 @@ class ResticFailed(Exception):
 @dataclass
 class Output:
     """What a command has printed. `summary` is the last message of a command with `--json`, and `lines` has the output
-    that is neither such a message nor progress. `complaints` has the last lines of the standard error."""
+    that is neither such a message nor progress. `complaints` has the last lines of the standard error.
+    `failed_files` has the paths that a restore couldn't bring back, and says whether they lack only extended
+    attributes."""
 
     progress: Progress | None = None
     summary: dict[str, Any] = field(default_factory=dict)
     lines: list[str] = field(default_factory=list)
     complaints: deque[str] = field(default_factory=lambda: deque(maxlen=50))
+    failed_files: dict[str, bool] = field(default_factory=dict)
     _last_state: object = None
 
     def take_output(self, line: str) -> bool:
@@ -83,7 +88,11 @@ class Output:
         return moved
 
     def take_error(self, line: str) -> None:
-        match _message(line):
+        match message := _message(line):
+            case {"during": "restore", "error": {"message": str(text)}, "item": str(item)}:
+                if len(self.failed_files) < MOST_FAILED_FILES:
+                    self.failed_files[item] = self.failed_files.get(item, True) and text.startswith("xattr.")
+        match message:
             case {"during": "scan"}:  # The scan only estimates a backup's size.
                 return
             case {"error": {"message": str(text)}, "item": str(item)} if item not in text:

@@ -8,11 +8,13 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from collections.abc import Collection
 from functools import partial
 
 import msgspec
 
 from volstore.linux import children
+from volstore.protocol.backup_options import matcher
 
 _SECONDS = 60.0
 NFS_ACL = "system.nfs4_acl"
@@ -30,9 +32,9 @@ class TopDirectory(msgspec.Struct, frozen=True):
     attributes: dict[str, bytes] = {}
 
 
-async def read(path: str) -> TopDirectory:
+async def read(path: str, exclude: Collection[str] = ()) -> TopDirectory:
     """Raises OSError."""
-    answer = await children.ask_child(partial(_read, path), timeout_seconds=_SECONDS, about=path)
+    answer = await children.ask_child(partial(_read, path, exclude), timeout_seconds=_SECONDS, about=path)
     return msgspec.json.decode(answer, type=TopDirectory)
 
 
@@ -41,11 +43,12 @@ async def write(path: str, top: TopDirectory) -> None:
     await children.in_child(partial(_write, path, top), timeout_seconds=_SECONDS, about=path)
 
 
-def _read(path: str) -> bytes:
+def _read(path: str, exclude: Collection[str]) -> bytes:
+    is_left_out = matcher(exclude)
     directory = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     facts = os.fstat(directory)
     with os.scandir(directory) as entries:
-        empty = not any(map(_is_saved, entries))
+        empty = not any(_is_saved(entry) for entry in entries if not is_left_out([entry.name]))
     try:
         names = [name for name in os.listxattr(directory) if name.startswith(_SAVED_ATTRIBUTES) and name.isprintable()]
     except OSError as error:

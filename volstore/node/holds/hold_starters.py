@@ -11,6 +11,7 @@ import json
 import math
 import os
 import re
+import shlex
 import signal
 import time
 from datetime import datetime
@@ -202,9 +203,18 @@ class RunningService(NamedTuple):
 
 
 async def services_needing(paths: list[str]) -> set[str]:
-    """Return the services that require the mounts at these paths. Raises NotAnswered."""
-    shown = await _output("systemctl", "show", "--property", ",".join(_NEEDED_BY), "--", *paths) if paths else ""
-    names = {name for line in shown.splitlines() for name in _named({"": line.partition("=")[2]}, "")}
+    """Return the services that require the mounts at these paths. Raises NotAnswered.
+
+    For a mount that has neither a unit file nor a line in fstab, systemd turns `RequiresMountsFor=` into a mere order.
+    Other services may be ordered after the mount too, so each is asked for its setting.
+    """
+    mounts = await _units(set(paths), ",".join(("Before", *_NEEDED_BY)))
+    names = {name for mount in mounts for name in _named(mount, *_NEEDED_BY)}
+    later = {name for mount in mounts for name in _named(mount, "Before") if name.endswith(".service")}
+    for unit in await _units(later - names, "Id,RequiresMountsFor"):
+        needed = shlex.split(unit.get("RequiresMountsFor", ""))
+        if any(Path(place).is_relative_to(path) for place in needed for path in paths):
+            names.add(unit["Id"])
     return {name for name in names if name.endswith(".service")}
 
 

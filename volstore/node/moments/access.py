@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from typing import NamedTuple, TypeVar
 
 from volstore.node.frontends.claimed import Claims
@@ -74,7 +74,13 @@ class VolumeAccess:
             await surveys.sync(mounted.directory)
 
     async def read(
-        self, namespace: str, volume: str, one_pass: Callable[[Pass[T]], Awaitable[T]], *, pause_seconds: float = 0
+        self,
+        namespace: str,
+        volume: str,
+        one_pass: Callable[[Pass[T]], Awaitable[T]],
+        *,
+        pause_seconds: float = 0,
+        exclude: Collection[str] = (),
     ) -> Reading[T]:
         """Have `one_pass` read a snapshot of the volume, or else its live mount (passes.py)."""
         async with self._mounted(namespace, volume, writes=False) as mounted:
@@ -89,7 +95,7 @@ class VolumeAccess:
                 return Reading(await self._snapshots.read(mounted.key, read_snapshot), SNAPSHOT)
             except NoSnapshot as error:
                 reasons = [f"no snapshot could be used: {error}"] if str(error) else []
-            reading = await read_live(mounted.directory, one_pass, pause_seconds, self._pauses, find_writers)
+            reading = await read_live(mounted.directory, one_pass, pause_seconds, self._pauses, find_writers, exclude)
             return explained(reading, *reasons)
 
     @contextlib.asynccontextmanager

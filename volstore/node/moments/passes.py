@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
@@ -47,28 +47,32 @@ async def read_live(
     pause_seconds: float,
     pauses: Pauses,
     find_writers: Callable[[], Awaitable[Writers]],
+    exclude: Collection[str] = (),
 ) -> Reading[T]:
-    """Make a pass, and a second one during a pause if files have changed and a pause is allowed. Raises OSError."""
-    first = await _watched(one_pass, Pass(directory))
+    """Make a pass, and a second one during a pause if files have changed and a pause is allowed. The paths that
+    the patterns `exclude` leave out may change. Raises OSError."""
+    first = await _watched(one_pass, Pass(directory), exclude)
     if first.how or not pause_seconds:
         return first
     await surveys.sync(directory)  # The pause then has less to write out.
     writers, second = await find_writers(), Pass(directory, first.result, force=not first.may_be_parent)
     if not writers.cgroups:
-        last = await _watched(one_pass, second)  # This pass is of one moment if the writer has ended meanwhile.
+        last = await _watched(one_pass, second, exclude)  # It is of one moment if the writer has ended meanwhile.
         return explained(last, *writers.left_out or ["no container or service that writes it runs on this node"])
     async with pauses.of(writers, pause_seconds) as paused:
-        last = await _watched(one_pass, second)
+        last = await _watched(one_pass, second, exclude)
     last = dataclasses.replace(last, how=last.how and PAUSED, paused_seconds=paused.seconds)
     reasons = [*filter(None, [paused.trouble]), *writers.left_out]
     return explained(last, *reasons or ["its writer wasn't paused: it is new, on another host, or in no service"])
 
 
-async def _watched(one_pass: Callable[[Pass[T]], Awaitable[T]], wanted: Pass[T]) -> Reading[T]:
+async def _watched(
+    one_pass: Callable[[Pass[T]], Awaitable[T]], wanted: Pass[T], exclude: Collection[str]
+) -> Reading[T]:
     """Make a pass over a live mount, between two surveys."""
-    before = await surveys.before_pass(wanted.directory)
+    before = await surveys.before_pass(wanted.directory, exclude)
     result = await one_pass(dataclasses.replace(wanted, force=wanted.force or not before.trusts_timestamps))
-    after = await surveys.after_pass(wanted.directory, before)
+    after = await surveys.after_pass(wanted.directory, before, exclude)
     if not after.has_changed:
         return Reading(result, UNCHANGED)
     why = f"the file {after.example[:40]!r} changed" if after.example else "a directory changed"

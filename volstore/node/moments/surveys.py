@@ -17,7 +17,7 @@ import pickle
 import stat
 import threading
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple, TypeVar
@@ -25,6 +25,7 @@ from typing import NamedTuple, TypeVar
 from volstore.linux import children, trees
 from volstore.linux import files as kernel
 from volstore.linux.changes import Survey, Watch
+from volstore.protocol.backup_options import matcher
 
 T = TypeVar("T")
 
@@ -63,14 +64,14 @@ class _Pulse(threading.Event):
         return False
 
 
-async def before_pass(directory: str) -> Before:
+async def before_pass(directory: str, exclude: Collection[str] = ()) -> Before:
     """Survey the volume, and make sure that every later write shows. Raises OSError."""
-    return await _in_child(directory, _before)
+    return await _in_child(directory, _before, exclude)
 
 
-async def after_pass(directory: str, before: Before) -> After:
+async def after_pass(directory: str, before: Before, exclude: Collection[str] = ()) -> After:
     """Find out whether files have changed, and give each of them a new ctime. Raises OSError."""
-    return await _in_child(directory, partial(_after, before))
+    return await _in_child(directory, partial(_after, before), exclude)
 
 
 async def sync(directory: str) -> None:
@@ -108,13 +109,13 @@ def _after(before: Before, watch: Watch) -> After:
     return After(watch.has_changed(before.survey, mark), example, is_marked)
 
 
-async def _in_child(directory: str, work: Callable[[Watch], T]) -> T:
+async def _in_child(directory: str, work: Callable[[Watch], T], exclude: Collection[str] = ()) -> T:
     pulse = _Pulse()
 
     def answer() -> bytes:
         kernel.die_with_parent()
         with trees.own_files(Path(directory)) as view:
-            return pickle.dumps(work(Watch(view.path, Path(directory), pulse)))
+            return pickle.dumps(work(Watch(view.path, Path(directory), pulse, matcher(exclude) if exclude else None)))
 
     asking = asyncio.create_task(
         children.ask_child(answer, timeout_seconds=_LONGEST_SECONDS, about=f"{directory} files")

@@ -173,7 +173,7 @@ class Timekeeper:
         measured = state.timers.measured
         if not measured:
             command = AdvanceTime(0, 0, self._clock.wall())
-        elif is_due(state, self._clock.elapsed(), self._down_for):
+        elif is_due(state, self._clock.elapsed(), self._down_for) or self._has_missed_backups():
             command = self._clock.measure(state)
         else:
             return
@@ -184,9 +184,14 @@ class Timekeeper:
         if not measured:
             self._began()
 
+    def _has_missed_backups(self) -> bool:
+        """Whether a backup's date has come. Log time lags behind by the time in which the cluster had no leader."""
+        return backup_schedules.is_due_by_date(self._registry.state, self._clock.wall())
+
     async def _run_schedules(self) -> None:
         state = self._registry.state
-        dues = ((state.schedules.next_due(), RunSchedules()), (backup_schedules.next_due(state), RunBackups()))
+        of_backups = 0 if self._has_missed_backups() else backup_schedules.next_due(state)
+        dues = ((state.schedules.next_due(), RunSchedules()), (of_backups, RunBackups()))
         for due, command in dues:
             if due is not None and due <= state.log_time:
                 with suppress(NoLeader, Overloaded):  # The next round tries again.

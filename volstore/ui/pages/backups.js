@@ -145,4 +145,8 @@ export const backupsCard = ({ rows, more, schedule }, id) =>
   )
 
 /** @param {import('../answers.js').BackupScheduleView} schedule */
-const scheduled = (schedule) => (schedule.Every ? `Schedule: ${scheduleInWords(schedule)}.` : 'No schedule.')
+const scheduled = (schedule) => [
+  schedule.Every ? `Schedule: ${scheduleInWords(schedule)}.` : 'No schedule.',
+  schedule.Thinning && ` Also kept: ${schedule.Thinning}.`,
+  schedule.Exclude.length > 0 && ` Left out: ${schedule.Exclude.join(', ')}`,
+]
