@@ -56,6 +56,51 @@ async def test_an_address_needs_a_device(run):
             await addresses.place(addresses.parse(text), run)
 
 
+_ALONE = "address flush dev eth0; address add 10.1.0.2/32 dev eth0; route add 10.1.0.1 dev eth0"
+
+
+@pytest.mark.parametrize(
+    ("commands", "given", "server"),
+    [
+        (f"{_ALONE}; route add 10.1.0.0/16 via 10.1.0.1", "10.1.0.50/24", "10.1.0.3"),
+        (f"{_ALONE}; route add 10.1.0.0/24 via 10.1.0.1 metric 100", "10.1.0.50/24", "10.1.0.3"),
+        (f"{_ALONE}; route add default via 10.1.0.1", "10.2.0.50/24", "10.2.0.3"),
+        ("route add default via 10.0.0.9", "10.0.0.50/16", "10.0.7.3"),
+        ("address add 10.3.0.2/16 dev eth1", "10.3.0.50/24", "10.3.0.3"),
+        ("route add fd07::/48 via fd00::9", "fd07::50/64", "fd07::3"),
+    ],
+)
+async def test_an_address_never_changes_the_way_to_a_routed_server(run, commands, given, server):
+    for command in commands.split(";"):
+        await run(["ip", *command.split()])
+    way = await run(["ip", "route", "get", server])
+    assert await addresses.add(await addresses.place(addresses.parse(f"{given}@eth0"), run), run)
+    assert await run(["ip", "route", "get", server]) == way
+
+
+_PLACED_BESIDE_A_CONNECTION = """
+import asyncio, socket, sys
+from volstore.linux import addresses
+from volstore.node.frontends.left_addresses import _run
+client = socket.socket(); client.setblocking(False); client.connect_ex(("192.0.2.3", 4646))
+print(asyncio.run(addresses.place(addresses.parse(sys.argv[1]), _run)))
+"""
+
+
+async def test_a_second_network_on_the_link_keeps_its_prefix_unless_the_host_has_a_peer_in_it(run):
+    await run(["ip", "route", "add", "default", "via", "10.0.0.9"])
+    await run(["ip", "neighbour", "add", "10.0.0.9", "lladdr", "02:00:00:00:00:09", "dev", "eth0"])
+    for given in ("192.0.2.5/24@eth0", "fd05::5/64@eth0"):
+        assert str(await addresses.place(addresses.parse(given), run)) == given
+    assert await run([sys.executable, "-c", _PLACED_BESIDE_A_CONNECTION, "192.0.2.5/24@eth0"]) == "192.0.2.5/32@eth0\n"
+
+
+async def test_the_advice_for_a_routed_network_names_the_hook(run):
+    await run(["ip", "route", "add", "10.1.0.0/16", "via", "10.0.0.9"])
+    with pytest.raises(OSError, match=r"as in 10.1.0.50/32@eth0. That network is routed.*--on-start"):
+        await addresses.place(addresses.parse("10.1.0.50/24"), run)
+
+
 async def listed(run):
     """The addresses of eth0 without the link-local one, the primary one first."""
     return [word for word in (await run(["ip", "-brief", "address", "show", "eth0"])).split()[2:] if word[:4] != "fe80"]

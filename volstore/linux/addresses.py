@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 Run = Callable[[Sequence[str]], Awaitable[str]]
 """A function that runs a program and returns its output. It raises OSError if the program fails."""
 
+_Interface = ipaddress.IPv4Interface | ipaddress.IPv6Interface
 _FOR_EVER = 2**32 - 1
 _PACKAGES = {"ip": "iproute2", "ss": "iproute2", "arping": "iputils-arping", "ndptool": "libndp-tools"}
 _RTMGRP_LINK, _RTMGRP_IPV4_IFADDR, _RTMGRP_IPV6_IFADDR = 0x1, 0x10, 0x100
@@ -30,7 +31,7 @@ class Address(NamedTuple):
     """An IP address with its prefix, and the network device that gets it. An empty `device` leaves the choice to
     `place`."""
 
-    interface: ipaddress.IPv4Interface | ipaddress.IPv6Interface
+    interface: _Interface
     device: str = ""
 
     def __str__(self) -> str:
@@ -84,7 +85,7 @@ async def _entries(address: Address, run: Run) -> list[dict[str, Any]]:
     return [] if device is None else device.entries
 
 
-def _interface(entry: dict[str, Any]) -> ipaddress.IPv4Interface | ipaddress.IPv6Interface:
+def _interface(entry: dict[str, Any]) -> _Interface:
     return ipaddress.ip_interface(f"{entry['local']}/{entry['prefixlen']}")
 
 
@@ -95,16 +96,23 @@ def _moves(entry: dict[str, Any]) -> bool:
 
 async def place(address: Address, run: Run) -> Address:
     """Return the address with its device filled in: the device that the user named, or else the only device in the same
-    network. Raises OSError if there is none, if a program is missing, or if the address is the host's own."""
+    network. Raises OSError if there is none, if a program is missing, or if the address is the host's own.
+
+    A prefix brings a direct route to its whole network. In a routed network that route would hide the gateway, and cut
+    the host off. So the address loses its prefix there.
+    """
     devices, ip = await _devices(run), address.interface.ip
     announcement(address)
     for name, device in devices.items():
         if any(_interface(entry).ip == ip and not _moves(entry) for entry in device.entries):
             raise OSError(f"{ip} is this host's own address on {name}: give the service one that no host has")
+    own = [_interface(entry) for device in devices.values() for entry in device.entries if not _moves(entry)]
+    is_routed = await _is_routed(address, own, run)
+    interface = ipaddress.ip_interface(ip) if is_routed else address.interface
     if address.device:
         if address.device not in devices:
             raise OSError(f"there is no network device {address.device}; this host has {', '.join(devices)}")
-        return address
+        return Address(interface, address.device)
     fitting = [
         name
         for name, device in devices.items()
@@ -112,8 +120,35 @@ async def place(address: Address, run: Run) -> Address:
     ]
     if len(fitting) != 1:
         found = f"{' and '.join(fitting)} are" if fitting else "no network device of this host is"
-        raise OSError(f"{found} in the network of {ip}: name the device, as in {address.interface}@eth0")
-    return Address(address.interface, fitting[0])
+        hooks = ". That network is routed, so also tell the router or the cloud of each move, with --on-start"
+        advice = f"name the device, as in {interface}@eth0{hooks if is_routed else ''}"
+        raise OSError(f"{found} in the network of {ip}: {advice}")
+    return Address(interface, fitting[0])
+
+
+async def _is_routed(address: Address, own: Sequence[_Interface], run: Run) -> bool:
+    """Whether this host reaches the address's network through a gateway, or by another device than the named one.
+
+    A default route alone doesn't show that, because one link may carry a second network. It counts if the host has only
+    addresses without a prefix, or if the host itself or one of its peers is in that network.
+    """
+    network, version = address.interface.network, address.interface.version
+    own = [each for each in own if each.version == version and not (each.is_loopback or each.is_link_local)]
+    sources, covering = {None, *(str(each.ip) for each in own)}, []
+    for route in json.loads(await run([program("ip"), "-json", f"-{version}", "route", "show"]) or "[]"):
+        if route["dst"] != "default" and route.get("prefsrc") in sources:  # A service's address may have left a route.
+            target = ipaddress.ip_network(route["dst"])
+            if network[0] in target and network[-1] in target:
+                has_gateway = not {"gateway", "via", "nexthops"}.isdisjoint(route)
+                covering.append((target.prefixlen, has_gateway or address.device not in ("", route.get("dev"))))
+    if covering:
+        return max(covering)[1]
+    if any(each.ip in network for each in own) or {each.network.num_addresses for each in own} == {1}:
+        return True
+
+    connections = await run([program("ss"), "--no-header", "--tcp", "--numeric", "dst", f"[{network}]"])
+    ends = (line.split()[3].rpartition(":")[0].strip("[]").removeprefix("::ffff:") for line in connections.splitlines())
+    return not sources.isdisjoint(ends)
 
 
 async def without_link(addresses: Sequence[Address], run: Run) -> str:
