@@ -1,14 +1,12 @@
 """A replicated volume is an ordinary volume: containers, fstab, reboots, xfs, block devices, the bin and backups."""
 
-import re
 import shutil
 import subprocess
 from functools import partial
 
 import pytest
 
-from tests.hosts.host import CHECKOUT
-from tests.machines import lvm
+from tests.machines import lvm, wireguard
 from tests.machines.lab import HUB, at_once
 from tests.machines.replicas import VOLUME, Replicas
 
@@ -144,16 +142,12 @@ def test_a_backup_under_the_writer_has_all_earlier_records(replicas):
 
 
 def test_the_manuals_wireguard_carries_the_copies(own_cluster):
-    """The recipe comes before `setup node`, so it needs fresh guests. Its third host doesn't exist here."""
-    section = (CHECKOUT / "docs/replicated.md").read_text().split("\n## Encrypt the traffic with WireGuard\n")[1]
-    recipe = re.search(r"^```\w+\n(.*?)^```$", section, re.M | re.S)[1].replace("203.0.113.", "10.0.0.1")
+    """Here the recipe comes before `setup node`, so it needs fresh guests."""
     replicas = Replicas(own_cluster)
     a, b = at_once(partial(own_cluster.guest, "a"), partial(own_cluster.guest, "b"))
-    replicas.on(a, 'ssh() { cat >/run/$1.input; echo "$2" >/run/$1.command; }\n' + recipe)
+    wireguard.set_up(a, b)
 
     def set_up(host, address):
-        host.write("/run/input", a.sh(f"cat /run/root@{host.address}.input"))
-        replicas.on(host, "exec </run/input; " + a.sh(f"cat /run/root@{host.address}.command"))
         replicas.hosts[host.name] = own_cluster.node(host.name, f"--replicated 1GiB --replicate-on {address}")
 
     at_once(partial(set_up, a, "10.99.0.1"), partial(set_up, b, "10.99.0.2"))

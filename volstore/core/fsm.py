@@ -80,6 +80,8 @@ class Fsm:
 
 def _raise_level(state: State, level: int) -> None:
     had_kept_volumes, had_main_volumes = state.has(levels.KEPT_VOLUMES), state.has(levels.MAIN_VOLUMES)
+    if state.level < levels.THIN_COPIES <= level:
+        replicas.follow_upgrade(state)
     state.level = level
     if state.has(levels.KEPT_VOLUMES) and not had_kept_volumes:
         older_disks.follow_upgrade(state)

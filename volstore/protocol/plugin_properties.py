@@ -42,6 +42,8 @@ class Properties:
     """This host's IP address for DRBD, if the plugin's disks have two copies (volstore/core/replicas/README.md)."""
     sector_size: int = 0
     """The bytes in a sector of this host's storage for copies, or 0 while that storage hasn't started."""
+    thin_copies: bool = False
+    """This host's copies take discards. A node agent that passes this on also obeys `Orders.checksums`."""
 
     def texts(self, prefix: str) -> dict[str, str]:
         """Return the declared properties as entries of a manifest or of a node's attributes."""
@@ -80,6 +82,7 @@ def read(texts: Mapping[str, str], prefix: str, provider: str) -> Properties:
         default_size=int(size) if size.isascii() and size.isdecimal() and len(size) <= 18 else None,
         host_key=key if len(key) <= _LONGEST_KEY and key.isprintable() else "",
         replicates_on=address if len(address) <= _LONGEST_KEY and address.isprintable() else "",
+        thin_copies=texts.get(f"{prefix}thin_copies") == "true",
         sector_size=int(sector) if address and sector.isascii() and sector.isdecimal() and len(sector) <= 9 else 0,
     )
     return declared if declared != Properties() else _RELEASED.get(provider, declared)

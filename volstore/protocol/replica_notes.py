@@ -16,11 +16,13 @@ CLOSED, BLANK, SERVING = "closed", "blank", "serving"
 
 
 class Link(msgspec.Struct, frozen=True):
-    """The two ends of a device's connection, as `drbdsetup` names them, and the copy at the other end."""
+    """The two ends of a device's connection, as `drbdsetup` names them, and the copy at the other end. `checksums`
+    is as in the orders."""
 
     own: str
     peer: str
     peer_id: str
+    checksums: bool = False
 
 
 class Note(msgspec.Struct, frozen=True, kw_only=True):

@@ -98,6 +98,9 @@ class Orders(Struct, frozen=True):
     """Whether the servers have had this host's stored pair since `doubted_since`."""
     apart: bool = False
     """The other copy must get no more writes, so the host stays disconnected while its own disk is up to date."""
+    checksums: bool | None = False
+    """Whether a resync writes only the blocks whose checksums differ. DRBD connects only if both hosts have the same
+    setting, and release 0.4.0 has none. With None, the host goes on with the setting that it has."""
 
 
 class Replica(Message, frozen=True, kw_only=True):

@@ -978,6 +978,7 @@ export interface VolumeBackupView {
 export interface VolumeOverviewView {
   Holders: ClaimHolderView[]
   Overview: OverviewView
+  PoolWarning: string
 }
 
 export interface VolumeScheduleView {

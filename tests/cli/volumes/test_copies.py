@@ -16,6 +16,7 @@ from volstore.client import HttpError, SyncClient
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.lifecycle.commands import DeleteVolume
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.replicas.reports import ReportPool
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, TAKE_OVER
 
 
@@ -190,3 +191,18 @@ async def test_no_server_is_restarted_while_a_copy_is_catching_up(serve, cli, mo
     result = await cli("operator", "restart-plan", "--run", "true", "--timeout", "1ms")
     assert (result.code, result.stdout) == (1, "")
     assert result.stderr.endswith("the copy of volume v on b is catching up, 40%\n")
+
+
+async def test_a_create_warns_if_a_pool_has_promised_too_much(serve, cli):
+    machine = serve(replicated())
+    for size, is_warned in ((2**30, False), (2**29, True)):
+        machine.done(ReportPool("p", "b", size, size))
+        said = (await cli("volume", "create", "v", "--class", "p", "--hosts", "a,b")).stderr
+        assert ("Warning: the replicated volumes may together take 1024 MiB in a pool of 512" in said) == is_warned
+
+
+async def test_a_new_copy_that_cannot_fit_is_refused_before_the_old_copy_leaves(serve, cli):
+    machine = serve(troubles.healthy())
+    machine.done(ReportPool("p", "c", 2**31, 2**29))
+    assert "it has room for 409 MiB" in (await cli("volume", "copy", "replace", "v", "b", "c")).stderr
+    assert not machine.state.replicas.leaving.rows

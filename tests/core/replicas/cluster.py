@@ -39,9 +39,9 @@ def host(name, *, pool="", healthy=True, address="", sector=0, is_old=False):
         node_plugins={"p": fingerprint(healthy=healthy, node_info=info)},
         controller_plugins={"p": fingerprint(healthy=healthy, controller_info=able)},
     )
-    declared = Properties(default_size=GIB, replicates_on=address or f"address-of-{name}", sector_size=sector).texts(
-        attribute_prefix("p")
-    )
+    declared = Properties(
+        default_size=GIB, replicates_on=address or f"address-of-{name}", thin_copies=not is_old, sector_size=sector
+    ).texts(attribute_prefix("p"))
     attributes = {calls_attribute("p"): "4", KNOWS_ROOTS: "true", RESTIC_ATTRIBUTE: "0.18.0", **declared}
     attributes |= {} if is_old else {STAYS_APART: "true"}
     return ReportNode(replace(reported(row), attributes=attributes), manages=True)

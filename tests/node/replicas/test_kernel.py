@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from tests.node.replicas.scripted import MINOR, orders, replica
-from tests.simulation.replicas.options import check_options
+from tests.simulation.replicas.options import check_options, resync_limit
 from volstore.node.replicas import kernel
 from volstore.node.replicas.drbd import Device
-from volstore.node.replicas.kernel import Commands, Kernel, link_of
+from volstore.node.replicas.kernel import DISK_OPTIONS, NET_OPTIONS, Commands, Kernel, link_of
 
 LOCK = 99
 WHOLE, PARTLY_WRITTEN = "A1:0:B2:C3:1:1:0:0:0:0:0", "A1:0:B2:C3:0:1:1:0:0:0:0"
@@ -130,3 +130,19 @@ def test_a_device_that_goes_away_during_the_read_has_no_size(monkeypatch):
 
     monkeypatch.setattr(Path, "read_text", read_text)
     assert Kernel().size(MINOR) == 0
+
+
+@pytest.mark.parametrize(
+    ("ordered", "present", "expected"),
+    [(False, True, False), (True, False, True), (None, False, False), (None, True, True)],
+)
+async def test_checksums_follow_the_orders_because_both_ends_must_agree(ordered, present, expected):
+    programs, before = Programs(), link_of(replica(replace(orders(), checksums=present)))
+    told = replica(replace(orders(), checksums=ordered))
+    await programs.commands.connect(told, before)
+    assert ("--csums-alg=sha256" in programs.lines[0]) == link_of(told, before).checksums == expected
+
+
+def test_the_options_allow_a_resync_of_10_gbit():
+    assert resync_limit(*DISK_OPTIONS, *NET_OPTIONS) * 8 >= 10**10
+    assert resync_limit() == 40 * 2**20

@@ -28,6 +28,7 @@ class Host(Model):
         super().__init__(mapper)
         self.machine = Machine(mapper.parent / "node")
         self.status, self.open, self.dead, self.ran, self.disk_states = WORKING, set(), set(), [], []
+        self.without_discards = set()
 
     def storage(self, replicated="vg", address=ADDRESS, **more):
         options = {"allow_public_address": False, "group_names": (), "token": None} | more
@@ -76,6 +77,8 @@ class Host(Model):
     def _map(self, command, name):
         if command == "wipe_table":
             self.dead.add(name)
+        elif command == "resume":
+            self.without_discards.discard(name)
         elif command == "remove":
             users = {device.name for device in self.mapper.glob("*_copy_*")} - self.dead
             if name in self.open or (name.endswith("-tpool") and users):
@@ -113,7 +116,7 @@ def modelled(folder, monkeypatch):
     monkeypatch.setattr(host, "_UNITS", folder)
     monkeypatch.setattr(host, "_is_taken", lambda address, port: False)
     monkeypatch.setattr("volstore.linux.block_devices.read_from_each", model.read)
-    monkeypatch.setattr(mappings, "limit_discards", lambda device: None)
+    monkeypatch.setattr(mappings, "_takes_discards", lambda device: device.name not in model.without_discards)
     monkeypatch.setattr(pool, "TRY_AGAIN_SECONDS", 0)
     monkeypatch.setattr(pool, "START_SECONDS", 0)
     return model

@@ -32,6 +32,7 @@ from volstore.core.lifecycle import expanding, lives, sizes
 from volstore.core.lifecycle.commands import MOST, CreateVolumes, DeleteVolume, ExpandVolume
 from volstore.core.lifecycle.lives import may_write
 from volstore.core.lifecycle.rows import CREATE, LEAKED
+from volstore.core.replicas import room
 from volstore.core.rules import operations_in
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -178,6 +179,8 @@ async def finished(call: http.Call, waiting: Waiting, ids: Sequence[str], keys: 
             warnings.append(
                 (row.id, f"its plugin gave it only {sizes.exactly(row.capacity)}, which is less than asked")
             )
+        if overbooked := room.warning(state, row):
+            warnings.append((row.id, overbooked))
     sees: Sees = nobody if rights is None else partial(sees_allocation, state, rights)
     is_crowded = sum(weight_of_claims(state, row) for row in rows) > AT_ONCE_BYTES
 

@@ -20,16 +20,17 @@ from volstore.api.common.views import View
 from volstore.common.text import without_node_ids
 from volstore.core.kept.keeping import in_remade_namespace
 from volstore.core.lifecycle.lives import volume_on
-from volstore.core.replicas import access, cures
+from volstore.core.replicas import access, cures, replacing
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.replicas.condition import CATCHING_UP, CURRENT, Condition, conditions
 from volstore.core.replicas.problems import is_being_made
 from volstore.core.replicas.rows import ReplicatedDisk
-from volstore.core.rules import quoted, short
+from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
+from volstore.core.usage.storage_board import StorageBoard
 from volstore.core.volumes.rows import Volume
-from volstore.core.wording import host_name
+from volstore.core.wording import for_people, host_name
 from volstore.http import toolkit as http
 
 _DISK = http.Parameter("external_id", "Which disk, if one that is kept or in the bin has had this ID too.")
@@ -220,6 +221,12 @@ def _naming_hosts() -> Iterator[None]:
         raise
 
 
+def _taken(board: StorageBoard, row: ReplicatedDisk, node_id: str) -> int | None:
+    report = board.get((row.plugin_id, node_id), time.monotonic())
+    contents = None if report is None else report.usage.contents
+    return None if contents is None else contents.disks.get(row.external_id, (None, 0))[0]
+
+
 async def _replace(call: http.Call) -> http.Reply:
     """The names are looked up in `prepare`, which a repeated request skips: the old copy is gone by then."""
     order = _order(call, _REPLACE)
@@ -228,7 +235,10 @@ async def _replace(call: http.Call) -> http.Reply:
         row, old = await _meant_copy(call, order)
         state, missing = call.service.registry.state, f"node not found: {quoted(order.new_node)}"
         new = order.new_node and _one_of(state, [node.id for node in state.nodes()], order.new_node, missing)
-        return ReplaceCopy(*row.key, old, new)
+        fitting = replacing.with_room(state, row, old, new, partial(_taken, call.service.registry.storage))
+        if isinstance(fitting, Refusal):
+            raise ApiError(fitting.status, without_node_ids(for_people(state, fitting.text)))
+        return ReplaceCopy(*row.key, old, fitting)
 
     as_asked = ReplaceCopy("", call.path_id("missing volume ID"), order.node)
     with _naming_hosts():

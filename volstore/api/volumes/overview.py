@@ -25,6 +25,7 @@ from volstore.core.claims.rows import WRITE, Claim
 from volstore.core.lifecycle.lives import has_source, known_size
 from volstore.core.lifecycle.rows import is_inconsistent
 from volstore.core.nodes.declared import declared_on
+from volstore.core.replicas import room
 from volstore.core.replicas.condition import conditions
 from volstore.core.replicas.cures import fence_frees
 from volstore.core.replicas.problems import is_being_made
@@ -119,10 +120,12 @@ class ClaimHolderView(View):
 
 
 class VolumeOverviewView(View):
-    """One volume at a glance, with those who hold it. `Holders` lists at most 200 claims, the writers first."""
+    """One volume at a glance, with those who hold it. `Holders` lists at most 200 claims, the writers first.
+    `PoolWarning` says that a pool of a replicated volume has promised more room than it has, or is empty."""
 
     holders: list[ClaimHolderView]
     overview: OverviewView
+    pool_warning: str
 
 
 class _Holder(Struct, frozen=True):
@@ -261,7 +264,8 @@ def _of_volume(call: http.Call, key: Key, state: State) -> VolumeOverviewView:
         )
         for holder in islice(_holders(volume, _attachments(state, volume)), MOST_HOLDERS)
     ]
-    return VolumeOverviewView(holders=holders, overview=overview_of(state, registry.usage, registry.storage, volume))
+    overview = overview_of(state, registry.usage, registry.storage, volume)
+    return VolumeOverviewView(holders=holders, overview=overview, pool_warning=room.warning(state, volume))
 
 
 class ListOverviews(http.AtOnce):

@@ -10,7 +10,7 @@ from volstore.core.backups.restored import unchecked
 from volstore.core.failover.demand import wants_volume
 from volstore.core.failover.rules import is_automatic
 from volstore.core.lifecycle import lives
-from volstore.core.replicas import access, doubt
+from volstore.core.replicas import access, doubt, room
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -69,4 +69,6 @@ def orders_for(state: State, row: ReplicatedDisk, node_id: str) -> Orders:
     """Return what the host of one of the row's copies is told."""
     if since := doubt.doubted_since(state, row):
         return Orders(node_id, row.pair, doubted_since=since, recalled=node_id in doubt.recalled_by(state, row))
-    return Orders(node_id, row.pair, wanted=is_wanted(state, row, node_id), apart=_stays_apart(state, row, node_id))
+    checksums = room.stays_thin(state, row.plugin_id, (copy.node_id for copy in row.pair.copies))
+    wanted, apart = is_wanted(state, row, node_id), _stays_apart(state, row, node_id)
+    return Orders(node_id, row.pair, wanted=wanted, apart=apart, checksums=checksums)

@@ -12,11 +12,12 @@ from zlib import crc32
 from msgspec.structs import replace
 
 from volstore.core.lifecycle.rows import NewDisk, VolumeOperation
-from volstore.core.replicas import placement, ports
+from volstore.core.replicas import access, placement, ports, room
 from volstore.core.replicas.placement import Need, Place
 from volstore.core.replicas.rows import ReplicatedDisk, Retired
 from volstore.core.rules import Refusal
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import TopologyRequest
 from volstore.protocol.replicas import CONTENT, PORTS, UNPROVEN, Copy, Pair
 
@@ -59,6 +60,18 @@ def among(create: VolumeOperation, volume_ids: Iterable[str]) -> VolumeOperation
     return replace(create, parameters=create.parameters | {_SERVICE: "\0".join(volume_ids)})
 
 
+def filled(state: State, create: VolumeOperation | Refusal, data: int) -> VolumeOperation | Refusal:
+    """Let the create of a replicated disk take only hosts with room for `data` bytes of files. A file system takes up
+    to a thirty-second of its size for itself. Any other create stays as it is."""
+    if isinstance(create, Refusal) or _USER not in create.parameters or not state.has(levels.THIN_COPIES):
+        return create
+    assert create.volume is not None
+    size = create.volume.requested_capacity_min
+    create = replace(create, parameters=create.parameters | {room.DATA: str(min(data + size // 32, size or data))})
+    places = _places(state, create, size)
+    return places if isinstance(places, Refusal) else create
+
+
 def _places(state: State, create: VolumeOperation, size: int) -> list[Place] | Refusal:
     assert create.volume is not None
     named, user = placement.named_hosts(state, create.volume), create.parameters.get(_USER)
@@ -74,10 +87,14 @@ def _places(state: State, create: VolumeOperation, size: int) -> list[Place] | R
         preferred = others[0]
         if service and user not in preferred:  # The service can't run on the node that has asked for its volumes.
             user = ""
+    data = int(create.parameters.get(room.DATA, 0))
+    for node_id in () if named else preferred:  # On another host, the volume would be of no use to its service.
+        if not access.is_gone(state, node_id) and (why := room.why_no_room(state, create.plugin_id, node_id, data)):
+            return Refusal(409, f"node {node_id} can't take a copy: it {why}")
     within = (create.volume.requested_topologies or TopologyRequest()).required
     return placement.choose(
         state,
-        Need(create.plugin_id, create.namespace, size, within),
+        Need(create.plugin_id, create.namespace, size, within, lambda node_id: data),
         2,
         given=named or ([user] if user else []),
         preferred=preferred,

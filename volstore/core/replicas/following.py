@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from volstore.core.events import Event, NodeChanged, Restored, VolumeChanged
 from volstore.core.lifecycle import lives
 from volstore.core.nodes.declared import declared_on
+from volstore.core.nodes.rows import reported
 from volstore.core.replicas import access, demand, disks, doubt, epochs, replacing
 from volstore.core.replicas.rows import ReplicatedDisk, Retired
 from volstore.core.state import State
@@ -31,6 +32,9 @@ def follow(state: State, events: Iterable[Event]) -> None:
                 disks.wake(state, [row.pair.sides(event.id)[1]])  # That host disconnects, or connects again.
             if event.new is None:
                 _forget_node(state, event.id)
+        elif isinstance(event, NodeChanged) and event.old and event.new and state.has(levels.THIN_COPIES):
+            if reported(event.old).attributes != reported(event.new).attributes:  # They decide `Orders.checksums`.
+                disks.wake(state, (copy for row in state.replicas.on_node(event.id) for copy in row.pair.copies))
         elif isinstance(event, Restored):
             for row in state.replicas:
                 epochs.update_volumes(state, row)
@@ -44,6 +48,12 @@ def follow(state: State, events: Iterable[Event]) -> None:
         if (erase := _may_erase(state, retired)) != retired.erase:
             state.replicas.retired.put(replace(retired, erase=erase))
             disks.wake(state, [retired.copy])
+
+
+def follow_upgrade(state: State) -> None:
+    """Wake all hosts with copies, because their orders depend on the feature level."""
+    for row in state.replicas:
+        disks.wake(state, row.pair.copies)
 
 
 def _follow_addresses(state: State) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import combinations
 from typing import NamedTuple
 
@@ -13,7 +13,7 @@ from volstore.core.lifecycle.placement import topology_of
 from volstore.core.lifecycle.sizes import exactly
 from volstore.core.nodes.declared import declared_on
 from volstore.core.nodes.rows import reported
-from volstore.core.replicas import access
+from volstore.core.replicas import access, room
 from volstore.core.replicas.rows import HOSTS, POOL_KEY
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
@@ -41,6 +41,8 @@ class Need(NamedTuple):
     namespace: str
     size: int
     within: tuple[Topology, ...] = ()
+    data_on: Callable[[str], int] | None = None
+    """Returns the bytes that must fit into a node's pool at once."""
 
 
 def place_on(state: State, plugin_id: str, node_id: str) -> Place | None:
@@ -79,13 +81,15 @@ def _offer(state: State, need: Need, node_id: str) -> Place | str:
         "has a full pool": pool is not None and pool.size - pool.free >= FULL * pool.size,
     }
     fault = next((text for text, is_so in faults.items() if is_so), "")
-    return fault or _too_small(state, need.plugin_id, node_id, need.size) or place
+    fault = fault or _too_small(state, need.plugin_id, node_id, need.size)
+    data = need.data_on(node_id) if need.data_on else 0
+    return fault or room.why_no_room(state, need.plugin_id, node_id, data) or place
 
 
 def _room(state: State, plugin_id: str, node_id: str) -> int:
     """The bytes that would be free if the node's disks were full. New disks take no space yet, so the free space alone
     would send a whole series of them to the same hosts."""
-    promised = sum(row.size for row in state.replicas.on_node(node_id) if row.plugin_id == plugin_id)
+    promised = room.promised(state, plugin_id, node_id)
     pool = state.replicas.pools.get((plugin_id, node_id))
     return -promised if pool is None else min(pool.free, pool.size - promised)
 

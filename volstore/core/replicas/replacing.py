@@ -7,6 +7,8 @@ have failed a moment ago. So a copy that still gets writes is first marked as *l
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec.structs import replace
 
 from volstore.common.text import command_line
@@ -14,7 +16,7 @@ from volstore.core.history.changes import COPY_REPLACED
 from volstore.core.lifecycle import lives
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.nodes.rows import reported
-from volstore.core.replicas import access, disks, epochs, placement
+from volstore.core.replicas import access, disks, epochs, placement, room
 from volstore.core.replicas.placement import Need, Place
 from volstore.core.replicas.rows import Leaving, ReplicatedDisk
 from volstore.core.rules import Refusal
@@ -112,12 +114,26 @@ def _leaving_refusal(state: State, row: ReplicatedDisk, old: Copy, kept: Copy, *
     return None
 
 
-def _new_place(state: State, row: ReplicatedDisk, old: Copy, kept: Copy, node_id: str) -> Place | Refusal:
+def with_room(state: State, row: ReplicatedDisk, old_id: str, new_id: str, taken: room.Taken) -> str | Refusal:
+    """Return the node for the new copy, or refuse a copy that doesn't fit. What disks take isn't in the log, so this
+    runs before the command. All other refusals are left to the command."""
+    old, kept = row.pair.sides(old_id)
+    if row.pair.blank or _loss_refusal(state, row, old, kept):
+        return new_id
+    place = _new_place(state, row, old, kept, new_id, lambda id: room.for_new_copy(state, row, kept.node_id, id, taken))
+    if isinstance(place, Place):
+        return place.node_id
+    return new_id if isinstance(_new_place(state, row, old, kept, new_id), Refusal) or new_id == kept.node_id else place
+
+
+def _new_place(
+    state: State, row: ReplicatedDisk, old: Copy, kept: Copy, node_id: str, data_on: Callable[[str], int] | None = None
+) -> Place | Refusal:
     """Unasked, the old host gets the new copy only if it has a new disk. It is then the best host, because the volume's
     standby runs there. The same holds for the hosts of the service's other volumes."""
     volume = lives.volume_on(state, *row.key)
     within = volume.requested_topologies.required if volume and volume.requested_topologies else ()
-    need = Need(row.plugin_id, lives.owner(state, *row.key), row.size, () if node_id else within)
+    need = Need(row.plugin_id, lives.owner(state, *row.key), row.size, () if node_id else within, data_on)
     but = [kept.node_id] if access.fault_of(state, old) == DISK_LOST else [kept.node_id, old.node_id]
     others = placement.hosts_of_service(state, volume.namespace, volume.id) if volume else []
     preferred = [old.node_id, *(id for hosts in others for id in hosts)]

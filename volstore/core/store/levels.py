@@ -136,6 +136,10 @@ CHECKED_IDS_OF_RESTORES = 12
 """A volume that is made from a backup can't have the ID "." or "..", like any other volume."""
 MAIN_VOLUMES = 12
 """Each disk belongs to one of its volumes, and passes to another namespace if it is given up (lifecycle/lives.py)."""
+THIN_COPIES = 12
+"""Copies compare checksums and are trimmed, and a restore must fit into its pools (replicas/room.py)."""
+FIT_HOSTS = 12
+"""A service leaves a holder whose copy has lost its disk, and avoids a host that can't write its own disk."""
 MOVING_COPIES = 12
 """A working copy of a replicated disk can be replaced, and copies follow their host's address and its removal."""
 PLACES_OF_COPIES = 12

@@ -31,21 +31,27 @@ _FULL_SYNC = "::::::::1"
 RESOURCE_OPTIONS = ("--on-no-data-accessible=suspend-io",)
 DISK_OPTIONS = (
     *("--fencing=resource-and-stonith", "--on-io-error=detach"),
-    *("--discard-zeroes-if-aligned=yes", "--rs-discard-granularity=65536"),  # A resync leaves a thin volume thin.
+    *("--discard-zeroes-if-aligned=yes", "--rs-discard-granularity=65536"),  # Trims reach both pools.
     "--al-extents=6433",  # After a crash, so many recently written areas of 4 MiB are copied again.
     *("--c-min-rate=20M", "--c-fill-target=1M"),  # With DRBD's defaults, a busy volume catches up at 250 KiB/s.
+    *("--c-max-rate=1280M", "--c-plan-ahead=2"),  # The README derives these, and `max-buffers`, for 10 Gbit/s.
 )
 NET_OPTIONS = (
     *("--protocol=C", "--cram-hmac-alg=sha256"),
     # A dead peer is noticed within 8.5 s. The time-outs are in tenths of a second, and the intervals in seconds.
     *("--timeout=25", "--ping-timeout=25", "--ping-int=3", "--connect-int=3"),
     "--verify-alg=crc32c",
+    "--max-buffers=65536",
 )
+CHECKSUMS = "--csums-alg=sha256"
+"""A resync leaves a thin volume thin. Blocks with the same checksum count as equal, so the hash must be strong."""
 
 
-def link_of(replica: Replica) -> Link:
+def link_of(replica: Replica, present: Link | None = None) -> Link:
     own, other = replica.orders.pair.sides(replica.orders.node_id)
-    return Link(_endpoint(own.address, replica.port), _endpoint(other.address, replica.port), other.id)
+    if (checksums := replica.orders.checksums) is None:
+        checksums = present is None or present.checksums
+    return Link(_endpoint(own.address, replica.port), _endpoint(other.address, replica.port), other.id, checksums)
 
 
 def _endpoint(address: str, port: int) -> str:
@@ -150,11 +156,12 @@ class Commands:
             await self._meta(metadata, "set-gi", _FULL_SYNC)
         await self.on_device("attach", data, metadata, "flexible", *DISK_OPTIONS)
 
-    async def connect(self, replica: Replica) -> None:
+    async def connect(self, replica: Replica, present: Link | None = None) -> None:
         """The secret depends on both copies' IDs, so that a copy which was replaced can't connect."""
-        link, ids = link_of(replica), sorted(copy.id for copy in replica.orders.pair.copies)
+        link, ids = link_of(replica, present), sorted(copy.id for copy in replica.orders.pair.copies)
         secret = hashlib.sha256(" ".join((replica.secret, *ids)).encode()).hexdigest()[:48]
-        await self._setup("connect", self._resource, link.own, link.peer, *NET_OPTIONS, f"--shared-secret={secret}")
+        options = (*NET_OPTIONS, CHECKSUMS) if link.checksums else NET_OPTIONS
+        await self._setup("connect", self._resource, link.own, link.peer, *options, f"--shared-secret={secret}")
 
     async def disconnect(self, link: Link) -> None:
         await self._setup("disconnect", link.own, link.peer, "--force=yes")

@@ -257,8 +257,8 @@ class Rounds:
         awaits_handler = self._awaits_handler(seen)
         if steps.must_give_up(orders, seen):
             seen = await self._with_users(note, seen)
-        elif note.link != link_of(replica) and seen.connection not in (drbd.DOWN, drbd.STANDALONE):
-            return await self._do(Do.DISCONNECT, note)  # The other copy was replaced, or an address has changed.
+        elif note.link != link_of(replica, note.link) and seen.connection not in (drbd.DOWN, drbd.STANDALONE):
+            return await self._do(Do.DISCONNECT, note)  # The other copy was replaced, or a setting has changed.
         elif self.disk_gives_errors:
             return await self._do(Do.DETACH, note)
         elif awaits_handler:
@@ -308,10 +308,10 @@ class Rounds:
         return True
 
     async def _connect(self, replica: Replica, note: Note) -> bool:
-        if note.link != link_of(replica):
+        if note.link != link_of(replica, note.link):
             self._host.handlers.split_brain_mark(note.minor).unlink(missing_ok=True)
-            self.change_note(link=link_of(replica))
-        await (await self._commands_for(note.minor)).connect(replica)
+            self.change_note(link=link_of(replica, note.link))
+        await (await self._commands_for(note.minor)).connect(replica, note.link)
         return True
 
     async def _serve(self, replica: Replica, note: Note, seen: Seen) -> bool:

@@ -22,7 +22,8 @@ from volstore.protocol.replicas import PORTS
 PACKAGES = {
     "lvm": "lvm2",
     "dmsetup": "dmsetup",
-    "blkdiscard": "util-linux",
+    **dict.fromkeys(("blkdiscard", "fstrim"), "util-linux"),
+    "sync": "coreutils",
     **dict.fromkeys(("mount", "losetup"), "mount"),
     "modprobe": "kmod",
     **dict.fromkeys(("drbdsetup", "drbdmeta"), "drbd-utils"),

@@ -18,5 +18,5 @@ from volstore.protocol.plugin_properties import Properties
 NAME = "replicated.csi.volstore"
 PLUGIN_ID = "replicated"
 POOL_KEY = f"{NAME}/pool"
-PROPERTIES = Properties(reports_storage=True, default_size=2**30)
+PROPERTIES = Properties(reports_storage=True, default_size=2**30, thin_copies=True)
 """Each host adds its address as `replicates_on`."""

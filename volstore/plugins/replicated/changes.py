@@ -19,8 +19,16 @@ from volstore.plugins.replicated.names import CopyNames
 
 VOLUME_KEY = "volume"
 """The tag with this key has the ID of a copy's volume."""
-_LARGEST_WITH_SMALL_CHUNKS = 8 * 2**40
-"""A pool's metadata can describe about twice as much in chunks of 64 KiB."""
+_MOST_CHUNKS = 2**27
+"""A pool's metadata can describe about twice as many chunks, which leaves room to grow."""
+
+
+def chunk_size(pool_size: int) -> int:
+    """A trim frees only whole chunks, so they are as small as can be. LVM would choose 8 MiB for 10 TiB."""
+    size = 64 * 2**10
+    while size * _MOST_CHUNKS < pool_size:
+        size *= 2
+    return size
 
 
 class CopyChanges(Changes):
@@ -28,12 +36,12 @@ class CopyChanges(Changes):
         return devices.device_of(self.group.name, name)
 
     async def make_pool(self, *, in_file: bool) -> None:
-        """A full pool fails writes at once, because a write that waits would stall the other host too. Small chunks let
-        a resync free the blocks that hold only zeros. In a file, discards would give the file's blocks away."""
+        """A full pool fails writes at once, because a write that waits would stall the other host too. A pool in a file
+        frees discarded chunks only for itself, because the file must keep its blocks."""
         if REPLICATED_TAG not in self.group.tags:
             await self._lvm("vgchange", f"--addtag={REPLICATED_TAG}", self.group.name)
-        chunks = ["--chunksize=64k"] if self.group.free <= _LARGEST_WITH_SMALL_CHUNKS else []
-        await self.declare(f"--discards={'nopassdown' if in_file else 'passdown'}", *chunks)
+        chunks = f"--chunksize={chunk_size(self.group.free) // 2**10}k"
+        await self.declare(f"--discards={'nopassdown' if in_file else 'passdown'}", chunks)
         await self.read_again()
         if not self.group.volumes[POOL].fails_when_full:  # `lvcreate --type=thin-pool` refuses this option.
             await self._lvm("lvchange", "--errorwhenfull=y", self.group.path(POOL))

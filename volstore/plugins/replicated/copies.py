@@ -55,7 +55,6 @@ class Copies:
                 cure = self._pool.cure(f"add a disk with `vgextend {settings.group} DISK`")
                 raise Refusal(refusal.code, f"{refusal.text}: {cure}") from None
             await _check_readable(changes, names)
-            mappings.limit_discards(changes.device(names.data))
             return {"data_device": str(changes.device(names.data)), "meta_device": str(changes.device(names.meta))}
 
         if (provided := await self._pool.use(provide)) is None:
@@ -84,7 +83,6 @@ class Copies:
             await _check_readable(changes, names)
             await self._check_up_to_date(volume_id, note)
             snapshot = await changes.backup_snapshot(changes.group.find(COPY, names.data))
-            mappings.limit_discards(changes.device(names.data))
             await self._check_up_to_date(volume_id, note)
             await backups.mount_snapshot(changes, snapshot, note.content, target)
 

@@ -12,11 +12,10 @@ from volstore.csi import threads
 from volstore.csi.serving import Refusal
 from volstore.linux import block_devices
 from volstore.plugins.lvm import devices, programs
-from volstore.plugins.lvm.group import POOL, kind_of
+from volstore.plugins.lvm.group import COPY, POOL, kind_of
 
 READ_SECONDS = 30.0
 """A disk that takes longer for one block counts as failed."""
-_MOST_DISCARD_BYTES = 2**30
 
 
 class Status(NamedTuple):
@@ -91,9 +90,18 @@ async def take_down(group_name: str, lock: int, *, force: bool) -> None:
             await devices.deactivate(device, lock)
 
 
-def limit_discards(device: Path) -> None:
-    """With a thin volume's own limit, DRBD in Linux 6.1 turns discards off for a resync, which then fills the pool
-    with zeros. Each new table of the device resets the limit."""
-    limit = Path("/sys/dev/block", devices.number_of(device), "queue/discard_max_bytes")
-    if int(limit.read_text()) > _MOST_DISCARD_BYTES:
-        limit.write_text(str(_MOST_DISCARD_BYTES))
+def _takes_discards(device: Path) -> bool:
+    return int(Path("/sys/dev/block", devices.number_of(device), "queue/discard_max_bytes").read_text()) > 0
+
+
+def without_discards(group_name: str) -> list[Path]:
+    """The active copies whose discards release 0.4.0 has turned off, which happened with Linux 6.1."""
+    copies = (devices.device_of(group_name, name) for name in devices.active_names(group_name) if kind_of(name) == COPY)
+    return [device for device in copies if not _takes_discards(device)]
+
+
+async def reset_limits(device: Path, lock: int) -> None:
+    """Only a new table resets a device's limits. The same table will do, and the device may be in use."""
+    table = await programs.run("dmsetup", "table", device.name)
+    await programs.run("dmsetup", "load", f"--table={table.strip()}", device.name, lock=lock)
+    await programs.run("dmsetup", "resume", "--nolockfs", device.name, lock=lock)

@@ -24,6 +24,7 @@ from volstore.plugins.lvm.group import BLOCK
 from volstore.plugins.lvm.locks import Locks
 from volstore.plugins.replicated import POOL_KEY
 from volstore.plugins.replicated.names import volume_id_in
+from volstore.plugins.replicated.trimming import Trimmer
 from volstore.protocol import replica_notes
 from volstore.protocol.replica_notes import BLANK, SERVING, Note
 
@@ -49,9 +50,10 @@ def serving(notes: Path, volume_id: str) -> Note:
 
 
 class Node(DeviceNode):
-    def __init__(self, locks: Locks, notes: Path, node_id: str, pool: str) -> None:
+    def __init__(self, locks: Locks, notes: Path, node_id: str, pool: str, trimmer: Trimmer) -> None:
         super().__init__(locks)
         self._notes = notes
+        self._trimmer = trimmer
         self._info = {"node_id": node_id, "accessible_topology": {"segments": {POOL_KEY: pool}}}
 
     def answers(self) -> dict[str, Answer]:
@@ -109,6 +111,7 @@ class Node(DeviceNode):
         async def unstage(lock: int) -> None:
             if (note := replica_notes.read(self._notes, name)) is not None:
                 check_unpublished(name, note.device)
+                await self._trimmer.before_unmount(name, lock)
             while mountinfo.read().at(staging):
                 await threads.shared(syscalls.unmount, staging)
 

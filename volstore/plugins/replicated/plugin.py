@@ -16,6 +16,7 @@ from volstore.plugins.replicated.node import Node
 from volstore.plugins.replicated.pool import Pool
 from volstore.plugins.replicated.report import Reporter
 from volstore.plugins.replicated.settings import Settings
+from volstore.plugins.replicated.trimming import Trimmer
 from volstore.plugins.replicated.verb import locks_in
 from volstore.protocol import replica_notes
 
@@ -23,11 +24,11 @@ from volstore.protocol import replica_notes
 def answers(settings: Settings, node_id: str, node_socket: Path) -> dict[str, Answer]:
     """The served calls by name."""
     locks, notes = Locks(locks_in(node_socket.parent)), replica_notes.directory_of(node_socket)
-    pool = Pool(settings, locks)
+    pool, trimmer = Pool(settings, locks), Trimmer(locks, notes)
 
     async def get_plugin_info(request: dict[str, Any]) -> dict[str, Any]:
-        sector_size = sectors.size_in(settings.group)
-        return plugin_info(NAME, replace(PROPERTIES, replicates_on=settings.address, sector_size=sector_size))
+        own = replace(PROPERTIES, replicates_on=settings.address, sector_size=sectors.size_in(settings.group))
+        return plugin_info(NAME, replace(own, thin_copies=await pool.allow_discards()))
 
     async def probe(request: dict[str, Any]) -> dict[str, Any]:
         """The plugin is healthy without its disk, because a primary then serves from the other host's copy."""
@@ -38,7 +39,7 @@ def answers(settings: Settings, node_id: str, node_socket: Path) -> dict[str, An
         "GetPluginCapabilities": get_plugin_capabilities,
         "Probe": probe,
         **controller.answers(),
-        **Node(locks, notes, node_id, settings.pool).answers(),
+        **Node(locks, notes, node_id, settings.pool, trimmer).answers(),
         **Copies(pool, notes).answers(),
-        **storage_report.answering(Reporter(pool).report),
+        **storage_report.answering(Reporter(pool, trimmer).report),
     }

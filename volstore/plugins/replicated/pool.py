@@ -6,6 +6,7 @@ Only `volstore setup` makes a pool. So the plugin never takes a disk that is lat
 from __future__ import annotations
 
 import asyncio
+import logging
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
@@ -34,6 +35,8 @@ _SETUP = "volstore setup node --replicated"
 
 T = TypeVar("T")
 
+log = logging.getLogger(__name__)
+
 
 class Pool:
     """`fault` says why the pool didn't work at the last look, with the cure. It is "" if the pool worked."""
@@ -44,6 +47,7 @@ class Pool:
         self.answered_at = time.monotonic()
         """When the pool was last found working."""
         self._locks = locks
+        self._takes_discards = False
         self._queue = asyncio.Lock()
         self._reader: Reader | None = None
         self._group: Group | None = None
@@ -85,6 +89,21 @@ class Pool:
             return result
 
         return await self._locks.to_its_end(acquire, use, lambda: f"another change of {self.settings.name} is running")
+
+    async def allow_discards(self) -> bool:
+        """Let all active copies take discards, and return whether that has succeeded, now or earlier."""
+
+        async def allow(lock: int) -> None:
+            for device in mappings.without_discards(self.settings.group):
+                await mappings.reset_limits(device, lock)
+
+        try:
+            if not self._takes_discards and mappings.without_discards(self.settings.group):
+                await self._locks.on_device(GROUP_LOCK, allow)
+            self._takes_discards = True
+        except (Refusal, OSError) as error:
+            log.warning("Warning: the copies can't be trimmed yet: %s", in_words(error))
+        return self._takes_discards
 
     async def _working_group(self, lock: int) -> Group:
         if self.fault and time.monotonic() - self._failed_at < TRY_AGAIN_SECONDS:

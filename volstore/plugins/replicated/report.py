@@ -12,10 +12,11 @@ from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.serving import Refusal
 from volstore.csi.storage_report import GROUP_METADATA, Contents, Item, StorageReport
 from volstore.plugins.lvm import space
-from volstore.plugins.lvm.group import COPY, value_in
+from volstore.plugins.lvm.group import COPY, POOL, value_in
 from volstore.plugins.replicated import host
 from volstore.plugins.replicated.changes import VOLUME_KEY, CopyChanges
 from volstore.plugins.replicated.pool import Pool
+from volstore.plugins.replicated.trimming import Trimmer
 
 ANSWER_SECONDS = 10.0
 """If a look at the pool takes longer, the report has the last figures, because a busy host isn't a broken one."""
@@ -24,8 +25,9 @@ SILENT_SECONDS = 120.0
 
 
 class Reporter:
-    def __init__(self, pool: Pool) -> None:
+    def __init__(self, pool: Pool, trimmer: Trimmer) -> None:
         self._pool = pool
+        self._trimmer = trimmer
         self._last = self._empty = StorageReport(name=pool.settings.name)
         self._tasks = Supervisor(log_only)
         self._looking: asyncio.Task[None] | None = None
@@ -54,6 +56,7 @@ class Reporter:
         for volume_id, copy in copies:
             if copy.data_percent is not None:
                 used[volume_id] += round(copy.size * copy.data_percent / 100)
+        self._trimmer.follow(used, changes.group.volumes[POOL].data_percent or 0)
         limits = space.limits(changes.group, shared=False)
         return replace(
             self._empty,

@@ -1,0 +1,61 @@
+"""When copies stay thin, and which new copies fit into a pool."""
+
+from msgspec.structs import replace
+
+from tests.core.replicas.cluster import DISK, GIB, create, held, host, replicated
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.replicas import replacing, room
+from volstore.core.replicas.commands import ReplaceCopy
+from volstore.core.replicas.demand import orders_for
+from volstore.core.replicas.reports import ReportPool
+from volstore.core.store.levels import THIN_COPIES
+
+MIB = 2**20
+
+
+def test_checksums_begin_when_servers_and_both_hosts_know_them_and_each_change_wakes_the_other_host():
+    machine = replicated(level=11)
+    without_plugin = replace(host("b"), node=replace(host("b").node, attributes={}))
+    assert orders_for(machine.state, machine.state.replicas.get(DISK), "a").checksums is False
+    steps = (AdoptLevel(THIN_COPIES), True), (without_plugin, None), (host("b", is_old=True), False), (host("b"), True)
+    for command, expected in steps:
+        machine.done(command)
+        assert orders_for(machine.state, machine.state.replicas.get(DISK), "a").checksums is expected
+        assert machine.state.attachments.host("a").work_index == machine.state.index
+
+
+def place(machine, new, **mebibytes):
+    def taken(row, node_id):
+        return mebibytes[node_id] * MIB if node_id in mebibytes else None
+
+    found = replacing.with_room(machine.state, machine.state.replicas.get(DISK), "b", new, taken)
+    return found if isinstance(found, str) else found.text
+
+
+def test_a_new_copy_needs_the_room_of_its_data_or_its_full_size_if_that_is_unknown_or_a_host_is_old():
+    machine = held()
+    for node in "bc":
+        machine.done(ReportPool("p", node, 2000 * MIB, 501 * MIB))
+    assert place(machine, "c", a=400) == place(machine, "", a=400) == "c"
+    for new in ("c", ""):
+        assert "has room for 401 MiB in its pool, and 450 MiB are needed" in place(machine, new, a=450)
+    assert place(machine, "b", a=900, b=900) == "b"
+    assert "1024 MiB are needed" in place(machine, "c")
+    machine.done(host("c", is_old=True))
+    assert "1024 MiB are needed" in place(machine, "c", a=1)
+
+
+def test_a_copy_that_is_on_its_way_has_its_room_already():
+    machine = held()
+    second = create(machine, "w", on="a,b")
+    machine.done(ReplaceCopy(*DISK, "b", "c"))
+    assert room.for_new_copy(machine.state, second, "a", "c", lambda row, id: MIB * (id == "a")) == 2 * MIB
+
+
+def test_only_a_pool_that_has_promised_too_much_is_named():
+    machine = replicated()
+    machine.done(ReportPool("p", "a", GIB, GIB))
+    machine.done(ReportPool("p", "b", 2 * GIB, GIB))
+    assert room.warning(machine.state, machine.volume("v")) == ""
+    create(machine, "w", on="a,b")
+    assert "take 2048 MiB in a pool of 1024 MiB on a. A full" in room.warning(machine.state, machine.volume("w"))
