@@ -1,4 +1,4 @@
-"""Replicated volumes in emulated guests: the time of a failover, the cost of a write, and the cost of idle volumes.
+"""Replicated volumes in emulated guests: the time of a failover, the cost of a write, and a writer during a resync.
 
 The servers run in the lab's hub, at full speed. Each case takes a started `Replicas`, and leaves its volume settled.
 """
@@ -10,15 +10,16 @@ import re
 import signal
 import time
 from collections.abc import Iterator
-from functools import partial
-from statistics import median
+from statistics import harmonic_mean, median
 
 from tests.bench.options import Options
 from tests.bench.report import Row, short
 from tests.machines import image
 from tests.machines.cluster import Cluster
-from tests.machines.lab import HUB, Lab, at_once
-from tests.machines.replicas import PATIENCE, Replicas
+from tests.machines.lab import HUB, Lab
+from tests.machines.replicas import PATIENCE, VOLUME, Replicas
+from tests.simulation.replicas.options import resync_limit
+from volstore.node.replicas.kernel import DISK_OPTIONS, NET_OPTIONS
 from volstore.protocol.replicas import PORTS
 
 _BY_HAND = PORTS.start - 100
@@ -30,10 +31,6 @@ drbdmeta {number} v08 /dev/vg0/hand-meta flex-external apply-al
 drbdsetup new-resource hand; drbdsetup new-minor hand {number} 0
 drbdsetup attach {number} /dev/vg0/hand /dev/vg0/hand-meta flexible
 drbdsetup connect hand ipv4:{own}:{number} ipv4:{other}:{number} --protocol=C"""
-# The metadata of many copies needs more room beside the thin pool than a guest's small disk has.
-_ADD_DISK = r"""[ ! -e /var/spare ] || exit 0
-truncate -s 512M /var/spare; vgextend vg0 $(losetup -f --show /var/spare)
-printf '[Service]\nExecStart=modprobe loop\nExecStart=losetup -f /var/spare\n' >>/etc/systemd/system/own-disk.service"""
 _SERVER_PORTS = {"a": 4656, "b": 4666}
 
 
@@ -121,40 +118,53 @@ def failover(replicas: Replicas, rounds: int, *, leads: bool = False) -> list[Ro
     return [Row(case, median(seconds), " s", most=15, note=f"runs: {', '.join(map(short, seconds))} s")]
 
 
-def _busy(host, seconds: int) -> tuple[float, float]:
-    """The percentages of a core that the whole guest and volstore's services use."""
-    look = "cat /proc/uptime /sys/fs/cgroup/system.slice/volstore*.service/cpu.stat"
-    looks = [
-        (*map(float, text.split()[:2]), sum(map(int, re.findall(r"usage_usec (\d+)", text))) / 1e6)
-        for text in host.sh(f"{look}; echo =; sleep {seconds}; {look}").split("=")
+def _writes_a_second(replicas: Replicas, host, volume: str) -> float:
+    said = replicas.on(host, f"dd if=/dev/zero of=/srv/{volume}/file bs=4k count=200 oflag=direct,dsync conv=notrunc")
+    return 200 / float(re.search(r"([\d.]+) s,", said)[1])
+
+
+def resync(replicas: Replicas) -> list[Row]:
+    """The resync is that of a new copy. Only the rounds of the writer that end within the resync count."""
+    holder, other = replicas.settle()
+    volume = replicas.new_name("resync")
+    replicas.hub(f"volstore volume create {volume} --class replicated --size 384MiB")
+    replicas.in_step(volume)
+    replicas.on(holder, f"volstore mount {volume} /srv/{volume}; cd /srv/{volume}; yes | head -c 128M >data; sync -f .")
+    usual, rates = median(_writes_a_second(replicas, holder, volume) for _ in range(5)), []
+    replicas.hub(f"volstore volume copy replace {volume} {other.name} {other.name}")
+    replicas.until(lambda: replicas.drbd(holder, volume).connection == "SyncSource", "the resync begins")
+    began = time.monotonic()
+    while replicas.drbd(holder, volume).connection == "SyncSource":
+        rates.append(_writes_a_second(replicas, holder, volume))
+    speed, during = 384 / (time.monotonic() - began), harmonic_mean(rates[:-1] or rates)
+    replicas.on(holder, f"volstore unmount {volume}")
+    replicas.destroy(volume)
+    note = f"{short(during)} synced writes a second instead of {short(usual)}; the resync had {short(speed)} MiB/s"
+    allowed = 2**40 / resync_limit(*DISK_OPTIONS, *NET_OPTIONS)  # A link of 10 Gbit/s needs 880 s.
+    return [
+        Row("a writer's loss of rate during a resync", 100 * (1 - during / usual), "%", most=50, note=note),
+        Row("a resync of 1 TiB at the settings' limit", allowed, " s", most=880, note="derived from DRBD's source"),
     ]
-    passed, unused, ours = (after - before for before, after in zip(*looks, strict=True))
-    return 100 * (1 - unused / passed), 100 * ours / passed
 
 
-def idle(replicas: Replicas, count: int = 50, seconds: int = 60) -> list[Row]:
-    """The volumes are connected and unmounted, and stay afterwards. The figures are those of the costlier host."""
-    hosts = replicas.settle()
+def failover_of_ten(replicas: Replicas, rounds: int, of_one: float) -> list[Row]:
+    """The writer's service gets nine further volumes, and keeps them. It starts only when all are mounted."""
+    hosts, volumes = replicas.settle(), [f"further{number}" for number in range(9)]
     for host in reversed(hosts):
         replicas.stop_writer(host)
-        replicas.on(host, _ADD_DISK)
-    with_one, _ = max(at_once(*(partial(_busy, host, seconds // 2) for host in hosts)))
-    volumes = [f"idle{number}" for number in range(1, count)]
     for volume in volumes:
-        replicas.hub(f"volstore volume create {volume} --class replicated --size 8MiB --hosts a,b")
+        replicas.hub(f"volstore volume create {volume} --class replicated --size 8MiB")
+    options = " ".join(f"--volume {volume}:/srv/{volume}" for volume in volumes)
+    for host in hosts:
+        replicas.on(host, f"sed -i 's|volstore run|& {options}|' /etc/systemd/system/{VOLUME}.service")
+        replicas.on(host, "systemctl daemon-reload")
     for volume in volumes:
         replicas.in_step(volume)
-    whole, ours = max(at_once(*(partial(_busy, host, seconds) for host in hosts)))
-    asking = "grep VmRSS /proc/$(systemctl show -P MainPID volstore-node)/status"
-    memory = max(int(replicas.on(host, asking).split()[1]) for host in hosts) / 1024
     for host in hosts:
         replicas.start_writer(host)
-    replicas.settle()
-    note = f"volstore's services: {short(ours)}%; the whole host with one volume: {short(with_one)}%"
-    return [
-        Row(f"a whole host with {count} unmounted volumes", whole, "% of a core", most=2, note=note),
-        Row("the memory of its node agent", memory, " MiB", most=64),
-    ]
+    seconds = [_one_failover(replicas, leads=False) for _ in range(rounds)]
+    case = "from a power cut to the first write on the other host, with ten volumes"
+    return [Row(case, median(seconds), " s", most=2 * of_one, note=f"runs: {', '.join(map(short, seconds))} s")]
 
 
 def rows(options: Options) -> Iterator[Row]:
@@ -164,6 +174,8 @@ def rows(options: Options) -> Iterator[Row]:
         replicas = Replicas(Cluster(lab), spare_disks="ab")
         replicas.start()
         yield from writes(replicas, 10 * options.rounds)
-        yield from failover(replicas, options.rounds)
+        yield from resync(replicas)
+        (of_one,) = failover(replicas, options.rounds)
+        yield of_one
         yield from failover(replicas, options.rounds, leads=True)
-        yield from idle(replicas, options.scaled(50))
+        yield from failover_of_ten(replicas, options.rounds, of_one.figure)
