@@ -8,6 +8,7 @@ async def tell(do):
     await registered_plugins(do)
     await notifications(do)
     await backup_options(do)
+    await other_clusters_backups(do)
 
 
 async def registered_plugins(do):
@@ -28,6 +29,25 @@ async def backup_options(do):
     report = json.dumps({"gone": ["2" * 64]})
     await do("report-call", id=job.id, attempt=job.attempt, code="OK", result={"context": {"report": report}})
     await do("accept-lost-backups", namespace="default", id="saved")
+
+
+async def other_clusters_backups(do):
+    async def report(**fields):
+        (job,) = do.state.lifecycle.running_jobs()
+        result = {"context": {"report": json.dumps(fields)}}
+        await do("report-call", id=job.id, attempt=job.attempt, code="OK", result=result)
+
+    owner = {"cluster": "0123abcd", "since": 9, "plugin_id": "p", "external_id": "e", "born": 5}
+    backup = {"id": "f" * 64, "time": 1, "source": {"volume": "theirs"}, "size": 1, "files": 1, "consistent": True}
+    found = {"folder": "theirs-0a", "volume": "theirs", "backups": [backup], "owners": [owner], "repaired": ["f" * 64]}
+    await do("read-backups", namespace="default", id="theirs")
+    await report(repositories=[found])
+    await do.refused("delete-backups", namespace="default", id="theirs")
+    await do("delete-others-backups", namespace="default", id="theirs", cluster="0123abcd")
+    await report()  # The target is append-only, so the backup stays.
+    await do("set-up-backups-with-mode", namespace="default", address="/backups", read_only=False)
+    await report(repositories=[found])
+    await do("run-backups")
 
 
 async def notifications(do):

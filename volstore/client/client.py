@@ -275,14 +275,21 @@ class Client:
         await self.request("PUT", path, _within(namespace), {"Every": every, "Keep": keep})
 
     async def set_up_backups(
-        self, target: str, secrets: Mapping[str, str] = _NONE, *, new: bool = False, namespace: str = ""
+        self,
+        target: str,
+        secrets: Mapping[str, str] = _NONE,
+        *,
+        new: bool = False,
+        read_only: bool | None = None,
+        namespace: str = "",
     ) -> str:
         """Test a target, have the namespace's volumes saved there each night, and return the password to keep.
 
         `secrets` are restic's variables. For a target that has backups, they include RESTIC_PASSWORD. To choose the
-        password of an empty target, also give `new`.
+        password of an empty target, also give `new`. With `read_only`, the namespace only lists, checks and restores.
         """
         body = {"Target": target, "Secrets": dict(secrets), "New": new}
+        body |= {} if read_only is None else {"ReadOnly": read_only}
         await self._operate("PUT", f"{_BACKUPS}/target", _within(namespace), body, None)
         return str((await self.request("GET", f"{_BACKUPS}/password", _within(namespace)))["Password"])
 
@@ -314,7 +321,8 @@ class Client:
         progress: Progress | None = None,
     ) -> Volume:
         """Create a volume from a backup, and return it. `backup` is a backup's name, or a volume's ID for its newest
-        backup. With `revert`, the volume exists and gets a new disk, and its former disk goes to the bin."""
+        backup; an ID that several volumes have had is refused. With `revert`, the volume exists and gets a new disk,
+        and its former disk goes to the bin."""
         from volstore.client.rows import Volume
 
         body = {"Backup": backup, "Revert": revert, "Class": volume_class}

@@ -225,7 +225,8 @@ class Backup(Row, frozen=True, kw_only=True):
     """A backup of a volume's data. Only volstore has such rows. They can be listed, but not read singly.
 
     `id` is restic's ID of the snapshot in the repository `folder`. `time` is in seconds since 1970. `state` is good,
-    inconsistent, damaged or deleting. `volume_id` is empty if the volume is no longer registered.
+    inconsistent, repaired, damaged or deleting. `volume_id` is empty if the volume is no longer registered. `cluster`
+    is empty unless another cluster has made the backup.
     """
 
     LIST = "/v1/volumes/backups"
@@ -239,6 +240,7 @@ class Backup(Row, frozen=True, kw_only=True):
     size_bytes: int = 0
     files: int = 0
     state: str = ""
+    cluster: str = ""
 
 
 class KeptVolume(Row, frozen=True, kw_only=True):

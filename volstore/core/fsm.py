@@ -125,7 +125,7 @@ def apply(state: State, stamped: Stamped) -> Outcome:
     else:
         if state.lifecycle.disks.rows or state.volume_backups.targets.rows:
             owners.follow(state, state.events_from(earlier_events))
-        if state.volume_backups.targets.rows or state.volume_backups.scratch.rows:
+        if state.volume_backups.is_used:
             backup_schedules.follow(state, earlier_events)
         if state.tickets.rows:
             granting.follow(state)

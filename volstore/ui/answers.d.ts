@@ -963,6 +963,7 @@ export interface VolumeBackupView {
   AppendOnly: boolean
   Capacity: number
   Class: string
+  Cluster: string
   Files: number
   Folder: string
   ID: string

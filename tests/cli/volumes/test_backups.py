@@ -104,7 +104,7 @@ async def test_mistakes_are_named(password, run, words, stdin, code, text):
     assert "quiet" not in said
 
 
-async def test_a_new_volume_of_the_same_name_is_told_apart(password, run, cli):
+async def test_a_new_volume_of_the_same_name_is_told_apart(password, run):
     old = (await run("backup create db")).split()[2]
     await run("delete db")
     await run("create db --class fast")
@@ -112,7 +112,10 @@ async def test_a_new_volume_of_the_same_name_is_told_apart(password, run, cli):
     assert next(line for line in (await run("backup list db")).splitlines() if old in line).endswith(
         "an earlier volume"
     )
-    assert "an earlier volume db has backups too" in (await cli("volume", "revert", "db", "--from-backup", "db")).stderr
+    for verb in ("create", "revert"):
+        _, earlier, present = (await run(f"{verb} db --from-backup db", code=1)).splitlines()
+        assert ("4 B in 1 file(s)" in earlier, "empty" in present) == (True, True)
+    assert old in await run(earlier.partition("volstore volume ")[2])
 
 
 async def test_a_damaged_repository_is_not_taken_for_an_earlier_volumes(password, run, cli, cluster):
@@ -158,3 +161,66 @@ async def test_the_python_client(password, cluster):
         return client.find(Backup)
 
     assert await asyncio.to_thread(use) == []
+
+
+def from_elsewhere(cluster, number, name="0123abcd", **flaws):
+    """Another cluster backs its volume web up. Returns the folder."""
+    owner = backup_jobs.Owner(cluster=name, since=9, plugin_id="p", external_id="e", born=5)
+    folder = cluster.restic.places[S3].folders.setdefault(f"web-{name}", Folder("default", "web", owners={name: owner}))
+    facts = {"time": number, "size": 1, "files": 1, "consistent": True} | flaws
+    made = backup_jobs.Backup(
+        id=f"{number}" * 64, source=backup_jobs.Source(volume="web", volume_class="fast"), **facts
+    )
+    folder.backups[made.id] = made, "theirs"
+    return folder
+
+
+async def test_another_clusters_backups_are_read_anew_and_never_guessed(password, run, cluster):
+    for number in (1, 2):
+        from_elsewhere(cluster, number)
+        assert f"web/19700101-00000{number}" in await run(f"create copy{number} --from-backup web")
+    assert "of cluster 0123abcd" in await run("backup list")
+    cluster.restic.places[S3].is_away = True
+    assert "can't be read" in await run("create copy --from-backup web", code=1)
+    cluster.restic.places[S3].is_away = False
+    from_elsewhere(cluster, 3, "ffffffff", time=2)
+    _, _, last = (await run("create copy --from-backup web --class plain --size 2GiB", code=1)).splitlines()
+    await run(last.partition("volstore volume ")[2])
+    assert ("cluster ffffffff" in last, cluster.restic.given[-1].id) == (True, "3" * 64)
+
+
+async def test_another_clusters_backup_is_deleted_only_if_it_is_named(password, run, cluster):
+    folder = from_elsewhere(cluster, 1)
+    await run(f"backup setup {S3}")
+    for words in ("web --all", "web --earlier", "web/1970"):
+        assert "cluster 0123abcd" in await run(f"backup delete {words}", code=1)
+    rules = 'plugin { policy = "read" }\nnamespace "default" { policy = "write" }'
+    await cluster.admin("PUT", "/v1/acl/policy/tenant", {"Name": "tenant", "Rules": rules})
+    _, token = await cluster.admin("PUT", "/v1/acl/token", {"Type": "client", "Policies": ["tenant"]})
+    for words in ("create got --from-backup web", "backup delete web/11111111", "backup delete web --cluster 0123abcd"):
+        assert "Permission denied" in await run(f"{words} --token {token['SecretID']}", code=1)
+    await run(f"backup create db --token {token['SecretID']}")
+    await run(f"backup setup {S3} --read-only")
+    assert "only reads" in await run("backup delete web --cluster 0123abcd", code=1)
+    await run(f"backup setup {S3} --read-write")
+    assert folder.backups
+    await run("backup delete web --cluster 0123abcd")
+    assert not folder.backups
+
+
+@pytest.mark.parametrize("flaw", [{"files": 0}, {"consistent": False}, {"time": 2**33 - 1}, {}])
+async def test_the_warning_about_the_newest_backup_names_the_last_sound_backup(password, cli, cluster, flaw):
+    from_elsewhere(cluster, 1)
+    from_elsewhere(cluster, 2, **flaw).repaired = set() if flaw else {"2" * 64}
+    restored = await cli("volume", "create", "web", "--from-backup", "web")
+    assert (restored.code, "The last sound backup is web/19700101-000001" in restored.stderr) == (0, True)
+
+
+async def test_leaving_a_target_is_asked_and_can_be_undone(password, run, cli, cluster, monkeypatch):
+    await run("backup create db")
+    before = await run("backup list --json")
+    way_back = (await cli("volume", "backup", "setup", "/slip")).stderr.splitlines()[0]
+    await run(way_back.partition("volstore volume ")[2])
+    monkeypatch.setattr("volstore.cli.volumes.kept.is_typed_by_hand", lambda: True)
+    assert "has 1 backup(s)" in await run("backup setup /other", stdin="n\n", code=1)
+    assert (await run("backup list --json"), "/other" in cluster.restic.places) == (before, False)

@@ -47,10 +47,13 @@ from volstore.core.notify.commands import RecordTold, SetReceivers
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.schedules.commands import RunSchedules
 from volstore.core.volume_backups.commands import (
+    DeleteOthersBackups,
+    ReadBackups,
     RemoveBackupTarget,
     RunBackups,
     ScheduleBackups,
     SetUpBackups,
+    SetUpBackupsWithMode,
     TuneBackups,
     YieldBackup,
 )
@@ -107,6 +110,9 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         SetUpBackups,
         ScheduleBackups,
         TuneBackups,
+        SetUpBackupsWithMode,
+        ReadBackups,
+        DeleteOthersBackups,
         RemoveBackupTarget,
         YieldBackup,
         PutPausingClass,

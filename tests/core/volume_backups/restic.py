@@ -16,6 +16,7 @@ GIVEN = {
     jobs.PRUNE: jobs.Prune,
     jobs.CHECK: jobs.Check,
 }
+_CLOSED = "the password doesn't open it"
 
 
 class Fails(Exception):
@@ -29,6 +30,10 @@ class Folder:
     backups: dict = field(default_factory=dict)
     """Each backup with the content of its disk, by ID."""
     damage: str = ""
+    owners: dict = field(default_factory=dict)
+    """The catalogue's claims, by cluster."""
+    repaired: set = field(default_factory=set)
+    has_other_password: bool = False
 
 
 @dataclass
@@ -70,6 +75,8 @@ class Restic:
         if isinstance(given, jobs.Save) and given.may_create:
             place.folders.setdefault(given.folder, Folder(given.namespace, given.source.volume))
         folder, made = place.folders.get(given.folder), None
+        if folder is not None and folder.has_other_password:
+            return jobs.Report(damage=_CLOSED)
         if folder is None or (folder.damage and not isinstance(given, jobs.Save)):
             return jobs.Report(damage="it is gone" if folder is None else folder.damage)
         if isinstance(given, jobs.Save):
@@ -87,10 +94,21 @@ class Restic:
         )
         gone = tuple(id for id in given.known if id not in folder.backups)
         why = "the file 'db' changed" if made is not None and not made.consistent else ""
-        return jobs.Report(made=made, gone=gone, unknown=tuple(unknown), why_inconsistent=why)
+        mine = given.owner if made is not None else None
+        rival = next((owner for owner in folder.owners.values() if mine and owner.cluster != mine.cluster), None)
+        return jobs.Report(
+            made=made,
+            gone=gone,
+            repaired=tuple(sorted(folder.repaired)),
+            rival=rival,
+            unknown=tuple(unknown),
+            why_inconsistent=why,
+        )
 
     def _save(self, place, folder, given):
         place.made += 1
+        if given.owner is not None:
+            folder.owners[given.owner.cluster] = given.owner
         content = self.contents.get(self.disk_of(given.namespace, given.source.volume), "")
         made = jobs.Backup(
             id=sha256(b"%d" % place.made).hexdigest(),
@@ -108,12 +126,15 @@ def _page(place, given, is_made):
     """Each page has one repository, so that paging is tested too."""
     ours = sorted(name for name, folder in place.folders.items() if folder.namespace == given.namespace)
     left = [name for name in ours if name > given.after]
+    left = [name for name in left if given.volume in ("", place.folders[name].volume) or name in given.folders]
     found = (
         jobs.Found(
             folder=name,
             volume=folder.volume,
-            backups=tuple(backup for backup, _ in folder.backups.values()),
-            damage="" if folder.backups else folder.damage,
+            backups=tuple(backup for backup, _ in folder.backups.values() if not folder.has_other_password),
+            owners=tuple(folder.owners.values()),
+            repaired=tuple(sorted(folder.repaired)),
+            damage=_CLOSED if folder.has_other_password else "" if folder.backups else folder.damage,
         )
         for name in left[:1]
         for folder in (place.folders[name],)

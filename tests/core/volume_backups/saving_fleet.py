@@ -15,10 +15,16 @@ ADDRESS = "/backups"
 
 
 class SavingFleet(Fleet):
-    def __init__(self, places=None, **more):
+    def __init__(self, places=None, *, begun_later=0, **more):
+        """Clusters differ by the time of their beginning, so give a second cluster some seconds as `begun_later`."""
+        self.begun_later = begun_later
         self.restic = restic = Restic(lambda namespace, id: self.volume(id, namespace).external_id, places)
         self.places, self.contents, self.given, self.busy = restic.places, restic.contents, restic.given, restic.busy
         super().__init__(**more)
+
+    def measured(self):
+        self.clock += self.begun_later * 10**9
+        return super().measured()
 
     def up(self, id, *, healthy=True, attributes=((jobs.RESTIC_ATTRIBUTE, "0.18.1"),)):
         super().up(id, healthy=healthy, attributes=attributes)

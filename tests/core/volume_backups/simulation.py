@@ -41,14 +41,21 @@ TORN = "half a restore"
 class World(SavingFleet):
     """A twin applies the same commands, and is loaded from a snapshot now and then, as a member after a restart."""
 
-    def __init__(self, seed):
+    def __init__(self, seed, **more):
         self.draw, self.twin, self.seen = Random(seed), Machine(), Counter()
-        super().__init__(local=seed % 2 == 1)
+        super().__init__(local=seed % 2 == 1, **more)
         self.done(
             PutGuardedClass(GuardedClass(name="c", plugin_id="p", keep_deleted=self.draw.choice((0, 600)) * SECOND))
         )
-        self.set_up(every=60 * SECOND, keep=120 * SECOND)
         self.tried, self.registries, self.unwanted, self.stored = set(), [], set(), {}
+        self.named = set()
+        self.begin()
+
+    def begin(self):
+        self.set_up(every=60 * SECOND, keep=120 * SECOND)
+
+    def is_excused(self, row, saved):
+        return False
 
     def do(self, command, **options):
         self.twin.clock = self.clock
@@ -82,6 +89,7 @@ class World(SavingFleet):
             self.seen[type(command).__name__] += 1
             if isinstance(command, commands.DeleteBackups):
                 self.unwanted.add(saved.id)
+                self.named.add(saved.id)
         if (volume := self.state.volume(*key)) is not None and not self.state.lifecycle.creating(*key):
             self.contents[volume.external_id] = f"written at {self.state.index}"
 
@@ -140,9 +148,11 @@ class World(SavingFleet):
 
     def check(self):
         assert self.twin.fsm.digest() == self.fsm.digest(), "members differ"
-        for row in self.state.volume_backups.repositories:
+        for row in catalogue.shown_in(self.state, "default"):
             there = self.place.folders[row.folder].backups if row.staying else {}
-            assert all(saved.id in there for saved in row.staying), "a listed backup can't be restored"
+            assert all(saved.id in there or self.is_excused(row, saved) for saved in row.staying), (
+                "a listed backup can't be restored"
+            )
         for id in IDS:
             assert self.state.volume("default", id) is None or self.read(id) != TORN, "a volume shows half a restore"
         for name, folder in self.place.folders.items():
@@ -157,14 +167,20 @@ class World(SavingFleet):
         assert len({job.executor for job in jobs}) == len(jobs), "a node runs two jobs"
         assert len({job.parameters.get("folder") for job in jobs}) == len(jobs), "a repository has two jobs"
 
-    def run(self, steps=300):
-        for _ in range(steps):
-            self.draw.choices((self.act, self.attempt, self.wait, self.harm), (25, 55, 14, 6))[0]()
-            self.check()
+    def step(self):
+        self.draw.choices((self.act, self.attempt, self.wait, self.harm), (25, 55, 14, 6))[0]()
+        self.check()
+
+    def heal(self):
         self.place.is_away = self.place.has_no_room_to_delete = False
         self.done(PauseFailover(False))
         for id in NODES:
             self._bring_up(id)
+
+    def run(self, steps=300):
+        for _ in range(steps):
+            self.step()
+        self.heal()
         self.live(60)
         for id in IDS:  # This stands in for the weekly check, which finishes the failed deletes of deleted volumes.
             self.do(commands.CheckBackups("default", id))

@@ -4,8 +4,9 @@ from collections import Counter
 
 import pytest
 
+from tests.core.volume_backups.shared_target import SharedTarget
 from tests.core.volume_backups.simulation import World
-from volstore.core.volume_backups import restoring, upkeep
+from volstore.core.volume_backups import ownership, restoring, upkeep
 
 pytestmark = pytest.mark.slow
 _MUST_HAPPEN = ("backup", "backup-restore", "backup-check", "pruned", "restored", "MoveByCopy", "RevertToBackup")
@@ -29,3 +30,18 @@ def test_a_planted_fault_is_noticed(monkeypatch, module, name, fault, finding):
     monkeypatch.setattr(module, name, fault)
     with pytest.raises(AssertionError, match=finding):
         sum((World(seed).run() for seed in range(12)), Counter())
+
+
+def test_two_clusters_and_a_person_share_a_target():
+    seen = sum((SharedTarget(seed).run() for seed in range(9)), Counter())
+    wanted = "repaired", "removed", "visited", "pruned", "DeleteBackups by name", "DeleteOthersBackups by name"
+    assert [what for what in wanted if not seen[what]] == []
+
+
+@pytest.mark.parametrize(
+    ("name", "fault"), [("cluster_name", lambda state: "0" * 8), ("with_claims", lambda state, row, claims: row)]
+)
+def test_a_planted_fault_about_owners_is_noticed(monkeypatch, name, fault):
+    monkeypatch.setattr(ownership, name, fault)
+    with pytest.raises(AssertionError, match=r"owner is mistaken|another cluster's backups"):
+        sum((SharedTarget(seed).run() for seed in range(9)), Counter())

@@ -122,8 +122,7 @@ def test_a_new_cluster_needs_only_the_target_and_the_password(fleet):
     fleet.create("w")
     fleet.save("of v")
     fleet.save("of w", "w")
-    new = SavingFleet(fleet.places)
-    new.clock += 10**12
+    new = SavingFleet(fleet.places, begun_later=1000)
     new.done(PutClass(VolumeClass(name="only", plugin_id="p")))
     assert new.set_up(secrets={PASSWORD: "drawn"}, every=MINUTE, keep=MINUTE).state == "done"
     for id in "vw":
@@ -222,7 +221,7 @@ def test_a_rebuilt_cluster_reads_the_target_instead_of_trusting_the_registry_bac
     registry = fleet.backup()
     fleet.finish(DeleteBackups("default", "v"))
     fleet.save("made since")
-    new = SavingFleet(fleet.places)
+    new = SavingFleet(fleet.places, begun_later=7)
     if not has_nodes:
         new.fsm = type(new.fsm)()
         new.measured()
@@ -231,7 +230,7 @@ def test_a_rebuilt_cluster_reads_the_target_instead_of_trusting_the_registry_bac
     new.live(120)
     assert new.saved_contents() == ["made since"]
     new.save("after")
-    assert (len(new.place.folders), new.saved_contents()) == (1, ["made since", "after"])
+    assert (len(new.place.folders), new.saved_contents()) == (2, ["made since", "after"])
 
 
 def test_after_a_recovery_a_temporary_volume_is_left_to_people(fleet):

@@ -14,21 +14,25 @@ from volstore.api.common.resource import immediate
 from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.lifecycle.operations import DETACH, VOLUME_ID, Waiting
 from volstore.api.lifecycle.volumes import WRITES, BegunView, answer, may_change
-from volstore.api.volume_backups import views
+from volstore.api.volume_backups import deleting, views
+from volstore.api.volume_backups.choosing import choose
 from volstore.api.volume_backups.views import PLANS, REPOSITORIES, BackupScheduleView, VolumeBackupView
 from volstore.api.volume_backups.yielding import make_way
 from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.snapshot_survival import snapshots_survive
+from volstore.common.text import command_line
+from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.rules import operations_in
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.core.volume_backups import catalogue
+from volstore.core.volume_backups import catalogue, ownership
 from volstore.core.volume_backups.commands import (
     AcceptLostBackups,
     BackUpVolume,
     CheckBackups,
     CreateFromBackup,
     DeleteBackups,
+    DeleteOthersBackups,
     MoveByCopy,
     RevertToBackup,
 )
@@ -56,6 +60,8 @@ def _list(call: http.Call) -> http.Query:
         for number, row in enumerate(list(table) if namespace == http.EVERY else table.in_namespace(namespace), 1):
             if number % _AT_ONCE == 0:
                 await http.next_slice()
+            if not acl.management and ownership.is_former_tenants(state, row):
+                continue
             if views.READS.inside(acl, row.namespace) and catalogue.is_shown(state, row):
                 now = volume.id if (volume := catalogue.volume_of(state, row)) is not None else ""
                 entries += [(row, saved, now) for saved in row.backups if volume_id in ("", now, saved.volume)]
@@ -105,8 +111,8 @@ READ_SCHEDULE = http.Read(
 
 
 class BackupBegunView(BegunView):
-    """The answer to a request that has begun a job. `Warnings` is empty, unless the backup to restore may not be the
-    one that the user expects."""
+    """The answer to a request that has begun a job. `Warnings` is empty, unless the job may not do all that the
+    user expects."""
 
     warnings: str
 
@@ -132,12 +138,17 @@ async def _check(call: http.Call) -> http.Reply:
 async def _delete(call: http.Call) -> http.Reply:
     waiting, query = Waiting(call), call.query
     which, is_damaged, is_earlier = query.text("backup"), query.flag("damaged"), query.flag("earlier")
+    if cluster := query.text("cluster"):
+        if which or query.flag("vanished"):
+            raise ApiError(400, "validation: the parameter cluster goes with neither backup nor vanished")
+        others = DeleteOthersBackups(*_key(call), cluster, is_damaged)
+        return await _answer(call, waiting, await http.commit(call, others))
     if bool(which) + is_damaged + is_earlier + query.flag("all") + query.flag("vanished") != 1:
         raise ApiError(400, "validation: give one of the parameters backup, damaged, earlier, vanished and all")
     if query.flag("vanished"):
         return await _answer(call, waiting, await http.commit(call, AcceptLostBackups(*_key(call))))
     return await _answer(
-        call, waiting, await http.commit(call, DeleteBackups(*_key(call), which, is_damaged, is_earlier))
+        call, waiting, await deleting.commit(call, DeleteBackups(*_key(call), which, is_damaged, is_earlier))
     )
 
 
@@ -163,29 +174,19 @@ _RESTORE: http.Object[_Restore] = http.Object(
 _MOVE: http.Object[_Restore] = http.Object(_Restore, {"NodeID": ("node_id", IDENTIFIER)}, passed=http.REQUESTS)
 
 
-def _warn(call: http.Call, name: str) -> None:
-    """Say what the user should know about the backup that `name` stands for."""
-    state, namespace, volume_id = call.service.registry.state, call.query.namespace, name.partition("/")[0]
-    listed = catalogue.named(state, namespace, name)
-    if not isinstance(listed, catalogue.Listed):
-        return
-    (row, saved), see = listed, catalogue.advice("list", namespace, volume_id)
-    if row.damage:
-        call.remarks.append(f"backup {saved.name} is in a damaged repository, so the restore may fail")
-    if not saved.consistent:
-        call.remarks.append(f"files changed while backup {saved.name} was made, so a database in it may be damaged")
-    if not saved.files:
-        call.remarks.append(f"backup {saved.name} has no files")
-    others = (other for other, _ in catalogue.backups_of(state, namespace, volume_id) if other is not row)
-    # After damage, one volume has several repositories.
-    if name == volume_id and any(other.disk is None or other.disk != row.disk for other in others):
-        call.remarks.append(f"{saved.name} is taken, but an earlier volume {volume_id} has backups too: see {see}")
+def _with_backup(call: http.Call, command: CreateFromBackup | RevertToBackup, name: str) -> str:
+    """The command line that repeats a restore with another backup. A volume that exists can only be reverted."""
+    options = {"from-backup": name, "node": command.node_id}
+    options["namespace"] = "" if command.namespace == DEFAULT_NAMESPACE else command.namespace
+    verb = "volume revert"
+    if not (isinstance(command, RevertToBackup) or call.service.registry.state.volume(command.namespace, command.id)):
+        verb = "volume create"
+        options |= {"class": command.class_name, "size": f"{command.size}B" if command.size else ""}
+    return command_line(verb, command.id, **{option: value for option, value in options.items() if value})
 
 
 async def _before_create(call: http.Call, command: CreateFromBackup) -> CreateFromBackup:
-    await call.barrier()
-    _warn(call, command.backup)
-    return command
+    return replace(command, backup=await choose(call, command.backup, partial(_with_backup, call, command)))
 
 
 async def _for_a_new_disk(call: http.Call, namespace: str, id: str) -> bool:
@@ -197,9 +198,9 @@ async def _for_a_new_disk(call: http.Call, namespace: str, id: str) -> bool:
 
 
 async def _before_revert(call: http.Call, command: RevertToBackup) -> RevertToBackup:
+    backup = await choose(call, command.backup, partial(_with_backup, call, command))
     survive = await _for_a_new_disk(call, command.namespace, command.id)
-    _warn(call, command.backup)
-    return replace(command, snapshots_survive=survive)
+    return replace(command, backup=backup, snapshots_survive=survive)
 
 
 async def _before_move(call: http.Call, command: MoveByCopy) -> MoveByCopy:
@@ -255,7 +256,8 @@ DELETE = _job(
             "earlier", "All backups of earlier volumes with this ID, and none of a registered volume.", http.BOOLEAN
         ),
         http.Parameter("vanished", "Delete nothing, and end the report about vanished backups.", http.BOOLEAN),
-        http.Parameter("all", "All backups, also those of earlier volumes with this ID.", http.BOOLEAN),
+        http.Parameter("cluster", "The backups of this other cluster instead. This needs a management token."),
+        http.Parameter("all", "All own backups, also those of earlier volumes with this ID.", http.BOOLEAN),
         DETACH,
         http.WAIT,
     ),

@@ -12,12 +12,21 @@ from volstore.api.acl.bodies import TtlSchema
 from volstore.api.common.resource import immediate, showing
 from volstore.api.common.views import View
 from volstore.api.lifecycle.operations import DETACH, Waiting
-from volstore.api.lifecycle.volumes import BegunView, answer
+from volstore.api.lifecycle.volumes import answer
+from volstore.api.volume_backups.endpoints import BackupBegunView
 from volstore.api.volume_backups.views import READS, TARGETS, BackupTargetView, target_view
 from volstore.core.rules import operations_in
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
-from volstore.core.volume_backups.commands import RemoveBackupTarget, ScheduleBackups, SetUpBackups, TuneBackups
+from volstore.core.volume_backups import catalogue
+from volstore.core.volume_backups.commands import (
+    RemoveBackupTarget,
+    ScheduleBackups,
+    SettingUp,
+    SetUpBackups,
+    SetUpBackupsWithMode,
+    TuneBackups,
+)
 from volstore.http import toolkit as http
 from volstore.protocol.backup_jobs import PASSWORD
 from volstore.protocol.backup_targets import target_fault
@@ -40,16 +49,23 @@ class _TimeOfDay:
         return {"type": ["string", "null"], "pattern": "^(([01][0-9]|2[0-3]):[0-5][0-9])?$"}
 
 
+def _setup_command(read_only: bool | None = None, **members: Any) -> SettingUp:
+    return (
+        SetUpBackups("", **members) if read_only is None else SetUpBackupsWithMode("", **members, read_only=read_only)
+    )
+
+
 _TIMING: dict[str, tuple[str, Any]] = {
     "Every": ("every", TtlSchema()),
     "Keep": ("keep", TtlSchema()),
     "At": ("at", _TimeOfDay()),
 }
-_SETUP: http.Object[SetUpBackups] = http.Object(
-    lambda **members: SetUpBackups("", **members),
+_SETUP: http.Object[SettingUp] = http.Object(
+    _setup_command,
     {
         "Target": ("address", http.Text()),
         "Secrets": ("secrets", http.MapOf(http.Text(), most=32)),
+        "ReadOnly": ("read_only", http.Nullable(http.Boolean())),
         "New": ("is_new", http.Boolean()),
         **_TIMING,
     },
@@ -67,6 +83,19 @@ _SCHEDULE: http.Object[TuneBackups] = http.Object(
 )
 
 
+async def _telling_what_is_left(call: http.Call, command: SettingUp) -> SettingUp:
+    await call.barrier()
+    state, namespace = call.service.registry.state, command.namespace
+    old = state.volume_backups.targets.get(namespace)
+    count = sum(len(row.backups) for row in catalogue.shown_in(state, namespace))
+    if old is not None and old.address != command.address and count:
+        call.remarks.append(
+            f"this setup leaves the target {old.address}, whose {count} backup(s) stay there but leave the list. "
+            f"To go back, run {catalogue.advice('setup', namespace, old.address)}"
+        )
+    return command
+
+
 async def _set_up(call: http.Call) -> http.Reply:
     waiting, asked = Waiting(call), http.read_json(call.body, _SETUP)
     if asked.address.startswith(("sftp:", "ssh:")):  # The command's own refusal takes USER@HOST for a password.
@@ -74,9 +103,9 @@ async def _set_up(call: http.Call) -> http.Reply:
     command = replace(
         asked, namespace=call.query.namespace, address=asked.address.rstrip("/"), new_password=secrets.token_hex(20)
     )
-    ids = operations_in((await http.commit(call, command)).outcome)
+    ids = operations_in((await http.commit(call, command, _telling_what_is_left)).outcome)
     await waiting.succeeded(ids)
-    return answer(call, BegunView(waiting.views(ids)))
+    return answer(call, BackupBegunView(waiting.views(ids), ""))
 
 
 async def _schedule(call: http.Call) -> http.Reply:
@@ -96,8 +125,10 @@ def _read(call: http.Call) -> http.Query:
 
     def view(state: State) -> BackupTargetView:
         row = TARGETS.find(state, namespace)
-        others = list(row.other_namespaces) if call.caller.rights(state).acl.management else []
-        return replace(target_view(state, row), other_namespaces=others)
+        if not call.caller.rights(state).acl.management:
+            return target_view(state, row)
+        damaged = {one.folder: one.damage for one in catalogue.shown_in(state, namespace) if one.damage}
+        return replace(target_view(state, row), other_namespaces=list(row.other_namespaces), damaged=damaged)
 
     return TARGETS.watch_row(namespace, showing(view))
 
@@ -110,7 +141,7 @@ SET_UP = http.Write(
     route="PUT /v1/volumes/backups/target",
     name="setUpBackups",
     summary="Test a target from a node, and back up the namespace's volumes there from now on",
-    answer=BegunView,
+    answer=BackupBegunView,
     parameters=(http.NAMESPACE, DETACH, http.WAIT),
     statuses=(502,),
     body=_SETUP,

@@ -12,30 +12,46 @@ from volstore.api.common.views import View
 from volstore.core.acl.callers import WRITE_VOLUME
 from volstore.core.state import State
 from volstore.core.store.rows import RowChanged
-from volstore.core.volume_backups import catalogue, notices, problems, settings
-from volstore.core.volume_backups.rows import PLAN, REPOSITORY, TARGET, Plan, Repository, Saved, Target
+from volstore.core.volume_backups import catalogue, notices, ownership, problems, settings
+from volstore.core.volume_backups.rows import (
+    PLAN,
+    REPOSITORY,
+    TARGET,
+    Plan,
+    Repository,
+    Saved,
+    Target,
+    full_target,
+    is_repaired,
+)
 from volstore.core.volumes.rows import Volume
 from volstore.http import toolkit as http
 from volstore.protocol.volume_facts import BACKUP_SCHEDULE
 
 READS = Right((*http.READ_VOLUME, WRITE_VOLUME))
 GOOD, INCONSISTENT, DAMAGED, DELETING = "good", "inconsistent", "damaged", "deleting"
+REPAIRED = "repaired"
 
 
 class BackupTargetView(View):
     """`Every` and `Keep` are durations in Go's notation, empty if the schedule is off. `At` is a time of day in UTC.
     `IsRead` is false until the list of backups has been read from the target. `OtherNamespaces` also have backups
     there; only a management token sees them. `Thinning` says which backups outlast `Keep`, like "4 weekly, 12 monthly".
-    `Bandwidth` is a node's limit in bytes per second, or 0. `Risks` says why a folder is a bad place for backups."""
+    `Bandwidth` is a node's limit in bytes per second, or 0. `Risks` says why a folder is a bad place for backups.
+    `Cluster` is the name under which other clusters list this cluster's backups. With `ReadOnly`, the namespace writes
+    nothing to the target. `Damaged` says for each damaged folder what is wrong; only a management token sees it."""
 
     at: str
     bandwidth: int
+    cluster: str
+    damaged: dict[str, str]
     every: str
     is_read: bool
     keep: str
     modify_index: int
     namespace: str
     other_namespaces: list[str]
+    read_only: bool
     risks: list[str]
     secret_keys: list[str]
     target: str
@@ -46,12 +62,15 @@ def target_view(state: State, row: Target) -> BackupTargetView:
     options = state.volume_backups.options_of(row.namespace)
     return BackupTargetView(
         at=f"{row.at // 3600:02}:{row.at // 60 % 60:02}",
+        cluster=ownership.cluster_name(state),
+        damaged={},
         every=go_duration(row.schedule.every),
         is_read=catalogue.is_read(state, row),
         keep=go_duration(row.schedule.keep),
         modify_index=row.modify_index,
         namespace=row.namespace,
         other_namespaces=[],
+        read_only=full_target(row).read_only,
         secret_keys=sorted(row.secrets),
         target=row.address,
         bandwidth=options.bandwidth,
@@ -64,13 +83,15 @@ class VolumeBackupView(View):
     """`Name` is VOLUME/TIME, with the time in UTC. `ID` is restic's ID of the snapshot in the repository `Folder` of
     the target. `Time` is in seconds since 1970.
 
-    `State` is good, inconsistent (files changed while they were read), damaged (its repository is) or deleting.
+    `State` is good, inconsistent (files changed while they were read), repaired (restic has changed its files since),
+    damaged (its repository is) or deleting. `Cluster` names the cluster that has made it, and is empty for own backups.
     `SourceVolumeID` is the volume's ID at that time. `VolumeID` is its ID now, and is empty if the volume is gone or
     another cluster's. `AppendOnly` says that the target has refused to delete backups."""
 
     append_only: bool
     capacity: int
     class_: str
+    cluster: str
     files: int
     folder: str
     id: str
@@ -83,11 +104,18 @@ class VolumeBackupView(View):
     volume_id: str
 
 
+def _state_of(row: Repository, saved: Saved) -> str:
+    if saved.leaving or row.damage:
+        return DELETING if saved.leaving else DAMAGED
+    return REPAIRED if is_repaired(row, saved) else GOOD if saved.consistent else INCONSISTENT
+
+
 def backup_view(row: Repository, saved: Saved, volume_id: str) -> VolumeBackupView:
     return VolumeBackupView(
         append_only=row.append_only,
         capacity=saved.capacity,
         class_=saved.volume_class,
+        cluster=ownership.other_cluster(row),
         files=saved.files,
         folder=row.folder,
         id=saved.id,
@@ -95,7 +123,7 @@ def backup_view(row: Repository, saved: Saved, volume_id: str) -> VolumeBackupVi
         namespace=row.namespace,
         size_bytes=saved.size,
         source_volume_id=saved.volume,
-        state=DELETING if saved.leaving else DAMAGED if row.damage else GOOD if saved.consistent else INCONSISTENT,
+        state=_state_of(row, saved),
         time=saved.time,
         volume_id=volume_id,
     )

@@ -12,7 +12,7 @@ from volstore.core.facts.values import facts_of
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.state import State
-from volstore.core.volume_backups import jobs, restoring, saving, settings
+from volstore.core.volume_backups import catalogue, jobs, ownership, restoring, saving, settings
 from volstore.core.volumes.commands import modes_and_capabilities
 from volstore.core.volumes.rows import Volume
 from volstore.protocol import backup_jobs
@@ -33,8 +33,17 @@ def _given(state: State, job: VolumeOperation) -> msgspec.Struct:
     asked = job.parameters
     if job.kind == backup_jobs.SETUP:
         may_create, after = bool(asked.get("may_create")), asked.get("after", "")
+        volume_id = asked.get("volume", "")
+        listed = catalogue.backups_of(state, job.namespace, volume_id) if volume_id else ()
         return Setup(
-            target=asked["address"], namespace=job.namespace, may_create=may_create, after=after, wants_place=True
+            target=asked["address"],
+            namespace=job.namespace,
+            may_create=may_create,
+            after=after,
+            read_only="read_only" in asked,
+            volume=volume_id,
+            folders=tuple(sorted({row.folder for row, _ in listed})),
+            wants_place=True,
         )
     row = jobs.repository_of(state, job)
     where: dict[str, Any] = {
@@ -51,7 +60,7 @@ def _given(state: State, job: VolumeOperation) -> msgspec.Struct:
     if job.kind == backup_jobs.PRUNE:
         return Prune(**where, forget=tuple(asked["forget"].split()))
     if job.kind == backup_jobs.CHECK:
-        return Check(**where, subset=asked["subset"])
+        return Check(**where, subset=asked["subset"], may_lock=not state.volume_backups.is_read_only(job.namespace))
     volume = state.volume(job.namespace, job.volume_id)
     assert volume is not None, "a backup ends with its volume"
     facts, pause = facts_of(state, volume), settings.pause_of(state, volume)
@@ -66,6 +75,7 @@ def _given(state: State, job: VolumeOperation) -> msgspec.Struct:
         source=source,
         definition=_definition(volume) | for_the_api(facts),
         may_create=not row.is_made,
+        owner=ownership.claim(state, row),
         parent=row.parent if any(saved.id == row.parent for saved in row.staying) else "",
         force=bool(asked["force"]),
         pause_seconds=parse_duration(pause) if pause not in ("", NEVER_PAUSE) else 0,

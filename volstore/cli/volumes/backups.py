@@ -28,6 +28,7 @@ _PASSWORD = "RESTIC_PASSWORD"
 _USUAL = {"Every": "24h", "Keep": "720h"}
 _MEANINGS = {
     "inconsistent": "inconsistent: files changed while they were read, so a database in them may be damaged",
+    "repaired": "repaired: restic has repaired or rewritten the backup, so files may be missing or incomplete",
     "damaged": "damaged: a restore may fail; see volstore operator health",
 }
 _VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=arguments.complete_volume)
@@ -105,6 +106,8 @@ def _schedule_text(row: Row) -> str:
 
 
 def _target_fields(target: Row) -> list[tuple[str, object]]:
+    if target.get("ReadOnly"):
+        return [("Target", target["Target"]), ("Schedule", "off, because this cluster only reads the target")]
     hour, minute = map(int, target["At"].split(":"))
     local = datetime.now(UTC).replace(hour=hour, minute=minute).astimezone()
     shown = {
@@ -263,6 +266,12 @@ def _own_schedule(present: Row, every: float | None, keep: float | None) -> str:
 @click.option("--new", "is_new", is_flag=True, help="Begin an empty target, although a password is given or known.")
 @_timing_options
 @click.option("--remove", is_flag=True, help="Forget the target and its password. Its backups stay there.")
+@click.option(
+    "--read-only/--read-write",
+    default=None,
+    help="Only list, check and restore, as in a rehearsal; or also write again. A repeated setup keeps the mode.",
+)
+@yes_option
 @arguments.connected
 def setup(
     client: SyncClient,
@@ -274,6 +283,8 @@ def setup(
     keep: float | None,
     at: str | None,
     remove: bool,
+    read_only: bool | None,
+    yes: bool,
 ) -> None:
     """Test TARGET from a node, and print the password that you must store. From then on, every volume of the namespace
     is saved there each night at 02:00, and its backups are kept for 30 days.
@@ -281,12 +292,14 @@ def setup(
     TARGET is s3:https://HOST/BUCKET, rest:https://HOST/PATH, or a folder that all nodes share. The nodes need restic
     0.18 or later. If the target has backups already, give its password, and `list` shows them.
 
-    Run this again to print the password again, or to change the secrets. It needs a management token.
+    Run this again to print the password again, to change the secrets, or to read the list anew. Typed by hand, it asks
+    before it leaves a target that has backups, and a setup of the former target undoes that. It needs a management
+    token.
     """
     if remove == (target is not None):
         raise click.UsageError("give a TARGET, or --remove")
     if target is None:
-        _remove(client)
+        _remove(client, yes)
         return
     if secrets_file == password_file == "-":
         raise click.UsageError(f"only one file can be stdin: put {_PASSWORD}=… into the secrets instead")
@@ -294,31 +307,43 @@ def setup(
     if password_file is not None:
         secrets[_PASSWORD] = read_password(password_file)
     with failing("setting up backups"):
-        if not at and _target_if_any(client) is None:
-            at = "02:00"
+        if (old := _target_if_any(client)) is None:
+            at = at or "02:00"
+        elif old["Target"] != target.rstrip("/") and asks(yes) and (count := len(client.get(_BACKUPS))):
+            confirm(f"The present target {old['Target']} has {count} backup(s). Leave it for {target}?")
         body = {"Target": target, "Secrets": secrets, "New": is_new, **_timing(every, keep, at)}
+        body |= {} if read_only is None else {"ReadOnly": read_only}
         try:
             follow(client, begin(client, "PUT", _TARGET, {}, body), detach=False)
         except OperationFailed as error:
-            hint = _hint(str(error), secrets)
+            hint = _hint(str(error), secrets, may_create=not read_only)
             stop = "." if hint and not str(error).endswith((".", "?")) else ""
             raise Failed(f"Error setting up backups: {error}{stop} {hint}".strip()) from None
         found, saved = client.get(_TARGET), client.get(_BACKUPS)
         password = "" if _PASSWORD in secrets else client.get(f"{_BACKUPS}/password")["Password"]
     volumes = {row["SourceVolumeID"] for row in saved}
     has = [("Backups", f"{len(saved)} of {len(volumes)} volume(s)")] if saved else []
+    has += [("This Cluster", found["Cluster"])] if "Cluster" in found else []
     fields([*_target_fields(found), *has, *([("Password", password)] if password else [])])
     for risk in found.get("Risks", ()):
         complain(f"Warning: {risk}")
+    for folder, damage in found.get("Damaged", {}).items():
+        complain(f"Warning: the backups in the folder {folder} may not restore: {damage}")
+    clusters = sorted({row["Cluster"] for row in saved if row.get("Cluster")})
+    if clusters and not found["ReadOnly"]:
+        complain(
+            f"The target has backups of other clusters, such as {clusters[0]}, and this cluster now adds its own. "
+            "For a rehearsal, repeat this with --read-only."
+        )
     if found["OtherNamespaces"]:
         complain(f"The target also has backups of other namespaces: {', '.join(found['OtherNamespaces'])}")
     if password:
         complain("Keep the password outside this cluster. Without it, nobody can read the backups.")
-    if not saved:
+    if not (saved or found.get("ReadOnly")):
         complain("To make the first backup now: volstore volume backup create VOLUME")
 
 
-def _hint(error: str, secrets: dict[str, str]) -> str:
+def _hint(error: str, secrets: dict[str, str], *, may_create: bool) -> str:
     if phrases.WRONG_PASSWORD in error and _PASSWORD not in secrets:
         return (
             "The target has been set up before: give its password with --password-file. If it has no folder but "
@@ -326,7 +351,7 @@ def _hint(error: str, secrets: dict[str, str]) -> str:
         )
     if phrases.WRONG_PASSWORD in error and "=" in secrets[_PASSWORD].rstrip("="):
         return "The file must hold only the password, without words like `Password =` before it."
-    return "If the target is meant to be empty, add --new." if phrases.NO_CATALOGUE in error else ""
+    return "If the target is meant to be empty, add --new." if may_create and phrases.NO_CATALOGUE in error else ""
 
 
 def _target_if_any(client: SyncClient) -> Row | None:
@@ -339,11 +364,17 @@ def _target_if_any(client: SyncClient) -> Row | None:
     return found
 
 
-def _remove(client: SyncClient) -> None:
-    if asks(False):
-        confirm("Stop all backups of the namespace, and forget the password of its target?")
+def _remove(client: SyncClient, yes: bool) -> None:
     with failing("removing the backup target"):
+        old, count = client.get(_TARGET), len(client.get(_BACKUPS))
+        if asks(yes):
+            confirm(f"Stop all backups of the namespace, and forget the password of its {count} backup(s)?")
         client.delete(_TARGET)
+    if count:
+        options = {} if old["Namespace"] == "default" else {"namespace": old["Namespace"]}
+        options |= {"password-file": "FILE"} | ({"secrets-file": "FILE"} if old["SecretKeys"] != [_PASSWORD] else {})
+        words = "volume backup setup --read-only" if old.get("ReadOnly") else "volume backup setup"
+        complain(f"{count} backup(s) have left the list. To go back: {command_line(words, old['Target'], **options)}")
     echo("Removed the backup target. Its backups stay there, and only its password opens them.")
 
 
@@ -375,6 +406,8 @@ def create(client: SyncClient, volume_id: str, detach: bool) -> None:
 
 
 def _note(row: Row, registered: set[str]) -> str:
+    if row.get("Cluster"):
+        return f"of cluster {row['Cluster']}"
     if row["VolumeID"]:
         return f"now volume {row['VolumeID']}" if row["VolumeID"] != row["SourceVolumeID"] else ""
     return "of an earlier volume" if row["SourceVolumeID"] in registered else "its volume isn't registered"
@@ -446,19 +479,33 @@ def check(client: SyncClient, volume_id: str, detach: bool) -> None:
     examples=["volstore volume backup delete db1/20261226-0200", "volstore volume backup delete db1 --earlier"]
 )
 @click.argument("name", metavar="VOLUME[/TIME]")
-@click.option("--all", "is_all", is_flag=True, help="All that `list VOLUME` shows, also those of a volume in use.")
+@click.option("--all", "is_all", is_flag=True, help="All that this cluster has made, also those of a volume in use.")
 @click.option("--earlier", is_flag=True, help="All of earlier volumes with this ID, such as a deleted volume.")
 @click.option("--damaged", is_flag=True, help="All damaged backups of VOLUME.")
+@click.option("--cluster", metavar="NAME", default="", help="Those that `list` shows for this other cluster instead.")
 @click.option("--vanished", is_flag=True, help="Delete nothing, and end health's report about vanished backups.")
 @yes_option
 @detach_option
 @arguments.connected
 def delete(
-    client: SyncClient, name: str, is_all: bool, earlier: bool, damaged: bool, vanished: bool, yes: bool, detach: bool
+    client: SyncClient,
+    name: str,
+    is_all: bool,
+    earlier: bool,
+    damaged: bool,
+    cluster: str,
+    vanished: bool,
+    yes: bool,
+    detach: bool,
 ) -> None:
-    """Delete a backup for good. The beginning of its time or of its ID is enough. Typed by hand, this asks first."""
+    """Delete a backup for good. The beginning of its time or of its ID is enough. Typed by hand, this asks first.
+
+    Another cluster's backup is deleted only if you give its whole name, its ID, or --cluster.
+    """
     volume_id, _, which = name.partition("/")
-    if bool(which) + is_all + earlier + damaged + vanished != 1:
+    if cluster and (which or vanished):
+        raise click.UsageError("--cluster goes with VOLUME alone, or with --damaged")
+    if not cluster and bool(which) + is_all + earlier + damaged + vanished != 1:
         raise click.UsageError("give VOLUME/TIME as `list` shows it, or VOLUME with --all, --earlier or --damaged")
     if vanished:
         with failing("accepting the loss"):
@@ -467,9 +514,20 @@ def delete(
         return
     whose = "earlier volumes called" if earlier else "volume"
     what = f"backup {name}" if which else f'all {"damaged " * damaged}backups of {whose} "{volume_id}"'
-    if asks(yes):
-        confirm(f"Delete {what} for good?")
+    what += "" if which else f" that {f'cluster {cluster}' if cluster else 'this cluster'} has made"
     with failing("deleting backups"):
+        if cluster and "Cluster" not in client.get(_TARGET):  # Such a server would delete its own backups too.
+            raise Failed("Error deleting backups: the server is too old for --cluster")
+        if asks(yes):
+            confirm(f"Delete {what}{_of_other_cluster(client, volume_id, which)} for good?")
         parameters = {"backup": which, "all": "true" * is_all, "earlier": "true" * earlier, "damaged": "true" * damaged}
+        parameters["cluster"] = cluster
         if follow(client, begin(client, "DELETE", _path(volume_id), parameters), detach=detach):
             echo(f"Deleted {what}")
+
+
+def _of_other_cluster(client: SyncClient, volume_id: str, which: str) -> str:
+    for row in client.get(_BACKUPS, volume_id=volume_id) if which else ():
+        if row.get("Cluster") and (row["Name"].endswith(f"/{which}") or row["ID"].startswith(which)):
+            return f", which belongs to the other cluster {row['Cluster']},"
+    return ""

@@ -22,6 +22,7 @@ from volstore.core.kept.rows import DROPPED
 from volstore.core.lifecycle import lives, operations, outcomes, restoring
 from volstore.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, NEVER, QUEUED
 from volstore.core.state import State
+from volstore.core.volume_backups import ownership
 
 
 def knows_the_world(state: State) -> bool:
@@ -119,6 +120,9 @@ def _become(state: State, backup: State, access: RestoredAccess | None, *, forei
     if foreign:
         recovery.begin(backup, recovered=False, checked=hosts_checked, leaps=True)
         state.index = backup.index
+    for repository in list(backup.volume_backups.repositories):
+        if (inherited := ownership.inherited(state, backup, repository)) != repository:
+            backup.volume_backups.repositories.put(inherited)
     backup.timers.keep_origin(state.timers)
 
 

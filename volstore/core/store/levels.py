@@ -144,6 +144,8 @@ MOVING_COPIES = 12
 """A working copy of a replicated disk can be replaced, and copies follow their host's address and its removal."""
 PLACES_OF_COPIES = 12
 """New copies go beside those of their service, and only to hosts that can replicate to each other."""
+BACKUP_OWNERS = 12
+"""A cluster knows its own repositories in a backup target, and deletes in others only what a user names."""
 OWN_PASSWORDS = 12
 """A namespace that leaves a shared backup target for a new target gets a new password."""
 RIGHTS_FOR_BACKUP_SCHEDULES = 12

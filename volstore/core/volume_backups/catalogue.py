@@ -15,7 +15,8 @@ from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.rules import Refusal, quoted, short
 from volstore.core.state import State
 from volstore.core.store import levels
-from volstore.core.volume_backups.rows import Repository, Saved, Target
+from volstore.core.volume_backups import ownership
+from volstore.core.volume_backups.rows import Repository, Saved, Target, full
 from volstore.core.volume_backups.settings import DAY
 from volstore.core.volumes.rows import Volume
 from volstore.protocol.backup_jobs import MOST_BACKUPS, Backup, Report
@@ -30,10 +31,10 @@ class Listed(NamedTuple):
     saved: Saved
 
 
-def advice(words: str, namespace: str, *ids: str) -> str:
+def advice(words: str, namespace: str, *ids: str, **options: str) -> str:
     """A command line under `volume backup`, for a message from which people can copy it."""
     elsewhere = {} if namespace == DEFAULT_NAMESPACE else {"namespace": namespace}
-    return command_line(f"volume backup {words}", *ids, **elsewhere)
+    return command_line(f"volume backup {words}", *ids, **elsewhere, **options)
 
 
 def lost_at(state: State) -> int:
@@ -51,6 +52,10 @@ def is_shown(state: State, repository: Repository) -> bool:
     return target is not None and repository.edition == target.edition >= lost_at(state)
 
 
+def shown_in(state: State, namespace: str) -> list[Repository]:
+    return [row for row in state.volume_backups.repositories.in_namespace(namespace) if is_shown(state, row)]
+
+
 def target_refusal(state: State, namespace: str) -> Refusal | None:
     """Refuse a job unless the namespace has a target whose backups are known."""
     target = state.volume_backups.targets.get(namespace)
@@ -60,6 +65,14 @@ def target_refusal(state: State, namespace: str) -> Refusal | None:
     if not is_read(state, target):
         return Refusal(409, f"the backup target hasn't been read yet: {target.error or 'repeat this in a moment'}")
     return None
+
+
+def writing_refusal(state: State, namespace: str) -> Refusal | None:
+    """Refuse a job that writes, as `target_refusal` does, and also if the namespace only reads its target."""
+    if state.volume_backups.is_read_only(namespace):
+        text = f"namespace {namespace} only reads its backup target: see --read-write in volstore volume backup setup"
+        return Refusal(409, f"validation: {text} --help")
+    return target_refusal(state, namespace)
 
 
 # Repositories.
@@ -139,7 +152,17 @@ def with_report(state: State, repository: Repository, report: Report) -> Reposit
     if report.made is not None:
         others = [saved for saved in backups if saved.id != report.made.id]
         backups = (*others, as_saved(state, report.made))[-MOST_BACKUPS:]
-    return replace(repository, backups=backups, damage=short(report.damage) or repository.damage)
+    row = replace(repository, backups=backups, damage=short(report.damage) or repository.damage)
+    if not state.has(levels.BACKUP_OWNERS):
+        return row
+    row = with_repaired(replace(full(row), is_unreadable=False) if report.damage else row, report.repaired)
+    return row if report.rival is None else ownership.given_to(row, report.rival)
+
+
+def with_repaired(repository: Repository, ids: Iterable[str]) -> Repository:
+    """Mark these backups as repaired, and drop the marks of backups that are no longer listed."""
+    marked = {*full(repository).repaired, *ids}
+    return replace(full(repository), repaired=tuple(saved.id for saved in repository.backups if saved.id in marked))
 
 
 # Backups by their names.
@@ -151,28 +174,49 @@ def backups_of(state: State, namespace: str, volume_id: str) -> list[Listed]:
     life = life_of(state, volume) if volume is not None else ()
     found = [
         Listed(row, saved)
-        for row in state.volume_backups.repositories.in_namespace(namespace)
-        if is_shown(state, row)
+        for row in shown_in(state, namespace)
         for saved in row.backups
         if saved.volume == volume_id or row.disk == life
     ]
     return sorted(found, key=lambda listed: listed.saved.time)
 
 
-def named(state: State, namespace: str, name: str) -> Listed | Refusal:
-    """Find the backup VOLUME/TIME or VOLUME/ID, of which a beginning is enough. VOLUME alone means the newest backup,
-    and those of the registered volume go before those of other volumes that have had its ID."""
+def fitting(state: State, namespace: str, name: str) -> list[Listed]:
+    """All backups that VOLUME, VOLUME/TIME or VOLUME/ID may mean, oldest first."""
     volume_id, slash, which = name.partition("/")
     found = backups_of(state, namespace, volume_id)
-    if slash:
-        found = [listed for listed in found if which and _is_called(listed.saved, which)]
-    else:
+    if not slash:
+        return [listed for listed in found if not listed.saved.leaving]
+    found = [listed for listed in found if which and _is_called(listed.saved, which)]
+    if state.has(levels.BACKUP_OWNERS) and len({saved.id for _, saved in found}) == 1:
+        # A person has copied one backup into a second folder, and no name could tell the two apart.
+        return [min(found, key=lambda listed: (bool(listed.repository.damage), listed.repository.disk is None))]
+    return found
+
+
+def no_backup(namespace: str, name: str) -> Refusal:
+    return Refusal(404, f"validation: there is no backup {quoted(name)}: see {advice('list', namespace)}")
+
+
+def is_in_full(saved: Saved, name: str) -> bool:
+    """Whether a name that fits the backup has its ID or its whole time."""
+    which = name.partition("/")[2]
+    return saved.name.endswith(f"/{which}") or (len(which) >= _SHORTEST_ID and saved.id.startswith(which))
+
+
+def named(state: State, namespace: str, name: str) -> Listed | Refusal:
+    """Find the backup VOLUME/TIME or VOLUME/ID, of which a beginning is enough. VOLUME alone means the newest backup,
+    and those of the registered volume go before those of other volumes that have had its ID. Only earlier
+    releases leave that choice to a command (api/volume_backups/choosing.py)."""
+    volume_id, slash, _ = name.partition("/")
+    found = fitting(state, namespace, name)
+    if not slash:
         volume = state.volume(namespace, volume_id)
         own = repositories_of(state, volume) if volume is not None else ()
         newest = [Listed(row, saved) for row in own for saved in row.staying[-1:]]
-        found = (newest or [listed for listed in found if not listed.saved.leaving])[-1:]
+        found = (newest or found)[-1:]
     if not found:
-        return Refusal(404, f"validation: there is no backup {quoted(name)}: see {advice('list', namespace)}")
+        return no_backup(namespace, name)
     if len(found) > 1:
         some = ", ".join(f"{saved.name} ({volume_id}/{saved.id[:_SHORTEST_ID]})" for _, saved in found[-3:])
         return Refusal(409, f"validation: {quoted(name)} matches {len(found)} backups, such as {some}")

@@ -27,6 +27,7 @@ from volstore.core.volume_backups import (
     jobs,
     losses,
     new_disks,
+    ownership,
     restoring,
     saving,
     schedules,
@@ -60,9 +61,9 @@ class Timing(Command, frozen=True):
     at: int | None = None
 
 
-class SetUpBackups(Timing, frozen=True, tag="set-up-backups"):
-    """Begin to test a target, which becomes the namespace's if the test succeeds. `new_password` is random, and is used
-    if neither `secrets` nor the cluster has a password for the target."""
+class SettingUp(Timing, frozen=True):
+    """The base of the commands that begin to test a target, which becomes the namespace's if the test succeeds.
+    `new_password` is random, and is used if neither `secrets` nor the cluster has a password for the target."""
 
     address: str = ""
     secrets: dict[str, str] = field(default_factory=dict)
@@ -70,7 +71,17 @@ class SetUpBackups(Timing, frozen=True, tag="set-up-backups"):
     is_new: bool = False
 
     def __repr__(self) -> str:
-        return f"SetUpBackups({self.namespace})"
+        return f"{type(self).__name__}({self.namespace})"
+
+
+class SetUpBackups(SettingUp, frozen=True, tag="set-up-backups"):
+    """Set a target up. If the namespace has only read that target so far, that stays so."""
+
+
+class SetUpBackupsWithMode(SettingUp, frozen=True, tag="set-up-backups-with-mode"):
+    """Set a target up, and say whether the namespace only reads it."""
+
+    read_only: bool = False
 
 
 class ScheduleBackups(Timing, frozen=True, tag="schedule-backups"):
@@ -105,7 +116,7 @@ def _timing(old: Target | None, command: Timing) -> tuple[Schedule, int] | Refus
     return schedule, at
 
 
-def _set_up(state: State, command: SetUpBackups) -> Refusal | Result | None:
+def _set_up(state: State, command: SettingUp) -> Refusal | Result | None:
     if state.namespace(command.namespace) is None:
         return Refusal(400, f"validation: nonexistent namespace {short(command.namespace)}")
     if fault := target_fault(command.address) or secrets_fault(command.secrets):
@@ -121,7 +132,8 @@ def _set_up(state: State, command: SetUpBackups) -> Refusal | Result | None:
         at=timing[1],
         edition=0,
     )
-    begun = targets.begin(state, wanted, new_password=command.new_password, is_new=command.is_new)
+    read_only = command.read_only if isinstance(command, SetUpBackupsWithMode) else None
+    begun = targets.begin(state, wanted, new_password=command.new_password, is_new=command.is_new, read_only=read_only)
     return begun if isinstance(begun, Refusal) else operations_begun([begun])
 
 
@@ -164,6 +176,14 @@ Declaration(
     SetUpBackups,
     apply=_set_up,
     level=jobs.LEVEL,
+    may=management_only,
+    cause=REQUEST,
+    names=lambda command: [command.namespace],
+)
+Declaration(
+    SetUpBackupsWithMode,
+    apply=_set_up,
+    level=12,
     may=management_only,
     cause=REQUEST,
     names=lambda command: [command.namespace],
@@ -223,12 +243,23 @@ class YieldBackup(AboutBackups, frozen=True, tag="yield-backup"):
 
 
 class DeleteBackups(AboutBackups, frozen=True, tag="delete-backups"):
-    """Delete the backup `id`/`which`. Without `which`, delete all backups that the list has for the ID. Of these,
+    """Delete the backup `id`/`which`. Without `which`, delete all of the cluster's own backups for the ID. Of these,
     `only_damaged` chooses those in damaged repositories, and `only_earlier` those whose volume isn't registered."""
 
     which: str = ""
     only_damaged: bool = False
     only_earlier: bool = False
+
+
+class DeleteOthersBackups(AboutBackups, frozen=True, tag="delete-others-backups"):
+    """Delete the backups of this ID that belong to `cluster` (`ownership.other_cluster`), or only the damaged ones."""
+
+    cluster: str = ""
+    only_damaged: bool = False
+
+
+class ReadBackups(AboutBackups, frozen=True, tag="read-backups"):
+    """Begin to read anew which backups the target has for this ID."""
 
 
 class CheckBackups(AboutBackups, frozen=True, tag="check-backups"):
@@ -274,6 +305,8 @@ def _ids_by_repository(state: State, command: AboutBackups) -> dict[str, set[str
         for row in state.volume_backups.repositories.in_namespace(command.namespace)
         if row.damage and command.id in (row.volume_id, (volume := catalogue.volume_of(state, row)) and volume.id)
     }
+    if state.has(levels.BACKUP_OWNERS):
+        found = {id: set() for id in found if catalogue.is_shown(state, state.volume_backups.repositories.rows[id])}
     for row, saved in catalogue.backups_of(state, command.namespace, command.id):
         found.setdefault(row.id, set()).add(saved.id)
     return found
@@ -294,7 +327,7 @@ def _protection_refusal(state: State, volumes: list[Volume]) -> Refusal | None:
 
 
 def _delete(state: State, command: DeleteBackups) -> Refusal | Result | None:
-    if refusal := catalogue.target_refusal(state, command.namespace):
+    if refusal := catalogue.writing_refusal(state, command.namespace):
         return refusal
     rows = state.volume_backups.repositories.rows
     name = "all damaged" if command.only_damaged else "all earlier" if command.only_earlier else "all"
@@ -305,6 +338,8 @@ def _delete(state: State, command: DeleteBackups) -> Refusal | Result | None:
         found, name = {listed.repository.id: {listed.saved.id}}, listed.saved.name
     else:
         found = _ids_by_repository(state, command)
+        if state.has(levels.BACKUP_OWNERS):
+            found = {id: ids for id, ids in found.items() if rows[id].disk is not None}
         volumes = {id: volume for id in found if (volume := catalogue.volume_of(state, rows[id])) is not None}
         if command.only_damaged:
             found = {id: ids for id, ids in found.items() if rows[id].damage}
@@ -312,6 +347,23 @@ def _delete(state: State, command: DeleteBackups) -> Refusal | Result | None:
             found = {id: ids for id, ids in found.items() if id not in volumes}
         elif refusal := _protection_refusal(state, list(volumes.values())):
             return refusal
+    return _begin_deletes(state, command, found, name)
+
+
+def _delete_others(state: State, command: DeleteOthersBackups) -> Refusal | Result | None:
+    rows = state.volume_backups.repositories.rows
+    found = {
+        id: ids
+        for id, ids in _ids_by_repository(state, command).items()
+        if command.cluster and ownership.other_cluster(rows[id]) == command.cluster
+        if rows[id].damage or not command.only_damaged
+    }
+    name = f"all of cluster {command.cluster}"
+    return catalogue.writing_refusal(state, command.namespace) or _begin_deletes(state, command, found, name)
+
+
+def _begin_deletes(state: State, command: AboutBackups, found: dict[str, set[str]], name: str) -> Refusal | Result:
+    rows = state.volume_backups.repositories.rows
     if refusal := _upkeep_refusal(state, command, found):
         return refusal
     for id, ids in found.items():
@@ -321,6 +373,15 @@ def _delete(state: State, command: DeleteBackups) -> Refusal | Result | None:
     if state.volume(command.namespace, command.id) is not None:
         state.recorder.facts(state, (command.namespace, command.id), {BACKUP_NAME: (name, "")})
     return operations_begun([upkeep.begin_delete(state, rows[id], ids, scheduled=False) for id, ids in found.items()])
+
+
+def _read(state: State, command: ReadBackups) -> Refusal | Result | None:
+    if fault := id_refusal("volume", command.id):
+        return Refusal(400, fault)
+    if refusal := catalogue.target_refusal(state, command.namespace):
+        return refusal
+    begun = targets.read_volume(state, state.volume_backups.targets.rows[command.namespace], command.id)
+    return begun if isinstance(begun, Refusal) else operations_begun([begun])
 
 
 def _check(state: State, command: CheckBackups) -> Refusal | Result | None:
@@ -521,6 +582,8 @@ _declare(BackUpVolume, _back_up, _may_back_up, _list_quota)
 _declare(YieldBackup, _yield, management_only)
 _declare(DeleteBackups, _delete, _may_write)
 _declare(AcceptLostBackups, _accept_loss, _may_write, level=12)
+_declare(DeleteOthersBackups, _delete_others, management_only, level=12)
+_declare(ReadBackups, _read, management_only, level=12)
 _declare(CheckBackups, _check, _may_write)
 _declare(CreateFromBackup, _create, _may_write, _quota)
 _declare(RevertToBackup, _revert, _may_change, _quota)

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from volstore.core.volume_backups.rows import Repository, Saved
+from volstore.core.volume_backups.rows import Repository, Saved, is_repaired
 from volstore.core.volume_backups.settings import DAY
 from volstore.protocol.backup_options import Thinning
 
@@ -32,9 +32,9 @@ def expired(repository: Repository, keep: int, thinning: Thinning = _NO_THINNING
     if next_at:
         last = backups[-1]
         backups.append(replace(last, id="", listed_at=next_at, time=last.time + (next_at - last.listed_at) // 10**9))
-    # Empty and inconsistent backups may be useless, so they never displace the last others.
+    # Empty, inconsistent and repaired backups may be useless, so they never displace the last others.
     full = [saved for saved in backups if saved.files]
-    sound = [saved for saved in full if saved.consistent]
+    sound = [saved for saved in full if saved.consistent and not is_repaired(repository, saved)]
     spared = {saved.id for some in (backups, full, sound) for saved in some[-NEWEST_KEPT:]}
     spared.update(_thinned(full, thinning))
     return [saved for saved in backups if saved.id not in spared and saved.listed_at < backups[-1].listed_at - keep]

@@ -28,6 +28,7 @@ from volstore.protocol.backup_jobs import (
     CHECK,
     KINDS,
     NO_RESTIC,
+    OWNERS_ATTRIBUTE,
     PRUNE,
     REPORT,
     RESTIC_ATTRIBUTE,
@@ -102,11 +103,23 @@ def _running_on(state: State, node_id: str) -> VolumeOperation | None:
     return next((job for job in state.lifecycle.assigned_to(node_id) if job.kind in KINDS), None)
 
 
+def _is_outdated(state: State, node_id: str) -> bool:
+    """A node agent of version 0.4.0 takes a repaired or copied backup for a leftover, and reads no owners."""
+    node = state.node(node_id) if state.has(levels.BACKUP_OWNERS) else None
+    return node is not None and OWNERS_ATTRIBUTE not in reported(node).attributes
+
+
 def _best(state: State, job: VolumeOperation, node_ids: Iterable[str]) -> str:
-    """Prefer a node that has restic, then another node than the one on which the job has just failed, then an idle
-    node."""
+    """Prefer a node that has restic, then an upgraded node, then another node than the one on which the job has just
+    failed, then an idle node."""
     ranked = [
-        (restic == NO_RESTIC, bool(job.refusals) and id == job.executor, _running_on(state, id) is not None, id)
+        (
+            restic == NO_RESTIC,
+            _is_outdated(state, id),
+            bool(job.refusals) and id == job.executor,
+            _running_on(state, id) is not None,
+            id,
+        )
         for id in node_ids
         if (restic := restic_of(state, id, job.namespace))
     ]

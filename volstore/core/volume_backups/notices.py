@@ -117,7 +117,7 @@ def _of_volumes(state: State, volumes: Iterable[Volume], backups: _LastBackups) 
 
 def _risk(state: State, volume: Volume, backups: _LastBackups) -> str:
     """Return the kind of the volume's notice, or "" if it has none."""
-    if volume.namespace not in state.volume_backups.targets.rows:
+    if volume.namespace not in state.volume_backups.targets.rows or state.volume_backups.is_read_only(volume.namespace):
         return NO_TARGET
     plan = state.volume_backups.plan_of(volume.namespace, volume.id)
     if plan is None or not plan.every:

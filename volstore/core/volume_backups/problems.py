@@ -10,7 +10,7 @@ from volstore.core.facts.values import facts_of
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
 from volstore.core.state import State
-from volstore.core.volume_backups import catalogue, expiry, losses, settings
+from volstore.core.volume_backups import catalogue, expiry, losses, ownership, settings
 from volstore.core.volume_backups.catalogue import advice
 from volstore.core.volume_backups.rows import Loss, Plan, Repository, Saved
 from volstore.core.volumes.rows import Volume
@@ -103,7 +103,14 @@ def _of_plan(state: State, plan: Plan, now: int) -> Iterator[Problem]:
 def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iterator[Problem]:
     id = volume.id if volume is not None else row.volume_id
     name, about = label((row.namespace, id)), ("", "", row.namespace, id)
-    if row.damage:
+    if row.damage and row.disk is None:
+        text = (
+            f"the backups of volume {name} that cluster {ownership.other_cluster(row)} has made in the folder "
+            f"{row.folder} are damaged: {row.damage}. Once they are mended, run {advice('check', row.namespace, id)}. "
+            "If that cluster is gone, you can give them up: see --cluster in volstore volume backup delete --help"
+        )
+        yield Problem(BACKUP_DAMAGED, text, *about)
+    elif row.damage:
         address = f"{state.volume_backups.targets.rows[row.namespace].address}/{row.folder}"
         text = (
             f"the backups of volume {name} in {address} are damaged: {row.damage}. Mend them with restic repair and "

@@ -8,6 +8,8 @@ from itertools import islice, takewhile
 from operator import attrgetter
 from typing import TypeVar
 
+from msgspec.structs import asdict
+
 from volstore.core.classes.rows import Schedule
 from volstore.core.store.frozen import Frozen
 from volstore.core.store.rows import Note, Rows
@@ -46,6 +48,28 @@ class Target(Frozen, frozen=True, kw_only=True):
         return f"Target({self.namespace})"
 
 
+class FormerTarget(Frozen, frozen=True):
+    """A target that the namespace has left, with what a setup needs to return there."""
+
+    address: str
+    secrets: dict[str, str]
+    read_only: bool
+
+    def __repr__(self) -> str:
+        return f"FormerTarget({self.address})"
+
+
+class FullTarget(Target, frozen=True, kw_only=True):
+    """A target with the fields that feature level 12 added."""
+
+    read_only: bool = False
+    former: tuple[FormerTarget, ...] = ()
+
+
+def full_target(row: Target) -> FullTarget:
+    return row if isinstance(row, FullTarget) else FullTarget(**asdict(row))
+
+
 class Saved(Frozen, frozen=True, kw_only=True):
     """One backup. The fields up to `consistent` are those of `backup_jobs.Backup` and its source."""
 
@@ -79,7 +103,7 @@ class Repository(Frozen, frozen=True, kw_only=True):
     disk: tuple[str, str, int] | None = None
     """The plugin, external ID and birth of the disk whose volume is saved here (lifecycle/lives.py). So a repository
     follows its volume through the bin and a change of ID, and a new volume of the same ID never gets it. It is None for
-    a repository that was only found in the target."""
+    a repository that isn't the cluster's own (ownership.py)."""
     backups: tuple[Saved, ...] = ()
     is_made: bool = False
     """Whether the repository is known to have existed. If so, it is never made again."""
@@ -106,6 +130,26 @@ class Repository(Frozen, frozen=True, kw_only=True):
     @property
     def staying(self) -> list[Saved]:
         return [saved for saved in self.backups if not saved.leaving]
+
+
+class FullRepository(Repository, frozen=True, kw_only=True):
+    """A repository with the fields that feature level 12 added."""
+
+    cluster: str = ""
+    source: str = ""
+    """Without a `disk`, these two name the cluster and the volume that the catalogue gives as the owner, if any."""
+    repaired: tuple[str, ...] = ()
+    """The IDs of the backups whose files a person has changed with restic."""
+    is_unreadable: bool = False
+    """`damage` only says that the last reading of the target couldn't open the repository."""
+
+
+def full(row: Repository) -> FullRepository:
+    return row if isinstance(row, FullRepository) else FullRepository(**asdict(row))
+
+
+def is_repaired(row: Repository, saved: Saved) -> bool:
+    return isinstance(row, FullRepository) and saved.id in row.repaired
 
 
 class Plan(Frozen, frozen=True, kw_only=True):
@@ -272,7 +316,7 @@ class Repositories(DueRows[Repository]):
     __slots__ = ("_by_disk",)
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
-        super().__init__(REPOSITORY, "backup_repos", Repository, tombstones, note)
+        super().__init__(REPOSITORY, "backup_repos", Repository, tombstones, note, grown(Repository, FullRepository))
         self._by_disk: Ordered[tuple[str, tuple[str, str, int], int, str]] = Ordered()
 
     def in_namespace(self, namespace: str) -> list[Repository]:
@@ -305,15 +349,25 @@ class VolumeBackups:
     """The backups' part of the state."""
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
-        self.targets = Rows(TARGET, "backup_targets", Target, attrgetter("namespace"), tombstones, note)
+        self.targets = Rows(
+            TARGET, "backup_targets", Target, attrgetter("namespace"), tombstones, note, grown(Target, FullTarget)
+        )
         self.repositories = Repositories(tombstones, note)
         self.plans = Plans(tombstones, note)
         self.scratch: Table[tuple[str, str], Scratch] = Table("backup_scratch", Scratch, attrgetter("key"))
         self.options: Table[str, Options] = Table("backup_options", Options, attrgetter("namespace"))
         self.losses: Table[str, Loss] = Table("backup_losses", Loss, attrgetter("id"))
 
+    @property
+    def is_used(self) -> bool:
+        return bool(self.targets.rows or self.repositories.rows or self.scratch.rows)
+
     def options_of(self, namespace: str) -> Options:
         return self.options.get(namespace) or Options(namespace=namespace)
+
+    def is_read_only(self, namespace: str) -> bool:
+        target = self.targets.get(namespace)
+        return isinstance(target, FullTarget) and target.read_only
 
     def plan_of(self, namespace: str, volume_id: str) -> Plan | None:
         return self.plans.get(f"{namespace}/{volume_id}")

@@ -47,7 +47,7 @@ def begin_refusal(state: State, volume: Volume) -> Refusal | None:
     if why := settings.why_not_saved(state, volume):
         return Refusal(409, f"validation: volume {volume.id} can't be backed up: {why}")
     return (
-        catalogue.target_refusal(state, volume.namespace)
+        catalogue.writing_refusal(state, volume.namespace)
         or guards.use_refusal(state, volume)
         or jobs.no_node_refusal(state, _job(volume))
         or operations.crowd_refusal(state, volume.namespace)

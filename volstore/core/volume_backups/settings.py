@@ -112,6 +112,8 @@ def why_not_saved(state: State, volume: Volume) -> str:
 
 def why_not_scheduled(state: State, volume: Volume) -> str:
     """Say why no schedule can save the volume, or return ""."""
+    if state.volume_backups.is_read_only(volume.namespace):
+        return "its namespace only reads the backup target"
     if (why := why_not_saved(state, volume)) or not lives.is_second_name(state, volume):
         return why
     return f"it is a second name for the disk of volume {lives.main_name(state, volume).id}, whose schedule counts"

@@ -33,7 +33,9 @@ def prune(state: State, repository: Repository, expired: Collection[Saved] = ())
     """Begin to delete the expired backups, and those whose delete has failed."""
     if pause.reason(state) or repository.damage or jobs.working_in(state, repository, PRUNE):
         return
-    ids = {saved.id for saved in expired} - being_restored(state, repository).keys()
+    if state.volume_backups.is_read_only(repository.namespace):
+        return
+    ids = {saved.id for saved in expired if repository.disk is not None} - being_restored(state, repository).keys()
     if ids := ids | {saved.id for saved in repository.backups if saved.leaving}:
         begin_delete(state, repository, ids, scheduled=True)
 

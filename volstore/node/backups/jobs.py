@@ -200,9 +200,10 @@ async def _forget(target: Target, repository: Repository, listing: Listing, prun
 async def _check(job: Job, target: Target, check: Check) -> Report:
     repository, listing = await target.open(check.folder)
     repository.bandwidth = check.bandwidth
-    await repository.unlock()
+    if check.may_lock:
+        await repository.unlock()
     try:
-        await repository.check(check.subset)
+        await repository.check(check.subset, may_lock=check.may_lock)
     except Damaged as damage:
         return _report(check, listing, damage=str(damage))
     return _report(check, listing)

@@ -307,9 +307,14 @@ class Repository:
         except (ResticFailed, Damaged) as error:
             log.warning("unused_data_not_freed", repository=self.place, reason=str(error))
 
-    async def check(self, subset: str = "") -> None:
+    async def check(self, subset: str = "", *, may_lock: bool = True) -> None:
         """Check the repository's structure, and read its data, or only a subset such as "3/8"."""
-        await self._run("check", "--json", f"--read-data-subset={subset}" if subset else "--read-data")
+        await self._run(
+            "check",
+            "--json",
+            f"--read-data-subset={subset}" if subset else "--read-data",
+            *(() if may_lock else ("--no-lock",)),
+        )
 
     async def _run(
         self,

@@ -18,13 +18,17 @@ import { INCONSISTENT } from './lifecycle_actions.js'
 /** A volume's page shows at most this many backups. */
 const LATEST = 5
 /** @type {Record<string, string>} */
-const DOUBTS = { inconsistent: INCONSISTENT, damaged: 'Its repository is damaged, so a restore may fail.' }
+const DOUBTS = {
+  inconsistent: INCONSISTENT,
+  repaired: 'It was repaired, so it may lack data.',
+  damaged: 'Its repository is damaged, so a restore may fail.',
+}
 
 /** @param {Row} backup */
-const described = ({ Name: name, Time: time, SizeBytes: size, State: state, VolumeID: owner }) => [
+const described = ({ Name: name, Time: time, SizeBytes: size, State: state, VolumeID: owner, Cluster: cluster }) => [
   h('div', {}, h('span', { class: 'id line' }, name), h('small', {}, ago(time * 1e9), `, ${bytes(size)}`)),
   state !== 'good' && stateOf({ tone: state === 'damaged' ? 'bad' : 'warn', word: capital(state), why: DOUBTS[state] }),
-  !owner && stateOf({ tone: 'idle', word: 'Its volume is gone' }),
+  !owner && stateOf({ tone: 'idle', word: cluster ? `Of cluster ${cluster}` : 'Its volume is gone' }),
 ]
 
 /** @param {Row} backup @param {string} [reverted] The ID of the volume that can go back to the backup. */

@@ -1,0 +1,166 @@
+"""A cluster knows its own repositories, and leaves those of other clusters in the same target alone."""
+
+from copy import deepcopy
+
+import pytest
+
+from tests.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
+from volstore.core.backups.commands import NoteRecovery
+from volstore.core.cluster_commands import AdoptLevel
+from volstore.core.failover.commands import PauseFailover
+from volstore.core.lifecycle.commands import DeleteVolume
+from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
+from volstore.core.volume_backups import catalogue, commands, ownership
+from volstore.core.volume_backups.commands import BackUpVolume, DeleteBackups, RemoveBackupTarget
+from volstore.protocol.backup_jobs import OWNERS_ATTRIBUTE, PASSWORD, RESTIC_ATTRIBUTE
+
+MINUTE, V, KEY = 60 * 10**9, ("default", "v"), {PASSWORD: "drawn"}
+
+
+def saved_once(level=12):
+    fleet = SavingFleet(level=level)
+    fleet.create()
+    fleet.set_up(secrets={"RESTIC_REST_PASSWORD": "hush"})
+    fleet.save("real")
+    if level == 11:
+        next(iter(fleet.place.folders.values())).owners.clear()
+    return fleet
+
+
+def beside(fleet, **more):
+    return SavingFleet(fleet.places, begun_later=7, **more)
+
+
+def clusters(fleet, namespace="default"):
+    return [ownership.other_cluster(row) for row, _ in catalogue.backups_of(fleet.state, namespace, "v")]
+
+
+def clean_up(fleet):
+    fleet.done(PauseFailover(False))
+    fleet.done(commands.ScheduleBackups("default", MINUTE, MINUTE))
+    fleet.live(400)
+    for which in ({"only_earlier": True}, {"only_damaged": True}, {}):
+        fleet.do(DeleteBackups(*V, **which))
+        fleet.live()
+
+
+@pytest.mark.parametrize("level", [11, 12])
+@pytest.mark.parametrize("way", ["setup", "registry", "registry before any node"])
+def test_a_test_cluster_deletes_only_its_own_backups_unless_the_other_cluster_is_named(way, level):
+    real = saved_once(level)
+    test = beside(real)
+    if way == "setup":
+        test.create()
+        test.set_up(secrets=KEY)
+    else:
+        if way != "registry":
+            test.fsm = type(test.fsm)()
+            test.measured().done(AdoptLevel(12))
+        test.restore(real.backup(), foreign=True)
+        test.live(120)
+    test.save("test")
+    clean_up(test)
+    assert real.saved_contents() == test.saved_contents() == ["real"]
+    (name,) = clusters(test)
+    assert name.startswith("unknown-" if (way, level) == ("setup", 11) else ownership.cluster_name(real.state))
+    test.save("test")
+    assert test.do(commands.DeleteOthersBackups(*V, ownership.cluster_name(test.state))).status == 404
+    test.finish(commands.DeleteOthersBackups(*V, name))
+    assert test.saved_contents() == ["test"]
+    assert test.restored().state.digest() == test.state.digest()
+
+
+def test_a_repository_that_two_clusters_had_before_their_upgrade_is_left_by_both():
+    real = saved_once(11)
+    test = beside(real, level=11)
+    test.restore(real.backup(), foreign=True)
+    test.live(120)
+    for fleet in (test, real):
+        fleet.done(AdoptLevel(12))
+        fleet.save("after")
+    clean_up(test)
+    assert real.saved_contents() == ["real", "after", "after"]
+
+
+@pytest.mark.parametrize("level", [11, 12])
+@pytest.mark.parametrize("way", ["elsewhere", "removed", "recovered"])
+def test_a_cluster_finds_its_own_repositories_again(way, level):
+    fleet = saved_once(level)
+    fleet.done(AdoptLevel(12))
+    if way == "elsewhere":
+        fleet.set_up(address="/slip", secrets={PASSWORD: "other"}, is_new=True)
+        fleet.save("astray")
+        fleet.finish(commands.RevertToBackup(*V, "v"))
+        assert fleet.set_up().state == "done"
+        assert fleet.state.volume_backups.targets.rows["default"].secrets == KEY | {"RESTIC_REST_PASSWORD": "hush"}
+    elif way == "removed":
+        fleet.done(RemoveBackupTarget("default"))
+        fleet.set_up(secrets=KEY)
+    else:
+        fleet.done(NoteRecovery())
+        fleet.live(120)
+    assert (fleet.do(DeleteBackups(*V, only_earlier=True)).status, fleet.problems()) == (404, [])
+    fleet.save("again")
+    assert (len(fleet.place.folders), fleet.saved_contents(), clusters(fleet)) == (1, ["real", "again"], ["", ""])
+
+
+def test_a_repository_from_the_lost_part_of_the_log_goes_on_with_its_volume(fleet):
+    survivor = fleet.restored().fsm
+    fleet.save("real")
+    fleet.fsm = survivor
+    fleet.done(NoteRecovery())
+    fleet.live(120)
+    fleet.save("again")
+    assert (len(fleet.place.folders), clusters(fleet)) == (1, ["", ""])
+
+
+def test_a_namespace_that_is_made_again_does_not_own_the_former_backups(fleet):
+    fleet.done(PutNamespace("lab"))
+    fleet.create(namespace="lab")
+    fleet.set_up("lab")
+    fleet.finish(BackUpVolume("lab", "v"))
+    fleet.done(RemoveBackupTarget("lab"))
+    fleet.finish(DeleteVolume("lab", "v"))
+    fleet.done(DeleteNamespace("lab"))
+    assert not fleet.state.volume_backups.repositories
+    fleet.done(PutNamespace("lab"))
+    fleet.set_up("lab")
+    assert clusters(fleet, "lab") == [ownership.cluster_name(fleet.state)]
+
+
+def test_a_cluster_that_only_reads_writes_nothing_until_it_is_told_to():
+    real = saved_once()
+    test, before = beside(real), deepcopy(real.places)
+    test.create()
+    assert test.finish(commands.SetUpBackupsWithMode("default", address="/slip", read_only=True)).state == "failed"
+    test.finish(commands.SetUpBackupsWithMode("default", address=ADDRESS, secrets=KEY, read_only=True))
+    test.finish(commands.RevertToBackup(*V, "v"))
+    test.set_up()
+    clean_up(test)
+    test.done(NoteRecovery())
+    test.live(120)
+    deletes = DeleteBackups(*V, test.listed()[0].id), commands.DeleteOthersBackups(*V, *clusters(test))
+    assert all("only reads" in test.do(command).text for command in (BackUpVolume(*V), *deletes))
+    test.finish(commands.CheckBackups(*V))
+    assert (test.read(), real.places, test.given[-1].may_lock, test.problems()) == ("real", before, False, [])
+    test.finish(commands.SetUpBackupsWithMode("default", address=ADDRESS))
+    test.live(60)
+    assert clusters(test)[-1] == ""
+
+
+def test_setup_reports_a_folder_with_another_password_until_it_opens(fleet):
+    fleet.save("real")
+    (folder,) = fleet.place.folders.values()
+    for folder.has_other_password, problems in ((True, ["backup-damaged"]), (False, [])):
+        fleet.set_up()
+        assert (fleet.problems(), fleet.saved_contents()) == (problems, ["real"])
+    folder.damage = "a pack is bad"
+    fleet.finish(commands.CheckBackups(*V))
+    fleet.set_up()
+    assert fleet.problems() == ["backup-damaged"]
+
+
+def test_an_upgraded_node_is_preferred(fleet):
+    fleet.save("real")
+    fleet.up("n2", attributes={RESTIC_ATTRIBUTE: "0.18.1", OWNERS_ATTRIBUTE: "true"})
+    assert fleet.finish(DeleteBackups(*V)).executor == "n2"

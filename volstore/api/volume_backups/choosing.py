@@ -1,0 +1,160 @@
+"""Finds the backup that the name in a restore stands for, and refuses to guess between the data of several volumes."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from datetime import UTC, datetime
+
+from volstore.api.lifecycle.operations import Waiting
+from volstore.common.text import bytes_text
+from volstore.core.lifecycle.rows import DONE
+from volstore.core.rules import operations_in, quoted
+from volstore.core.state import State
+from volstore.core.store import levels
+from volstore.core.store.errors import ApiError
+from volstore.core.volume_backups import catalogue, ownership
+from volstore.core.volume_backups.catalogue import Listed
+from volstore.core.volume_backups.commands import ReadBackups
+from volstore.core.volume_backups.rows import Repository, is_repaired
+from volstore.http import toolkit as http
+from volstore.protocol.refusals import AMBIGUOUS
+
+_READ_SECONDS = 45.0
+"""A request waits so long for the target to be read, which is less than a client waits for the answer."""
+_CLOCKS_DIFFER = 3600
+_CHOICES = 20
+
+
+def _is_management(call: http.Call) -> bool:
+    return call.caller.rights(call.service.registry.state).acl.management
+
+
+def check_rights(call: http.Call, row: Repository) -> None:
+    """A namespace of the same name may belong to other people in another cluster, or may have before."""
+    if row.disk is None and not _is_management(call):
+        raise ApiError(403, "Permission denied: this namespace hasn't made that backup, so it needs a management token")
+
+
+async def choose(call: http.Call, name: str, command_for: Callable[[str], str]) -> str:
+    """Return a name that fits only the backup which `name` means now, and warn of that backup's flaws. `command_for`
+    makes the command line that repeats the request with another name. Raises ApiError."""
+    await call.barrier()
+    registry, namespace, (volume_id, slash, _) = call.service.registry, call.query.namespace, name.partition("/")
+    if refusal := catalogue.target_refusal(registry.state, namespace):
+        raise ApiError(*refusal)
+    if registry.state.has(levels.BACKUP_OWNERS) and _is_management(call) and _may_be_outdated(call, name):
+        why = await _read_anew(call, volume_id)
+        if why and _fitting(call, name):
+            text = f"the newest backups of other clusters aren't known, because the target can't be read: {why}"
+            raise ApiError(502, f"{text}. To name a backup in full, see {catalogue.advice('list', namespace)}")
+    if not (found := _fitting(call, name)):
+        raise ApiError(*catalogue.no_backup(namespace, name))
+    volumes: dict[object, list[Listed]] = {}
+    for listed in found:
+        volumes.setdefault(ownership.source_of(listed.repository), []).append(listed)
+    choices = found if slash else [_newest(backups) for backups in volumes.values()]
+    unread = [row for row in _unreadable(call, volume_id) if not slash and ownership.source_of(row) not in volumes]
+    if len(choices) + len(unread) > 1:
+        raise ApiError(409, _choices_text(registry.state, name, choices, unread, command_for), AMBIGUOUS)
+    check_rights(call, choices[0].repository)
+    call.remarks.extend(_warnings(registry.state, volume_id, choices[0]))
+    return f"{volume_id}/{choices[0].saved.id}"
+
+
+def _fitting(call: http.Call, name: str) -> list[Listed]:
+    state, sees_all = call.service.registry.state, _is_management(call)
+    found = catalogue.fitting(state, call.query.namespace, name)
+    return [listed for listed in found if sees_all or not ownership.is_former_tenants(state, listed.repository)]
+
+
+def _unreadable(call: http.Call, volume_id: str) -> list[Repository]:
+    """The repositories of other clusters that may have the wanted data, although none of their backups is listed."""
+    state = call.service.registry.state
+    rows = catalogue.shown_in(state, call.query.namespace)
+    others = (row for row in rows if row.disk is None and row.volume_id == volume_id)
+    return [row for row in others if row.damage and not row.backups and not ownership.is_former_tenants(state, row)]
+
+
+def _may_be_outdated(call: http.Call, name: str) -> bool:
+    """No report tells this cluster of another cluster's new backups. A backup that is named in full needs none."""
+    found = _fitting(call, name)
+    return not found or any(row.disk is None and not catalogue.is_in_full(saved, name) for row, saved in found)
+
+
+async def _read_anew(call: http.Call, volume_id: str) -> str:
+    """Have the repositories of this ID read, and return why that has failed, or ""."""
+    waiting = Waiting(call, _READ_SECONDS)
+    try:
+        done = await http.commit(http.further(call), ReadBackups(call.query.namespace, volume_id))
+    except http.Refused as refused:
+        return refused.text
+    job = await waiting.operation(operations_in(done.outcome)[0], lambda operation: False)
+    return "" if job.state == DONE else job.error
+
+
+def _newest(backups: list[Listed]) -> Listed:
+    """The newest backup of one volume. Within a repository, the order of the list counts for more than a clock."""
+    row, ids = backups[-1].repository, {saved.id for _, saved in backups}
+    return Listed(row, next(saved for saved in reversed(row.backups) if saved.id in ids))
+
+
+def _short_name(state: State, listed: Listed) -> str:
+    """Two clusters that save at the same time of night can give their backups the same name."""
+    row, saved = listed
+    is_unique = len(catalogue.fitting(state, row.namespace, saved.name)) == 1
+    return saved.name if is_unique else f"{saved.volume}/{saved.id[:12]}"
+
+
+def _choices_text(
+    state: State, name: str, choices: list[Listed], unread: list[Repository], command_for: Callable[[str], str]
+) -> str:
+    count = len(choices) + len(unread)
+    what = f"matches {count} backups" if "/" in name else f"fits the backups of {count} volumes"
+    lines = [f"{quoted(name)} {what}. Choose one of these, which are the newest:"]
+    for listed in sorted(choices, key=lambda listed: listed.saved.time)[-_CHOICES:]:
+        row, saved = listed
+        facts = [
+            _whose(state, row),
+            f"{datetime.fromtimestamp(saved.time, UTC):%Y-%m-%d %H:%M:%S} UTC",
+            f"{bytes_text(saved.size)} in {saved.files} file(s)",
+            *_flaws(listed),
+        ]
+        lines.append(f"* {', '.join(facts)}: {command_for(_short_name(state, listed))}")
+    lines += [f"* {_whose(state, row)}, which can't be read: {row.damage}" for row in unread[:_CHOICES]]
+    return "\n".join(lines)
+
+
+def _whose(state: State, row: Repository) -> str:
+    if ownership.is_former_tenants(state, row):
+        return "a volume of a deleted namespace"
+    if cluster := ownership.other_cluster(row):
+        return f"a volume of cluster {cluster}"
+    volume = catalogue.volume_of(state, row)
+    return "an earlier volume of this cluster" if volume is None else f"the present volume {volume.id}"
+
+
+def _flaws(listed: Listed) -> dict[str, str]:
+    """A word and a sentence for each reason why the backup may not be what the user wants."""
+    row, saved = listed
+    backup, is_ahead = f"backup {saved.name}", saved.time > time.time() + _CLOCKS_DIFFER
+    changed = f"files changed while {backup} was made, so a database in it may be damaged"
+    flaws = (
+        (row.damage, "damaged", f"{backup} is in a damaged repository, so the restore may fail"),
+        (is_repaired(row, saved), "repaired", f"{backup} was repaired or rewritten, so it may lack data"),
+        (not saved.consistent, "inconsistent", changed),
+        (not saved.files, "empty", f"{backup} has no files"),
+        (is_ahead, "dated in the future", f"{backup} is dated in the future, so it may not be the newest"),
+    )
+    return {word: sentence for holds, word, sentence in flaws if holds}
+
+
+def _warnings(state: State, volume_id: str, chosen: Listed) -> list[str]:
+    if not (warnings := list(_flaws(chosen).values())):
+        return []
+    source = ownership.source_of(chosen.repository)
+    for other in reversed(catalogue.fitting(state, chosen.repository.namespace, volume_id)):
+        if not _flaws(other) and ownership.source_of(other.repository) == source:
+            warnings[-1] += f". The last sound backup is {_short_name(state, other)}"
+            break
+    return warnings
