@@ -106,6 +106,7 @@ UpdateDrain UpdateDrainV1 AskAboutCopy RecallPair ReportCopies ReportNewDisk Rep
 """
 """These commands begin no call that reads, copies, changes or destroys a CSI disk."""
 OF_BACKUPS = "AcceptLostBackups BackUpVolume CheckBackups CreateFromBackup DeleteBackups MoveByCopy RevertToBackup"
+OF_BACKUPS += " CreateFromBackupOnHosts"
 """These commands never touch another namespace's disk, whoever asks. tests/core/volume_backups/ tries that."""
 
 

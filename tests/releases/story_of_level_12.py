@@ -2,13 +2,17 @@
 
 import json
 
+import story_of_moving_copies
+
 
 async def tell(do):
     await do("adopt-level", level=12)
     await registered_plugins(do)
     await notifications(do)
+    await target_is_read_again(do)
     await backup_options(do)
     await other_clusters_backups(do)
+    await story_of_moving_copies.tell(do)
 
 
 async def registered_plugins(do):
@@ -18,6 +22,16 @@ async def registered_plugins(do):
     await do("put-volumes", volumes=[{"id": "only-listed", "external_id": "e", "plugin_id": "without-hosts", **modes}])
     await do("deregister-plugin", id="mistyped")
     await do.refused("deregister-plugin", id="mistyped")
+
+
+async def target_is_read_again(do):
+    """Level 11 has ended with a recovery, after which the list of backups isn't trusted."""
+    (folder,) = (row.folder for row in do.state.volume_backups.repositories if row.backups)
+    backup = {"id": "2" * 64, "time": 1, "source": {"volume": "saved"}, "size": 1, "files": 1, "consistent": True}
+    report = json.dumps({"repositories": [{"folder": folder, "volume": "saved", "backups": [backup]}]})
+    await do("run-backups")
+    (job,) = do.state.lifecycle.running_jobs()
+    await do("report-call", id=job.id, attempt=job.attempt, code="OK", result={"context": {"report": report}})
 
 
 async def backup_options(do):

@@ -32,8 +32,7 @@ async def test_the_story_applies_every_command_of_backups_and_replicates_a_volum
     assert [volume.topologies[0].segments["host"] for volume in do.state.volumes_in("default")] == [chapters.H] * 2
 
     await chapters.replicas(do)
-    assert all(stored.used for stored in do.state.replicas.stored())
 
-    await do("adopt-level", level=12)
-    await importlib.import_module("story_of_level_12").backup_options(do)
+    await importlib.import_module("story_of_level_12").tell(do)
+    assert all(stored.used for stored in do.state.replicas.stored())
     assert applied >= {tag for tag, kind in do.kinds.items() if kind.__module__ == commands.__name__} > set()

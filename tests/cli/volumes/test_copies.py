@@ -49,7 +49,7 @@ async def test_a_volume_is_created_on_the_chosen_hosts_and_raises_no_alarm(serve
     assert lines(await cli("status"))[0] == "No problems, 2 notices:"
 
 
-@pytest.mark.parametrize("wrong", ["--hosts=a", "--hosts=a,a", "--hosts=a,", "--hosts=", "--node=a", "--from-backup=w"])
+@pytest.mark.parametrize("wrong", ["--hosts=a", "--hosts=a,a", "--hosts=a,", "--hosts=", "--node=a", "--clone=w"])
 async def test_wrong_hosts_are_refused_before_any_request(server, cli, wrong):
     result = await cli("volume", "create", "v", "--class", "p", "--hosts=a,b", wrong)
     assert (result.code, "--hosts" in result.stderr, server.requests) == (2, True, [])

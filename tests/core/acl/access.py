@@ -250,6 +250,7 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (backups.DeleteBackups("default", "v"), {"write"}),
     (backups.DeleteBackups("other", "v"), set()),
     (backups.CreateFromBackup("default", "w", "v"), {"write"}),
+    (backups.CreateFromBackupOnHosts("default", "w", "v", hosts="n1,n2"), {"write"}),
     (backups.CreateFromBackup("other", "w", "v"), set()),
     (backups.RevertToBackup("default", "v", "v"), {"write"}),
     (backups.MoveByCopy("default", "v", "n1"), {"write"}),

@@ -25,6 +25,7 @@ from tests.core.replicas.cluster import (
 )
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.api.attachments.copies import has_grown
+from volstore.api.lifecycle.operations import named_view
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.kept.commands import EmptyBin, RestoreVolume
 from volstore.core.lifecycle.commands import (
@@ -39,7 +40,7 @@ from volstore.core.nodes.commands import DeleteNode, SetEligibility, SetNodeStat
 from volstore.core.replicas import ports
 from volstore.core.replicas.commands import AskAboutCopy, ReplaceCopy
 from volstore.core.replicas.reports import ReportCopies, ReportPool
-from volstore.core.volume_backups.commands import BackUpVolume, MoveByCopy, RevertToBackup
+from volstore.core.volume_backups.commands import BackUpVolume, CreateFromBackupOnHosts, MoveByCopy, RevertToBackup
 from volstore.protocol.replicas import DETACHED, IN_STEP, LET_GO, PARTED, TAKE_OVER
 
 
@@ -196,6 +197,19 @@ class Saving(SavingFleet):
                 self.done(self.call(assigned[0]))
             else:
                 answer(self, assigned[0])
+
+
+def test_a_restore_takes_the_named_hosts_and_names_a_closed_port():
+    machine, command = Saving(), CreateFromBackupOnHosts("default", "w", "v", hosts="b,a")
+    machine.save("data")
+    for wrong, why in (("a", "two different hosts"), ("a,x", "is no node")):
+        assert why in refusal(machine, replace(command, hosts=wrong))
+    job = machine.finish(command)
+    row = machine.state.replicas.get(("p", job.external_id))
+    assert nodes(row) == "ab"
+    for node in "ab":
+        sees(machine, node, disk="Inconsistent")
+    assert f"TCP port {row.port}" in named_view(machine.state, job).step
 
 
 def test_an_unused_volume_is_backed_up_from_a_current_copy():

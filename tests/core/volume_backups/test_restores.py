@@ -12,7 +12,13 @@ from volstore.core.facts.commands import SetFacts
 from volstore.core.facts.values import facts_of
 from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
 from volstore.core.lifecycle.jobs import ReportProgress
-from volstore.core.volume_backups.commands import CreateFromBackup, DeleteBackups, MoveByCopy, RevertToBackup
+from volstore.core.volume_backups.commands import (
+    CreateFromBackup,
+    CreateFromBackupOnHosts,
+    DeleteBackups,
+    MoveByCopy,
+    RevertToBackup,
+)
 from volstore.core.volumes.commands import RegisterVolumes
 from volstore.protocol.backup_jobs import RESTORE, SAVE
 
@@ -127,6 +133,7 @@ def test_a_revert_is_refused_for_a_used_or_protected_volume(fleet):
         (CreateFromBackup("default", "w", "nobody"), "there is no backup"),
         (CreateFromBackup("default", "w", "v/"), "there is no backup"),
         (CreateFromBackup("default", "w", "v/2027"), "matches 2 backups"),
+        (CreateFromBackupOnHosts("default", "w", "v", hosts="n1,n2"), "wouldn't be replicated"),
         (CreateFromBackup("default", "v", "v"), "already exists"),
         (CreateFromBackup("default", "a/b", "v"), "has the character"),
         (CreateFromBackup("default", "w", "v", "none"), "class not found"),

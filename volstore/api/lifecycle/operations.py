@@ -34,6 +34,7 @@ from volstore.core.lifecycle.rows import (
     JobOperation,
     VolumeOperation,
 )
+from volstore.core.replicas.access import port_hint
 from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.wording import node_name
@@ -126,6 +127,8 @@ def named_view(state: State, operation: VolumeOperation) -> OperationView:
         return replace(view, step=f"waiting for {awaited}")
     if operation.state != QUEUED or operation.not_before or not operation.external_id:
         return view
+    if operation.is_job and (row := state.replicas.get((operation.plugin_id, operation.external_id))) is not None:
+        view = replace(view, step=view.step + port_hint(state, row))
     others = (
         other
         for other in state.lifecycle.on_disk(operation.plugin_id, operation.external_id)

@@ -28,9 +28,11 @@ from volstore.core.store.errors import ApiError
 from volstore.core.volume_backups import catalogue, ownership
 from volstore.core.volume_backups.commands import (
     AcceptLostBackups,
+    AnyCreate,
     BackUpVolume,
     CheckBackups,
     CreateFromBackup,
+    CreateFromBackupOnHosts,
     DeleteBackups,
     DeleteOthersBackups,
     MoveByCopy,
@@ -158,12 +160,14 @@ class _Restore(Struct, frozen=True):
     class_name: str = ""
     size: int = 0
     node_id: str = ""
+    hosts: str = ""
 
 
 _RESTORE: http.Object[_Restore] = http.Object(
     _Restore,
     {
         "Backup": ("backup", http.Text(longest=512, one_line=True)),
+        "Hosts": ("hosts", http.Text(longest=512, one_line=True)),
         "Revert": ("revert", http.Boolean()),
         "Class": ("class_name", IDENTIFIER),
         "RequestedCapacityMin": ("size", http.Integer(minimum=0)),
@@ -185,7 +189,7 @@ def _with_backup(call: http.Call, command: CreateFromBackup | RevertToBackup, na
     return command_line(verb, command.id, **{option: value for option, value in options.items() if value})
 
 
-async def _before_create(call: http.Call, command: CreateFromBackup) -> CreateFromBackup:
+async def _before_create(call: http.Call, command: AnyCreate) -> AnyCreate:
     return replace(command, backup=await choose(call, command.backup, partial(_with_backup, call, command)))
 
 
@@ -212,8 +216,11 @@ async def _restore(call: http.Call) -> http.Reply:
     if not asked.backup:
         raise ApiError(400, "validation: missing Backup: VOLUME for its newest backup, or VOLUME/TIME")
     if not asked.revert:
-        create = CreateFromBackup(*_key(call), asked.backup, asked.class_name, asked.size, asked.node_id)
+        fields = *_key(call), asked.backup, asked.class_name, asked.size, asked.node_id
+        create: AnyCreate = CreateFromBackupOnHosts(*fields, asked.hosts) if asked.hosts else CreateFromBackup(*fields)
         return await _answer(call, waiting, await http.commit(call, create, _before_create))
+    if asked.hosts:
+        raise ApiError(400, "validation: a revert keeps the volume's hosts: leave them out")
     if asked.class_name or asked.size:
         raise ApiError(400, "validation: a revert keeps the volume's class and size: leave them out")
     revert = RevertToBackup(*_key(call), asked.backup, asked.node_id)

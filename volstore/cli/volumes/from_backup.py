@@ -23,10 +23,12 @@ def _restored(client: SyncClient, volume_id: str, route: str, body: dict[str, An
 
 
 def create(
-    client: SyncClient, volume_id: str, backup: str, class_name: str, size: int, node: str, *, detach: bool
+    client: SyncClient, volume_id: str, backup: str, class_name: str, size: int, node: str, hosts: str, *, detach: bool
 ) -> None:
     with failing("creating volume"):
-        body = {"Backup": backup, "Class": class_name, "RequestedCapacityMin": size}
+        body = {"Backup": backup, "Class": class_name, "RequestedCapacityMin": size} | (
+            {"Hosts": hosts} if hosts else {}
+        )
         if name := _restored(client, volume_id, "from-backup", body, node, detach):
             echo(f'Created volume "{volume_id}" from backup {name}')
             found = read_overview(client, volume_id, client.connection.namespace)

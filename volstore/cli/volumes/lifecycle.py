@@ -106,12 +106,12 @@ def create(
 
     A backup can be restored into any class. The volume appears once its files are restored and verified.
     """
-    if hosts and (not class_name or node or snapshot or clone or backup is not None):
-        raise click.UsageError("--hosts is for a new, empty volume: give it with --class, and without --node")
+    if hosts and (node or snapshot or clone or not (class_name or backup)):
+        raise click.UsageError("--hosts needs --class or --from-backup, and excludes --node and other sources")
     if backup is not None:
         if volume_id or snapshot or clone or not given:
             raise click.UsageError("--from-backup needs an ID, and goes with neither --id, --from-snapshot nor --clone")
-        from_backup.create(client, given, backup, class_name, size or 0, node, detach=detach)
+        from_backup.create(client, given, backup, class_name, size or 0, node, hosts, detach=detach)
         return
     if class_name or snapshot or clone:
         if volume_id or (snapshot and clone):

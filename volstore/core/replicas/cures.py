@@ -89,7 +89,8 @@ def gathering(state: State, service: Key, holder: str) -> str:
 
     standbys = (row.node_id for row in state.standbys.of_volume(*service) if row.node_id != holder)
     plans = [moves_to(node_id) for node_id in standbys if suits(node_id) and not access.is_gone(state, node_id)]
-    return f". To move the copies to a standby, run {' and '.join(min(plans, key=len))}" if plans and all(plans) else ""
+    plans.sort(key=len)
+    return f". To move the copies to a standby, run {' and '.join(plans[0])}" if plans and plans[0] else ""
 
 
 def lacks_a_copy(state: State, volume: Volume) -> bool:

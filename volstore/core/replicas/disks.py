@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from volstore.core.lifecycle.rows import NewDisk, VolumeOperation
 from volstore.core.replicas import access, placement, ports, room
 from volstore.core.replicas.placement import Need, Place
-from volstore.core.replicas.rows import ReplicatedDisk, Retired
+from volstore.core.replicas.rows import HOSTS, ReplicatedDisk, Retired
 from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -53,6 +53,18 @@ def beside(create: VolumeOperation, row: ReplicatedDisk) -> VolumeOperation:
     """Let a create prefer the hosts of another disk, because the users of that disk run there."""
     nodes = "\0".join(copy.node_id for copy in row.pair.copies)
     return replace(create, parameters=create.parameters | {_PREFERRED: nodes})
+
+
+def on_hosts(state: State, create: VolumeOperation, hosts: str) -> VolumeOperation | Refusal:
+    """Give a planned create the hosts that a user has named."""
+    assert create.volume is not None
+    if not create.replicates:
+        return Refusal(400, "validation: the new volume wouldn't be replicated: name a replicated class, or no hosts")
+    if HOSTS in create.volume.parameters:
+        return Refusal(400, f"validation: class {create.class_name} chooses the hosts of its volumes itself")
+    volume = replace(create.volume, parameters=create.volume.parameters | {HOSTS: hosts})
+    places = _places(state, named := replace(create, volume=volume), volume.requested_capacity_min)
+    return places if isinstance(places, Refusal) else named
 
 
 def among(create: VolumeOperation, volume_ids: Iterable[str]) -> VolumeOperation:

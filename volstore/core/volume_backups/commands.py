@@ -18,6 +18,7 @@ from volstore.core.lifecycle import deleting, disk_rights, guards, operations, p
 from volstore.core.lifecycle.lives import may_change_disk, may_write
 from volstore.core.lifecycle.rows import QUEUED, SECOND, JobOperation, VolumeOperation
 from volstore.core.quota import namespace_full
+from volstore.core.replicas import disks as replicated_disks
 from volstore.core.rules import Refusal, Result, dots_refusal, id_refusal, operations_begun, quoted, short
 from volstore.core.schedules.rows import OFF
 from volstore.core.state import State
@@ -403,6 +404,19 @@ class CreateFromBackup(AboutBackups, frozen=True, tag="create-from-backup"):
     node_id: str = ""
 
 
+class CreateFromBackupOnHosts(AboutBackups, frozen=True, tag="create-from-backup-on-hosts"):
+    """As CreateFromBackup, for a replicated volume whose two `hosts` are named as in "a,b"."""
+
+    backup: str = ""
+    class_name: str = ""
+    size: int = 0
+    node_id: str = ""
+    hosts: str = ""
+
+
+AnyCreate = CreateFromBackup | CreateFromBackupOnHosts
+
+
 class RevertToBackup(AboutBackups, frozen=True, tag="revert-to-backup"):
     """Begin to replace a volume's disk by a new disk with the files of a backup. `snapshots_survive` means the same as
     in RevertVolume."""
@@ -419,7 +433,7 @@ class MoveByCopy(AboutBackups, frozen=True, tag="move-by-copy"):
     snapshots_survive: bool = False
 
 
-def _restorable(state: State, command: CreateFromBackup | RevertToBackup) -> Listed | Refusal:
+def _restorable(state: State, command: AnyCreate | RevertToBackup) -> Listed | Refusal:
     if refusal := catalogue.target_refusal(state, command.namespace) or _node_refusal(state, command.node_id):
         return refusal
     listed = catalogue.named(state, command.namespace, command.backup)
@@ -454,7 +468,7 @@ def _restore_job(command: AboutBackups, create: VolumeOperation, **parameters: s
     )
 
 
-def _create(state: State, command: CreateFromBackup) -> Refusal | Result | None:
+def _create(state: State, command: AnyCreate) -> Refusal | Result | None:
     dots = dots_refusal(command.id) if state.has(levels.CHECKED_IDS_OF_RESTORES) else None
     if fault := id_refusal("volume", command.id) or dots:
         return Refusal(400, fault)
@@ -468,6 +482,8 @@ def _create(state: State, command: CreateFromBackup) -> Refusal | Result | None:
     if outcome := _joined(state, command, saved.id):
         return outcome
     create = new_disks.for_new_volume(state, command.id, listed, command.class_name, command.size, command.node_id)
+    if isinstance(command, CreateFromBackupOnHosts) and not isinstance(create, Refusal):
+        create = replicated_disks.on_hosts(state, create, command.hosts)
     if isinstance(create, Refusal):
         return create
     facts = {} if pause_fault(saved.backup_pause) else {BACKUP_PAUSE.name: saved.backup_pause}
@@ -586,5 +602,6 @@ _declare(DeleteOthersBackups, _delete_others, management_only, level=12)
 _declare(ReadBackups, _read, management_only, level=12)
 _declare(CheckBackups, _check, _may_write)
 _declare(CreateFromBackup, _create, _may_write, _quota)
+_declare(CreateFromBackupOnHosts, _create, _may_write, _quota, level=12)
 _declare(RevertToBackup, _revert, _may_change, _quota)
 _declare(MoveByCopy, _move, _may_change, _quota)
