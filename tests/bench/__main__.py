@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from tests.bench import (
+    backup_history,
     backups,
     compose,
     containers,
@@ -57,6 +58,7 @@ PARTS = {
     "copies": Part(copies.rows, "`cp -a` and a sync", in_manual=False),
     "measuring": Part(measuring.rows, "without them", in_manual=False),
     "backups": Part(backups.rows, "restic by hand"),
+    "backup-history": Part(backup_history.rows, "restic by hand", in_manual=False),
     "creates": Part(creates.rows, "the driver alone", in_manual=False),
     "containers": Part(containers.rows, in_manual=False),
     "hosts": Part(hosts.rows),

@@ -1,8 +1,8 @@
 """Backups and restores beside restic that is run by hand, on hosts with real systemd. Needs root and restic.
 
 The target is a folder on the machine's own disk, and the files are in the page cache. Each figure of volstore is the
-time of its command, from a shell. By hand, restic also makes its repository before the first backup, verifies a
-restore, and is followed by a sync, because volstore does all that too.
+time of its command, from a shell. By hand, restic also makes its repository before the first backup, checks it
+after each backup, verifies a restore, and is followed by a sync, because volstore does all that too.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from tests.hosts.lab import until
 _BY_HAND = f"RESTIC_PASSWORD={PASSWORD} /opt/restic/restic --quiet -r {FOLDER}/by-hand"
 
 
-def _fill(folder: Path, files: int, size: int) -> None:
+def fill(folder: Path, files: int, size: int) -> None:
     for number in range(files):
         (directory := folder / str(number // 1000)).mkdir(exist_ok=True)
         (directory / str(number)).write_bytes(os.urandom(size))
@@ -74,9 +74,9 @@ def _beside(host: Host, case: str, ours: str, by_hand: str, peaks: list[float]) 
 
 def _volume(a: Host, b: Host, volume: str, what: str, files: int, size: int) -> Iterator[Row]:
     a.sh(f"volstore volume create {volume} --class default; volstore mount {volume} /srv/{volume}")
-    _fill(Path(f"/proc/{a.pid}/root/srv/{volume}"), files, size)
+    fill(Path(f"/proc/{a.pid}/root/srv/{volume}"), files, size)
     restic, peaks = f"{_BY_HAND}-{volume}", []
-    ours, by_hand = f"volstore volume backup create {volume}", f"cd /srv/{volume}; {restic} backup ."
+    ours, by_hand = f"volstore volume backup create {volume}", f"cd /srv/{volume}; {restic} backup .; {restic} check"
     yield _beside(a, f"the first backup of {what}", ours, f"{restic} init; {by_hand}", peaks)
     yield _beside(a, "the next backup, with no change", ours, by_hand, peaks)
     by_hand = f"{restic} restore latest --sparse --verify --target /srv/shared/by-hand-{volume}; sync -f /srv/shared"
