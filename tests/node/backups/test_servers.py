@@ -5,16 +5,17 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 
 import pytest
 
 from tests.csi.world import needs_root, until
-from tests.node.backups import servers
+from tests.node.backups import refusing_server, servers
 from tests.node.backups.conftest import FOLDER, PASSWORD, Node, on_small_disk
 from tests.node.backups.helpers import flip_a_byte, largest, refusal
 from tests.node.backups.servers import REST_PORT, REST_SECRETS, S3_PORT, S3_SECRETS
 from volstore.node.backups import process, repository, restic, target
-from volstore.protocol.backup_jobs import Check, Prune, Report, Setup
+from volstore.protocol.backup_jobs import Check, Prune, Report, Restore, Setup
 
 pytestmark = [pytest.mark.slow, needs_root]
 LOOPBACK = "127.0.0.1"
@@ -85,7 +86,28 @@ def test_damage_on_a_server_is_found(node, monkeypatch, harm):
     with over_rest(node, monkeypatch):
         harm(largest(node.repository / "data"))
         assert node.do(Check, folder=FOLDER).damage
-        assert node.restore(node.first.id).damage
+        report = node.do(Restore, folder=FOLDER, id=node.first.id, mount="new", may_be_partial=True)
+        assert (bool(report.damage), "'/rows'" in report.unrestored) == (True, True)
+
+
+def test_a_pack_that_a_server_has_lost_is_noticed_in_spite_of_the_cache(node, monkeypatch):
+    with over_rest(node, monkeypatch):
+        parent = node.save().made.id
+        largest(node.repository / "data").unlink()
+        report = node.save(parent=parent)
+        assert ("does not exist" in report.damage, report.made) == (True, None)
+
+
+def test_refused_downloads_are_no_damage_and_a_proxy_is_used(node, monkeypatch):
+    node.target = "rest:http://backups.invalid"
+    for name, value in (("http_proxy", f"http://{LOOPBACK}:{REST_PORT}"), ("no_proxy", "")):
+        monkeypatch.setenv(name, value)
+        monkeypatch.setenv(name.upper(), value)
+    with serving([sys.executable, refusing_server.__file__, str(REST_PORT)], REST_PORT, node, monkeypatch):
+        for refused in (node.first.id, "/index/", "/data/", largest(node.repository / "data").name):
+            (node.place / "refused").write_text(refused)
+            assert "403" in refusal(node.do, Check, folder=FOLDER, known=(node.first.id,))
+        assert "403" in refusal(node.do, Restore, folder=FOLDER, id=node.first.id, mount="new", may_be_partial=True)
 
 
 def test_a_full_server_fails_the_job_for_good_and_keeps_its_backups(node, monkeypatch):

@@ -6,7 +6,6 @@ import json
 import os
 import re
 import signal
-from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -36,6 +35,7 @@ _PASSED_ON = ("PATH", "SSL_CERT_FILE", "SSL_CERT_DIR", *_PROXIES)
 """The variables that restic gets from the node agent's own environment."""
 _SECRET_NAME = re.compile("PASSWORD|SECRET|TOKEN|KEY")
 _SHOWN_LINES, _SHOWN_CHARACTERS = 3, 300
+_KEPT_LINES = 50
 MOST_FAILED_FILES = 100_000
 
 Progress = Callable[[int, int], None]
@@ -58,14 +58,14 @@ class ResticFailed(Exception):
 @dataclass
 class Output:
     """What a command has printed. `summary` is the last message of a command with `--json`, and `lines` has the output
-    that is neither such a message nor progress. `complaints` has the last lines of the standard error.
-    `failed_files` has the paths that a restore couldn't bring back, and says whether they lack only extended
-    attributes."""
+    that is neither such a message nor progress. `complaints` has the first and the last lines of the standard error,
+    because a cause may be followed by thousands of effects. `failed_files` has the paths that a restore couldn't bring
+    back, and says whether they lack only extended attributes."""
 
     progress: Progress | None = None
     summary: dict[str, Any] = field(default_factory=dict)
     lines: list[str] = field(default_factory=list)
-    complaints: deque[str] = field(default_factory=lambda: deque(maxlen=50))
+    complaints: list[str] = field(default_factory=list)
     failed_files: dict[str, bool] = field(default_factory=dict)
     _last_state: object = None
 
@@ -102,6 +102,7 @@ class Output:
         words = " ".join(" ".join(part for part in line.splitlines() if not _STACK_FRAME.match(part)).split())
         if words and not _BEING_STOPPED.search(words):
             self.complaints.append(_RETRY.sub(":", words))
+            del self.complaints[_KEPT_LINES:-_KEPT_LINES]
 
     def stores_nothing(self) -> bool:
         """Return whether a server has failed to store a file, without saying why."""
