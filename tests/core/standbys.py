@@ -5,13 +5,19 @@ from __future__ import annotations
 from tests.core.attachments.helpers import managed, report
 from tests.core.machine import Machine, allocation, volume
 from tests.problems import of_volume
+from volstore.core.attachments.problems import of_queue
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
+from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import SetFailover
 from volstore.core.legacy.fall_backs import PutFenceDevice
 from volstore.core.standbys.commands import JoinQueue
+from volstore.core.standbys.inventories import ReportInventory
+from volstore.core.standbys.problems import of_service
+from volstore.core.standbys.rows import Inventory
 from volstore.core.standbys.services import ReportService
+from volstore.core.store.levels import LEVEL
 from volstore.protocol import service_events as events
 
 NODES = "abcd"
@@ -77,3 +83,22 @@ def problems(machine, seconds=0):
 def leave(machine, node):
     machine.done(ReleaseClaim(*KEY, node, 3))
     report(machine, node)
+
+
+def with_inventories(queued="abc", **images):
+    """As `running`, at the present level. Each run obeys a maintenance and has these images, which a runs."""
+    machine = running(queued=queued)
+    machine.done(AdoptLevel(LEVEL))
+    for node in queued:
+        finds(machine, node, images=images, used=images if node == "a" else {})
+    return machine
+
+
+def finds(machine, node, run="run", **inventory):
+    machine.done(ReportInventory(*KEY, node, run, Inventory(**inventory)))
+
+
+def health(machine, seconds=0):
+    """The problems and notices of the service, by their kinds."""
+    found = (*of_queue(machine.state, KEY), *of_service(machine.state, KEY, machine.state.stamp + seconds * SECOND))
+    return {problem.kind: f"{problem.text} {problem.cure}" for problem in found}

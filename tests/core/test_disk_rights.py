@@ -101,6 +101,7 @@ JoinServer LeaveQueue OfferSession OpenSession PauseFailover PutAllocations PutA
 PutAllocationsV2 PutHostVolume PutManagedNode PutNode ReleaseClaim RemoveNode RenewLease ReportAgent ReportAttachments
 ReportAttachmentsV1 ReportCall ReportCheck ReportConditions ReportExpansion ReportFence ReportHostVolume ReportNode
 ReportNodeV1 ReportOutcome ReportOutcomeV1 ReportOutcomeV2 ReportOutcomeV3 ReportOutcomeV4 ReportRefusedUses
+ForgetServiceVolume ReportInventory SetServiceState
 ReportProgress ReportService ReportStanding RestorePiece ReturnTicket SetEligibility SetFailover SetNodeStatus
 UpdateDrain UpdateDrainV1 AskAboutCopy RecallPair ReportCopies ReportNewDisk ReportPool
 """

@@ -196,6 +196,10 @@ class Replicas:
             self._minors[volume] = json.loads(self.on(host, f"cat /run/volstore/replicas/{disk}.json"))["minor"]
         return self._minors[volume]
 
+    def has_new_disk(self, volume=VOLUME):
+        """Call this after a revert, because the new disk has another device."""
+        self._minors.pop(volume, None)
+
     def drbd(self, host, volume=VOLUME):
         line = rf"\b{self.minor(host, volume)}: cs:(\w+) ro:(\w+)/\w+ ds:(\w+)/(\w+) . (.)"
         found = re.search(line, self.on(host, '[ ! -e /proc/drbd ] || echo "$(</proc/drbd)"'))

@@ -8,7 +8,7 @@ import pytest
 
 from tests.machines import lvm, wireguard
 from tests.machines.lab import HUB, at_once
-from tests.machines.replicas import VOLUME, Replicas
+from tests.machines.replicas import PATH, VOLUME, Replicas
 
 
 def in_volume(replicas, host, volume, script):
@@ -114,11 +114,11 @@ def test_the_bin_keeps_both_copies_and_emptying_it_frees_both_pools(replicas):
     replicas.destroy(volume)
 
 
-def test_a_backup_under_the_writer_has_all_earlier_records(replicas):
+def settle_with_backups(replicas):
     for program in ("restic", "rclone"):
         if shutil.which(program) is None:
             pytest.skip(f"there is no {program}")
-    holder, _ = replicas.settle()
+    roles = replicas.settle()
     for host in replicas.hosts.values():
         replicas.on(host, "install /opt/restic/restic /usr/local/bin/; sync -f /usr")
     if not (target := replicas.lab.work / "backups").exists():
@@ -127,6 +127,49 @@ def test_a_backup_under_the_writer_has_all_earlier_records(replicas):
         replicas.lab.start_in_hub(serving, stderr=subprocess.DEVNULL)
         replicas.until(lambda: replicas.hub(f"ss -Hltn src {HUB}:8000"), "the target listens")
         replicas.hub(f"volstore volume backup setup rest:http://{HUB}:8000/; volstore volume backup schedule --off")
+    return roles
+
+
+def test_a_service_stays_put_in_maintenance_and_when_stopped_and_is_reverted_meanwhile(replicas):
+    old, other = settle_with_backups(replicas)
+
+    def nothing_runs():
+        replicas.until(lambda: replicas.is_down(old), "the holder is down")
+        count = len(replicas.records())
+        replicas.stays(lambda: len(replicas.records()) == count and not replicas.has_address(other), "nothing runs")
+
+    replicas.hub(f"volstore service maintain {VOLUME}")
+    replicas.serves(old)
+    old.power_cut()
+    nothing_runs()
+    assert replicas.drbd(other).role != "Primary"
+    assert "is in maintenance" in replicas.problems()
+    old.boot()
+    replicas.until(lambda: replicas.has_address(old), "the holder goes on with its maintenance")
+    replicas.hub(f"volstore service start {VOLUME}")
+    assert replicas.settle() == (old, other)
+
+    replicas.hub(f"volstore service stop {VOLUME}")
+    old.power_cut()
+    nothing_runs()
+    old.boot()
+    replicas.in_step()
+    # The backup has all records, so only this file shows that the revert has worked.
+    replicas.hub(f"volstore volume backup create {VOLUME}")
+    replicas.released(VOLUME)
+    replicas.on(other, f"volstore mount {VOLUME} /srv/look; touch /srv/look/mistake; volstore unmount /srv/look")
+    replicas.released(VOLUME)
+    replicas.hub(f"volstore volume revert {VOLUME} --from-backup {VOLUME}")
+    replicas.has_new_disk()
+    replicas.hub(f"volstore service start {VOLUME}")
+    holder, _ = replicas.settle()
+    assert "mistake" not in replicas.on(holder, f"ls {PATH}/")
+    replicas.hub(f"volstore volume bin empty {VOLUME}")
+    replicas.compare_copies()
+
+
+def test_a_backup_under_the_writer_has_all_earlier_records(replicas):
+    holder, _ = settle_with_backups(replicas)
     run, restored = replicas.writes(holder), replicas.new_name("restored")
     acknowledged = max(record.number for record in replicas.records() if record.file == f"{run}.append")
     replicas.hub(f"volstore volume backup create {VOLUME}")

@@ -3,16 +3,29 @@
 import json
 
 import story_of_moving_copies
+from story_of_level_11 import H
 
 
 async def tell(do):
     await do("adopt-level", level=12)
     await registered_plugins(do)
+    await services(do)
     await notifications(do)
     await target_is_read_again(do)
     await backup_options(do)
     await other_clusters_backups(do)
     await story_of_moving_copies.tell(do)
+
+
+async def services(do):
+    disk = {"plugin_id": "without-hosts", "access_mode": "single-node-writer", "attachment_mode": "file-system"}
+    await do("put-volumes", volumes=[{"id": id, "external_id": id, **disk} for id in ("project", "project-log")])
+    place = {"namespace": "default", "volume_id": "project", "node_id": H, "run_id": "run"}
+    await do("join-queue-v2", **place, boot_id="boot", others=["project-log"])
+    await do("set-service-state", namespace="default", id="project", state="stopped")
+    await do("forget-service-volume", namespace="default", id="project-log")
+    await do("join-queue-v2", **place, boot_id="boot", others=[])
+    await do("report-inventory", **place, inventory={"images": {"app:1": "sha256:1"}, "state": "stopped"})
 
 
 async def registered_plugins(do):

@@ -121,6 +121,18 @@ def test_a_dead_host_is_one_problem_and_its_service_is_down(page: Page) -> None:
     expect(page.get_by_role("row", name="db-b").locator(".ok")).to_have_count(0)
 
 
+def test_a_service_is_stopped_and_started(page: Page, host: Host) -> None:
+    host.create("shop", "plain")
+    host.queue_for("shop")
+    page.goto("#/services")
+    row = page.get_by_role("row", name="shop")
+    for verb, state in (("Stop", "Stopped"), ("Start", "Starting")):
+        press(row, verb)
+        press(page.get_by_role("dialog"), verb)
+        expect(row).to_contain_text(state)
+    assert page.request.delete("/v1/volume/csi/shop").ok
+
+
 def test_the_page_of_a_stuck_volume_fences_its_dead_host(page: Page, host: Host) -> None:
     dead = Host(host.url, 3, "db-c", "san")
     host.create("stuck", "plain")

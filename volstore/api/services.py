@@ -1,6 +1,6 @@
-"""Lists the services of `volstore run`: whether each service runs, where, and which hosts would take over.
+"""Shows whether each service of `volstore run` runs, where, and which hosts would take over, and sets its state.
 
-The list of standbys can't answer that. It lacks a service's further volumes and its failures, and it has no row at all
+The list of standbys can't show that. It lacks a service's further volumes and its failures, and it has no row at all
 for a service whose hosts have all left its queue. The route isn't /v1/services, because that has another meaning in
 Nomad.
 """
@@ -11,35 +11,47 @@ import time
 from collections.abc import Sequence
 from functools import partial
 
+import msgspec
+
 from volstore.api.common.filters import schema_of
 from volstore.api.common.paging import Order, answer, wanted
+from volstore.api.common.schemas import IDENTIFIER
 from volstore.api.common.views import View
 from volstore.api.health.server_hosts import NO_MAJORITY, holds_the_majority
 from volstore.api.health.views import ProblemView, problem_view
 from volstore.api.standbys import StandbyView, standby_view
+from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.core.attachments.problems import STANDBYS_BLOCKED, of_queue
 from volstore.core.classes.rows import AUTOMATIC, MANUAL
-from volstore.core.failover.rules import is_automatic
 from volstore.core.problem import Problem
+from volstore.core.rules import short
 from volstore.core.safety import why_no_failover
-from volstore.core.standbys.problems import SERVICE_DOWN, SERVICE_FAILING, of_service
-from volstore.core.standbys.queue import volumes_of
-from volstore.core.standbys.rows import HOLDING, Standby, standing_of
+from volstore.core.standbys.owner import NO_SERVICE, ForgetServiceVolume, SetServiceState, may_manage
+from volstore.core.standbys.problems import SERVICE_DOWN, SERVICE_FAILING, manual_volume, of_service
+from volstore.core.standbys.queue import holder_of, in_the_way_of, volumes_of
+from volstore.core.standbys.rows import HOLDING, Standby, inventory_of, standing_of
+from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
+from volstore.core.store.errors import ApiError
 from volstore.core.volumes.rows import Key
-from volstore.core.wording import users_behind
+from volstore.core.wording import fence_advice, node_name, users_behind
 from volstore.http import toolkit as http
+from volstore.protocol.service_states import MAINTENANCE, RUNNING, STOPPED
 from volstore.protocol.volume_users import users_in_words
 
 
 class ServiceView(View):
     """A service that `volstore run` runs. `VolumeID` is its first volume, which names its queue.
 
-    `State` is running, starting, failing, down or stopped. `Holder` names the service on its present host, as in
-    "service postgresql", and is empty if that isn't known. `Standbys` is the queue, including the holder.
+    `DesiredState` is what the owner has set: running, stopped or maintenance. `WaitsFor` says why that isn't reached
+    yet, or is empty. `State` is running, starting, failing, down, stopping, stopped or maintenance.
+
+    `Holder` names the service on its present host, as in "service postgresql", and is empty if that isn't known.
+    `Standbys` is the queue, including the holder.
     `WhyNoFailover` is empty if the service runs, and a standby would take over by itself if the holder's host died.
     """
 
+    desired_state: str
     failover: str
     holder: str
     namespace: str
@@ -48,6 +60,7 @@ class ServiceView(View):
     standbys: list[StandbyView]
     state: str
     volume_id: str
+    waits_for: str
     why_no_failover: str
 
 
@@ -68,6 +81,39 @@ def _state_of(state: State, queue: list[Standby], problems: list[Problem]) -> st
     return "starting" if queue else "stopped"
 
 
+def _waits_for(state: State, key: Key, desired: str) -> str:
+    """Say why the service hasn't reached the state that its owner has set, or return "" if it has."""
+    if desired == STOPPED:
+        for volume in volumes_of(state, key):
+            for row in state.attachments.of_volume(volume.plugin_id, volume.external_id):
+                if not row.live or any(claim.released for claim in row.claims):
+                    return _still_there(state, row.node_id)
+        return ""
+    if (holder := holder_of(state, key)) is None:
+        return _why_no_holder(state, key)
+    host, inventory, node = node_name(state, holder.node_id), inventory_of(holder), state.node(holder.node_id)
+    if node is None or node.status == "down":
+        return f"node {host} has the service, and is down"
+    if (RUNNING if inventory is None else inventory.state) != desired:
+        return f"volstore run on node {host} hasn't confirmed the new state"
+    unready = standing_of(holder).unready if desired == RUNNING else ""
+    return unready and f"node {host} has the service, but {unready}"
+
+
+def _still_there(state: State, node_id: str) -> str:
+    return f"node {node_name(state, node_id)} hasn't given the volumes up{fence_advice(state, node_id, '; ')}"
+
+
+def _why_no_holder(state: State, key: Key) -> str:
+    rows = state.standbys.of_volume(*key)
+    if not rows:
+        return "no host has a volstore run for the service: start its units"
+    if all(row.obstacle for row in rows):
+        whys = "; ".join(f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows[:3])
+        return f"no standby can take the volumes ({whys})"
+    return _still_there(state, nodes[0]) if (nodes := in_the_way_of(state, key)) else "no host has the volumes yet"
+
+
 def service_keys(state: State) -> set[Key]:
     """A queue that was made before level 10 has no row in the table of services."""
     return {*state.standbys.queues(), *(service.key for service in state.standbys.services)}
@@ -79,16 +125,23 @@ def service_view(state: State, servers: Sequence[http.ServerView], key: Key) -> 
     volume = state.volume(*key)
     claims = list(volume.write_claims.values())[:1] if volume is not None else []
     condition = _state_of(state, queue, problems)
-    risk = why_no_failover(state, key) if condition == "running" else f"it is {condition}"
+    waits_for = _waits_for(state, key, desired := desired_state(state, key))
+    if desired == STOPPED:
+        condition = "stopping" if waits_for else STOPPED
+    elif desired == MAINTENANCE and condition != "down":
+        condition = MAINTENANCE
+    risk = why_no_failover(state, key) if condition in (RUNNING, MAINTENANCE) else f"it is {condition}"
     return ServiceView(
-        failover=AUTOMATIC if any(is_automatic(state, used) for used in volumes_of(state, key)) else MANUAL,
+        desired_state=desired,
+        failover=AUTOMATIC if manual_volume(state, key) is None else MANUAL,
         holder=users_in_words([user for claim in claims for user in users_behind(state, claim)]),
         namespace=key[0],
         other_volume_ids=list(service.others) if service is not None else [],
-        problems=[problem_view(problem) for problem in problems],
+        problems=[problem_view(problem) for problem in problems if not problem.is_notice],
         standbys=[standby_view(state, standby) for standby in queue],
         state=condition,
         volume_id=key[1],
+        waits_for=waits_for,
         why_no_failover=risk or (NO_MAJORITY if holds_the_majority(state, key, servers) else ""),
     )
 
@@ -109,6 +162,35 @@ class ListServices(http.AtOnce):
         return await answer(keys, self._want, _ORDER, view, _SCHEMA, only=is_listed)
 
 
+class ReadService(http.AtOnce):
+    def __init__(self, call: http.Call) -> None:
+        self._key = call.query.namespace, call.path_id(MISSING_ID)
+        self._servers = call.service.registry.cluster().servers
+
+    async def answer(self, state: State, contact: http.Contact) -> http.Reply:
+        key = state.standbys.queue_of(self._key)
+        if state.standbys.service(key) is None and not state.standbys.has_queue(key):
+            raise ApiError(404, NO_SERVICE.format(short(key[1])))
+        return http.Reply(json=http.Json(msgspec.json.encode(service_view(state, self._servers, key))))
+
+
+class _Wanted(msgspec.Struct, frozen=True):
+    state: str = ""
+
+
+_WANTED = http.Object(_Wanted, {"State": ("state", IDENTIFIER)})
+_DENIAL = 'csi-write-volume and csi-mount-volume in {namespace} with plugin { policy = "read" }'
+
+
+async def _set_state(call: http.Call) -> http.Reply:
+    command = SetServiceState(call.query.namespace, call.path_id(MISSING_ID), http.read_json(call.body, _WANTED).state)
+    return (await http.commit(call, command)).reply()
+
+
+async def _forget(call: http.Call) -> http.Reply:
+    return (await http.commit(call, ForgetServiceVolume(call.query.namespace, call.path_id(MISSING_ID)))).reply()
+
+
 LIST = http.Read(
     route="GET /v1/volumes/services",
     name="listVolumeServices",
@@ -119,4 +201,35 @@ LIST = http.Read(
     statuses=(400,),
     ask=ListServices,
     blocking=False,
+)
+READ = http.Read(
+    route="GET /v1/volume/csi/{id}/service",
+    name="readVolumeService",
+    need=http.Need(http.READ_VOLUME),
+    summary="Read the service that uses a volume",
+    answer=ServiceView,
+    parameters=(http.NAMESPACE, *http.READS),
+    statuses=(404,),
+    ask=ReadService,
+    blocking=False,
+)
+SET_STATE = http.Write(
+    route="PUT /v1/volume/csi/{id}/service",
+    name="setServiceState",
+    before_body=lambda call, state, rights: may_manage(rights, call.query.namespace),
+    denial=_DENIAL,
+    summary="Start or stop the service that uses a volume, or begin its maintenance",
+    parameters=(http.NAMESPACE,),
+    statuses=(404,),
+    body=_WANTED,
+    reply=_set_state,
+)
+FORGET = http.Write(
+    route="DELETE /v1/volume/csi/{id}/service",
+    name="forgetServiceVolume",
+    denial=_DENIAL,
+    summary="Take a volume from its service, or forget the whole service if that is its first volume",
+    parameters=(http.NAMESPACE,),
+    statuses=(404,),
+    reply=_forget,
 )

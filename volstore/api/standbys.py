@@ -21,8 +21,20 @@ from volstore.api.volumes.endpoints import MISSING_ID
 from volstore.api.volumes.other_disks import telling_of_binned_volumes
 from volstore.core.acl.callers import Rights, may_mount
 from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
+from volstore.core.standbys.inventories import ReportInventory, difference
 from volstore.core.standbys.queue import volumes_of
-from volstore.core.standbys.rows import CALLED, HOLDING, STANDBY, Service, Standby, Standing, standing_of
+from volstore.core.standbys.rows import (
+    CALLED,
+    HOLDING,
+    STANDBY,
+    Inventory,
+    Service,
+    Standby,
+    Standing,
+    full_service,
+    inventory_of,
+    standing_of,
+)
 from volstore.core.standbys.services import ReportService, pause_left, recent_failures
 from volstore.core.standbys.sickness import relief
 from volstore.core.standbys.standing import ReportStanding
@@ -43,13 +55,15 @@ class StandbyView(View):
 
     - `State` is waiting, called (its turn has come) or holding. `Since` is when that began, in nanoseconds since 1970.
     - `Obstacle` says why this node couldn't take the volume now.
+    - `Difference` says how this node would serve otherwise than the holder, as with another image.
     - `HolderID` is another node that has the volume.
     - `Unready` says why the holder's service doesn't work, for example because it is starting.
 
-    Each of the last three is empty if it doesn't apply. `IsFailing` says that `Unready` is a failure, and not a start.
+    Each of the last four is empty if it doesn't apply. `IsFailing` says that `Unready` is a failure, and not a start.
     """
 
     create_index: int
+    difference: str
     holder_id: str
     id: str
     is_failing: bool
@@ -68,6 +82,7 @@ class StandbyView(View):
 def standby_view(state: State, row: Standby) -> StandbyView:
     return StandbyView(
         create_index=row.create_index,
+        difference=difference(state, row),
         holder_id=row.holder,
         id=row.id,
         is_failing=row.state == HOLDING and standing_of(row).is_failing,
@@ -148,7 +163,7 @@ def service_work(state: State, row: Standby) -> work.Service | None:
         return None
     key = row.namespace, row.volume_id
     # A queue that was made before level 10 has no row in the table of services.
-    service = state.standbys.service(key) or Service(namespace=key[0], volume_id=key[1])
+    service = full_service(state.standbys.service(key) or Service(namespace=key[0], volume_id=key[1]))
     now, sickness, shown = time.time_ns(), service.sickness, None
     if sickness is not None and sickness.node_id != row.node_id:
         shown = work.Sickness(
@@ -157,15 +172,19 @@ def service_work(state: State, row: Standby) -> work.Service | None:
             reaches=sickness.reach.get(row.node_id),
             ways=list(sickness.ways),
         )
-    other = relief(state, service, but=row.node_id)
+    other, inventory = relief(state, service, but=row.node_id), inventory_of(row)
     return work.Service(
         failures=recent_failures(state, service, now),
+        images=service.images,
+        inventory=None if inventory is None else work.Inventory(**asdict(inventory)),
         is_blocked=service.blocked_on == row.node_id,
         is_sick=sickness is not None and shown is None,
         pause_ns=pause_left(state, service, now),
         relief="" if other is None else node_name(state, other.node_id),
         sickness=shown,
         standing=work.Standing(**asdict(standing_of(row))) if state.has(levels.STANDINGS) else None,
+        state=service.desired,
+        takes_inventory=state.has(levels.INVENTORIES),
         was_here=service.last_holder == row.node_id,
     )
 
@@ -195,6 +214,12 @@ class _Standing(Struct, frozen=True):
     obstacle: str = ""
     addresses: tuple[str, ...] = ()
     is_failing: bool = False
+
+
+class _Inventory(Inventory, frozen=True, kw_only=True):
+    namespace: str = "default"
+    volume_id: str = ""
+    run_id: str = ""
 
 
 class _Move(Struct, frozen=True):
@@ -234,6 +259,21 @@ _STANDING = http.Object(
         "IsFailing": ("is_failing", http.Boolean()),
     },
 )
+_INVENTORY = http.Object(
+    _Inventory,
+    {
+        "Namespace": ("namespace", NAME),
+        "VolumeID": ("volume_id", IDENTIFIER),
+        "RunID": ("run_id", IDENTIFIER),
+        "Used": ("used", http.MapOf(IDENTIFIER)),
+        "Images": ("images", http.MapOf(IDENTIFIER)),
+        "Volumes": ("volumes", http.ListOf(IDENTIFIER)),
+        "LeftBehind": ("left_behind", http.ListOf(IDENTIFIER)),
+        "Crashing": ("crashing", IDENTIFIER),
+        "Doubt": ("doubt", IDENTIFIER),
+        "State": ("state", IDENTIFIER),
+    },
+)
 _MOVE = http.Object(_Move, {"NodeID": ("node_id", IDENTIFIER)})
 
 
@@ -261,6 +301,13 @@ async def _report_standing(call: http.Call) -> http.Reply:
     return (
         await http.commit(call, ReportStanding(body.namespace, body.volume_id, node_id, body.run_id, standing))
     ).reply()
+
+
+async def _report_inventory(call: http.Call) -> http.Reply:
+    body, node_id = http.read_json(call.body, _INVENTORY), call.path_id(_MISSING_NODE)
+    inventory = Inventory(**{name: getattr(body, name) for name in Inventory.__struct_fields__})
+    command = ReportInventory(body.namespace, body.volume_id, node_id, body.run_id, inventory)
+    return (await http.commit(call, command)).reply()
 
 
 async def _leave(call: http.Call) -> http.Reply:
@@ -324,6 +371,15 @@ REPORT_STANDING = http.Write(
     summary="Report whether a standby's service works, and whether its host could serve",
     body=_STANDING,
     reply=_report_standing,
+)
+REPORT_INVENTORY = http.Write(
+    route="PUT /v1/node/{id}/inventory",
+    name="reportInventory",
+    before_body=_some_node,
+    denial="the secret of the node",
+    summary="Report which images and folders a standby's service has on its host",
+    body=_INVENTORY,
+    reply=_report_inventory,
 )
 LEAVE = http.Write(
     route="DELETE /v1/node/{id}/standby",

@@ -2,12 +2,147 @@
 
 from __future__ import annotations
 
+import time
+from typing import Any
+
 import click
 
 from volstore.cli.attachments.units import install, uninstall
-from volstore.cli_common.arguments import Group
+from volstore.cli.service_table import COLUMNS
+from volstore.cli_common.arguments import Duration, Group, complete_volume, connected
+from volstore.cli_common.output import Failed, complain, echo, failing
+from volstore.cli_common.verbs import add_list
+from volstore.client import SyncClient, segment
+from volstore.protocol.service_states import MAINTENANCE, RUNNING, STOPPED
+
+_LOOK_SECONDS, _TELL_SECONDS = 0.2, 2.0
+_JOIN_SECONDS = 5.0
+"""A start waits so long for a first standby, because systemd may be just about to start its unit again."""
+_VOLUME = click.argument("volume_id", metavar="VOLUME", shell_complete=complete_volume)
+_DETACH = click.option("--detach", is_flag=True, help="Set the state, and don't wait for the hosts.")
+_WAIT = click.option(
+    "--wait", type=Duration(), default="5m", show_default=True, metavar="DURATION", help="Stop waiting after so long."
+)
 
 
 @click.group(cls=Group, commands=[install, uninstall])
 def service() -> None:
     """Install, list, stop and start services that fail over."""
+
+
+add_list(
+    service,
+    help="List the services, with their states, hosts and standbys.",
+    example="volstore service list --json",
+    route="/v1/volumes/services",
+    doing="listing services",
+    columns=COLUMNS,
+    empty="No services. Make one with volstore service install, on each of its hosts.",
+)
+
+
+@service.command(short_help="Start a stopped service, or end its maintenance.", examples=["volstore service start app"])
+@_VOLUME
+@_DETACH
+@_WAIT
+@connected
+def start(client: SyncClient, volume_id: str, detach: bool, wait: float) -> None:
+    """Start the service that uses VOLUME, or end its maintenance. The service then fails over again.
+
+    The host that had the service last goes first. After a maintenance, the command is started again only if it has
+    ended. This waits until the service has passed its health check, if it has one.
+    """
+    _change(client, volume_id, RUNNING, None if detach else wait)
+
+
+@service.command(short_help="Stop a service on all hosts.", examples=["volstore service stop app"])
+@_VOLUME
+@_DETACH
+@_WAIT
+@connected
+def stop(client: SyncClient, volume_id: str, detach: bool, wait: float) -> None:
+    """Stop the service that uses VOLUME, and wait until its volumes are unmounted.
+
+    No standby starts, even after a reboot, until you run `volstore service start`. Meanwhile you can revert the
+    volumes, or reach their files with `volstore mount`. Backups go on.
+    """
+    _change(client, volume_id, STOPPED, None if detach else wait)
+
+
+@service.command(
+    short_help="Keep a service on its host while you work on it.", examples=["volstore service maintain app"]
+)
+@_VOLUME
+@_DETACH
+@_WAIT
+@connected
+def maintain(client: SyncClient, volume_id: str, detach: bool, wait: float) -> None:
+    """Keep the volumes and the address of the service that uses VOLUME on its present host, as for an update.
+
+    The service goes on running, and you may stop, replace and restart its containers. Nothing takes over, even if the
+    host dies, until you run `volstore service start`. For a stopped service, the last host mounts the volumes, and
+    doesn't start the command. This waits until that host has confirmed the maintenance.
+    """
+    _change(client, volume_id, MAINTENANCE, None if detach else wait)
+
+
+@service.command(short_help="Take volumes from their service.", examples=["volstore service forget uploads"])
+@click.argument("volume_ids", metavar="VOLUME…", nargs=-1, required=True, shell_complete=complete_volume)
+@connected
+def forget(client: SyncClient, volume_ids: tuple[str, ...]) -> None:
+    """Take each VOLUME from its service. The volume and its data stay.
+
+    Until then, a host whose unit lacks the volume can't start the service. Stop the service first, and remove that
+    --volume from the unit on each host.
+
+    If VOLUME is the service's main volume, the whole service is forgotten, with its state. Uninstall its units first.
+    """
+    for volume_id in volume_ids:
+        with failing("taking the volume from its service"):
+            client.delete(_path(volume_id))
+        echo(f'Volume "{volume_id}" belongs to no service any more')
+
+
+def _path(volume_id: str) -> str:
+    if not volume_id:
+        raise click.UsageError("VOLUME must not be empty")
+    return f"/v1/volume/csi/{segment(volume_id)}/service"
+
+
+def _change(client: SyncClient, volume_id: str, desired: str, seconds: float | None) -> None:
+    """Set the state, and wait so many seconds until the hosts have followed. Raises Failed."""
+    name = f'The service on volume "{volume_id}"'
+    with failing("setting the service's state"):
+        client.put(_path(volume_id), {"State": desired})
+    with failing("waiting for the service"):
+        found = None if seconds is None else _follow(client, volume_id, desired, seconds)
+    if found is None:
+        echo(f"{name} is set to {desired}")
+        return
+    hosts = "".join(f" on node {row['NodeName']}" for row in found["Standbys"] if row["State"] == "holding")
+    echo(f"{name} is {'in ' if desired == MAINTENANCE else ''}{desired}{hosts}")
+    for problem in found["Problems"]:
+        complain(f"Warning: {problem['Text']}")
+
+
+def _follow(client: SyncClient, volume_id: str, desired: str, seconds: float) -> dict[str, Any] | None:
+    """Return the service once it has reached the state, or None if it has no host to start on. Raises Failed."""
+    began, said = time.monotonic(), ""
+    while True:
+        found: dict[str, Any] = client.get(_path(volume_id))
+        why, waited = found["WaitsFor"], time.monotonic() - began
+        if found["DesiredState"] != desired:
+            raise Failed(f"Error: somebody has set the service to {found['DesiredState']} meanwhile")
+        if not why:
+            return found
+        if desired == RUNNING and not found["Standbys"] and waited >= min(seconds, _JOIN_SECONDS):
+            complain(f"Warning: {why}")
+            return None
+        if waited >= seconds:
+            raise Failed(f"Error: the time is over. The service stays set to {desired}, and waits: {why}")
+        if waited >= _TELL_SECONDS:
+            # A service that keeps failing goes from host to host, so only its problem says why it doesn't start.
+            why = next((one["Text"] for one in found["Problems"] if one["Kind"] == "service-failing"), why)
+            if why != said:
+                complain(f"Waiting: {(said := why)}")
+        time.sleep(_LOOK_SECONDS)

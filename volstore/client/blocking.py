@@ -20,7 +20,7 @@ from volstore.client.members import MEMBERS, addresses
 from volstore.client.over_http_client import OverHttpClient, result_of
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Snapshot, Usage, Volume
+    from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Service, Snapshot, Usage, Volume
 
 T = TypeVar("T")
 
@@ -113,6 +113,12 @@ class SyncClient:
 
     def set_facts(self, volume_id: str, facts: Mapping[str, Any], *, namespace: str = "") -> None:
         result_of(self._client.set_facts(volume_id, facts, namespace=namespace))
+
+    def services(self, *, namespace: str = "") -> list[Service]:
+        return result_of(self._client.services(namespace=namespace))
+
+    def set_service_state(self, volume_id: str, state: str, *, namespace: str = "") -> None:
+        result_of(self._client.set_service_state(volume_id, state, namespace=namespace))
 
     def protect_volume(self, volume_id: str, *, protected: bool = True, namespace: str = "") -> None:
         result_of(self._client.protect_volume(volume_id, protected=protected, namespace=namespace))

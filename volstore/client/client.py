@@ -16,7 +16,7 @@ from volstore.client.over_http_client import OverHttpClient, result_of
 from volstore.protocol.refusals import NO_CLAIM, REASON_HEADER, reason_in
 
 if TYPE_CHECKING:
-    from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Row, Snapshot, Usage, Volume
+    from volstore.client.rows import Backup, Copies, KeptVolume, Operation, Row, Service, Snapshot, Usage, Volume
 
 Kind = TypeVar("Kind", bound="Row")
 Mode = Literal["read", "write"]
@@ -243,6 +243,17 @@ class Client:
     async def set_facts(self, volume_id: str, facts: Mapping[str, Any], *, namespace: str = "") -> None:
         """Set facts of a volume. The value None removes a fact, and facts that aren't named stay as they are."""
         await self.request("PUT", _facts_path(volume_id), _within(namespace), facts)
+
+    async def services(self, *, namespace: str = "") -> list[Service]:
+        """Return the services of `volstore run`."""
+        from volstore.client.rows import Service
+
+        return Service.read_all(await self.request("GET", "/v1/volumes/services", _within(namespace)))
+
+    async def set_service_state(self, volume_id: str, state: str, *, namespace: str = "") -> None:
+        """Set the service that uses this volume to "running", "stopped" or "maintenance". This returns at once. The
+        hosts have followed when the service's `waits_for` is empty."""
+        await self.request("PUT", f"/v1/volume/csi/{segment(volume_id)}/service", _within(namespace), {"State": state})
 
     async def protect_volume(self, volume_id: str, *, protected: bool = True, namespace: str = "") -> None:
         """Protect a volume against a delete, a deregister and a revert, or lift that protection."""

@@ -312,6 +312,33 @@ class Copies(Row, frozen=True, kw_only=True):
     copies: list[Copy]
 
 
+class Standby(Struct, frozen=True, rename=_in_the_api):
+    """A host in a service's queue. `state` is waiting, called or holding. `obstacle` says why the host can't take the
+    service, and `difference` how it would serve otherwise than the holder."""
+
+    node_id: str
+    node_name: str
+    state: str
+    obstacle: str = ""
+    difference: str = ""
+
+
+class Service(Row, frozen=True, kw_only=True):
+    """A service of `volstore run`, whose `id` is that of its main volume. Only volstore has services.
+
+    `waits_for` says why `desired_state` isn't reached yet, and `why_no_failover` why no standby would take over.
+    """
+
+    id: str = msgspec.field(name="VolumeID")
+    namespace: str = "default"
+    other_volume_ids: list[str] = msgspec.field(name="OtherVolumeIDs", default_factory=list)
+    state: str = ""
+    desired_state: str = "running"
+    waits_for: str = ""
+    why_no_failover: str = ""
+    standbys: list[Standby] = []
+
+
 class Operation(Row, frozen=True, kw_only=True):
     """The creation, expansion or deletion of a volume or a snapshot. Only volstore has operations.
 

@@ -47,6 +47,8 @@ import volstore.core.replicas.commands
 import volstore.core.replicas.reports
 import volstore.core.schedules.commands
 import volstore.core.standbys.commands
+import volstore.core.standbys.inventories
+import volstore.core.standbys.owner
 import volstore.core.standbys.services
 import volstore.core.standbys.standing
 import volstore.core.usage.commands

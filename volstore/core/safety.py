@@ -8,16 +8,19 @@ from __future__ import annotations
 
 from volstore.core.failover import brakes
 from volstore.core.failover.problems import would_be_fenced
-from volstore.core.failover.rules import is_automatic
 from volstore.core.lifecycle.lives import main_name
 from volstore.core.replicas.condition import CURRENT, conditions
-from volstore.core.standbys import queue
+from volstore.core.standbys import inventories, queue
+from volstore.core.standbys.problems import all_volumes, manual_volume
 from volstore.core.standbys.rows import HOLDING
+from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.volume_backups import catalogue
 from volstore.core.volume_backups.problems import is_overdue
 from volstore.core.volume_backups.settings import DAY
 from volstore.core.volumes.rows import Key, Volume
+from volstore.core.wording import node_name
+from volstore.protocol.service_states import MAINTENANCE
 
 
 def has_two_copies(state: State, volume: Volume) -> bool:
@@ -47,18 +50,21 @@ def why_no_failover(state: State, service: Key) -> str:
     holder = next((row.node_id for row in state.standbys.of_volume(*service) if row.state == HOLDING), "")
     if not holder:
         return "no host runs it"
-    volumes = queue.volumes_of(state, service)
-    # One automatic volume on shared storage gets the host fenced, and a fence frees the manual volumes too.
-    uses_fence = any(is_automatic(state, volume) and state.replicas.of(volume) is None for volume in volumes)
+    if desired_state(state, service) == MAINTENANCE:
+        return "it is in maintenance"
+    if (manual := manual_volume(state, service)) is not None:
+        return f"the failover of volume {manual.id} is manual"
+    volumes = all_volumes(state, service)
     for volume in volumes:
-        if not (uses_fence or is_automatic(state, volume)):
-            return f"the failover of volume {volume.id} is manual"
         if lacks_a_current_copy(state, volume):
             return f"volume {volume.id} lacks a second current copy"
-    if queue.next_up(state, *service) is None:
+    waiting = (row for row in state.standbys.of_volume(*service) if row.state != HOLDING)
+    if (first := next((row for row in waiting if not queue.host_obstacle(state, row)), None)) is None:
         return "no standby could take over"
+    if inventories.difference(state, first) or queue.why_held_back(state, first):
+        return f"its next standby, {node_name(state, first.node_id)}, differs from the holder"
     if brakes.paused(state):
         return "failover is paused"
-    if uses_fence and not would_be_fenced(state, holder):
+    if any(state.replicas.of(volume) is None for volume in volumes) and not would_be_fenced(state, holder):
         return "its host wouldn't be fenced: see volstore operator failover status"
     return ""

@@ -17,10 +17,12 @@ from volstore.core.attachments.rows import HostClaim
 from volstore.core.claims.rows import Allocation, Claim
 from volstore.core.nodes.rows import Node
 from volstore.core.rules import id_refusal
+from volstore.core.standbys.states import service_command
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volumes.rows import Topology
 from volstore.protocol import phrases
-from volstore.protocol.volume_users import UNKNOWN, User, listed, users_in_words, users_of
+from volstore.protocol.volume_users import SERVICE, UNKNOWN, User, listed, users_in_words, users_of
 
 _SEGMENTS_SHOWN = 400
 _HOST_NAME = re.compile(r"\w[\w.-]*", re.ASCII)
@@ -154,6 +156,13 @@ def _how_to_free(state: State, allocation: Allocation, users: list[User], *, unm
         return phrases.BEING_UNMOUNTED
     if allocation.desired_status == "stop":
         return phrases.ABOUT_TO_BE_RELEASED
+    if any(user.kind == SERVICE for user in users) and state.has(levels.INVENTORIES):
+        # Stopping the unit on that host would only hand the volume to a standby.
+        for claim in (claim for row in state.attachments.on_node(allocation.node_id) for claim in row.claims):
+            if claim.allocation_id == allocation.id and state.standbys.has_queue(
+                key := (claim.namespace, claim.volume_id)
+            ):
+                return f"free it with: {service_command('stop', state.standbys.queue_of(key))}"
     if all(commands := [user.ending() for user in users]):
         return f"free it on that host with: {' && '.join(commands)}"
     return "volstore mounts on that host shows what to stop" if users[0].kind == UNKNOWN else "stop that to free it"

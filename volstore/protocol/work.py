@@ -178,15 +178,19 @@ class Inventory(Message, frozen=True, kw_only=True):
     - `images` maps names to the IDs that they have on this host, or to "" if the host lacks the image. The names are
       those in `Service.images`, and any others that this host's command is known to start.
     - `left_behind` names the writable volumes and folders of the containers that wouldn't move with the service.
+    - `volumes` names the volumes that the containers get from Docker's driver, and that the run doesn't mount itself.
+    - `doubt` says why this host probably couldn't serve, or is empty. Unlike an obstacle, a doubt costs no turn.
     - `crashing` says which container keeps crashing, or is empty.
     - `state` is the state of the service that the run has last heard, and obeys.
     """
 
     crashing: str = ""
+    doubt: str = ""
     images: dict[str, str] = {}
     left_behind: tuple[str, ...] = ()
     state: str = RUNNING
     used: dict[str, str] = {}
+    volumes: tuple[str, ...] = ()
 
 
 class Service(Message, frozen=True, kw_only=True):

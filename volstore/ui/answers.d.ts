@@ -812,6 +812,7 @@ export interface ServerView {
 }
 
 export interface ServiceView {
+  DesiredState: string
   Failover: string
   Holder: string
   Namespace: string
@@ -820,6 +821,7 @@ export interface ServiceView {
   Standbys: StandbyView[]
   State: string
   VolumeID: string
+  WaitsFor: string
   WhyNoFailover: string
 }
 
@@ -854,6 +856,7 @@ export interface SpaceTakenView {
 
 export interface StandbyView {
   CreateIndex: number
+  Difference: string
   HolderID: string
   ID: string
   IsFailing: boolean

@@ -98,7 +98,7 @@ async def test_a_dead_host_comes_first_with_its_effects_and_its_service(url, cli
     assert lines[3] == "- the service on volume orders was on node db-b, which is down"
     assert "* notice: volume logs is abnormal on node db-a (up), says its plugin: it is on fire" in lines
     assert lines[lines.index("Host Server Node Volumes") + 1] == "db-b - down 1"
-    assert lines[lines.index("Service on volume State Host Standbys") + 1] == "orders down db-b db-a"
+    assert lines[lines.index("Service on volume State Host Standbys Fails over") + 1] == "orders down db-b db-a -"
 
 
 async def test_a_full_volume_is_a_problem_also_in_a_pipe(url, cli, monkeypatch):

@@ -147,7 +147,9 @@ from volstore.core.replicas import commands as replicas
 from volstore.core.replicas.reports import ReportCopies, ReportPool
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
-from volstore.core.standbys.rows import Standing
+from volstore.core.standbys.inventories import ReportInventory
+from volstore.core.standbys.owner import ForgetServiceVolume, SetServiceState
+from volstore.core.standbys.rows import Inventory, Standing
 from volstore.core.standbys.services import ReportService
 from volstore.core.standbys.standing import ReportStanding
 from volstore.core.store.outcomes import Idempotency, Outcome, decode_outcome
@@ -302,6 +304,9 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (ReportNewDisk("vop-1-0", 1, NewDisk(secret="s")), {"n1", "n2"}),
     (replicas.ReplaceCopy("p", "ext-v", "n1", "n2"), set()),
     (replicas.UseCopy("p", "ext-v", "n1", 1), set()),
+    (ReportInventory("default", "v", "n1", "run", Inventory()), {"n1"}),
+    (SetServiceState("default", "v", "stopped"), {"write"}),
+    (ForgetServiceVolume("default", "v"), {"write"}),
     (MoveVolume("default", "v", "n1"), {"write"}),
     (PutNode(REPORT), set(CALLERS)),  # the report itself shows the node's secret
     (PutNode(node("n1")), {"nodes", "n1"}),

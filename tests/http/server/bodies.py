@@ -36,6 +36,8 @@ BODIES: dict[str, Any] = {
     "claimVolume": {"AllocationID": "v", "Mode": "write"},
     "reportAttachments": {"BootID": "b", "WorkIndex": 1},
     "reportService": {"VolumeID": "v", "Event": "well"},
+    "reportInventory": {"VolumeID": "v", "RunID": "run", "Images": {"app": ""}},
+    "setServiceState": {"State": "stopped"},
     "reportStanding": {"VolumeID": "v", "RunID": "run"},
     "joinQueue": {"VolumeID": "v", "BootID": "b", "RunID": "r"},
     "reportRefusedUses": {"BootID": "b"},

@@ -44,6 +44,7 @@ REFUSED = {
     "readVolumeOperation": 404,
     "renewLease": 409,
     "forgetSnapshot": 404,
+    "forgetServiceVolume": 404,
     **dict.fromkeys(("deleteKeptVolume", "emptyBin", "forgetKeptVolume", "revertVolume"), 404),
     **dict.fromkeys(("readVolumeCopies", "replaceVolumeCopy", "useVolumeCopy"), 404),
     **dict.fromkeys(("askAboutCopy", "recallCopies"), 404),
@@ -99,7 +100,7 @@ async def test_every_operation_answers_as_documented(api: Api, route: Route, met
     if endpoint.name == "detachVolume":  # one that frees nothing is refused
         await api.allocate("w", NodeID="gone")
         assert (await api.claim("v", "w"))[0] == 200
-    if endpoint.name in ("joinQueue", "moveVolume"):
+    if endpoint.name in ("joinQueue", "moveVolume", "readVolumeService", "setServiceState"):
         for what, name in (("status", "setNodeStatus"), ("attachments", "reportAttachments"), ("standby", "joinQueue")):
             assert (await api.do("PUT", f"/v1/node/v/{what}", json=BODIES[name]))[0] == 200
     async with api.request(method, path_of(route, endpoint), json=BODIES.get(endpoint.name)) as response:

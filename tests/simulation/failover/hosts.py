@@ -34,6 +34,7 @@ from volstore.node.registry import Refused
 from volstore.node.work import RegistryUnavailable
 from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
 from volstore.protocol.refusals import FAILING_OVER
+from volstore.protocol.volume_users import HOLD_SUFFIX
 from volstore.protocol.work import Work
 from volstore.server.leader.duties import hear
 from volstore.server.leader.quorum import ANSWERS_WITHIN
@@ -65,7 +66,8 @@ class Host:
 
     @property
     def boot_id(self):
-        return f"{self.name}-boot-{self.boots}"
+        """This is also the ID of the allocation of its holds."""
+        return f"{self.name}-boot-{self.boots}{HOLD_SUFFIX}"
 
     @property
     def healthy(self):

@@ -17,6 +17,7 @@ from volstore.core.nodes.rows import Plugin
 from volstore.core.state import State
 from volstore.core.volumes.rows import REDACTED, Volume
 from volstore.core.wording import holder_words, host_name, users_behind
+from volstore.protocol import service_states
 from volstore.protocol.volume_users import User, listed, users_in_words, users_of
 
 SHOWN = 3
@@ -140,6 +141,7 @@ CAUSES = {
     history_changes.POWERED_OFF: "its node was fenced: its fence program confirmed that the host is off",
     history_changes.NODE_DRAINED: "its node is drained",
     history_changes.MOVED: "it was moved to a standby",
+    history_changes.SERVICE_STOPPED: "its service was stopped",
     history_changes.REVERTED: "it was reverted to a snapshot",
     history_changes.FROM_BACKUP: "it got a new disk with the files of a backup",
     history_changes.TAKEN_OVER: "the host of its other copy took over",
@@ -158,6 +160,12 @@ _BESIDE = {
     history_changes.FAILOVER_AUTOMATIC: "updated: failover is automatic",
     history_changes.FAILOVER_MANUAL: "updated: failover is manual",
     history_changes.RESTORED: "a backup was restored",
+}
+_SERVICE_STATES = {
+    service_states.RUNNING: "its service was started",
+    service_states.STOPPED: "its service was stopped",
+    service_states.MAINTENANCE: "its service went into maintenance",
+    "": "taken from its service",
 }
 _LONGEST_VALUE = 60
 """A text shows at most so many characters of a value."""
@@ -226,6 +234,12 @@ def change_words(change: history_changes.Change, state: State | None = None) -> 
         return f"{text} ({CAUSES[change.cause]})" if change.cause in CAUSES else text
     if change.came:
         return _ARRIVALS.get(change.cause, "registered")
+    if (
+        change.fields
+        and change.fields[0].name == history_changes.SERVICE_STATE
+        and (states := history_changes.values(change.fields[0]))
+    ):
+        return _SERVICE_STATES[states[1]]
     if change.gone:
         return {history_changes.DELETED: "deleted with its disk", history_changes.BINNED: "deleted into the bin"}.get(
             change.cause, "deregistered"

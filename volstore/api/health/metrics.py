@@ -35,7 +35,14 @@ from volstore.core.replicas import condition
 from volstore.core.replicas import problems as of_copies
 from volstore.core.schedules.running import SCHEDULE_FAILS
 from volstore.core.standbys.automatic import SEVERAL_WRITERS
-from volstore.core.standbys.problems import ADDRESS_SHARED, NO_STANDBY, SERVICE_DOWN, SERVICE_FAILING, STANDBY_UNFIT
+from volstore.core.standbys.problems import (
+    ADDRESS_SHARED,
+    NO_STANDBY,
+    SERVICE_DOWN,
+    SERVICE_FAILING,
+    STANDBY_DIFFERS,
+    STANDBY_UNFIT,
+)
 from volstore.core.state import State
 from volstore.core.volume_backups.problems import (
     BACKUP_DAMAGED,
@@ -140,7 +147,9 @@ _FAILOVER_PROBLEMS = (
 
 def _failover_families(state: State, counts: Counter[str]) -> Iterator[Metric]:
     problems = counts.copy()
-    problems[FENCE_DEVICE] += counts[SEVERAL_WRITERS] + counts[ADDRESS_SHARED] + counts[STANDBY_UNFIT]
+    problems[FENCE_DEVICE] += sum(
+        counts[kind] for kind in (SEVERAL_WRITERS, ADDRESS_SHARED, STANDBY_UNFIT, STANDBY_DIFFERS)
+    )
     for kind, name, help in _FAILOVER_PROBLEMS:
         yield gauge(name, help, problems[kind])
     present = Counter(fence.state for fence in state.failover.present())

@@ -68,6 +68,7 @@ NO_NODES = frozenset(
         "agent-state",
         "heartbeat",
         "host-volume",
+        "inventory",
         "purge",
         "refused",
         "remove",

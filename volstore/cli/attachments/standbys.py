@@ -36,7 +36,10 @@ def show_standbys(client: SyncClient, volume: dict[str, Any]) -> None:
         rows.sort(key=lambda row: row["State"] != "holding")
         table(
             ["Node", "State", "Since", "Obstacle"],
-            [[row["NodeName"], row["State"], ago(row["Since"], now), row["Obstacle"]] for row in rows],
+            [
+                [row["NodeName"], row["State"], ago(row["Since"], now), row["Obstacle"] or row.get("Difference", "")]
+                for row in rows
+            ],
         )
 
 
@@ -70,8 +73,10 @@ def move(client: SyncClient, volume_id: str, node: str, copy: bool, detach: bool
         from_backup.move(client, volume_id, node, detach=detach)
         return
     with failing("moving volume"):
-        node_id = _standby(client.get(_STANDBYS, volume_id=volume_id), node)
+        node_id = _standby(rows := client.get(_STANDBYS, volume_id=volume_id), node)
         client.put(f"/v1/volume/csi/{segment(volume_id)}/move", {"NodeID": node_id})
+        if why := next((row.get("Difference") for row in rows if row["NodeID"] == node_id), ""):
+            complain(f"Warning: node {node} differs from the holder: {why}")
         if not detach:
             _follow(client, volume_id, node_id, time.monotonic() + wait)
     echo(f'Volume "{volume_id}" {"is being moved to" if detach else "is on"} node {node}')

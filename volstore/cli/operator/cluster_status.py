@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import redirect_stdout
 from typing import Any
 
+from volstore.cli import service_table
 from volstore.cli.history import in_words
 from volstore.cli.operator import problems
 from volstore.cli.operator.storage import show_storage
@@ -103,17 +104,9 @@ def _show_hosts(servers: dict[str, str], nodes: list[Row]) -> None:
 
 
 def _show_services(services: list[Row]) -> None:
-    rows = []
-    for service in sorted(services, key=lambda service: (service["State"] == "running", not service["Problems"])):
-        holders = [standby["NodeName"] for standby in service["Standbys"] if standby["State"] == "holding"]
-        waiting = [
-            standby["NodeName"] + (" (can't take over)" if standby["Obstacle"] else "")
-            for standby in service["Standbys"]
-            if standby["State"] != "holding"
-        ]
-        rows.append([_label(service), service["State"], listed(holders) or "-", listed(waiting) or "-"])
-    if rows:
-        _short_table(["Service on volume", "State", "Host", "Standbys"], rows, "the console, with volstore ui")
+    in_order = sorted(services, key=lambda row: (not row["Problems"], row["State"] == "running"))
+    if rows := [[cell(service) for cell in service_table.COLUMNS.values()] for service in in_order]:
+        _short_table(list(service_table.COLUMNS), rows, "volstore service list --namespace '*'")
 
 
 def _show_copies(volumes: list[Row]) -> None:

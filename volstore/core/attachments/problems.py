@@ -27,11 +27,13 @@ from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, la
 from volstore.core.replicas.cures import fence_frees
 from volstore.core.standbys.problems import is_being_stopped
 from volstore.core.standbys.rows import WAITING
+from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.volumes.queries import VolumeQuery
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import fence_advice, for_people, node_argument, node_name
 from volstore.protocol import phrases
+from volstore.protocol.service_states import RUNNING
 
 FAILURES = 3
 """After this many failures in a row, an attach or detach is reported as a problem."""
@@ -187,7 +189,7 @@ def of_queues(state: State) -> Iterator[Problem]:
 def of_queue(state: State, key: Key) -> Iterator[Problem]:
     """Yield a problem if the volume's service runs nowhere because none of its standbys can take the volume."""
     rows = state.standbys.of_volume(*key)
-    if rows and all(row.state == WAITING and row.obstacle for row in rows):
+    if rows and all(row.state == WAITING and row.obstacle for row in rows) and desired_state(state, key) == RUNNING:
         whys = "; ".join(f"{node_name(state, row.node_id)}: {row.obstacle}" for row in rows[:_NAMED])
         yield Problem(STANDBYS_BLOCKED, f"no standby can take volume {label(key)} ({whys})", "", "", *key)
 

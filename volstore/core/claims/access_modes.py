@@ -21,6 +21,7 @@ from volstore.core.claims.holders import claims_of, holders
 from volstore.core.claims.rows import READ, RELEASE, WRITE
 from volstore.core.history.reading import modes_before_use
 from volstore.core.rules import Refusal, quoted, short
+from volstore.core.standbys import states
 from volstore.core.standbys.queue import jump_refusal
 from volstore.core.state import State
 from volstore.core.volumes.rows import ACCESS_MODES_TODAY, ATTACHMENT_MODES, Capability, StatedVolume, Volume, stated
@@ -82,6 +83,7 @@ def check_modes(
         refusal = (None if is_mounted else rules.health_refusal(state, volume)) or (
             rules.writers_refusal(state, volume, allocation) if command.mode == WRITE else None
         )
+    refusal = refusal or states.claim_refusal(state, volume, allocation, command.mode)
     return refusal or jump_refusal(state, volume, allocation.node_id, command.mode) or used
 
 

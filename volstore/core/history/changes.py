@@ -57,7 +57,8 @@ MOST_CLAIMS = 32
     SERVICE_FAILED,
     BACKUP_FAILED,
     CREATED,
-) = range(29)
+    SERVICE_STOPPED,
+) = range(30)
 """The causes of a change. Some causes are a change by themselves, without any field: a plugin was lost or is back, a
 backup was restored, or the failover setting changed. DELETED means that the volume was removed with its disk, BINNED
 that it went to the bin, BROUGHT_BACK that `volume restore` registered it again, and FROM_BACKUP that it got its data
@@ -79,6 +80,8 @@ COPIES = "current_copies"
 """The name of another such text: the hosts on which a replicated volume has current copies."""
 FAILURE = "failure"
 """The name of another such text: what has failed, and why."""
+SERVICE_STATE = "service"
+"""The name of another such text: the state of the volume's service, or "" once the volume is taken from it."""
 USERS = "users"
 """The name of a field in changes from level 10 on, which says who was behind the allocations at the time. A reader
 couldn't look that up later, because a node uses one allocation for one container after another, and allocations are
@@ -87,7 +90,9 @@ Users = dict[str, tuple[str, list[User]]]
 """The value of the field USERS. It maps each allocation's ID to its node's ID and its users."""
 MOST_WITH_USERS = 3
 """For how many claims of one change the users are recorded."""
-_NOTED = frozenset((CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, BACKUP_NAME, COPIES, FAILURE, USERS, *BY_NAME))
+_NOTED = frozenset(
+    (CONDITION, PROOF, SNAPSHOT_SCHEDULE, SNAPSHOT_NAME, BACKUP_NAME, COPIES, FAILURE, SERVICE_STATE, USERS, *BY_NAME)
+)
 _CLAIMS = ("read_claims", "write_claims", "past_claims")
 _UNTOLD = frozenset((*_CLAIMS, "create_index", "modify_index", "touch_index", "create_time", "modify_time"))
 """These fields aren't recorded as fields.

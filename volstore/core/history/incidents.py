@@ -107,7 +107,7 @@ def _failover_words(state: State, node_id: str, between: Sequence[Change]) -> st
     if former == node_id:
         return ""
     moved = f"failed over from host {host_name(state, former)} to host {host_name(state, node_id)}"
-    for change in takewhile(lambda change: change.cause not in changes.PLANNED, between):
+    for change in takewhile(lambda change: change.cause not in (*changes.PLANNED, changes.SERVICE_STOPPED), between):
         if change.cause in (changes.HOST_CRASHED, changes.SERVICE_FAILED):
             return f"{moved}, because {changes.failure_in(change)}"
         if change.cause in _TAKEN_AWAY and former in _leaving([change]):

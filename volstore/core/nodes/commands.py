@@ -30,6 +30,7 @@ from volstore.core.nodes.tables import provider_of, requires_controller
 from volstore.core.quota import LEAST_REWRITTEN, LOOKED_AT
 from volstore.core.replicas import access as copies
 from volstore.core.rules import Refusal, id_refusal, quoted
+from volstore.core.standbys import queue
 from volstore.core.state import State
 
 MOST_POOLS = 1000
@@ -481,7 +482,8 @@ def _update_drain(state: State, command: UpdateDrain) -> Refusal | None:
         return _NOT_FOUND
     on, known = command.drain is not None, node_rows.reported(node)
     if state.attachments.host(node.id) is not None:
-        refusal = (copies.drain_refusal(state, node.id) if on else None) or fences.drain(state, node.id, on=on)
+        refusal = (queue.drain_refusal(state, node.id) or copies.drain_refusal(state, node.id)) if on else None
+        refusal = refusal or fences.drain(state, node.id, on=on)
         if refusal is not None:
             return refusal
     last, drain = known.last_drain, command.drain

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from volstore.core.refused.rows import RefusedUses
-from volstore.core.standbys.queue import obstacle
-from volstore.core.standbys.rows import Standby
+from volstore.core.standbys.queue import as_standby, obstacle
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 
@@ -39,18 +38,4 @@ def standing_by(state: State) -> dict[Key, set[str]]:
 def could_mount(state: State, volume: Volume, node_id: str) -> bool:
     """Whether the node could mount the volume if that were free."""
     host = state.attachments.host(node_id)
-    return host is not None and not obstacle(state, _as_standby(node_id, host.boot_id, volume))
-
-
-def _as_standby(node_id: str, boot_id: str, volume: Volume) -> Standby:
-    """Describe a waiting container as a standby. It needs all that a standby needs, so the queue's rule can judge
-    it."""
-    return Standby(
-        id="",
-        namespace=volume.namespace,
-        volume_id=volume.id,
-        node_id=node_id,
-        boot_id=boot_id,
-        run_id="",
-        place=0,
-    )
+    return host is not None and not obstacle(state, as_standby((volume.namespace, volume.id), node_id, host.boot_id))

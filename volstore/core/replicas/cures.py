@@ -12,10 +12,12 @@ from volstore.core.replicas.condition import GONE, Condition
 from volstore.core.replicas.placement import mismatch, place_on
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.standbys.queue import volumes_of
+from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import host_name, node_argument
 from volstore.protocol.replicas import BEHIND, SPLIT_BRAIN
+from volstore.protocol.service_states import RUNNING
 
 REPLACE, USE = "replace", "use"
 
@@ -59,7 +61,7 @@ def fence_frees(state: State, key: Key, node_id: str) -> bool:
     row = state.replicas.of(volume) if volume is not None else None
     if volume is None or row is None:
         return True
-    if is_automatic(state, volume) and not state.failover.pause.paused:
+    if is_automatic(state, volume) and not state.failover.pause.paused and desired_state(state, key) == RUNNING:
         return False
     return any(one.is_good and one.node_id != node_id for one in condition.conditions(state, row))
 

@@ -9,12 +9,13 @@ waits for the volume of a dead host. A standby is `waiting`, `called` when it ma
     called    holding   its node has got a claim to write
     called    waiting   its node can't take the volume after all, as when it is down; it keeps its place
     called    waiting   it gives up its turn because its mount fails; it goes to the end
-    holding   waiting   its claim is released, by a move, a drain or a fence; it goes to the end
+    holding   waiting   its claim is released, by a move, a stop, a drain or a fence; it goes to the end
     any       (none)    its process has ended, its node has rebooted, or its node or volume is removed
 
 A service with several volumes has one queue, that of its first volume. queue.py makes these transitions. services.py
 takes the hosts' reports about the service, and standing.py their reports about themselves. sickness.py decides when a
-sick holder must be switched off, and problems.py tells the operator.
+sick holder must be switched off, and problems.py tells the operator. owner.py sets a service's state, and states.py
+says what that state rules out. inventories.py compares the standbys with the holder, and images.py follows updates.
 
 The queue only decides the order of claims. The rules of claims and attachments decide whether a node may write.
 """

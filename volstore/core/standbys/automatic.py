@@ -15,9 +15,11 @@ from volstore.core.standbys import queue
 from volstore.core.standbys.one_writer import writing_nodes
 from volstore.core.standbys.problems import HAND_OVER_SECONDS, NO_STANDBY, set_manual
 from volstore.core.standbys.rows import HOLDING
+from volstore.core.standbys.states import desired_state
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import holder_words, node_name, users_behind
+from volstore.protocol.service_states import RUNNING
 from volstore.protocol.volume_users import CONTAINER, listed
 
 SEVERAL_WRITERS = declare("several-writers", PROBLEM, "Two hosts write an automatic volume.", IN_TEXT)
@@ -44,7 +46,7 @@ def of_some(state: State, keys: Iterable[Key], now: int) -> Iterator[Problem]:
                 f"write it: stop its users on all of them but one, or, if they shall share it: {set_manual(key)}"
             )
             yield Problem(SEVERAL_WRITERS, text, "", "", *key)
-        elif volume.write_claims:
+        elif volume.write_claims and desired_state(state, key) == RUNNING:
             claim = min(volume.write_claims.values(), key=lambda claim: claim.taken_at)
             is_settled = abs(now - claim.taken_at) >= HAND_OVER_SECONDS * 10**9
             if is_settled and not lacks_a_copy(state, volume) and _is_alone(state, volume, claim, waiting.get(key, ())):

@@ -15,11 +15,13 @@ from volstore.core.history.changes import MOVED, REQUEST
 from volstore.core.quota import LEAST_REWRITTEN, volume_cost
 from volstore.core.rules import Refusal, short
 from volstore.core.standbys import queue
-from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby
+from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby, full_service
+from volstore.core.standbys.states import desired_state, service_command
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.protocol import refusals
 from volstore.protocol.service_events import MOST_VOLUMES
+from volstore.protocol.service_states import RUNNING, STOPPED
 
 LONGEST_QUEUE = 100
 MOST_ON_NODE = 1000
@@ -102,6 +104,10 @@ def _volumes_refusal(state: State, command: JoinQueue | JoinQueueWithOthers, oth
     for volume_id in (key[1], *others):
         first = standbys.queue_of((key[0], volume_id))
         present = queue.others_of(state, first)
+        if state.has(levels.SERVICES_KEEP_VOLUMES) and (why := _why_outdated(state, first, (key[1], *others))):
+            return Refusal(409, why)
+        if desired_state(state, first) == STOPPED:
+            continue  # A stopped service may gain a volume, although other hosts still have the earlier unit.
         rows = [row for row in standbys.of_volume(*first) if first != key or row.node_id != command.node_id]
         if rows and (first, present) != (key, others):
             return Refusal(
@@ -112,6 +118,31 @@ def _volumes_refusal(state: State, command: JoinQueue | JoinQueueWithOthers, oth
     return None
 
 
+def _why_outdated(state: State, key: tuple[str, str], named: tuple[str, ...]) -> str:
+    """Return why a run with the volumes `named` can't be the service that has this queue, or "" if it can. Without one
+    of its volumes, the service would start with an empty directory on the host's own disk."""
+    if (row := state.standbys.service(key)) is None:
+        return ""
+    service, volumes = full_service(row), (key[1], *row.others)
+    if missing := [id for id in volumes if id not in named]:
+        forget = service_command("forget", (key[0], missing[0]), *(() if key[1] in missing else missing[1:]))
+        return (
+            f"the service has the volumes {', '.join(volumes)}, but this volstore run lacks {', '.join(missing)}: give "
+            f"each volstore run the same volumes. If the service shall do without, run: {forget}"
+        )
+    if surplus := [id for id in named if id in service.forgotten]:
+        return (
+            f"volume {surplus[0]} was taken from the service, but this volstore run still names it: remove its "
+            f"--volume. To give it back, end the service's runs on all hosts, and run: {service_command('forget', key)}"
+        )
+    if named[0] != key[1] and service.desired != RUNNING:
+        return (
+            f"volume {key[1]} is the main volume of a service whose state is {service.desired}: keep it as the main "
+            f"volume, or run: {service_command('forget', key)}"
+        )
+    return ""
+
+
 def _name_volumes(state: State, key: tuple[str, str], others: tuple[str, ...]) -> None:
     """Record which volumes the service has. If one of them belonged to another service, that service has no standbys
     left, and its row is removed."""
@@ -120,6 +151,9 @@ def _name_volumes(state: State, key: tuple[str, str], others: tuple[str, ...]) -
         if first != key and state.standbys.service(first) is not None:
             state.standbys.remove_service(first)
     service = state.standbys.service(key) or Service(namespace=key[0], volume_id=key[1])
+    if others != service.others and desired_state(state, key) == STOPPED:
+        for row in state.standbys.of_volume(*key):
+            queue.remove(state, row)  # Its run joins again, and is then told which volume it lacks.
     since = service.since if state.standbys.has_queue(key) else state.stamp
     queue.put_service(state, replace(service, others=others, since=since))
 
@@ -204,6 +238,8 @@ def _move(state: State, command: MoveVolume) -> Refusal | None:
     if target.state == HOLDING:
         return None
     if why := queue.obstacle(state, target):
+        if desired_state(state, key) != RUNNING:
+            why += f"; first run {service_command('start', key)}"
         return Refusal(409, f"the standby on node {target.node_id} can't take volume {volume.id}: {why}")
     rows = state.standbys.of_volume(*key)
     holders = [row.node_id for row in rows if row.state == HOLDING]

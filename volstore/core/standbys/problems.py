@@ -13,12 +13,24 @@ from volstore.core.failover.rules import is_automatic
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label, per_namespace
 from volstore.core.replicas.cures import fence_frees, gathering, lacks_a_copy
-from volstore.core.standbys import queue, sickness
-from volstore.core.standbys.rows import HOLDING, ReportedStandby, Service, Sickness, Standby, standing_of
+from volstore.core.standbys import inventories, queue, sickness
+from volstore.core.standbys.rows import (
+    HOLDING,
+    FullService,
+    Inventory,
+    ReportedStandby,
+    Service,
+    Sickness,
+    Standby,
+    inventory_of,
+    standing_of,
+)
 from volstore.core.standbys.services import KEEPS_FAILING, recent_failures
+from volstore.core.standbys.states import desired_state, service_command
 from volstore.core.state import State
-from volstore.core.volumes.rows import Key
+from volstore.core.volumes.rows import Key, Volume
 from volstore.core.wording import fence_advice, node_name
+from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.protocol.volume_users import listed
 
 SERVICE_DOWN = declare("service-down", PROBLEM, "A service should run, and doesn't work.", IN_TEXT)
@@ -34,6 +46,19 @@ NO_FAILOVER = declare(
     "A service wouldn't leave a dead host by itself.",
     "Give the service a standby, and its hosts fence devices unless the volume is replicated. "
     "Then run `volstore volume failover {volume} automatic`.",
+)
+STANDBY_DIFFERS = declare("standby-differs", PROBLEM, "A standby lacks the holder's images or address.", IN_TEXT)
+LEFT_BEHIND = declare(
+    "left-behind",
+    NOTICE,
+    "Some of a service's files wouldn't move.",
+    "If the service needs those files after a failover, put them on one of its volumes. Or mount them read-only.",
+)
+LONG_MAINTENANCE_HOURS = 4
+_END_MAINTENANCE = "When the work is done, run `volstore service start {volume}`."
+IN_MAINTENANCE = declare("maintenance", NOTICE, "A service is in maintenance.", _END_MAINTENANCE)
+LONG_MAINTENANCE = declare(
+    "long-maintenance", PROBLEM, f"A maintenance has lasted {LONG_MAINTENANCE_HOURS} hours.", _END_MAINTENANCE
 )
 HAND_OVER_SECONDS = 30
 """How long a service may be without a holder, or take to start, before that is a problem."""
@@ -63,18 +88,30 @@ def _shared_addresses(state: State) -> Iterator[Problem]:
 
 def without_failover(state: State, keys: Iterable[Key]) -> Iterator[Problem]:
     """Yield notices for those of these volumes whose services would wait for a person if their hosts died."""
-
-    def is_manual(key: Key) -> bool:
-        first = state.standbys.queue_of(key)
-        is_served = bool(state.standbys.of_volume(*first))
-        return is_served and not any(is_automatic(state, volume) for volume in queue.volumes_of(state, first))
-
+    served = (key for key in keys if state.standbys.has_queue(key) and desired_state(state, key) == RUNNING)
+    manual = (manual_volume(state, state.standbys.queue_of(key)) for key in served)
     return per_namespace(
         NO_FAILOVER,
-        filter(is_manual, keys),
+        ((volume.namespace, volume.id) for volume in manual if volume is not None),
         "the service on {} wouldn't fail over if its host died, because its failover is manual",
         "the services on {} wouldn't fail over if their hosts died, because their failover is manual",
     )
+
+
+def all_volumes(state: State, service: Key) -> list[Volume]:
+    return [*queue.volumes_of(state, service), *inventories.container_volumes(state, service)]
+
+
+def _uses_fence(state: State, service: Key) -> bool:
+    """Whether the service's standbys would ask for a dead holder to be switched off."""
+    volumes = queue.volumes_of(state, service)
+    return any(is_automatic(state, volume) and state.replicas.of(volume) is None for volume in volumes)
+
+
+def manual_volume(state: State, service: Key) -> Volume | None:
+    """Return a volume of the service that would stay on a dead host. A fence frees the manual volumes too."""
+    manual = (volume for volume in all_volumes(state, service) if not is_automatic(state, volume))
+    return None if _uses_fence(state, service) else next(manual, None)
 
 
 def set_manual(key: Key) -> str:
@@ -95,6 +132,9 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
     """Yield the problems of the service that uses this volume."""
     service = state.standbys.service(state.standbys.queue_of(key))
     if service is None:
+        return
+    if isinstance(service, FullService) and service.desired != RUNNING:
+        yield from _of_maintenance(state, key, service, now) if service.desired == MAINTENANCE else ()
         return
     rows = state.standbys.of_volume(*service.key)
     holder = next((row for row in rows if row.state == HOLDING), None)
@@ -124,17 +164,59 @@ def of_service(state: State, key: Key, now: int) -> Iterator[Problem]:
     elif holder is None and rows and is_late and not fails and not all(row.obstacle for row in rows):
         yield Problem(SERVICE_DOWN, f"{name} runs nowhere: {_why_waiting(state, service)}", "", "", *key)
     elif not rows and automatic and is_late and not queue.in_the_way_of(state, service.key):
-        text = f"{name} runs nowhere: start volstore run on its hosts, or, if it shall stay off: {set_manual(key)}"
+        stop = service_command("stop", key)
+        text = f"{name} runs nowhere: start volstore run on its hosts, or, if it shall stay off: {stop}"
         yield Problem(SERVICE_DOWN, text, "", "", *key)
-    if automatic and holder is not None and queue.next_up(state, *service.key) is None:
-        if not any(lacks_a_copy(state, volume) for volume in queue.volumes_of(state, service.key)):
-            why = _why_alone(state, rows) + gathering(state, service.key, holder.node_id)
+    if holder is not None:
+        yield from _of_containers(state, key, holder, fails=fails)
+        yield from _of_standbys(state, key, holder, rows, automatic=automatic)
+
+
+def _of_maintenance(state: State, key: Key, service: FullService, now: int) -> Iterator[Problem]:
+    """The command and its checks may fail during a maintenance. Only the loss of the host or its storage is news."""
+    node_id, hours = service.last_holder, (now - service.desired_since) // (3600 * 10**9)
+    text = f"the service on volume {label(key)} is in maintenance on node {node_name(state, node_id)}"
+    if _is_down(state, node_id) or state.node(node_id) is None:
+        text += (
+            ", which is down, and nothing takes over because the data may be half changed: start that host again, or "
+            f"let a standby go on with the data as it is: {service_command('start', key)}"
+        )
+        yield Problem(SERVICE_DOWN, text, node_id, "", *key)
+    elif service.sickness is not None:
+        text += f", where its storage doesn't work: {service.sickness.text}; check that host's way to the storage"
+        yield Problem(SERVICE_DOWN, text, node_id, "", *key)
+    elif hours >= LONG_MAINTENANCE_HOURS:
+        yield Problem(LONG_MAINTENANCE, f"{text}, and has had no failover for {hours} hours", node_id, "", *key)
+    else:
+        yield Problem(IN_MAINTENANCE, f"{text}, so it is neither restarted nor moved", node_id, "", *key)
+
+
+def _of_containers(state: State, key: Key, holder: Standby, *, fails: bool) -> Iterator[Problem]:
+    name, host = f"the service on volume {label(key)}", node_name(state, holder.node_id)
+    found = inventory_of(holder) or Inventory()
+    if found.crashing and not fails:
+        text = f"{name} is failing on node {host}: {found.crashing}; see that container's log there"
+        yield Problem(SERVICE_FAILING, text, holder.node_id, "", *key)
+    if found.left_behind:
+        text = f"{name} can write to {listed(found.left_behind)}, which would stay behind on node {host}"
+        yield Problem(LEFT_BEHIND, text, holder.node_id, "", *key)
+
+
+def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *, automatic: bool) -> Iterator[Problem]:
+    name, first = f"the service on volume {label(key)}", state.standbys.queue_of(key)
+    waiting = [(row, queue.host_obstacle(state, row)) for row in rows if row is not holder]
+    if automatic and all(obstacle for _, obstacle in waiting):
+        if not any(lacks_a_copy(state, volume) for volume in queue.volumes_of(state, first)):
+            why = _why_alone(state, rows) + gathering(state, first, holder.node_id)
             yield Problem(NO_STANDBY, f"{name} can't fail over: {why}", holder.node_id, "", *key)
-    elif holder is not None:
-        for row in rows:
-            if row is not holder and row.obstacle and row.obstacle == standing_of(row).obstacle:
-                text = f"{name} can't move to node {node_name(state, row.node_id)}: {row.obstacle}"
-                yield Problem(STANDBY_UNFIT, text, row.node_id, "", *key)
+        return
+    for row, obstacle in waiting:
+        host = node_name(state, row.node_id)
+        if obstacle and obstacle == standing_of(row).obstacle:
+            yield Problem(STANDBY_UNFIT, f"{name} can't move to node {host}: {obstacle}", row.node_id, "", *key)
+        elif not obstacle and (why := inventories.difference(state, row) or queue.why_held_back(state, row)):
+            text = f"the standby on node {host} isn't ready for {name}: {why}"
+            yield Problem(STANDBY_DIFFERS, text, row.node_id, "", *key)
 
 
 def _is_recovering(service: Service, rows: list[Standby], holder: Standby | None, now: int) -> bool:

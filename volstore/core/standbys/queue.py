@@ -19,13 +19,23 @@ from volstore.core.failover.rules import is_automatic, mount_refusal
 from volstore.core.nodes.rows import Node
 from volstore.core.replicas import access as copies
 from volstore.core.rules import Refusal
-from volstore.core.standbys import one_writer
-from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby, standing_of
+from volstore.core.standbys import images, one_writer, states
+from volstore.core.standbys.rows import (
+    CALLED,
+    HOLDING,
+    WAITING,
+    FullService,
+    Service,
+    Standby,
+    full_service,
+    standing_of,
+)
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
 from volstore.core.volumes.rows import Key, Volume
 from volstore.protocol import refusals
+from volstore.protocol.service_states import MAINTENANCE, RUNNING
 
 _WRITER_BESIDE_READERS = ("multi-node-single-writer", "multi-node-multi-writer")
 _MOST_ALIASES = 100
@@ -33,8 +43,32 @@ _MOST_ALIASES = 100
 
 
 def obstacle(state: State, row: Standby) -> str:
-    """Return why the standby couldn't mount its service's volumes now, even if they were free, or "" if it could. A
+    """Return why the standby couldn't have its service's volumes now, even if they were free, or "" if it could. A
     standby without an obstacle is called *live*."""
+    by_owner = states.obstacle(state, (row.namespace, row.volume_id), row.node_id)
+    return by_owner or host_obstacle(state, row) or why_held_back(state, row)
+
+
+def why_held_back(state: State, row: Standby) -> str:
+    """Return why the standby is outdated, as long as the last holder's host could go on with the service, or ""."""
+    service = state.standbys.service((row.namespace, row.volume_id))
+    if not isinstance(service, FullService) or row.state == HOLDING or row.node_id == service.last_holder:
+        return ""
+    host = state.attachments.host(service.last_holder)
+    if host is None or is_present(state, service) or not (why := images.why_outdated(service, row)):
+        return ""
+    # A run whose command has ended is out of the queue until systemd starts it again.
+    last = state.standbys.get(*service.key, host.id) or as_standby(service.key, host.id, host.boot_id)
+    return "" if host_obstacle(state, last) else why
+
+
+def as_standby(key: Key, node_id: str, boot_id: str) -> Standby:
+    """Describe a node that isn't in the volume's queue as a standby, so that the queue's rules can judge the node."""
+    return Standby(id="", namespace=key[0], volume_id=key[1], node_id=node_id, boot_id=boot_id, run_id="", place=0)
+
+
+def host_obstacle(state: State, row: Standby) -> str:
+    """Return why the standby's host couldn't mount the service's volumes or serve, or "" if it could."""
     node, host = state.node(row.node_id), state.attachments.host(row.node_id)
     volume = state.volume(row.namespace, row.volume_id)
     if node is None or host is None or volume is None or host.boot_id != row.boot_id:
@@ -49,16 +83,16 @@ def obstacle(state: State, row: Standby) -> str:
         return "its node agent doesn't work"
     if host.draining:
         return "its node is drained"
-    if why := _obstacle_of(state, node, volume):
+    if why := mount_obstacle(state, node, volume):
         return why
     for volume_id in others_of(state, (row.namespace, row.volume_id)):
         other = state.volume(row.namespace, volume_id)
-        if why := f"its volume {volume_id} is gone" if other is None else _obstacle_of(state, node, other):
+        if why := f"its volume {volume_id} is gone" if other is None else mount_obstacle(state, node, other):
             return why
     return standing_of(row).obstacle
 
 
-def _obstacle_of(state: State, node: Node, volume: Volume) -> str:
+def mount_obstacle(state: State, node: Node, volume: Volume) -> str:
     """Return why the node couldn't mount this volume, or "" if it could."""
     if mount_refusal(state, volume, node.id):
         return "its node has no fence device"
@@ -87,6 +121,24 @@ def volumes_of(state: State, key: Key) -> list[Volume]:
     """Return all registered volumes of the service that has this queue."""
     volumes = (state.volume(key[0], volume_id) for volume_id in (key[1], *others_of(state, key)))
     return [volume for volume in volumes if volume is not None]
+
+
+def holder_of(state: State, key: Key) -> Standby | None:
+    return next((row for row in state.standbys.of_volume(*key) if row.state == HOLDING), None)
+
+
+def drain_refusal(state: State, node_id: str) -> Refusal | None:
+    """Refuse a drain that would interrupt a maintenance, or hand updated data to an earlier version."""
+    for key in ((row.namespace, row.volume_id) for row in state.standbys.on_node(node_id) if row.state == HOLDING):
+        text, stop = f"node {node_id} has the service on volume {key[1]}", states.service_command("stop", key)
+        if states.desired_state(state, key) == MAINTENANCE:
+            start = states.service_command("start", key)
+            return Refusal(409, f"{text}, which is in maintenance: first run {start} or {stop}")
+        waiting = (row for row in state.standbys.of_volume(*key) if row.state != HOLDING)
+        first = next((row for row in waiting if not host_obstacle(state, row)), None)
+        if first is not None and (why := why_held_back(state, first)):
+            return Refusal(409, f"{text}, and node {first.node_id} would get it, but {why}: mend that, or run {stop}")
+    return None
 
 
 def next_up(state: State, namespace: str, volume_id: str, *, but: str = "") -> Standby | None:
@@ -119,7 +171,7 @@ def jump_refusal(state: State, volume: Volume, node_id: str, mode: int) -> Refus
     if node_id in state.attachments.unlisted_on(volume.plugin_id, volume.external_id):
         return None  # The node has the volume mounted already, and only claims it again after a restore.
     key = state.standbys.queue_of((volume.namespace, volume.id))
-    holder = next((row for row in state.standbys.of_volume(*key) if row.state == HOLDING), None)
+    holder = holder_of(state, key)
     if holder is not None and (key[1] == volume.id or _writes(volume, holder.node_id)):
         return None
     # A service's further volumes are reserved for its holder until the holder has claimed them.
@@ -195,6 +247,7 @@ def _concerned(state: State, events: Iterable[Event]) -> Iterator[Key]:
                     yield from ((alias.namespace, alias.id) for alias in state.sharing_disk(volume, _MOST_ALIASES))
     for node_id in nodes:
         yield from ((row.namespace, row.volume_id) for row in state.standbys.on_node(node_id))
+        yield from state.standbys.updated_on(node_id)
 
 
 def _by_failover(state: State, changed: object) -> Iterator[Key]:
@@ -252,10 +305,17 @@ def _settle_service(state: State, key: Key) -> None:
     if not is_present(state, service):
         service = replace(service, sickness=None)
     shall_run = any(is_automatic(state, volume) for volume in volumes_of(state, key))
-    if state.volume(*key) is not None and (rows or shall_run or service.failures or service.sickness):
+    is_needed = shall_run or _is_remembered(state, full_service(service))
+    if state.volume(*key) is not None and (rows or is_needed or service.failures or service.sickness):
         put_service(state, service)
     elif old is not None:
         state.standbys.remove_service(key)
+
+
+def _is_remembered(state: State, service: FullService) -> bool:
+    """Whether the row says something that must still hold when the service's hosts come back."""
+    has_others = bool(service.others) and state.has(levels.SERVICES_KEEP_VOLUMES)
+    return has_others or service.desired != RUNNING or bool(service.forgotten or service.replaced)
 
 
 def is_present(state: State, service: Service) -> bool:

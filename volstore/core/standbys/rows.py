@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from msgspec import field
+from msgspec.structs import asdict
 
 from volstore.core.store.frozen import Frozen
+from volstore.protocol.service_states import RUNNING
 
 STANDBY = "standby"
 """The name of this resource in tombstones and events."""
@@ -61,6 +63,29 @@ def standing_of(row: Standby) -> Standing:
     return row.standing if isinstance(row, ReportedStandby) else Standing()
 
 
+class Inventory(Frozen, frozen=True, kw_only=True):
+    """What a `volstore run` has found of its service on its host. protocol/work.py explains the fields."""
+
+    used: dict[str, str] = field(default_factory=dict)
+    images: dict[str, str] = field(default_factory=dict)
+    volumes: tuple[str, ...] = ()
+    left_behind: tuple[str, ...] = ()
+    crashing: str = ""
+    doubt: str = ""
+    state: str = RUNNING
+
+
+class FullStandby(ReportedStandby, frozen=True, kw_only=True):
+    """The form of a standby that has reported its inventory, from level 12 on."""
+
+    inventory: Inventory = Inventory()
+
+
+def inventory_of(row: Standby) -> Inventory | None:
+    """Return the standby's inventory. A `volstore run` of 0.4.0 reports none."""
+    return row.inventory if isinstance(row, FullStandby) else None
+
+
 class Sickness(Frozen, frozen=True, kw_only=True):
     """Says that a service's volume doesn't work on the node that has it."""
 
@@ -106,3 +131,23 @@ class Service(Frozen, frozen=True, kw_only=True):
     @property
     def key(self) -> tuple[str, str]:
         return self.namespace, self.volume_id
+
+
+class FullService(Service, frozen=True, kw_only=True):
+    """The form of a service that has got a state or an inventory, from level 12 on."""
+
+    desired: str = RUNNING
+    """The state that the owner has set, at the date `desired_since`."""
+    desired_since: int = 0
+    forgotten: tuple[str, ...] = ()
+    """The volumes that the owner has taken from the service. An outdated unit must not bring them back."""
+    images: dict[str, str] = field(default_factory=dict)
+    """The IDs of the images that a holder has run last, by their names."""
+    had_images: tuple[str, ...] = ()
+    """The nodes that were seen to have exactly those images."""
+    replaced: tuple[str, ...] = ()
+    """The IDs of earlier images, which a holder has replaced."""
+
+
+def full_service(service: Service) -> FullService:
+    return service if isinstance(service, FullService) else FullService(**asdict(service))

@@ -17,8 +17,8 @@ from volstore.core.history.failures import service_failed
 from volstore.core.legacy import service_failures
 from volstore.core.quota import LEAST_REWRITTEN
 from volstore.core.rules import Refusal, quoted
-from volstore.core.standbys import queue
-from volstore.core.standbys.rows import HOLDING, WAITING, Service, Sickness, Standby, standing_of
+from volstore.core.standbys import inventories, queue
+from volstore.core.standbys.rows import HOLDING, WAITING, FullService, Service, Sickness, Standby, standing_of
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.protocol import service_events as events
@@ -82,6 +82,8 @@ def _changed(state: State, service: Service, report: ReportService) -> Service:
             return replace(
                 service, failures=failures, failed_at=state.stamp, failed_on=report.node_id, failure=report.text
             )
+        case events.WELL if isinstance(service, FullService) and _has_no_containers(state, service):
+            return replace(service, failures=0, images={}, had_images=(), replaced=())
         case events.WELL:
             return replace(service, failures=0)
         case events.BLOCKED:
@@ -96,6 +98,11 @@ def _changed(state: State, service: Service, report: ReportService) -> Service:
             reach = {**sickness.reach, report.node_id: report.event == events.REACHES}
             return replace(service, sickness=replace(sickness, reach=reach))
     return service
+
+
+def _has_no_containers(state: State, service: Service) -> bool:
+    """Whether the holder runs no image, so that the images of earlier turns say nothing about the service any more."""
+    return service.has_holder and not inventories.of_holder(state, service.key).used
 
 
 def _must_run(state: State, service: Service, node_id: str) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from volstore.core.standbys.rows import STANDBY, ReportedStandby, Service, Standby
+from volstore.core.standbys.rows import STANDBY, FullService, FullStandby, ReportedStandby, Service, Standby
 from volstore.core.store.rows import Note, Rows
 from volstore.core.store.tables import Stored, Table, grown
 from volstore.core.store.tombstones import Tombstones
@@ -16,18 +16,22 @@ class Standbys:
     """The standbys' part of the state. A table is left out of snapshots and digests while it is empty, so that a
     cluster without standbys has the same bytes as in earlier releases."""
 
-    __slots__ = ("_by_node", "_by_volume", "_queue_of", "_stuck", "rows", "services")
+    __slots__ = ("_by_node", "_by_volume", "_queue_of", "_stuck", "_updated", "rows", "services")
 
     def __init__(self, tombstones: Tombstones, note: Note) -> None:
-        decode = grown(Standby, ReportedStandby)
+        decode = grown(Standby, ReportedStandby, FullStandby)
         self.rows = Rows(STANDBY, "standbys", Standby, lambda row: row.id, tombstones, note, decode)
         self._by_volume: dict[Key, dict[str, Standby]] = {}
         self._by_node: dict[str, dict[Key, Standby]] = {}
-        self.services: Table[Key, Service] = Table("services", Service, lambda row: row.key)
+        self.services: Table[Key, Service] = Table(
+            "services", Service, lambda row: row.key, grown(Service, FullService)
+        )
         self._queue_of: dict[Key, Key] = {}
         """Maps each further volume of a service to the service's first volume."""
         self._stuck: set[Key] = set()
         """The services whose holders can't give their volumes up."""
+        self._updated: set[Key] = set()
+        """The services whose holders have replaced images."""
 
     def get(self, namespace: str, volume_id: str, node_id: str) -> Standby | None:
         return self._by_volume.get((namespace, volume_id), {}).get(node_id)
@@ -48,6 +52,10 @@ class Standbys:
         """Return the services whose volumes this node can't give up."""
         services = (self.services.rows[key] for key in sorted(self._stuck))
         return [row for row in services if row.sickness is not None and row.sickness.node_id == node_id]
+
+    def updated_on(self, node_id: str) -> list[Key]:
+        """Return the services with replaced images that this node has held last."""
+        return sorted(key for key in self._updated if self.services.rows[key].last_holder == node_id)
 
     def queues(self) -> list[Key]:
         """Return the volumes that have a queue, sorted by namespace and ID."""
@@ -93,12 +101,15 @@ class Standbys:
     def _index_service(self, old: Service | None, new: Service | None) -> None:
         if old is not None:
             self._stuck.discard(old.key)
+            self._updated.discard(old.key)
             for volume_id in old.others:
                 del self._queue_of[old.namespace, volume_id]
         if new is not None:
             self._queue_of.update(((new.namespace, volume_id), new.key) for volume_id in new.others)
             if new.sickness is not None and new.sickness.stuck:
                 self._stuck.add(new.key)
+            if isinstance(new, FullService) and new.replaced:
+                self._updated.add(new.key)
 
     def stored_services(self) -> Stored:
         return Stored(

@@ -146,6 +146,10 @@ PLACES_OF_COPIES = 12
 """New copies go beside those of their service, and only to hosts that can replicate to each other."""
 BACKUP_OWNERS = 12
 """A cluster knows its own repositories in a backup target, and deletes in others only what a user names."""
+INVENTORIES = 12
+"""A standby can say which images and folders its service has on its host."""
+SERVICES_KEEP_VOLUMES = 12
+"""A service loses a volume only at its owner's request, even while no host is in its queue."""
 OWN_PASSWORDS = 12
 """A namespace that leaves a shared backup target for a new target gets a new password."""
 RIGHTS_FOR_BACKUP_SCHEDULES = 12

@@ -202,7 +202,8 @@ export function failoverCard(volume, { standbys, setting, pause }, denied, isRep
 }
 
 /** @param {Standby} row @param {number} place @returns {State} */
-export function standbyState({ State: state, Obstacle: why }, place) {
+export function standbyState({ State: state, Obstacle: obstacle, Difference: difference }, place) {
+  const why = obstacle || difference
   if (state === 'called') return { tone: 'wait', word: 'Taking over' }
   return { tone: why ? 'warn' : 'idle', word: `Standby ${place + 1}`, why }
 }

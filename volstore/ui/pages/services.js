@@ -1,20 +1,44 @@
 /** The list of services under `volstore run`: where each service runs, and which host would take over. */
 
 import { volumeAddress } from '../address.js'
+import { ask, segment } from '../api.js'
 import { h } from '../dom.js'
-import { action } from '../parts/action.js'
+import { action, confirm } from '../parts/action.js'
 import { listing } from '../parts/listing.js'
 import { dash, namespaceTag, nodeLink, stateOf } from '../parts/pieces.js'
 import { ago } from '../parts/time_ago.js'
 import { denial } from '../rights.js'
 import { capital, counted } from '../words.js'
 import { move, standbyState } from './failover.js'
-import { MOUNT } from './volume_actions.js'
+import { MOUNT, WRITE } from './volume_actions.js'
 
-/** @typedef {import('../answers.js').ServiceView & {denied: string}} Row `denied`: why the token may not move it. */
+/** @typedef {import('../answers.js').ServiceView & {denied: string, readOnly: string}} Row The token's denials. */
 
 /** @type {Record<string, import('../words.js').State['tone']>} */
-const TONES = { running: 'ok', starting: 'wait', failing: 'bad', down: 'bad', stopped: 'idle' }
+const TONES = { running: 'ok', starting: 'wait', failing: 'bad', down: 'bad', stopping: 'wait', stopped: 'idle' }
+
+const STATES = /** @type {const} */ ([
+  ['running', 'Start', 'Its command starts unless it is running, and the service fails over again.'],
+  ['maintenance', 'Maintain', 'Its volumes and its address stay on its host. Nothing takes over until you start it.'],
+  ['stopped', 'Stop', 'Its command stops, and its volumes are unmounted. No standby starts until you start it.'],
+])
+
+/** @param {Row} service */
+function buttons({ VolumeID: id, Namespace: namespace, DesiredState: now, denied, readOnly }) {
+  const some = STATES.filter(([name]) => name !== now).map(([name, does, effect]) =>
+    action(does, denied || readOnly, () =>
+      confirm({
+        title: `${does} the service on ${id}?`,
+        consequence: [effect],
+        does,
+        danger: name === 'stopped',
+        act: () =>
+          ask(`volume/csi/${segment(id)}/service`, { method: 'PUT', query: { namespace }, body: { State: name } }),
+      }),
+    ),
+  )
+  return h('div', { class: 'actions' }, some)
+}
 
 /** @param {Row} service */
 const volumes = ({ Namespace: namespace, VolumeID: first, OtherVolumeIDs: others, Failover: failover }) => [
@@ -23,9 +47,9 @@ const volumes = ({ Namespace: namespace, VolumeID: first, OtherVolumeIDs: others
 ]
 
 /** @param {Row} service */
-function state({ State: name, Problems: problems, WhyNoFailover: risk }) {
+function state({ State: name, Problems: problems, WhyNoFailover: risk, WaitsFor: waits }) {
   const texts = problems.map((problem) => capital(problem.Text)).join('. ')
-  const why = texts || (name === 'running' && risk ? `It can’t fail over: ${risk}` : '')
+  const why = texts || (name === 'running' && risk ? `It can’t fail over: ${risk}` : capital(waits))
   return stateOf({ tone: name === 'running' && why ? 'warn' : (TONES[name] ?? 'warn'), word: capital(name), why })
 }
 
@@ -74,7 +98,14 @@ export const services = listing({
     'Can’t fail over': 'State == "running" and WhyNoFailover != ""',
     'With problems': 'Problems is not empty',
   },
-  completed: (rows) => Promise.all(rows.map(async (row) => ({ ...row, denied: await denial(MOUNT, row.Namespace) }))),
+  completed: (rows) =>
+    Promise.all(
+      rows.map(async (row) => ({
+        ...row,
+        denied: await denial(MOUNT, row.Namespace),
+        readOnly: await denial(WRITE, row.Namespace),
+      })),
+    ),
   key: (/** @type {Row} */ service) => `${service.Namespace}/${service.VolumeID}`,
   answer: (rows, more) => {
     const running = rows.filter((service) => service.State === 'running').length
@@ -82,7 +113,10 @@ export const services = listing({
   },
   columns: [
     { name: 'Volumes', cell: (service) => [volumes(service), h('div', { class: 'narrow holding' }, holder(service))] },
-    { name: 'State', cell: (service) => [state(service), h('div', { class: 'narrow' }, standbys(service))] },
+    {
+      name: 'State',
+      cell: (service) => [state(service), buttons(service), h('div', { class: 'narrow' }, standbys(service))],
+    },
     { name: 'Holder', wide: 1, cell: holder },
     { name: 'Standbys', wide: 1, cell: standbys },
   ],

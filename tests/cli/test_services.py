@@ -1,0 +1,51 @@
+"""`volstore service` and the Python client list services and set their states."""
+
+import json
+
+import pytest
+
+from tests.core.standbys import KEY, finds, with_inventories
+from volstore.client import Client, Connection
+from volstore.core.failover.commands import SetFailover
+
+
+@pytest.fixture
+async def url(registries):
+    machine = with_inventories("ab", app="1")
+    machine.done(SetFailover(*KEY, "manual"))
+    finds(machine, "b", images={"app": ""})
+    registry, url = await registries()
+    registry._machine.load(list(machine.state.capture().chunks()))()
+    return url
+
+
+async def test_the_list_says_why_a_service_would_not_fail_over(cli, url):
+    shown = (await cli("service", "list", "--address", url)).stdout
+    assert "(differs)" in shown
+    assert "no: the failover of volume v is manual" in shown
+    (service,) = json.loads((await cli("service", "list", "--json", "--address", url)).stdout)
+    assert (service["VolumeID"], service["DesiredState"]) == ("v", "running")
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "text"),
+    [
+        ("start v", 0, "lacks the image app"),
+        ("maintain --wait 1ms v", 1, "hasn't confirmed"),
+        ("stop --wait 1ms v", 1, "hasn't given the volumes up"),
+        ("stop --detach v", 0, "is set to stopped"),
+        ("stop other", 1, "no service has the volume other"),
+        ("forget v", 1, "service uninstall"),
+    ],
+)
+async def test_a_command_succeeds_only_once_the_host_has_followed(cli, url, words, code, text):
+    result = await cli("service", *words.split(), "--address", url)
+    assert (result.code, text in result.stdout + result.stderr) == (code, True), result
+
+
+async def test_the_client_sets_the_state(url):
+    async with Client(Connection(url)) as client:
+        await client.set_service_state("v", "stopped")
+        (service,) = await client.services()
+    assert (service.id, service.desired_state, service.state) == ("v", "stopped", "stopping")
+    assert [(standby.node_id, standby.state) for standby in service.standbys] == [("b", "waiting"), ("a", "waiting")]

@@ -1,0 +1,135 @@
+"""Standbys that differ from the holder, images that the holder has replaced, and the troubles of containers."""
+
+import pytest
+
+from tests.core.machine import volume
+from tests.core.standbys import KEY, finds, health, join, leave, states, takes, tell, with_inventories
+from volstore.core.failover import demand
+from volstore.core.nodes.commands import SetNodeStatus, UpdateDrain
+from volstore.core.nodes.rows import Drain
+from volstore.core.safety import why_no_failover
+from volstore.core.standbys.commands import LeaveQueue, MoveVolume
+from volstore.core.standbys.inventories import ReportInventory
+from volstore.core.standbys.rows import Inventory, Standing
+from volstore.core.standbys.standing import ReportStanding
+from volstore.core.volumes.rows import Topology
+from volstore.protocol import service_events as events
+
+
+def runs(machine, node, version):
+    finds(machine, node, used={"app": version}, images={"app": version})
+
+
+def updated():
+    machine = with_inventories("ab", app="1")
+    runs(machine, "a", "2")
+    return machine
+
+
+def fails(machine, node):
+    tell(machine, node, events.FAILED)
+    leave(machine, node)
+
+
+@pytest.mark.parametrize(
+    ("command", "words"),
+    [
+        (ReportInventory(*KEY, "b", "run", Inventory(images={"app": ""})), "lacks the image app"),
+        (ReportInventory(*KEY, "b", "run", Inventory(images={"app": "0"})), "another version of the image app"),
+        (ReportInventory(*KEY, "b", "run", Inventory(doubt="Docker doesn't run")), "Docker doesn't run"),
+        (ReportStanding(*KEY, "b", "run", Standing(addresses=("192.0.2.1",))), "192.0.2.1, and the holder's is none"),
+    ],
+)
+def test_a_standby_that_differs_is_named_and_still_takes_over(command, words):
+    machine = with_inventories("ab", app="1")
+    assert health(machine) == {}
+    machine.done(command)
+    assert words in health(machine)["standby-differs"]
+    assert "differs" in why_no_failover(machine.state, KEY)
+    fails(machine, "a")
+    assert states(machine) == "b:called a:waiting"
+
+
+def test_an_equal_standby_goes_first_unless_the_owner_chooses_another():
+    machine = with_inventories(app="1")
+    finds(machine, "b", images={"app": ""})
+    assert states(machine) == "a:holding c:waiting b:waiting"
+    machine.done(MoveVolume(*KEY, "b"))
+    finds(machine, "a", images={"app": "1"})
+    leave(machine, "a")
+    assert states(machine) == "b:called c:waiting a:waiting"
+
+
+@pytest.mark.parametrize("own", ["1", "", "built there", None])
+def test_a_failure_after_an_update_starts_the_holder_again(own):
+    machine = updated()
+    machine.done(join("b", run="next"))
+    if own is not None:
+        finds(machine, "b", run="next", images={"app": own})
+    fails(machine, "a")
+    assert states(machine) == "b:waiting a:called"
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    assert states(machine) == "b:waiting"
+    finds(machine, "b", run="next", images={"app": "2"})
+    assert states(machine) == "b:called"
+
+
+def test_neither_a_move_nor_a_drain_goes_back_to_a_replaced_image():
+    machine = updated()
+    for command in (MoveVolume(*KEY, "b"), UpdateDrain("a", Drain())):
+        assert "that the holder has replaced" in machine.do(command).text
+    assert list(health(machine)) == ["standby-differs"]
+    runs(machine, "a", "1")
+    assert health(machine) == {}
+    machine.done(MoveVolume(*KEY, "b"))
+
+
+def test_a_dead_holder_is_followed_by_any_version_and_is_welcome_back():
+    machine = updated()
+    machine.done(SetNodeStatus("a", "down"))
+    assert demand.is_wanted(machine.state, "a")
+    machine = updated()
+    leave(machine, "a")
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    machine = machine.restored()
+    machine.done(SetNodeStatus("a", "down"))
+    assert states(machine) == "b:called"
+    takes(machine, "b")
+    runs(machine, "b", "1")
+    machine.done(SetNodeStatus("a", "ready"))
+    machine.done(join("a"))
+    finds(machine, "a", images={"app": "2"})
+    fails(machine, "b")
+    assert states(machine) == "a:called b:waiting"
+
+
+def test_an_update_by_a_move_counts_too():
+    machine = with_inventories("ab", app="1")
+    finds(machine, "b", images={"app": "2"})
+    leave(machine, "a")
+    takes(machine, "b")
+    runs(machine, "b", "2")
+    fails(machine, "b")
+    assert states(machine) == "a:waiting b:called"
+
+
+def test_a_service_that_has_given_up_containers_forgets_its_images():
+    machine = updated()
+    finds(machine, "a")
+    tell(machine, "a", events.WELL)
+    assert health(machine) == {}
+
+
+def test_the_troubles_of_containers_are_named():
+    machine = with_inventories()
+    machine.register(volume("w", external_id="w", topologies=(Topology({"rack": "1"}),)))
+    finds(machine, "a", crashing="web keeps crashing", left_behind=("/uploads",), volumes=("w",))
+    found = health(machine)
+    assert "web keeps crashing" in found["service-failing"]
+    assert "/uploads" in found["left-behind"]
+    assert "couldn't mount volume w" in found["standby-differs"]
+
+
+@pytest.mark.parametrize("found", [{"used": {"a": "x" * 251}}, {"left_behind": ("x",) * 17}, {"doubt": "x" * 251}])
+def test_an_inventory_is_bounded(found):
+    assert with_inventories().do(ReportInventory(*KEY, "a", "run", Inventory(**found))).status == 400

@@ -1,0 +1,127 @@
+"""Takes what a `volstore run` has found of its service on its host, and compares each standby with the holder."""
+
+from __future__ import annotations
+
+from msgspec.structs import asdict, replace
+
+from volstore.core.acl.callers import is_node_of_all
+from volstore.core.commands import Command, Declaration, in_namespace
+from volstore.core.history.changes import REQUEST
+from volstore.core.quota import LEAST_REWRITTEN
+from volstore.core.rules import Refusal
+from volstore.core.standbys import images, queue, rows
+from volstore.core.state import State
+from volstore.core.volumes.rows import Key, Volume
+from volstore.protocol.service_events import MOST_VOLUMES
+from volstore.protocol.volume_users import listed
+from volstore.protocol.work import LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND
+
+SAME_IMAGES = "give that host the same images and Compose file as the holder, as with docker compose pull"
+
+
+class ReportInventory(Command, frozen=True, tag="report-inventory"):
+    """Replace the inventory of a node's standby. If that `volstore run` has left the queue, nothing changes."""
+
+    namespace: str
+    volume_id: str
+    node_id: str
+    run_id: str
+    inventory: rows.Inventory
+
+
+def _size_refusal(found: rows.Inventory) -> Refusal | None:
+    for name, items, most in (
+        ("Used", found.used, MOST_IMAGES),
+        ("Images", found.images, MOST_IMAGES),
+        ("LeftBehind", found.left_behind, MOST_LEFT_BEHIND),
+        ("Volumes", found.volumes, MOST_VOLUMES),
+    ):
+        if len(items) > most:
+            return Refusal(400, f"validation: {name} may have {most} entries")
+    texts = [found.crashing, found.doubt, found.state, *found.left_behind, *found.volumes]
+    texts += [text for pair in (*found.used.items(), *found.images.items()) for text in pair]
+    if any(len(text) > LONGEST_ITEM for text in texts):
+        return Refusal(400, f"validation: each text of an inventory may have {LONGEST_ITEM} characters")
+    return None
+
+
+def _report(state: State, report: ReportInventory) -> Refusal | None:
+    if refusal := _size_refusal(report.inventory):
+        return refusal
+    key = report.namespace, report.volume_id
+    queue.settle(state, key)  # A queue from before level 10 has no row for its service yet, and this makes one.
+    service, row = state.standbys.service(key), state.standbys.get(*key, report.node_id)
+    if service is None or row is None or row.run_id != report.run_id:
+        return None
+    queue.put(state, replace(rows.FullStandby(**asdict(row)), inventory=report.inventory))
+    changed = images.after_report(rows.full_service(service), row.node_id, report.inventory)
+    # Other standbys may have reported the holder's images before the holder did.
+    for other in state.standbys.of_volume(*key):
+        if (inventory := rows.inventory_of(other)) is not None:
+            changed = images.after_report(changed, other.node_id, inventory)
+    queue.put_service(state, changed)
+    _prefer_equals(state, key)
+    queue.settle(state, key)
+    return None
+
+
+def _prefer_equals(state: State, key: Key) -> None:
+    """Put the standbys that differ from the holder behind those that don't."""
+    waiting = [row for row in state.standbys.of_volume(*key) if row.state == rows.WAITING]
+    in_turn = sorted(waiting, key=lambda row: bool(difference(state, row)))
+    for row, former in zip(in_turn, waiting, strict=True):
+        queue.put(state, replace(row, place=former.place))
+
+
+Declaration(
+    ReportInventory,
+    apply=_report,
+    level=12,
+    may=lambda state, rights, report: is_node_of_all(state, rights, {report.node_id}),
+    cause=REQUEST,
+    cost=lambda state, report, most: (
+        len(state.standbys.of_volume(report.namespace, report.volume_id)) * LEAST_REWRITTEN
+    ),
+    names=lambda report: [in_namespace(report.namespace, report.volume_id), report.node_id],
+)
+
+
+def of_holder(state: State, key: Key) -> rows.Inventory:
+    """Return the inventory of the service's holder, which is empty if there is none."""
+    holder = queue.holder_of(state, key)
+    return (holder and rows.inventory_of(holder)) or rows.Inventory()
+
+
+def container_volumes(state: State, key: Key) -> list[Volume]:
+    """Return the volumes that the holder's containers get from Docker's driver, and not from `volstore run`."""
+    return [volume for id in of_holder(state, key).volumes if (volume := state.volume(key[0], id)) is not None]
+
+
+def difference(state: State, row: rows.Standby) -> str:
+    """Return how a standby would serve otherwise than the holder does, and the cure, or "" if nothing is known to
+    differ. That is no obstacle, because such a standby is better than none when the holder is dead."""
+    key = row.namespace, row.volume_id
+    holder, node = queue.holder_of(state, key), state.node(row.node_id)
+    if holder is None or holder.id == row.id or node is None:
+        return ""
+    if isinstance(row, rows.ReportedStandby) and isinstance(holder, rows.ReportedStandby):
+        own, wanted = sorted(row.standing.addresses), sorted(holder.standing.addresses)
+        if own != wanted:
+            return (
+                f"its address is {listed(own) or 'none'}, and the holder's is {listed(wanted) or 'none'}; give each "
+                "volstore run the same --address"
+            )
+    for volume in container_volumes(state, key):
+        if why := queue.mount_obstacle(state, node, volume):
+            return f"its containers couldn't mount volume {volume.id}, as {why}"
+    return _other_images(rows.inventory_of(row) or rows.Inventory(), of_holder(state, key).used)
+
+
+def _other_images(own: rows.Inventory, used: dict[str, str]) -> str:
+    if own.doubt:
+        return own.doubt
+    if missing := sorted(name for name in used if own.images.get(name) == ""):
+        return f"it lacks the image{'s' if missing[1:] else ''} {listed(missing)}; {SAME_IMAGES}"
+    if others := sorted(name for name, id in used.items() if own.images.get(name, id) != id):
+        return f"it has another version of the image{'s' if others[1:] else ''} {listed(others)}; {SAME_IMAGES}"
+    return ""
