@@ -25,6 +25,10 @@ def is_held_by_run(error: str) -> bool:
 WRONG_PASSWORD = "wrong password"
 NO_CATALOGUE = "lacks the catalogue"
 
+# The beginning of a repository's damage, if the repository has another password than the catalogue.
+
+OTHER_PASSWORD = "the target's password doesn't open"
+
 # The error of a job whose restic has hung. The number of seconds follows.
 
 NO_PROGRESS = "made no progress for"

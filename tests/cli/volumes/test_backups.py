@@ -187,6 +187,7 @@ async def test_another_clusters_backups_are_read_anew_and_never_guessed(password
     _, _, last = (await run("create copy --from-backup web --class plain --size 2GiB", code=1)).splitlines()
     await run(last.partition("volstore volume ")[2])
     assert ("cluster ffffffff" in last, cluster.restic.given[-1].id) == (True, "3" * 64)
+    assert "backup delete -- web/3333" in await run("backup delete web/19700101-000002", code=1)
 
 
 async def test_another_clusters_backup_is_deleted_only_if_it_is_named(password, run, cluster):
@@ -224,3 +225,13 @@ async def test_leaving_a_target_is_asked_and_can_be_undone(password, run, cli, c
     monkeypatch.setattr("volstore.cli.volumes.kept.is_typed_by_hand", lambda: True)
     assert "has 1 backup(s)" in await run("backup setup /other", stdin="n\n", code=1)
     assert (await run("backup list --json"), "/other" in cluster.restic.places) == (before, False)
+
+
+async def test_setup_and_health_name_a_folder_that_has_kept_the_old_password(password, run, cli, cluster):
+    await run("backup create db")
+    ((name, folder),) = cluster.restic.places[S3].folders.items()
+    folder.has_other_password = True
+    assert name in (await cli("volume", "backup", "setup", S3)).stderr
+    assert f"restic -r {S3}/{name} key passwd" in await run("backup schedule db --json")
+    folder.has_other_password = False
+    assert "no damage" in await run("backup check db")

@@ -16,7 +16,7 @@ GIVEN = {
     jobs.PRUNE: jobs.Prune,
     jobs.CHECK: jobs.Check,
 }
-_CLOSED = "the password doesn't open it"
+_CLOSED = "the target's password doesn't open it"
 
 
 class Fails(Exception):

@@ -358,3 +358,15 @@ async def test_two_jobs_never_run_restic_at_once(node, monkeypatch):
     save = node.attempt(Save, folder=FOLDER, source=Source(volume="db1"), definition={})
     await asyncio.gather(save, node.attempt(Check, folder=FOLDER))
     assert set(counts) == {1}
+
+
+def test_a_backup_that_was_repaired_and_rewritten_outlasts_a_prune_and_restores(node):
+    (node.volume / "small").write_text("whole")
+    made, pack = node.save().made, largest(node.repository / "data")
+    flip_a_byte(pack)
+    subprocess.run(**node.by_hand("repair", "packs", pack.name), cwd=node.folder, capture_output=True, check=True)
+    node.restic("repair", "snapshots", "--forget")
+    node.restic("rewrite", "--forget", "--exclude=rows", "--exclude=*.json")  # This also empties the records.
+    known = node.first.id, made.id
+    assert node.do(Prune, folder=FOLDER, known=known, forget=known[:1]) == Report(gone=known[:1], repaired=known[1:])
+    assert (node.restore(made.id), (node.folder / "new/small").read_text()) == (Report(), "whole")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 
 from volstore.api.lifecycle.operations import Waiting
@@ -45,10 +45,10 @@ async def choose(call: http.Call, name: str, command_for: Callable[[str], str]) 
         raise ApiError(*refusal)
     if registry.state.has(levels.BACKUP_OWNERS) and _is_management(call) and _may_be_outdated(call, name):
         why = await _read_anew(call, volume_id)
-        if why and _fitting(call, name):
+        if why and visible(call, name):
             text = f"the newest backups of other clusters aren't known, because the target can't be read: {why}"
             raise ApiError(502, f"{text}. To name a backup in full, see {catalogue.advice('list', namespace)}")
-    if not (found := _fitting(call, name)):
+    if not (found := visible(call, name)):
         raise ApiError(*catalogue.no_backup(namespace, name))
     volumes: dict[object, list[Listed]] = {}
     for listed in found:
@@ -56,13 +56,14 @@ async def choose(call: http.Call, name: str, command_for: Callable[[str], str]) 
     choices = found if slash else [_newest(backups) for backups in volumes.values()]
     unread = [row for row in _unreadable(call, volume_id) if not slash and ownership.source_of(row) not in volumes]
     if len(choices) + len(unread) > 1:
-        raise ApiError(409, _choices_text(registry.state, name, choices, unread, command_for), AMBIGUOUS)
+        raise must_choose(registry.state, name, choices, command_for, unread)
     check_rights(call, choices[0].repository)
     call.remarks.extend(_warnings(registry.state, volume_id, choices[0]))
     return f"{volume_id}/{choices[0].saved.id}"
 
 
-def _fitting(call: http.Call, name: str) -> list[Listed]:
+def visible(call: http.Call, name: str) -> list[Listed]:
+    """The backups that fit the name, as far as the caller may see them."""
     state, sees_all = call.service.registry.state, _is_management(call)
     found = catalogue.fitting(state, call.query.namespace, name)
     return [listed for listed in found if sees_all or not ownership.is_former_tenants(state, listed.repository)]
@@ -78,7 +79,7 @@ def _unreadable(call: http.Call, volume_id: str) -> list[Repository]:
 
 def _may_be_outdated(call: http.Call, name: str) -> bool:
     """No report tells this cluster of another cluster's new backups. A backup that is named in full needs none."""
-    found = _fitting(call, name)
+    found = visible(call, name)
     return not found or any(row.disk is None and not catalogue.is_in_full(saved, name) for row, saved in found)
 
 
@@ -106,9 +107,9 @@ def _short_name(state: State, listed: Listed) -> str:
     return saved.name if is_unique else f"{saved.volume}/{saved.id[:12]}"
 
 
-def _choices_text(
-    state: State, name: str, choices: list[Listed], unread: list[Repository], command_for: Callable[[str], str]
-) -> str:
+def must_choose(
+    state: State, name: str, choices: list[Listed], command_for: Callable[[str], str], unread: Sequence[Repository] = ()
+) -> ApiError:
     count = len(choices) + len(unread)
     what = f"matches {count} backups" if "/" in name else f"fits the backups of {count} volumes"
     lines = [f"{quoted(name)} {what}. Choose one of these, which are the newest:"]
@@ -122,7 +123,7 @@ def _choices_text(
         ]
         lines.append(f"* {', '.join(facts)}: {command_for(_short_name(state, listed))}")
     lines += [f"* {_whose(state, row)}, which can't be read: {row.damage}" for row in unread[:_CHOICES]]
-    return "\n".join(lines)
+    return ApiError(409, "\n".join(lines), AMBIGUOUS)
 
 
 def _whose(state: State, row: Repository) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from volstore.api.volume_backups.choosing import check_rights
+from volstore.api.volume_backups.choosing import check_rights, must_choose, visible
 from volstore.core.store import levels
 from volstore.core.store.errors import ApiError
 from volstore.core.volume_backups import catalogue, ownership
@@ -25,10 +25,13 @@ async def commit(call: http.Call, command: DeleteBackups) -> http.Committed[Dele
 async def _of_one(call: http.Call, command: DeleteBackups) -> DeleteBackups:
     await call.barrier()
     state, name = call.service.registry.state, f"{command.id}/{command.which}"
-    listed = catalogue.writing_refusal(state, command.namespace) or catalogue.named(state, command.namespace, name)
-    if not isinstance(listed, catalogue.Listed):
-        raise ApiError(*listed)
-    row, saved = listed
+    if refusal := catalogue.writing_refusal(state, command.namespace):
+        raise ApiError(*refusal)
+    if not (found := visible(call, name)):
+        raise ApiError(*catalogue.no_backup(command.namespace, name))
+    if len(found) > 1:
+        raise must_choose(state, name, found, lambda one: catalogue.advice("delete", command.namespace, one))
+    row, saved = found[0]
     check_rights(call, row)
     if row.disk is None and not catalogue.is_in_full(saved, name):
         text = f"backup {saved.name} belongs to cluster {ownership.other_cluster(row)}"

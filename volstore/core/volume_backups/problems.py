@@ -3,6 +3,7 @@ learn of a missing backup on the day of the restore."""
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from volstore.common.units import format_duration, parse_duration
@@ -14,6 +15,7 @@ from volstore.core.volume_backups import catalogue, expiry, losses, ownership, s
 from volstore.core.volume_backups.catalogue import advice
 from volstore.core.volume_backups.rows import Loss, Plan, Repository, Saved
 from volstore.core.volumes.rows import Volume
+from volstore.protocol import phrases
 from volstore.protocol.volume_facts import BACKUP_PAUSE, LONGEST_PAUSE, NEVER_PAUSE
 
 BACKUP_OLD = declare(
@@ -103,7 +105,16 @@ def _of_plan(state: State, plan: Plan, now: int) -> Iterator[Problem]:
 def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iterator[Problem]:
     id = volume.id if volume is not None else row.volume_id
     name, about = label((row.namespace, id)), ("", "", row.namespace, id)
-    if row.damage and row.disk is None:
+    address = f"{state.volume_backups.targets.rows[row.namespace].address}/{row.folder}"
+    if row.damage.startswith(phrases.OTHER_PASSWORD):
+        text = (
+            f"the backups of volume {name} can't be restored, because the target's password doesn't open their folder. "
+            f"Give the folder that password with restic -r {shlex.quote(address)} key passwd, and then run "
+            f"{advice('check', row.namespace, id)}. If the folder's key is lost, see --damaged in volstore volume "
+            "backup delete --help"
+        )
+        yield Problem(BACKUP_DAMAGED, text, *about)
+    elif row.damage and row.disk is None:
         text = (
             f"the backups of volume {name} that cluster {ownership.other_cluster(row)} has made in the folder "
             f"{row.folder} are damaged: {row.damage}. Once they are mended, run {advice('check', row.namespace, id)}. "
@@ -111,9 +122,9 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
         )
         yield Problem(BACKUP_DAMAGED, text, *about)
     elif row.damage:
-        address = f"{state.volume_backups.targets.rows[row.namespace].address}/{row.folder}"
         text = (
-            f"the backups of volume {name} in {address} are damaged: {row.damage}. Mend them with restic repair and "
+            f"the backups of volume {name} in {address} are damaged: {row.damage}. To mend them, run "
+            f"restic -r {shlex.quote(address)} check --read-data, and each restic repair that it advises. Then "
             f"run {advice('check', row.namespace, id)}, or give them up with "
             f"{advice('delete --damaged', row.namespace, id)}"
         )

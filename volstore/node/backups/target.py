@@ -141,7 +141,7 @@ class Target:
             if error.code != WRONG_PASSWORD:
                 raise
         await self._entries()
-        raise Damaged(f"the target's password doesn't open {repository.place}, whose key may be lost")
+        raise Damaged(f"{phrases.OTHER_PASSWORD} {repository.place}, whose key may be lost")
 
     async def _entries(self) -> list[Entry]:
         if (entries := await self._entries_if_any()) is None:
