@@ -194,6 +194,8 @@ class Prune(InRepository, frozen=True, kw_only=True):
     """Forget these backups, and the leftovers that a record names. Then free the space."""
 
     forget: tuple[str, ...]
+    owner: Owner | None = None
+    """If the catalogue has the claim of another cluster than this owner, the job removes nothing."""
 
 
 class Check(InRepository, frozen=True, kw_only=True):
@@ -221,7 +223,7 @@ class Report(Struct, frozen=True, kw_only=True):
     repaired: tuple[SnapshotId, ...] = ()
     """The backups whose files a person has changed with `restic repair` or `restic rewrite`."""
     rival: Owner | None = None
-    """Another cluster's claim to the repository, which a backup has seen in the catalogue."""
+    """Another cluster's claim to the repository, which a backup or a prune has seen in the catalogue."""
     damage: str = ""
     """restic's words if the repository is damaged, or is missing although the catalogue is there. The job hasn't done
     its work then. A target that is away, full or locked is no damage, and fails the job."""

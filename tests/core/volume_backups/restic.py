@@ -79,6 +79,10 @@ class Restic:
             return jobs.Report(damage=_CLOSED)
         if folder is None or (folder.damage and not isinstance(given, jobs.Save)):
             return jobs.Report(damage="it is gone" if folder is None else folder.damage)
+        mine = getattr(given, "owner", None)
+        rival = next((owner for owner in folder.owners.values() if mine and owner.cluster != mine.cluster), None)
+        if rival and isinstance(given, jobs.Prune):
+            return jobs.Report(rival=rival, refusal="another cluster claims it")
         if isinstance(given, jobs.Save):
             made = self._save(place, folder, given)
         elif isinstance(given, jobs.Restore):
@@ -94,8 +98,6 @@ class Restic:
         )
         gone = tuple(id for id in given.known if id not in folder.backups)
         why = "the file 'db' changed" if made is not None and not made.consistent else ""
-        mine = given.owner if made is not None else None
-        rival = next((owner for owner in folder.owners.values() if mine and owner.cluster != mine.cluster), None)
         return jobs.Report(
             made=made,
             gone=gone,

@@ -70,7 +70,8 @@ def test_a_test_cluster_deletes_only_its_own_backups_unless_the_other_cluster_is
     assert test.restored().state.digest() == test.state.digest()
 
 
-def test_a_repository_that_two_clusters_had_before_their_upgrade_is_left_by_both():
+@pytest.mark.parametrize("first", [BackUpVolume(*V), DeleteBackups(*V)])
+def test_a_repository_that_two_clusters_had_before_their_upgrade_is_left_by_both(first):
     real = saved_once(11)
     test = beside(real, level=11)
     test.restore(real.backup(), foreign=True)
@@ -78,6 +79,7 @@ def test_a_repository_that_two_clusters_had_before_their_upgrade_is_left_by_both
     for fleet in (test, real):
         fleet.done(AdoptLevel(12))
         fleet.save("after")
+    test.finish(first)
     clean_up(test)
     assert real.saved_contents() == ["real", "after", "after"]
 

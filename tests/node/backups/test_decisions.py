@@ -2,6 +2,7 @@
 
 import contextlib
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from types import SimpleNamespace
 
 import msgspec
@@ -12,11 +13,12 @@ from volstore.node.backups import jobs, top_directory
 from volstore.node.backups.listing import DATA_TAG, RECORD_TAG, Listing, Record, Snapshot, tags_of
 from volstore.node.backups.repository import Repository
 from volstore.node.backups.restic import FAILED, INCOMPLETE, Output, ResticFailed
+from volstore.node.backups.target import Entry, Target
 from volstore.node.backups.top_directory import TopDirectory
 from volstore.node.lifecycle.jobs import JobFailed
 from volstore.node.moments.access import Yielded
 from volstore.node.moments.passes import PAUSED, SNAPSHOT, UNCHANGED, Pass, Reading
-from volstore.protocol.backup_jobs import Backup, Check, Prune, Restore, Save, Source
+from volstore.protocol.backup_jobs import Backup, Check, Owner, Prune, Restore, Save, Source
 
 A, B, C, NEW = (letter * 64 for letter in "abce")
 NOW, DAY = datetime(2020, 1, 1, tzinfo=UTC), 1440
@@ -261,3 +263,14 @@ async def test_a_restore_needs_a_good_backup_and_an_empty_volume(site):
     older.unlink()
     assert not (await site.restore(A)).damage
     assert {A, "--verify", "record-a"} <= {*site.ran("restore")[0], *site.ran("dump")[0]}
+
+
+async def test_a_prune_removes_nothing_where_another_cluster_has_a_claim(site):
+    ours, theirs = (Owner(cluster=digit * 8, since=1, plugin_id="p", external_id="e", born=1) for digit in "12")
+
+    async def entries():
+        return [Entry("db-0a", "default", "db", owner) for owner in (None, theirs, ours)]
+
+    site._entries, site.rival = entries, partial(Target.rival, site)
+    report = await jobs._prune(JOB, site, Prune(**WHERE, forget=(A,), known=(A, B), owner=ours))
+    assert (report.rival, report.gone, site.ran("forget")) == (theirs, (), [])

@@ -178,7 +178,7 @@ _RESTORE: http.Object[_Restore] = http.Object(
 _MOVE: http.Object[_Restore] = http.Object(_Restore, {"NodeID": ("node_id", IDENTIFIER)}, passed=http.REQUESTS)
 
 
-def _with_backup(call: http.Call, command: CreateFromBackup | RevertToBackup, name: str) -> str:
+def _with_backup(call: http.Call, command: AnyCreate | RevertToBackup, name: str) -> str:
     """The command line that repeats a restore with another backup. A volume that exists can only be reverted."""
     options = {"from-backup": name, "node": command.node_id}
     options["namespace"] = "" if command.namespace == DEFAULT_NAMESPACE else command.namespace
@@ -186,6 +186,7 @@ def _with_backup(call: http.Call, command: CreateFromBackup | RevertToBackup, na
     if not (isinstance(command, RevertToBackup) or call.service.registry.state.volume(command.namespace, command.id)):
         verb = "volume create"
         options |= {"class": command.class_name, "size": f"{command.size}B" if command.size else ""}
+        options["hosts"] = command.hosts if isinstance(command, CreateFromBackupOnHosts) else ""
     return command_line(verb, command.id, **{option: value for option, value in options.items() if value})
 
 

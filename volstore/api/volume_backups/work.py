@@ -12,6 +12,7 @@ from volstore.core.facts.values import facts_of
 from volstore.core.lifecycle import lives
 from volstore.core.lifecycle.rows import VolumeOperation
 from volstore.core.state import State
+from volstore.core.store import levels
 from volstore.core.volume_backups import catalogue, jobs, ownership, restoring, saving, settings
 from volstore.core.volumes.commands import modes_and_capabilities
 from volstore.core.volumes.rows import Volume
@@ -58,7 +59,8 @@ def _given(state: State, job: VolumeOperation) -> msgspec.Struct:
             **where, id=asked["backup"], mount=asked["mount"], may_be_partial=restoring.may_be_partial(state, job)
         )
     if job.kind == backup_jobs.PRUNE:
-        return Prune(**where, forget=tuple(asked["forget"].split()))
+        owner = ownership.claim(state, row) if state.has(levels.BACKUP_OWNERS) else None
+        return Prune(**where, owner=owner, forget=tuple(asked["forget"].split()))
     if job.kind == backup_jobs.CHECK:
         return Check(**where, subset=asked["subset"], may_lock=not state.volume_backups.is_read_only(job.namespace))
     volume = state.volume(job.namespace, job.volume_id)

@@ -175,6 +175,8 @@ async def _set_up(job: Job, target: Target, setup: Setup) -> Catalogue:
 
 async def _prune(job: Job, target: Target, prune: Prune) -> Report:
     repository, listing = await target.open(prune.folder)
+    if prune.owner is not None and (rival := await target.rival(prune.folder, prune.owner)):
+        return _report(prune, listing, rival=rival, refusal=f"these backups belong to cluster {rival.cluster} too")
     repository.bandwidth = prune.bandwidth
     await repository.unlock()
     try:

@@ -130,9 +130,11 @@ class Target:
                 await self.repository(CATALOGUE).add_note(_ENTRY_TAG, entry, entry)
             except Damaged as damage:
                 raise self._damaged_catalogue(damage) from None
-        claims = (other.owner for other in lines if other.owner is not None)
-        rival = next((claim for claim in claims if entry.owner and claim.cluster != entry.owner.cluster), None)
-        return repository, found or Listing(), rival
+        return repository, found or Listing(), entry.owner and _rival(lines, entry.owner)
+
+    async def rival(self, folder: str, owner: Owner) -> Owner | None:
+        """Return another cluster's claim to a repository that `owner` takes for its own."""
+        return _rival([entry for entry in await self._entries() if entry.folder == folder], owner)
 
     async def _look(self, repository: Repository) -> Listing | None:
         try:
@@ -170,6 +172,10 @@ class Target:
 
     def _damaged_catalogue(self, damage: Damaged) -> WrongTarget:
         return WrongTarget(f"the target's catalogue {self.place}/{CATALOGUE} is damaged: {damage}")
+
+
+def _rival(lines: list[Entry], owner: Owner) -> Owner | None:
+    return next((line.owner for line in lines if line.owner and line.owner.cluster != owner.cluster), None)
 
 
 def _gone(repository: Repository) -> Damaged:
