@@ -40,7 +40,7 @@ def test_one_host_fails(three, role, fault):
     begin, end = FAULTS[fault]
     begin(victim)
     try:
-        three.serves(standby if victim is holder and fault != "disk" else holder)
+        three.serves(standby if victim is holder else holder)
     finally:
         end(victim)
     three.settle()
@@ -64,11 +64,13 @@ def test_the_holder_is_cut_off_while_the_third_host_is_paused(three):
 def test_all_hosts_lose_power_while_the_holder_serves_without_its_disk(three):
     """After the boot, the holder's disk works again, and looks whole. Only the standby's copy has the last commits."""
     holder, _ = three.settle()
+    three.on(three.hosts["c"], "volstore operator failover pause")  # Otherwise the service is handed over.
     holder.pool.fail()
     three.until(lambda: "ds:Diskless/" in three.on(holder, "cat /proc/drbd"), "DRBD has detached the disk")
     three.commits()
     at_once(*(host.boot for host in three.hosts.values()))
     three.settle()
+    three.on(three.hosts["c"], "volstore operator failover resume")
 
 
 def test_a_backup_brings_back_a_dropped_table(three):

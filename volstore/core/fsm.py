@@ -21,6 +21,7 @@ from volstore.core.kept import bin, keeping, older_disks
 from volstore.core.lifecycle import owners
 from volstore.core.nodes.commands import end_drains
 from volstore.core.replicas import following as replicas
+from volstore.core.replicas import hand_over
 from volstore.core.rules import Refusal, Result
 from volstore.core.schedules import running as schedules
 from volstore.core.standbys import queue
@@ -133,6 +134,7 @@ def apply(state: State, stamped: Stamped) -> Outcome:
             keeping.follow_registers(state, state.events_from(earlier_events))
             bin.follow_deletes(state, state.events_from(earlier_events))
         if state.standbys.rows.rows or state.standbys.services.rows:
+            hand_over.follow(state)
             queue.follow(state, state.events_from(earlier_events))
         if state.classes.rows or state.schedules.rows:
             schedules.follow(state, state.events_from(earlier_events))

@@ -58,6 +58,7 @@ from volstore.node.lifecycle.storage import StorageReports
 from volstore.node.lifecycle.usage import Usages
 from volstore.node.moments.access import VolumeAccess
 from volstore.node.moments.pause import Pauses
+from volstore.node.own_disk import OwnDiskWatch
 from volstore.node.parts import Part, WorkFeed, run_until
 from volstore.node.plugins.fence_programs import FencePrograms
 from volstore.node.plugins.host_volumes import HostVolumePlugins, HostVolumeWork
@@ -173,7 +174,8 @@ async def _parts(node: _Node) -> list[Part]:
     refresh = Refresh(settings, registry, node.tls, changed.set)
     restic = ResticWatch(changed.set)
     await restic.look()
-    about = partial(_about, settings, attributes(), host_volumes, refresh, restic)
+    own_disk = OwnDiskWatch(settings.state_dir, changed.set)
+    about = partial(_about, settings, attributes(), host_volumes, refresh, restic, own_disk)
     registration = Registration(registry, reconciler.plugins.all, about, changed)
     if node.has_device:
         registration.heartbeats.hurry()
@@ -224,6 +226,7 @@ async def _parts(node: _Node) -> list[Part]:
         standbys,
         access,
         restic,
+        own_disk,
         Control(
             settings.socket, mounting, holds, standbys, stopping, refused, group_locks, usages.shown, status, _ready
         ),
@@ -266,6 +269,7 @@ def _about(
     host_volumes: HostVolumeWork,
     refresh: Refresh,
     restic: ResticWatch,
+    own_disk: OwnDiskWatch,
 ) -> dict[str, Any]:
     """Return the fields of the node's registration, apart from its plugins."""
     return {
@@ -280,6 +284,7 @@ def _about(
             **host_volumes.attributes(),
             **refresh.attributes(),
             **restic.attributes(),
+            **own_disk.attributes(),
             ATTRIBUTE: str(settings.fence_dir),
             GROUPS_ATTRIBUTE: "true",
             STAYS_APART: "true",

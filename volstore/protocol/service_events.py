@@ -29,3 +29,6 @@ MOST_WAYS = 16
 """A report names at most so many ways to the storage (see linux/storage_ways.py)."""
 MOST_VOLUMES = 32
 """A service may have at most so many volumes."""
+
+UNWRITABLE_ATTRIBUTE = "volstore.unwritable"
+"""A node has this attribute while its node agent can't write the record of a mount. The value says why."""

@@ -226,7 +226,7 @@ class MoveVolume(Command, frozen=True, tag="move-volume"):
     node_id: str
 
 
-def _move(state: State, command: MoveVolume) -> Refusal | None:
+def move(state: State, command: MoveVolume) -> Refusal | None:
     key = state.standbys.queue_of((command.namespace, command.id))
     volume, target = state.volume(*key), state.standbys.get(*key, command.node_id)
     if volume is None:
@@ -266,7 +266,7 @@ def _move(state: State, command: MoveVolume) -> Refusal | None:
 
 Declaration(
     MoveVolume,
-    apply=_move,
+    apply=move,
     level=9,
     may=lambda state, rights, command: may_mount(rights, command.namespace),
     cause=MOVED,

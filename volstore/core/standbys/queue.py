@@ -16,6 +16,7 @@ from volstore.core.classes.rows import VolumeClass
 from volstore.core.events import Event, HostChanged, NodeChanged, VolumeChanged
 from volstore.core.failover.rows import FenceDevice, VolumeFailover
 from volstore.core.failover.rules import is_automatic, mount_refusal
+from volstore.core.nodes.own_disk import why_unwritable
 from volstore.core.nodes.rows import Node
 from volstore.core.replicas import access as copies
 from volstore.core.rules import Refusal
@@ -83,6 +84,8 @@ def host_obstacle(state: State, row: Standby) -> str:
         return "its node agent doesn't work"
     if host.draining:
         return "its node is drained"
+    if row.state != HOLDING and state.has(levels.FIT_HOSTS) and (why := why_unwritable(node)):
+        return why
     if why := mount_obstacle(state, node, volume):
         return why
     for volume_id in others_of(state, (row.namespace, row.volume_id)):

@@ -1,0 +1,84 @@
+"""A service leaves a holder without its disk, and doesn't go to a host that can't write its own."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.core.attachments.helpers import report
+from tests.core.replicas.cluster import KEY, ask, held, host, wanted
+from volstore.core.failover.commands import PauseFailover
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.nodes.own_disk import of_own_disks
+from volstore.core.standbys.commands import JoinQueue
+from volstore.core.standbys.inventories import ReportInventory
+from volstore.core.standbys.owner import SetServiceState
+from volstore.core.standbys.rows import Inventory
+from volstore.core.store.levels import LEVEL
+from volstore.protocol.replicas import DETACHED, LET_GO
+from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
+from volstore.protocol.service_states import MAINTENANCE, RUNNING
+
+FULL = "the disk of /var/lib/volstore/csi is full"
+
+
+def served(level=LEVEL):
+    machine = held(standby=False, level=level)
+    for node in "ab":
+        machine.done(JoinQueue(*KEY, node, "boot", "run"))
+        if level == LEVEL:
+            machine.done(ReportInventory(*KEY, node, "run", Inventory()))
+    assert states(machine) == ["holding", "waiting"]
+    return machine
+
+
+def states(machine):
+    return [machine.state.standbys.get(*KEY, node).state for node in "ab"]
+
+
+def full(name):
+    usual = host(name)
+    return replace(usual, node=replace(usual.node, attributes=usual.node.attributes | {UNWRITABLE_ATTRIBUTE: FULL}))
+
+
+def test_a_holder_without_its_disk_hands_over():
+    machine = served()
+    ask(machine, "a", DETACHED)
+    assert states(machine) == ["waiting", "waiting"]
+    report(machine, "a")
+    ask(machine, "a", LET_GO)
+    assert (states(machine), wanted(machine)) == (["waiting", "called"], "b")
+
+
+@pytest.mark.parametrize(
+    ("begin", "end"),
+    [
+        (PauseFailover(True), PauseFailover(False)),
+        (SetNodeStatus("b", "down"), SetNodeStatus("b", "ready")),
+        (SetServiceState(*KEY, MAINTENANCE), SetServiceState(*KEY, RUNNING)),
+        (full("b"), host("b")),
+    ],
+)
+def test_the_hand_over_waits_until_the_standby_may_serve(begin, end):
+    machine = served()
+    machine.done(begin)
+    ask(machine, "a", DETACHED)
+    assert states(machine)[0] == "holding"
+    machine.done(end)
+    assert states(machine)[0] == "waiting"
+
+
+def test_a_released_level_hands_nothing_over():
+    machine = served(11)
+    ask(machine, "a", DETACHED)
+    assert states(machine)[0] == "holding"
+
+
+def test_a_standby_with_a_full_disk_is_named_and_takes_over_only_when_it_has_room():
+    machine = served()
+    machine.done(full("b"))
+    assert [problem.text for problem in of_own_disks(machine.state)] == [
+        f"node b can mount no further volume, because {FULL}"
+    ]
+    machine.done(SetNodeStatus("a", "down"))
+    assert (machine.state.standbys.get(*KEY, "b").obstacle, "b" in wanted(machine)) == (FULL, False)
+    machine.done(host("b"))
+    assert "b" in wanted(machine)

@@ -1,0 +1,23 @@
+"""The node agent notices that it can't write its records, on a file system of the test's own."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.csi.world import needs_root
+
+_LOOK = "import sys; from volstore.node.own_disk import why_unwritable; print(why_unwritable(sys.argv[1]))"
+_STEPS = """mount -t tmpfs -o size=1M,nr_inodes=3 none $0; "$@"
+fallocate -l 1M $0/large; "$@"
+truncate -s 0 $0/large $0/last; "$@"
+mount -o remount,ro $0; "$@"
+"""
+
+
+@needs_root
+@pytest.mark.slow
+def test_a_disk_without_blocks_or_inodes_and_a_read_only_disk_are_named(tmp_path):
+    command = ["unshare", "-m", "sh", "-ec", _STEPS, tmp_path, sys.executable, "-c", _LOOK, tmp_path]
+    said = subprocess.check_output(command, text=True, timeout=120).splitlines()
+    assert said == ["", *(f"the disk of {tmp_path} is {word}" for word in ("full", "full", "read-only"))]

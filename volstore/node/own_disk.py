@@ -1,0 +1,51 @@
+"""Tells the servers when the node agent can't write its records, so that no service waits for this host in vain."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+
+from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
+
+LOOK_SECONDS = 5.0
+_NEEDED = 2**18
+"""The records and the mount points of a service take less than this."""
+_PLENTY = 2**26
+_REASONS = {errno.ENOSPC: "full", errno.EDQUOT: "full", errno.EROFS: "read-only"}
+
+
+def why_unwritable(directory: Path) -> str:
+    """The figures don't say how much of a nearly full disk root may still use, so then a trial decides."""
+    try:
+        found = os.statvfs(directory)
+        lacks_inodes = found.f_files and not found.f_favail
+        if found.f_bavail * found.f_frsize < _PLENTY or lacks_inodes or found.f_flag & os.ST_RDONLY:
+            with tempfile.TemporaryFile(dir=directory) as trial:
+                os.posix_fallocate(trial.fileno(), 0, _NEEDED)
+    except OSError as error:
+        if error.errno in _REASONS:  # Another error says nothing about the disk, and mustn't prevent a failover.
+            return f"the disk of {directory} is {_REASONS[error.errno]}"
+    return ""
+
+
+class OwnDiskWatch:
+    """The part that looks at the state directory. It calls `changed` when the node must be registered again."""
+
+    def __init__(self, directory: Path, changed: Callable[[], None]) -> None:
+        self._directory = directory
+        self._changed = changed
+        self._why = why_unwritable(directory)
+
+    def attributes(self) -> dict[str, str]:
+        return {UNWRITABLE_ATTRIBUTE: self._why} if self._why else {}
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            before, self._why = self._why, why_unwritable(self._directory)
+            if self._why != before:
+                self._changed()
