@@ -40,7 +40,13 @@ from volstore.core.nodes.commands import DeleteNode, SetEligibility, SetNodeStat
 from volstore.core.replicas import ports
 from volstore.core.replicas.commands import AskAboutCopy, ReplaceCopy
 from volstore.core.replicas.reports import ReportCopies, ReportPool
-from volstore.core.volume_backups.commands import BackUpVolume, CreateFromBackupOnHosts, MoveByCopy, RevertToBackup
+from volstore.core.volume_backups.commands import (
+    BackUpVolume,
+    CreateFromBackup,
+    CreateFromBackupOnHosts,
+    MoveByCopy,
+    RevertToBackup,
+)
 from volstore.protocol.replicas import DETACHED, IN_STEP, LET_GO, PARTED, TAKE_OVER
 
 
@@ -235,3 +241,15 @@ def test_a_backup_is_restored_beside_the_present_copies_once_the_new_ones_are_in
     machine.live()
     assert (machine.volume("v").external_id, machine.read()) == (job.external_id, "data")
     assert machine.volume("v").topologies == machine.state.replicas.get(key).topologies
+
+
+def test_a_restore_needs_room_beside_the_present_copies_and_beside_other_restores():
+    """Each of these restores needs a little more than 32 MiB, and 100 MiB of the pool must stay free."""
+    machine = Saving()
+    machine.save("data")
+    machine.done(ReportPool("p", "b", 2000 << 20, 110 << 20))
+    assert "node b can't take a copy: it has room for 10 MiB" in refusal(machine, RevertToBackup(*KEY, "v"))
+    machine.done(ReportPool("p", "b", 2000 << 20, 150 << 20))
+    assert nodes(machine.state.replicas.get(("p", machine.finish(RevertToBackup(*KEY, "v")).external_id))) == "ab"
+    machine.done(SetNodeStatus("c", "down"))
+    assert "has room for 17 MiB" in refusal(machine, CreateFromBackup("default", "new", "v"))

@@ -484,6 +484,7 @@ def _create(state: State, command: AnyCreate) -> Refusal | Result | None:
     create = new_disks.for_new_volume(state, command.id, listed, command.class_name, command.size, command.node_id)
     if isinstance(command, CreateFromBackupOnHosts) and not isinstance(create, Refusal):
         create = replicated_disks.on_hosts(state, create, command.hosts)
+    create = replicated_disks.filled(state, create, new_disks.data_of(saved))
     if isinstance(create, Refusal):
         return create
     facts = {} if pause_fault(saved.backup_pause) else {BACKUP_PAUSE.name: saved.backup_pause}
@@ -505,6 +506,7 @@ def _revert(state: State, command: RevertToBackup) -> Refusal | Result | None:
     if outcome := _joined(state, command, saved.id) or _busy_refusal(state, volume):
         return outcome
     create = new_disks.for_revert(state, volume, saved, command.node_id)
+    create = replicated_disks.filled(state, create, new_disks.data_of(saved))
     if isinstance(create, Refusal):
         return create
     snapshots.make_way(state, volume)
@@ -537,6 +539,7 @@ def _move(state: State, command: MoveByCopy) -> Refusal | Result | None:
     ):
         return outcome
     create = new_disks.like(state, volume, volume.id, 0, command.node_id)
+    create = replicated_disks.filled(state, create, volume.capacity)
     if isinstance(create, Refusal):
         return create
     snapshots.make_way(state, volume)

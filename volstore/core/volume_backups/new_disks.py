@@ -23,9 +23,14 @@ from volstore.core.volumes.rows import Volume
 _MIB = 1 << 20
 
 
+def data_of(saved: Saved) -> int:
+    """The most bytes that the files take, because each of them begins a new block."""
+    return saved.size + saved.files * 4096
+
+
 def _room_for(saved: Saved) -> int:
     """A size in which the files fit, with a block for each and a margin for the file system's own use."""
-    return -(-((saved.size + saved.files * 4096) * 5 // 4 + 64 * _MIB) // _MIB) * _MIB
+    return -(-(data_of(saved) * 5 // 4 + 64 * _MIB) // _MIB) * _MIB
 
 
 def _checked(state: State, create: VolumeOperation | Refusal) -> VolumeOperation | Refusal:

@@ -25,6 +25,7 @@ from volstore.core.lifecycle import deleting, names, operations, outcomes
 from volstore.core.lifecycle import rows as lifecycle_rows
 from volstore.core.lifecycle.kinds import NodeChoice
 from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
+from volstore.core.replicas.room import DATA
 from volstore.core.rules import short
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -46,7 +47,8 @@ def begin(state: State, job: lifecycle_rows.JobOperation, create: lifecycle_rows
     protection from its class, and needs no fence device."""
     facts = {SCHEDULE.name: "off", PROTECTED.name: FALSE}
     create_id = operations.begin(state, replace(lifecycle_rows.full_operation(create), facts=facts, failover=MANUAL))
-    id = operations.begin(state, replace(job, parameters=job.parameters | {"mount": create.volume_id}))
+    data = {DATA: create.parameters[DATA]} if DATA in create.parameters else {}  # An ended create loses its parameters.
+    id = operations.begin(state, replace(job, parameters=job.parameters | data | {"mount": create.volume_id}))
     state.volume_backups.scratch.put(
         Scratch(
             namespace=job.namespace,
