@@ -84,6 +84,7 @@ async def test_all_certificates_and_their_authority_are_replaced_while_writes_go
     both.write_bytes(old.read_bytes() + new.read_bytes())
     with secured(tmp_path, 3, old) as nodes:
         for node in nodes:
+            node.flags = [*node.flags, "--raft-multiplier", "5"]  # With 1, a busy disk's sync of 0.3 s is an error.
             node.start()
         trust = context(old)
         async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=trust)) as session:
