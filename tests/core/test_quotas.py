@@ -41,6 +41,7 @@ STORE_TEXT = {
     "ReportNode": "It replaces the node's one row, and a node's own token can't make other nodes.",
     "ReportOutcome": ONE_RESULT,
     "ReportNewDisk": ONE_RESULT,
+    "ReportChecks": "It replaces one check, whose texts are limited, for each copy that the node has.",
     "ReportCopies": "It replaces the node's last report, with at most MOST_COPIES copies, whose texts are limited.",
     "ReportPool": "It replaces two numbers for a plugin that the node has registered.",
     "ReportRefusedUses": "It replaces the node's last report, with at most MOST_USES uses.",

@@ -8,7 +8,7 @@ DISK = {"plugin_id": PLUGIN, "external_id": "twice"}
 
 
 async def tell(do):
-    """A host gets a new address, a restore names its hosts, and a working copy begins to leave."""
+    """A host gets a new address, a restore names its hosts, a comparison begins, and a working copy begins to leave."""
     said = {"controller_calls": "4", "declares.replicates_on": "192.0.2.9", "declares.default_size": str(4 * MIB)}
     attributes = {f"csi.{PLUGIN}.{name}": value for name, value in said.items()} | {"volstore.stays_apart": "true"}
     report = node(FIRST, PLUGIN, attributes=attributes)
@@ -22,6 +22,9 @@ async def tell(do):
     await do("report-call", id=create.id, attempt=create.attempt, code="INVALID_ARGUMENT")
     for node_id, request in ((FIRST, "resync"), (SECOND, "in-step"), (FIRST, "in-step")):
         await ask(do, node_id, request)
+    for copy in do.state.replicas.get((PLUGIN, "twice")).pair.copies:
+        await do("report-copy-checks", node_id=copy.node_id, checks=[{"copy_id": copy.id, "mark": 2**34 + 1}])
+    await do("compare-copies", **DISK)
     await do("replace-copy", **DISK, node_id=SECOND, new_node_id=SECOND)
     await ask(do, FIRST, "take-over")
 

@@ -234,6 +234,7 @@ TABLES: tuple[OfVolume | OfNamespace | OfCluster, ...] = (
     OfCluster("disks", WORLD),
     OfCluster("history", WORLD),
     OfCluster("replicas", WORLD),
+    OfCluster("copy_checks", WORLD),
     OfCluster("copy_pools", WORLD),
     OfCluster("copy_reports", WORLD),
     OfCluster("copy_lags", WORLD),

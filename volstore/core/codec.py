@@ -43,6 +43,7 @@ import volstore.core.nodes.plugin_commands
 import volstore.core.nodes.removal
 import volstore.core.notify.commands
 import volstore.core.refused.commands
+import volstore.core.replicas.checks
 import volstore.core.replicas.commands
 import volstore.core.replicas.reports
 import volstore.core.schedules.commands

@@ -152,6 +152,8 @@ class Registry:
         """This event is set when the servers have gone back to a backup, and so to an earlier registration of this
         node."""
         self._restored_index = 0
+        self.silent_since: float | None = None
+        """When the first request since the last answer failed, on the event loop's clock."""
 
     async def __aenter__(self) -> Registry:
         return self
@@ -182,12 +184,18 @@ class Registry:
         try:
             answer = await self._members.repeat(request, harmless=True)
         except ClientError as error:
+            self._note_silence()
             raise RegistryUnavailable(str(error)) from None
         if answer.status >= 500 or answer.status == 429:
+            self._note_silence()
             unavailable = OperationRuns if answer.reason == OPERATION_RUNS else RegistryUnavailable
             raise unavailable(f"{answer.server}: {answer.text[:_TEXT] or answer.status}")
+        self.silent_since = None
         self._follow(answer.server)
         return answer
+
+    def _note_silence(self) -> None:
+        self.silent_since = self.silent_since or asyncio.get_running_loop().time()
 
     def also_ask(self, servers: tuple[str, ...]) -> None:
         """Use these servers in addition to those in the settings."""

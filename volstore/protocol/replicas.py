@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from volstore.protocol.copy_checks import CheckOrders
 from volstore.protocol.messages import Count, Message, StrictBody
 
 PORTS = range(7800, 8800)
@@ -24,7 +25,10 @@ CURRENT = "current"
 UNPROVEN = "unproven"
 """The copy may lack writes, and it may also have writes that the other copy lacks. DRBD finds out when they meet."""
 BEHIND = "behind"
-"""The other copy has every acknowledged write, whatever happens to it, and DRBD knows that other copy as the newer."""
+"""The other copy has every acknowledged write, whatever happens to it, and DRBD knows that other copy as the newer.
+
+A copy that went back in time is behind in any case. If both copies are behind, a person must choose.
+"""
 
 # What a host can ask of the log. volstore/core/replicas/requests.py says when each request is accepted.
 
@@ -46,6 +50,8 @@ DETACHED = "detached"
 """My disk isn't attached: it has failed, or my host has started anew."""
 FORMATTED = "formatted"
 """I am the owner of a blank disk, and have made its file system."""
+WENT_BACK = "went-back"
+"""My storage has gone back in time, and I have stopped my device."""
 
 
 class Copy(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -106,6 +112,8 @@ class Orders(Struct, frozen=True):
 class Replica(Message, frozen=True, kw_only=True):
     """A replicated disk of which a node has a copy. It is part of the node's work, and the answer to a request."""
 
+    checks: CheckOrders | None = None
+    """It is None until all servers have feature level 12."""
     content: str
     external_id: str
     minor: int

@@ -244,6 +244,13 @@ export interface ClusterHealthView {
   Warnings: string[]
 }
 
+export interface ComparisonView {
+  DifferingBytes: number
+  Pending: string
+  Result: string
+  Time: number
+}
+
 export interface ConditionView {
   Message: string
   NodeID: string
@@ -271,6 +278,7 @@ export interface ControllerInfoView {
 }
 
 export interface CopiesView {
+  Comparison: ComparisonView
   Copies: CopyView[]
   Epoch: number
   ExternalID: string
@@ -626,6 +634,7 @@ export interface OperationView {
 
 export interface OverviewView {
   Class: string
+  Comparison: ComparisonView | null
   Copies: CopyView[]
   Holder: string
   ID: string

@@ -101,3 +101,13 @@ async def test_reports_are_bounded_and_enter_the_log_only_if_they_are_news(api):
         assert (await tell(api, "b", "copies", CopiesReport(copies=copies)))[0] == 400
     assert (state.index, state.replicas.pools.get(("p", "b")).free) == (index + 2, 5000)
     assert len(state.replicas.reports.get("b").copies["x"].detail) == 512
+
+
+async def test_a_host_learns_its_highest_mark_from_the_answer_and_from_its_work(api):
+    id = (await replicas(api, "b"))[0].orders.pair.sides("b")[0].id
+    for mark in (7, 5):
+        answer = await tell(api, "b", "copy-checks", {"Checks": [{"CopyID": id, "Mark": mark}]})
+        assert answer == (200, {"Marks": {id: 7}})
+    for checks in ([{"CopyID": id, "Mark": 2**62}], [{"CopyID": id}] * 101):
+        assert (await tell(api, "b", "copy-checks", {"Checks": checks}))[0] == 400
+    assert (await replicas(api, "b"))[0].checks.mark == 7

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.core.replicas import troubles
-from tests.core.replicas.cluster import KEY, ask, create, hosts, replicated, sees, shown, work
+from tests.core.replicas.cluster import DISK, KEY, ask, create, hosts, pair, replicated, sees, shown, work
 from volstore.cli.nodes import drain, removal
 from volstore.cli.operator import health
 from volstore.cli.volumes import copies, overview
@@ -16,6 +16,8 @@ from volstore.client import HttpError, SyncClient
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.lifecycle.commands import DeleteVolume
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.replicas.check_rows import Check
+from volstore.core.replicas.checks import ReportChecks
 from volstore.core.replicas.reports import ReportPool
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, TAKE_OVER
 
@@ -206,3 +208,20 @@ async def test_a_new_copy_that_cannot_fit_is_refused_before_the_old_copy_leaves(
     machine.done(ReportPool("p", "c", 2**31, 2**29))
     assert "it has room for 409 MiB" in (await cli("volume", "copy", "replace", "v", "b", "c")).stderr
     assert not machine.state.replicas.leaving.rows
+
+
+async def test_a_comparison_is_asked_for_and_status_shows_its_result(serve, cli):
+    def report(**fields):
+        for copy in pair(machine).copies:
+            machine.done(ReportChecks(copy.node_id, (Check(copy_id=copy.id, **fields),)))
+
+    async def status():
+        return next(line for line in lines(await cli("volume", "status", "v")) if line.startswith("Last Compared"))
+
+    machine = serve(replicated())
+    assert "hasn't checked its copy yet" in (await cli("volume", "copy", "compare", "v")).stderr
+    report()
+    assert (await cli("volume", "copy", "compare", "v")).code == 0
+    assert (await status()).endswith("never; a comparison is running")
+    report(ended=machine.state.replicas.checks.get(DISK).running, differing=4096)
+    assert (await status()).endswith("ago: different")

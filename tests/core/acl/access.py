@@ -144,6 +144,7 @@ from volstore.core.notify.rows import Told
 from volstore.core.refused.commands import ReportRefusedUses
 from volstore.core.refused.rows import RefusedUse
 from volstore.core.replicas import commands as replicas
+from volstore.core.replicas.checks import CompareCopies, ReportChecks
 from volstore.core.replicas.reports import ReportCopies, ReportPool
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.standbys.commands import JoinQueue, JoinQueueWithOthers, LeaveQueue, MoveVolume
@@ -300,6 +301,8 @@ COMMANDS: list[tuple[Command, set[str]]] = [
     (replicas.AskAboutCopy("p", "ext-v", "n1", "copy", 1, "alone"), {"n1"}),
     (replicas.RecallPair("p", "ext-v", "n1", 1, Pair((Copy("1", "n1", "", ""), Copy("2", "n2", "", "")))), {"n1"}),
     (ReportCopies("n1", ()), {"n1"}),
+    (ReportChecks("n1", ()), {"n1"}),
+    (CompareCopies("p", "ext-v"), set()),
     (ReportPool("p", "n1", 2, 1), {"n1"}),
     (ReportNewDisk("vop-1-0", 1, NewDisk(secret="s")), {"n1", "n2"}),
     (replicas.ReplaceCopy("p", "ext-v", "n1", "n2"), set()),

@@ -44,6 +44,7 @@ from volstore.core.namespaces.commands import DeleteNamespace, PutNamespace
 from volstore.core.nodes.commands import DeleteNodePool, EndDrain, PutNodePool, SweepNode
 from volstore.core.nodes.plugin_commands import DeregisterPlugin, RegisterPlugin
 from volstore.core.notify.commands import RecordTold, SetReceivers
+from volstore.core.replicas.checks import CompareCopies
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.schedules.commands import RunSchedules
 from volstore.core.volume_backups.commands import (
@@ -136,5 +137,6 @@ MANAGEMENT_ALONE: frozenset[type] = frozenset(
         DeregisterPlugin,
         ReplaceCopy,
         UseCopy,
+        CompareCopies,
     )
 )

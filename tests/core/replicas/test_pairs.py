@@ -32,6 +32,7 @@ TABLE = {
     "let-go": [("", ""), ("owner=own", "owner="), ("ousted=own", "ousted=")],
     "detached": [("", ""), ("own=current other=current,unproven", "own=unproven")],
     "formatted": [("own=current owner=own", "blank=")],
+    "went-back": [("", "own=behind"), ("chosen=own", "chosen=")],
 }
 """Each line has a condition, with commas between alternatives, and the changes that follow. The request is refused if
 its first condition doesn't hold, or if the changes are None. Every request also ends the word of an earlier witness."""

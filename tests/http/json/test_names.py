@@ -30,7 +30,7 @@ OURS = {
     *("reportHostVolume", "reportAttachments", "reportOutcome", "renewLease", "reportExpansion"),
     *("reportConditions", "reportUsage", "reportStorage", "reportFenceCheck", "reportFenceOutcome"),
     *("addFenceDevice", "requestPowerOff", "reportAgentState"),
-    *("askAboutCopy", "recallCopies", "reportCopies"),
+    *("askAboutCopy", "recallCopies", "reportCopies", "reportCopyChecks"),
 }
 """Only volstore's own node agent and command line send these: they have no fields of others' to pass over."""
 

@@ -21,6 +21,7 @@ BODIES: dict[str, Any] = {
     "renewLease": {"Attempt": 1},
     "askAboutCopy": {"PluginID": "plugin-id1", "ExternalID": "v", "CopyID": "1", "Epoch": 1, "Request": "alone"},
     "recallCopies": {"PluginID": "plugin-id1", "ExternalID": "v", "Since": 1, "Pair": [[["1", "a", "p", "x"]] * 2]},
+    "reportCopyChecks": {"Checks": [{"CopyID": "1", "Mark": 1}]},
     "reportCopies": {"Copies": [{"PluginID": "plugin-id1", "ExternalID": "v", "CopyID": "1"}], "Erased": ["2"]},
     "reportExpansion": {"PluginID": "plugin-id1", "ExternalID": "v", "CapacityBytes": 1},
     "putVolumes": {"Volumes": [volume("v")]},

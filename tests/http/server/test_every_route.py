@@ -46,7 +46,7 @@ REFUSED = {
     "forgetSnapshot": 404,
     "forgetServiceVolume": 404,
     **dict.fromkeys(("deleteKeptVolume", "emptyBin", "forgetKeptVolume", "revertVolume"), 404),
-    **dict.fromkeys(("readVolumeCopies", "replaceVolumeCopy", "useVolumeCopy"), 404),
+    **dict.fromkeys(("readVolumeCopies", "replaceVolumeCopy", "useVolumeCopy", "compareVolumeCopies"), 404),
     **dict.fromkeys(("askAboutCopy", "recallCopies"), 404),
     "putSnapshotSchedule": 501,
     **dict.fromkeys(("readBackupTarget", "readBackupPassword", "removeBackupTarget"), 404),

@@ -14,6 +14,7 @@ from volstore.node.replicas.kernel import link_of
 from volstore.node.replicas.notes import Notes
 from volstore.node.replicas.pair_store import PairStore
 from volstore.node.replicas.rounds import Rounds, Surroundings
+from volstore.node.work import RegistryUnavailable
 from volstore.protocol.replica_notes import Note
 from volstore.protocol.replicas import CURRENT, Copy, Granted, Orders, Pair, Replica
 
@@ -35,9 +36,9 @@ def orders(own=CURRENT, other=CURRENT, *, wanted=True, epoch=EPOCH, **roles):
     return Orders("a", Pair(copies, epoch, **roles), wanted=wanted)
 
 
-def replica(told):
+def replica(told, checks=None):
     named = {"plugin_id": KEY.plugin_id, "external_id": KEY.external_id, "minor": MINOR, "port": MINOR}
-    return Replica(content="ext4", orders=told, secret="xyzzy", size=SIZE, **named)
+    return Replica(content="ext4", orders=told, secret="xyzzy", size=SIZE, checks=checks, **named)
 
 
 class ScriptedHost:
@@ -47,10 +48,11 @@ class ScriptedHost:
     def __init__(self, folder, told, seen, **note):
         self.folder, self.seen, self.deeds, self.after, self.later = folder, seen, [], {}, 0
         self.agreeing, self.plugin_error, self.device_size = "", "", SIZE
+        self.mark, self.silence = 0, None
         self.notes, self.pairs = Notes(folder), PairStore(folder)
         fields = {"minor": MINOR, "copy_id": "own", "content": "ext4", "link": link_of(replica(told)), **note}
         self.notes.write(KEY.external_id, Note(**fields))
-        parts = dict.fromkeys(("arbiter", "kernel", "handlers", "users"), self)
+        parts = dict.fromkeys(("arbiter", "kernel", "probes", "handlers", "users"), self)
         host = Surroundings(
             node_id="a", notes=self.notes, pairs=self.pairs, call_plugin=self.call_plugin,
             is_mounted=lambda minor: self.seen.users, noted=lambda key: None, shuts_down=None, **parts,
@@ -79,6 +81,8 @@ class ScriptedHost:
         pair = asked.orders.pair
         assert (copy_id, self.pairs.pairs[KEY]) == ("own", pair)
         self._did("ask", request)
+        if self.silence is not None:
+            raise RegistryUnavailable("no server answers")
         if self.later is None:
             return None
         answer = replace(asked.orders, pair=replace(pair, epoch=pair.epoch + 1 + self.later))
@@ -93,6 +97,26 @@ class ScriptedHost:
         if self.plugin_error:
             raise CallFailed(name, self.plugin_error, "no")
         return {"data_device": "data", "meta_device": "metadata"}
+
+    def silent_seconds(self):
+        return self.silence
+
+    # The storage
+
+    def counters(self):
+        return {}
+
+    def metadata_of(self, minor):
+        return "metadata"
+
+    async def read_mark(self, path, copy_id):
+        self._did("read mark")
+        return self.mark
+
+    async def write_mark(self, path, copy_id, at_least):
+        self._did("write mark")
+        self.mark = at_least
+        return at_least
 
     # The kernel
 
@@ -111,7 +135,7 @@ class ScriptedHost:
             flags = [word for word in arguments if word.startswith(("--force", "--clear-bitmap"))]
             self._did(verb, *flags, self.agreeing and f"agreeing to {self.agreeing}")
         elif "set-gi" in arguments:
-            self._did("full sync")
+            self._did("new UUIDs" if "4:0:0:0" in arguments else "full sync")
         return "0:0:0:0:1:1:0:0:0:0:0"
 
     async def flush(self, minor):

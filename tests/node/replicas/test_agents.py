@@ -98,3 +98,22 @@ def test_only_a_copy_that_may_have_holes_is_copied_whole(tmp_path, fault, full_s
         assert sum(computer.full_syncs for computer in simulation.computers) == full_syncs
 
     Simulation(0, tmp_path).play(story)
+
+
+@pytest.mark.parametrize("is_holder", [True, False])
+def test_a_host_from_an_image_catches_up_after_both_have_lost_power(tmp_path, is_holder):
+    async def story(simulation):
+        old = next(computer for computer in simulation.computers if computer.host.primary == is_holder)
+        image = old.mark
+        await asyncio.sleep(20)
+        for computer in simulation.computers:
+            await computer.stop_agent()
+            computer.change(drbd.down)
+        old.mark = image
+        old.change(lambda host, peer, linked: (replace(host, whole=False, went_back=drbd.KNOWN), peer, linked))
+        for computer in simulation.computers:
+            computer.start_agent()
+        await simulation.becomes_well()
+        assert old.host.whole
+
+    Simulation(0, tmp_path).play(story)

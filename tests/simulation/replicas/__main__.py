@@ -4,6 +4,7 @@ import argparse
 import sys
 import time
 
+from tests.simulation.replicas.images import ModelWithImages
 from tests.simulation.replicas.moves import ModelWithMoves
 from tests.simulation.replicas.search import Counterexample, search
 from tests.simulation.replicas.world import Model
@@ -14,9 +15,11 @@ def main():
     parser.add_argument("--faults", type=int, default=3, help="how many faults may happen")
     parser.add_argument("--slow-rounds", action="store_true", help="also interrupt the rounds that have no grant")
     parser.add_argument("--moves", action="store_true", help="also replace copies, and change addresses")
+    parser.add_argument("--images", action="store_true", help="instead, also restore hosts and pause resyncs")
     options = parser.parse_args()
+    model = ModelWithImages if options.images else ModelWithMoves if options.moves else Model
     try:
-        result = search((ModelWithMoves if options.moves else Model)(slow_rounds=options.slow_rounds), options.faults)
+        result = search(model(slow_rounds=options.slow_rounds), options.faults)
     except Counterexample as found:
         sys.exit(str(found))
     seconds = time.process_time()

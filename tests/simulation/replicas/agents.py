@@ -24,8 +24,10 @@ from volstore.node.replicas.copies import Copies
 from volstore.node.replicas.drbd import DOWN, FENCE_PEER, INCONSISTENT, Device
 from volstore.node.replicas.notes import Notes
 from volstore.node.replicas.pair_store import PairStore
+from volstore.node.replicas.probes import Counters
 from volstore.node.replicas.rounds import Surroundings
 from volstore.node.work import RegistryUnavailable
+from volstore.protocol.copy_checks import CheckOrders, CopyCheck
 from volstore.protocol.replica_notes import SERVING
 from volstore.protocol.replicas import IN_STEP, Granted, Replica
 from volstore.protocol.work import Work
@@ -34,6 +36,7 @@ MINOR, SIZE = 7800, 2**30
 _VERBS = {
     "attach": drbd.attach,
     "connect": drbd.connect,
+    "net-options": drbd.bar,
     "disconnect": drbd.disconnect,
     "secondary": drbd.demote,
     "detach": drbd.detach,
@@ -49,6 +52,8 @@ class Computer:
         self.simulation, self.me, self.name, self.folder = simulation, me, NODES[me], folder
         self.is_cut_off, self.agreeing, self.reported, self.work = False, "", None, None
         self.is_shutting_down, self.has_flushed, self.full_syncs = False, False, 0
+        self.mark = self.written = 0
+        self.check = CopyCheck(copy_id="")
         folder.mkdir(parents=True)
 
     @property
@@ -62,7 +67,7 @@ class Computer:
 
     def start_agent(self):
         self.notes, self.pairs = Notes(self.folder / "run"), PairStore(self.folder / "pairs")
-        parts = dict.fromkeys(("arbiter", "kernel", "handlers", "users"), self)
+        parts = dict.fromkeys(("arbiter", "kernel", "probes", "handlers", "users"), self)
         host = Surroundings(
             node_id=self.name, notes=self.notes, pairs=self.pairs, call_plugin=self.call_plugin,
             is_mounted=lambda minor: bool(self.host.users), noted=lambda key: None, shuts_down=self.shuts_down,
@@ -100,6 +105,7 @@ class Computer:
     def replica(self):
         orders = self.simulation.model.servers.orders(self.simulation.world.log, self.name, self._pressure())
         named = {"plugin_id": DISK[0], "external_id": DISK[1], "minor": MINOR, "port": MINOR}
+        named["checks"] = CheckOrders(mark=self.check.mark)
         return Replica(content="ext4", orders=orders, secret="xyzzy", size=SIZE, **named)
 
     async def _travel(self):
@@ -140,10 +146,43 @@ class Computer:
         await self._travel()
         self.reported = report
 
+    async def report_checks(self, checks):
+        await self._travel()
+        self.check = replace(checks[0], mark=max(checks[0].mark, self.check.mark))
+        answer = {self.check.copy_id: self.check.mark}
+        await self._travel()
+        return answer
+
+    def silent_seconds(self):
+        return self.simulation.random.choice((0, 100))
+
+    # The storage
+
+    def counters(self):
+        self.written += 1
+        return {MINOR: Counters(self.written, self.written)}
+
+    def metadata_of(self, minor):
+        return "metadata"
+
+    async def read_mark(self, path, copy_id):
+        found = self.mark
+        await self.simulation.delay()
+        return found
+
+    async def write_mark(self, path, copy_id, at_least):
+        self.mark = at_least
+        return await self.read_mark(path, copy_id)
+
+    async def raise_marks(self, copies):
+        await self.simulation.delay()
+        self.mark += self.mark == copies[0][2]
+        return [await self.read_mark(*copies[0][:2])]
+
     # The kernel and the plugin
 
     def devices(self):
-        seen = replace(self.host.look(), handler="", users=False, disk_works=True)
+        seen = replace(self.host.look(), handler="", users=False, disk_works=True, went_back=False, barred=None)
         return {} if seen.connection == DOWN else {MINOR: Device(seen)}
 
     def size(self, minor):
@@ -168,6 +207,9 @@ class Computer:
             self.change(drbd.promote, handler_agrees=self.agreeing == FENCE_PEER, force="--force=yes" in arguments)
         elif verb in _VERBS:
             self.change(_VERBS[verb])
+        elif "4:0:0:0" in arguments:
+            assert self.host.went_back, "a good copy was taken for an old image"
+            self.change(drbd.forget)
         self.full_syncs += "set-gi" in arguments
         return f"0:0:0:0:{int(self.host.stored[:1] != (INCONSISTENT,))}:1:0:0:0:0:0"
 

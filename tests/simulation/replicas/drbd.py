@@ -39,9 +39,12 @@ SUSPENDS_WITHOUT_DATA = True
 
 NO_USERS, USERS, SUPERSEDED_USERS = range(3)
 """Users are superseded once the other host has acknowledged a write behind their mount."""
-SAME, UNFINISHED, NEWER = range(3)
+UNNOTICED, KNOWN = 1, 2
+"""Whether the node agent has heard the mark which shows that its disk went back in time."""
+FORGOTTEN, SAME, UNFINISHED, NEWER = range(-1, 3)
 """A copy's UUIDs, in the order in which `drbd_uuid_compare` prefers them. NEWER has a current UUID of its own.
-UNFINISHED shares its current UUID with the peer, and has the bitmap UUID of a resync (rules 34 to 37)."""
+UNFINISHED shares its current UUID with the peer, and has the bitmap UUID of a resync (rules 34 to 37).
+FORGOTTEN has the UUID of a new disk, and so gets a full sync (rule 20)."""
 
 
 class Violation(Exception):
@@ -70,7 +73,12 @@ class Host(Struct, frozen=True, cache_hash=True):
     """The flag NEW_CUR_UUID: a thaw without the peer makes a new UUID."""
     follows_peer: bool = False
     """A diskless primary last exposed the data of the peer's current UUID (`ed_uuid`)."""
+    barred: bool | None = None
+    holds_back: bool = False
+    unheard: bool = False
     # The remaining fields outlast a boot.
+    went_back: int = 0
+    """The disk lacks writes that are in no bitmap."""
     broken: bool = False
     whole: bool = True
     """The disk has every acknowledged write."""
@@ -82,9 +90,9 @@ class Host(Struct, frozen=True, cache_hash=True):
 
     def look(self):
         users = self.users != NO_USERS
-        return Seen(
-            self.connection, self.primary, self.disk, self.peer_disk, self.frozen, self.handler, not self.broken, users
-        )
+        shown = self.connection, self.primary, self.disk, self.peer_disk, self.frozen, self.handler
+        known = {"barred": self.barred, "holds_back": self.holds_back, "unheard": self.unheard}
+        return Seen(*shown, not self.broken, users, went_back=self.went_back == KNOWN, **known)
 
 
 # Writes.
@@ -208,9 +216,16 @@ def _check_only_disk(host, peer):
         raise OnlyDiskFailed
 
 
+def _alone(host):
+    return replace(host, connection=STANDALONE, barred=host.barred and False)
+
+
 def meet(first, second, hears=(True, True), first_wins_tie=True):
     """Both hosts are connecting. Each sends its greeting before it reads the other's (`drbd_connected`), so one host
     can be connected for a moment although the other refuses it, or never `hears` it."""
+    if first.barred or second.barred:  # `drbd_do_auth` fails before the greeting, and `conn_connect` gives up.
+        first, second = (_alone(host) if heard else host for host, heard in zip((first, second), hears, strict=True))
+        return first, second, False
     old, new = (first, second), [first, second]
     for me in (0, 1):
         host, peer = old[me], old[1 - me]
@@ -246,7 +261,7 @@ def _begin_resync(host, peer, linked):
 
 def finish_as_target(host, peer, linked):
     """`drbd_resync_finished` runs on the target first. The source follows when the target's new state reaches it."""
-    host = replace(host, connection=CONNECTED, disk=UP_TO_DATE, whole=peer.whole, crashed=False)
+    host = replace(host, connection=CONNECTED, disk=UP_TO_DATE, whole=peer.whole and not host.went_back, crashed=False)
     return host, replace(peer, uuids=UNFINISHED), linked
 
 
@@ -302,22 +317,28 @@ def attach(host, peer, linked):
 def down(host, peer, linked):
     """The device ends, by `drbdadm down` or with the host's power."""
     host = _without_disk(host)
-    return (
-        Host(broken=host.broken, whole=host.whole, uuids=host.uuids, crashed=host.crashed, stored=host.stored),
-        peer,
-        False,
-    )
+    lasting = {name: getattr(host, name) for name in ("broken", "whole", "uuids", "crashed", "stored", "holds_back")}
+    return Host(barred=host.barred and False, went_back=host.went_back and KNOWN, **lasting), peer, False
 
 
 # The other commands of `drbdadm`, and the handlers' answers.
 
 
 def connect(host, peer, linked):
-    return replace(host, connection=CONNECTING) if host.connection == STANDALONE else host, peer, linked
+    return replace(host, connection=CONNECTING, unheard=False) if host.connection == STANDALONE else host, peer, linked
 
 
 def disconnect(host, peer, linked):
-    return lose_connection(host, STANDALONE), peer, False
+    return _alone(lose_connection(host)), peer, False
+
+
+def bar(host, peer, linked):
+    """`drbd_adm_net_opts` changes the secret, and leaves the connection as it is."""
+    return replace(host, barred=host.connection not in (DOWN, STANDALONE)), peer, linked
+
+
+def forget(host, peer, linked):
+    return replace(host, uuids=FORGOTTEN, went_back=0), peer, linked
 
 
 def promote(host, peer, linked, *, handler_agrees, force=False):

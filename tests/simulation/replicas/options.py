@@ -4,6 +4,7 @@ NEEDED = {
     "new-resource": {"on-no-data-accessible": "suspend-io"},
     "attach": {"fencing": "resource-and-stonith", "on-io-error": "detach"},
     "connect": {"protocol": "C", "cram-hmac-alg": "sha256"},
+    "net-options": {},
     "disconnect": {"force": "yes"},
     "detach": {"force": "yes"},
 }
@@ -11,6 +12,7 @@ HARMLESS = {
     "attach": "discard-zeroes-if-aligned rs-discard-granularity al-extents c-min-rate c-fill-target c-max-rate"
     " c-plan-ahead",
     "connect": "timeout ping-timeout ping-int connect-int verify-alg csums-alg max-buffers shared-secret",
+    "net-options": "shared-secret",
 }
 """Any other option fails a test until somebody has thought about it, as `allow-two-primaries`, `after-sb-0pri` or
 `disk-flushes` would end the protocol's promises."""

@@ -33,6 +33,8 @@ HEALING, CHANCE, FAULT = range(3)
 
 _COMMANDS = {
     Do.ATTACH: drbd.attach,
+    Do.FORGET: drbd.forget,
+    Do.BAR: drbd.bar,
     Do.CONNECT: drbd.connect,
     Do.DISCONNECT: drbd.disconnect,
     Do.DEMOTE: drbd.demote,

@@ -15,7 +15,8 @@ from volstore.core.commands import Command
 from volstore.core.lifecycle.commands import ReportCall, ReportNewDisk
 from volstore.core.lifecycle.rows import CREATE, NewDisk
 from volstore.core.nodes.declared import replicates
-from volstore.core.replicas import reports
+from volstore.core.replicas import checks, reports
+from volstore.core.replicas.check_rows import Check
 from volstore.core.replicas.commands import OUTDATED, AskAboutCopy, RecallPair
 from volstore.core.replicas.demand import orders_for
 from volstore.core.replicas.rows import ReplicatedDisk, SeenCopy
@@ -23,14 +24,17 @@ from volstore.core.state import State
 from volstore.core.store.errors import ApiError
 from volstore.core.usage.storage_board import SPACE, Limit
 from volstore.http import toolkit as http
+from volstore.protocol.copy_checks import ChecksReport, KnownMarks
 from volstore.protocol.replicas import CopiesReport, CopyRequest, Granted, Recall, Replica, RetiredCopy
 
 _MISSING = "missing node ID"
 _REQUEST, _RECALL, _REPORT = http.Body(CopyRequest), http.Body(Recall), http.Body(CopiesReport)
+_CHECKS = http.Body(ChecksReport)
 
 
 def _replica(state: State, row: ReplicatedDisk, node_id: str) -> Replica:
     return Replica(
+        checks=checks.orders_for(state, row, node_id),
         content=row.content,
         external_id=row.external_id,
         minor=row.minor,
@@ -129,6 +133,18 @@ async def _report(call: http.Call) -> http.Reply:
     return done.reply(http.Json(encode(ReportedView(index=done.index))))
 
 
+async def _report_checks(call: http.Call) -> http.Reply:
+    node_id, body = call.path_id(_MISSING), _CHECKS.of(call.body)
+    command = checks.ReportChecks(node_id, tuple(Check(**asdict(check)) for check in body.checks))
+    if refusal := checks.form_refusal(command):
+        raise ApiError(refusal.status, refusal.text)
+    done = await http.commit(call, command)
+    tables, asked = call.service.registry.state.replicas, {check.copy_id for check in body.checks}
+    stored = (tables.check(row, row.pair.sides(node_id)[0]) for row in tables.on_node(node_id))
+    marks = {check.copy_id: check.mark for check in stored if check.copy_id in asked}
+    return done.reply(http.Json(encode(KnownMarks(marks=marks))))
+
+
 REQUEST = http.Write(
     route="PUT /v1/node/{id}/copy-request",
     name="askAboutCopy",
@@ -162,4 +178,15 @@ REPORT = http.Write(
     body=_REPORT,
     stepwise=_read_report,
     reply=_report,
+)
+REPORT_CHECKS = http.Write(
+    route="PUT /v1/node/{id}/copy-checks",
+    name="reportCopyChecks",
+    before_body=some_node,
+    denial="the secret of the node",
+    summary="Report what a node has found out about the storage of its copies",
+    answer=KnownMarks,
+    statuses=(404,),
+    body=_CHECKS,
+    reply=_report_checks,
 )

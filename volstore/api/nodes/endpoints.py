@@ -54,6 +54,7 @@ NO_NODES = frozenset(
         "attachments",
         "conditions",
         "copies",
+        "copy-checks",
         "copy-recall",
         "copy-request",
         "drain",

@@ -20,7 +20,7 @@ from volstore.api.common.views import View
 from volstore.common.text import without_node_ids
 from volstore.core.kept.keeping import in_remade_namespace
 from volstore.core.lifecycle.lives import volume_on
-from volstore.core.replicas import access, cures, replacing
+from volstore.core.replicas import access, checks, cures, replacing
 from volstore.core.replicas.commands import ReplaceCopy, UseCopy
 from volstore.core.replicas.condition import CATCHING_UP, CURRENT, Condition, conditions
 from volstore.core.replicas.problems import is_being_made
@@ -42,7 +42,7 @@ class CopyView(View):
     - `State` is current, catching-up or away. `Percent` is the progress of catching up, or null.
     - `Holds` says that this copy's host is the one that may write.
     - `Reason` says for people what is the matter, and `Cause` is its code: host-down, fenced, removed, in-doubt,
-      starting, unconnected, waiting, frozen, or the `Fault`.
+      starting, unconnected, waiting, old, frozen, or the `Fault`.
     - `Fault` is what the host reports: disk-failed, disk-lost, split-brain, needs-reset, stuck or nothing.
     - `Cure` is replace or use, if that is what to do with this copy in case the trouble lasts.
     - `Address` is the IP address on which the host replicates.
@@ -67,10 +67,37 @@ class CopyView(View):
     state: str
 
 
+class ComparisonView(View):
+    """The last complete comparison of a volume's copies.
+
+    - `Result` is never, equal, different, or renewed if a copy was replaced after a difference.
+    - `Time` is when it ended, in nanoseconds since 1970, or 0.
+    - `Pending` is running or waiting if another comparison is due, and is empty otherwise.
+    """
+
+    differing_bytes: int
+    pending: str
+    result: str
+    time: int
+
+
+def comparison_of(state: State, row: ReplicatedDisk) -> ComparisonView:
+    if (found := state.replicas.checks.get(row.key)) is None:
+        return ComparisonView(differing_bytes=0, pending="", result="never", time=0)
+    differing = checks.differing(row, found)
+    return ComparisonView(
+        differing_bytes=differing,
+        pending="running" if found.running else "waiting" if found.due <= state.stamp else "",
+        result="different" if differing else "renewed" if found.differing else "equal" if found.compared else "never",
+        time=found.compared_at,
+    )
+
+
 class CopiesView(View):
     """A replicated volume's copies. `Epoch` rises with each decision about them. `Registered` is false for a volume
     that is kept or in the bin."""
 
+    comparison: ComparisonView
     copies: list[CopyView]
     epoch: int
     external_id: str
@@ -113,6 +140,7 @@ def _copy_view(state: State, row: ReplicatedDisk, own: Condition, other: Conditi
 
 def _view(state: State, row: ReplicatedDisk, volume: Volume) -> CopiesView:
     return CopiesView(
+        comparison=comparison_of(state, row),
         copies=copies_of(state, volume),
         epoch=row.pair.epoch,
         external_id=row.external_id,
@@ -254,6 +282,13 @@ async def _use(call: http.Call) -> http.Reply:
         return (await http.commit(call, UseCopy(*row.key, node_id, order.epoch))).reply()
 
 
+async def _compare(call: http.Call) -> http.Reply:
+    await call.barrier()
+    row, _ = _meant(call, call.service.registry.state)
+    with _naming_hosts():
+        return (await http.commit(call, checks.CompareCopies(*row.key))).reply()
+
+
 READ = http.Read(
     route="GET /v1/volume/csi/{id}/copies",
     name="readVolumeCopies",
@@ -292,4 +327,12 @@ USE = http.Write(
     statuses=(404, 409, 412),
     body=_USE,
     reply=_use,
+)
+COMPARE = http.Write(
+    route="PUT /v1/volume/csi/{id}/compare-copies",
+    name="compareVolumeCopies",
+    summary="Have both copies read and compared, after the comparison that is running",
+    parameters=(http.NAMESPACE, _DISK),
+    statuses=(404, 409),
+    reply=_compare,
 )

@@ -17,7 +17,7 @@ from volstore.api.common.paging import NEXT, rendered
 from volstore.api.common.resource import immediate
 from volstore.api.common.views import View
 from volstore.api.volume_backups.views import VolumeBackupView, last_backup
-from volstore.api.volumes.copies import CopyView, copies_of
+from volstore.api.volumes.copies import ComparisonView, CopyView, comparison_of, copies_of
 from volstore.api.volumes.views import VolumeView, nobody, volume_view
 from volstore.core.attachments.problems import is_lost, is_stuck
 from volstore.core.attachments.rows import ATTACHING, Attachment, HostClaim
@@ -71,7 +71,7 @@ class LastSnapshotView(View):
 class OverviewView(View):
     """A volume at a glance.
 
-    - `Copies` is empty unless the volume is replicated.
+    - `Copies` is empty, and `Comparison` is null, unless the volume is replicated.
     - `Holder` says in words who has the volume, and is empty if nobody has it.
     - `LocalTo` names the node whose own storage holds the disk, and is empty if the disk isn't tied to a node.
     - `Size` is in bytes, and is 0 if it is unknown.
@@ -82,6 +82,7 @@ class OverviewView(View):
     """
 
     class_: str
+    comparison: ComparisonView | None
     copies: list[CopyView]
     holder: str
     id: str
@@ -233,6 +234,7 @@ def overview_of(state: State, board: Board, stored: StorageBoard, volume: Volume
     usage = usage_of(state, board, volume)
     return OverviewView(
         class_=class_of(state, volume),
+        comparison=comparison_of(state, disk) if (disk := state.replicas.of(volume)) else None,
         copies=copies_of(state, volume),
         holder=_holder_text(state, volume, _attachments(state, volume)),
         id=volume.id,

@@ -131,3 +131,16 @@ def use(client: SyncClient, volume_id: str, host: str, accept_loss: bool, disk: 
             volume_id, chosen["NodeID"], volume["Epoch"], accept_loss=True, external_id=volume["ExternalID"]
         )
     echo(printable(f'Volume "{volume_id}" goes on with its copy on {chosen["NodeName"]}'))
+
+
+@copy.command(short_help="Read both copies, and compare them.", examples=["volstore volume copy compare db1"])
+@_ID
+@_DISK
+@connected
+def compare(client: SyncClient, volume_id: str, disk: str) -> None:
+    """Have both copies read and compared, as happens each month anyway. The volume stays in use, and nothing is
+    repaired. The command doesn't wait: `volstore volume status` shows the result, and health names what was found."""
+    with failing("comparing the copies"):
+        disk = _read(client, volume_id, disk)["ExternalID"]
+        client.put(f"/v1/volume/csi/{segment(volume_id)}/compare-copies", None, external_id=disk)
+    echo(printable(f'The copies of volume "{volume_id}" will be compared. `volstore volume status` shows the result'))

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from volstore.cli_common.output import table
+from volstore.cli_common.output import ago, table
 from volstore.client import HttpError, SyncClient
 from volstore.protocol.volume_users import listed
 
@@ -38,6 +39,13 @@ def _state(copy: Row) -> str:
 def summary(copies: Sequence[Row]) -> str:
     """Such as "a: current; b: catching up, 40%"."""
     return "; ".join(f"{copy['NodeName']}: {_state(copy)}" for copy in copies)
+
+
+def compared(comparison: Row) -> str:
+    """Such as "3d2h ago: equal; a comparison is running"."""
+    result = "different, and renewed since" if comparison["Result"] == "renewed" else comparison["Result"]
+    last = f"{ago(comparison['Time'], time.time())}: {result}" if comparison["Time"] else result
+    return f"{last}; a comparison is {comparison['Pending']}" if comparison["Pending"] else last
 
 
 def is_safe(volume: Row) -> bool:

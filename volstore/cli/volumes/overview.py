@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any
 
-from volstore.cli.volumes.copy_states import copies_table, summary
+from volstore.cli.volumes.copy_states import compared, copies_table, summary
 from volstore.cli.volumes.inconsistent import MEANING
 from volstore.cli_common.output import ago, bytes_text, echo, failing, fields, table
 from volstore.client import HttpError, SyncClient, segment
@@ -135,6 +135,9 @@ def show_holders(found: dict[str, Any] | None) -> None:
     if copies := found["Overview"].get("Copies"):
         echo("\nCopies")
         copies_table(copies)
+    if comparison := found["Overview"].get("Comparison"):
+        echo()
+        fields([("Last Compared", compared(comparison))])
     if found["Overview"].get("Inconsistent"):
         echo()
         fields([("Inconsistent Copy", MEANING)])

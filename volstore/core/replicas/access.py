@@ -61,6 +61,15 @@ def port_hint(state: State, row: ReplicatedDisk) -> str:
     return f" (the copies aren't connected: check that {_hosts(state, row)} reach each other on TCP port {row.port})"
 
 
+def lacks_source(state: State, row: ReplicatedDisk) -> bool:
+    """Whether a copy went back in time while the other copy was behind or partly written. Neither can fill the other
+    then, until a person chooses."""
+    behind, other = sorted(row.pair.copies, key=lambda copy: copy.state != BEHIND)
+    if behind.state != BEHIND or other.state == CURRENT or not state.has(levels.COPY_CHECKS):
+        return False
+    return other.state == BEHIND or ((seen := state.replicas.seen(other)) is not None and seen.disk == INCONSISTENT)
+
+
 def is_revoked(state: State, host: Host, volume: Volume) -> bool:
     """Whether the host must first give up a mount that was taken from it, before it can have this volume."""
     if not state.has(levels.REPLICAS):

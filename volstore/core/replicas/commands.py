@@ -15,7 +15,8 @@ from volstore.core.replicas.placement import LONGEST_TEXT
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.rules import Refusal, Result, quoted, short
 from volstore.core.state import State
-from volstore.protocol.replicas import BEHIND, CURRENT, PROMOTE, TAKE_OVER, UNPROVEN, Copy, Pair
+from volstore.core.store import levels
+from volstore.protocol.replicas import BEHIND, CURRENT, PROMOTE, TAKE_OVER, UNPROVEN, WENT_BACK, Copy, Pair
 
 OUTDATED = 412
 """The status of a request that names another epoch than the present one. Its sender must read and look again."""
@@ -67,7 +68,7 @@ class AskAboutCopy(OfDisk, frozen=True, tag="ask-about-copy"):
 
 
 def _ask(state: State, command: AskAboutCopy) -> Refusal | Result:
-    if command.request not in requests.RULES:
+    if command.request not in requests.RULES or (command.request == WENT_BACK and not state.has(levels.COPY_CHECKS)):
         return Refusal(400, f"validation: {quoted(command.request)} is no request about a copy")
     row = _row(state, command, command.node_id)
     if isinstance(row, Refusal):
@@ -201,7 +202,8 @@ def _use(state: State, command: UseCopy) -> Refusal | None:
             f"node {other.node_id} may still write to its copy: {advice}, or, if that host is off for good: "
             f"volstore node fence {other.node_id}",
         )
-    if (seen := state.replicas.seen(kept)) is not None and seen.connected and not access.absence(state, other):
+    is_connected = (seen := state.replicas.seen(kept)) is not None and seen.connected
+    if is_connected and not (access.absence(state, other) or access.lacks_source(state, row)):
         return Refusal(409, "the copies are connected, so they become equal by themselves, and nothing need be lost")
     if kept.state == CURRENT or _is_whole(state, kept):
         pair = replacing.renewed(state, row, kept, replacing.present_place(state, row, other))

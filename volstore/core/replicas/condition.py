@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from volstore.common.text import shortened
-from volstore.core.replicas import doubt
+from volstore.core.replicas import access, doubt
 from volstore.core.replicas.rows import ReplicatedDisk, SeenCopy
 from volstore.core.state import State
 from volstore.protocol import replicas
@@ -20,6 +20,7 @@ CURRENT, CATCHING_UP, AWAY = "current", "catching-up", "away"
 
 HOST_DOWN, FENCED, REMOVED, IN_DOUBT = "host-down", "fenced", "removed", "in-doubt"
 STARTING, UNCONNECTED, WAITING, FROZEN = "starting", "unconnected", "waiting", "frozen"
+OLD = "old"
 GONE = (HOST_DOWN, FENCED, REMOVED)
 BAD_DISK = (DISK_FAILED, DISK_LOST)
 
@@ -31,6 +32,7 @@ REASONS = {
     STARTING: "its host hasn't started it yet",
     UNCONNECTED: "it isn't connected to the other copy",
     WAITING: "it waits for the other copy, which may have newer writes",
+    OLD: "it lacks writes, and so does the other copy",
     FROZEN: "it holds all reads and writes",
     DISK_FAILED: "its storage has failed or is full",
     DISK_LOST: "its host's storage doesn't have it any more",
@@ -85,6 +87,8 @@ class Condition(NamedTuple):
 def conditions(state: State, row: ReplicatedDisk) -> tuple[Condition, Condition]:
     """Return the conditions of the disk's copies, in the order of its pair."""
     first, second = (_by_itself(state, row, copy) for copy in row.pair.copies)
+    if access.lacks_source(state, row):
+        return first._replace(cause=first.cause or OLD), second._replace(cause=second.cause or OLD)
     return _beside(first, second), _beside(second, first)
 
 

@@ -22,13 +22,21 @@ from volstore.protocol.service_states import RUNNING
 REPLACE, USE = "replace", "use"
 
 
+def command(state: State, volume: Volume, verb: str, *arguments: str) -> str:
+    """Return a command of `volstore volume` between backticks, also for a volume that is kept or in the bin."""
+    options = {} if volume.namespace == DEFAULT_NAMESPACE else {"namespace": volume.namespace}
+    if state.first_on_disk(volume.plugin_id, volume.external_id) is None:
+        options["disk"] = volume.external_id
+    return f"`{command_line(f'volume {verb}', volume.id, *arguments, **options)}`"
+
+
 def cure_of(state: State, row: ReplicatedDisk, own: Condition, other: Condition) -> str:
     """Return REPLACE or USE if that is what to do with `own` in case the trouble lasts, and otherwise ""."""
     if doubt.doubted_since(state, row):
         # A host attaches no disk during the doubt, so a copy that hasn't started may be chosen too.
         is_fit = own.cause == condition.IN_DOUBT and (own.seen is None or own.seen.disk != access.INCONSISTENT)
         return USE if is_fit and other.cause in GONE and own.node_id in doubt.recalled_by(state, row) else ""
-    if SPLIT_BRAIN in (own.cause, other.cause):
+    if SPLIT_BRAIN in (own.cause, other.cause) or access.lacks_source(state, row):
         return USE if own.is_whole else ""
     if row.pair.blank:
         return REPLACE if own.is_lost and not other.is_lost else ""
@@ -43,6 +51,8 @@ def loss_by_using(state: State, row: ReplicatedDisk, own: Condition, other: Cond
     kept, erased = host_name(state, own.node_id), host_name(state, other.node_id)
     if SPLIT_BRAIN in (own.cause, other.cause):
         lost = f"Everything that was written on {erased} since the copies parted is lost."
+    elif access.lacks_source(state, row):
+        lost = f"The volume goes back to the time of the image on {kept}, or to when that copy last got writes."
     elif own.is_good:
         lost = f"The copy on {kept} has every acknowledged write, but it is the only copy until the other is rebuilt."
     elif own.copy.state == BEHIND and not doubt.doubted_since(state, row):

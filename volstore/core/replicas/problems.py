@@ -12,9 +12,8 @@ from typing import NamedTuple
 
 from volstore.common.text import command_line
 from volstore.core.lifecycle.lives import volume_on
-from volstore.core.namespaces.rows import DEFAULT_NAMESPACE
 from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, label
-from volstore.core.replicas import condition, cures, demand, doubt, placement
+from volstore.core.replicas import access, check_problems, condition, cures, demand, doubt, placement
 from volstore.core.replicas.condition import BAD_DISK, CATCHING_UP, CURRENT, GONE, Condition
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
@@ -163,6 +162,8 @@ class _Wording:
             yield self._in_doubt()
         elif replicas.SPLIT_BRAIN in (worse.cause, better.cause):
             yield _Trouble(SPLIT_BRAIN, "", self._split_brain())
+        elif access.lacks_source(self._state, self.row):
+            yield _Trouble(NO_COPY, "", self._went_back())
         elif not better.is_good:
             yield from self._without_good_copy(worse, better)
         else:
@@ -198,6 +199,14 @@ class _Wording:
             f"copy that stays with {self._command('copy use', 'HOST')}, which first says what would be lost"
         )
 
+    def _went_back(self) -> str:
+        hosts = sorted(node_argument(self._state, one.node_id) for one in self._copies if one.is_whole)
+        uses = " or ".join(self._command("copy use", host) for host in hosts or ["HOST"])
+        return (
+            "the storage of its only current copy went back in time, as when a host is restored from an image. Restore "
+            f"a backup, or go on with older data by {uses}, which first says what would be lost"
+        )
+
     def _without_good_copy(self, worse: Condition, better: Condition) -> Iterator[_Trouble]:
         if worse.state == better.state == CATCHING_UP:
             yield _Trouble(NO_COPY, "", "the copies have met, and are finding out which is newer. That ends by itself")
@@ -220,9 +229,14 @@ class _Wording:
     def _about(self, own: Condition, other: Condition) -> str:
         """Say what is the matter with a copy that isn't current, and what brings it back."""
         host = self._host(own)
+        renew = self._command("copy replace", *[node_argument(self._state, own.node_id)] * 2)
+        failed = check_problems.about_failed_resyncs(self._state, self.row, own.copy, renew)
         if own.state == CATCHING_UP:
             progress = "" if own.percent is None or self._is_one_of_many else f" ({own.percent}%)"
-            return f"the copy on {host} is catching up{progress}. Leave both hosts running until it is current"
+            advice = f"Before this try, {failed}" if failed else "Leave both hosts running until it is current"
+            return f"the copy on {host} is catching up{progress}. {advice}"
+        if own.cause == condition.UNCONNECTED and failed:
+            return failed
         if own.cause == condition.UNCONNECTED:
             ends = " and ".join(sorted(f"{self._host(one)} ({one.copy.address})" for one in self._copies))
             every = f"ports {replicas.PORTS[0]} to {replicas.PORTS[-1]}"
@@ -282,10 +296,7 @@ class _Wording:
     def _command(self, verb: str, *arguments: str) -> str:
         if self._is_one_of_many:
             return f"`{command_line(f'volume {verb}', 'ID', *arguments)}`"
-        options = {} if self.volume.namespace == DEFAULT_NAMESPACE else {"namespace": self.volume.namespace}
-        if self._kept:
-            options["disk"] = self.row.external_id
-        return f"`{command_line(f'volume {verb}', self.volume.id, *arguments, **options)}`"
+        return cures.command(self._state, self.volume, verb, *arguments)
 
     def _host(self, one: Condition) -> str:
         return host_name(self._state, one.node_id)

@@ -78,8 +78,12 @@ def present_place(state: State, row: ReplicatedDisk, copy: Copy) -> Place:
 def _loss_refusal(state: State, row: ReplicatedDisk, old: Copy, kept: Copy) -> Refusal | None:
     if SPLIT_BRAIN in (access.fault_of(state, old), access.fault_of(state, kept)):
         return Refusal(409, "each copy has writes that the other lacks: first choose one with volstore volume copy use")
+    if state.replicas.check(row, kept).bad_area is not None:
+        text = f"no new copy could be filled: a part of the copy on node {kept.node_id} can't be read"
+        return Refusal(409, f"{text}, and volstore operator health has the cure")
     if old.state == BEHIND:
-        why = access.absence(state, kept)
+        # Beside a copy that went back in time, the other copy need not be current.
+        why = access.weakness(state, row, kept) if state.has(levels.COPY_CHECKS) else access.absence(state, kept)
         return Refusal(409, f"no new copy could be filled: the copy on node {kept.node_id} {why}") if why else None
     is_used, is_away = state.attachments.get((*row.key, old.node_id)) is not None, access.absence(state, old)
     if why := access.weakness(state, row, kept):

@@ -92,6 +92,10 @@ def _formatted(pair: Pair, own: Copy, other: Copy) -> Pair | str:
     return replace(pair, blank=False) if own.state == CURRENT else NOT_CURRENT
 
 
+def _went_back(pair: Pair, own: Copy, other: Copy) -> Pair | str:
+    return replace(_with_states(pair, {own.id: BEHIND}), chosen=_unless(pair.chosen, own))
+
+
 RULES: dict[str, Callable[[Pair, Copy, Copy], Pair | str]] = {
     replicas.PROMOTE: _promote,
     replicas.TAKE_OVER: _take_over,
@@ -102,6 +106,7 @@ RULES: dict[str, Callable[[Pair, Copy, Copy], Pair | str]] = {
     replicas.LET_GO: _let_go,
     replicas.DETACHED: _detached,
     replicas.FORMATTED: _formatted,
+    replicas.WENT_BACK: _went_back,
 }
 
 

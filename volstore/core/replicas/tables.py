@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 
+from volstore.core.replicas.check_rows import Check, DiskChecks
 from volstore.core.replicas.rows import HostCopies, Lag, Leaving, Pool, ReplicatedDisk, Retired, SeenCopy
 from volstore.core.store.tables import Stored, Table
 from volstore.core.volumes.rows import Volume
@@ -14,7 +15,7 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
     """The disks by plugin and external ID, with the hosts' `reports` by node, the `leaving` and the `retired` copies
     by their ID, and the `pools` by plugin and node."""
 
-    __slots__ = ("_by_node", "lags", "leaving", "pools", "reports", "retired")
+    __slots__ = ("_by_node", "checks", "lags", "leaving", "pools", "reports", "retired")
 
     def __init__(self) -> None:
         super().__init__("replicas", ReplicatedDisk, lambda row: row.key)
@@ -23,6 +24,7 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
         self.pools: Table[tuple[str, str], Pool] = Table("copy_pools", Pool, lambda row: row.key)
         self.leaving: Table[str, Leaving] = Table("leaving_copies", Leaving, lambda row: row.copy_id)
         self.lags: Table[str, Lag] = Table("copy_lags", Lag, lambda row: row.copy_id)
+        self.checks: Table[tuple[str, str], DiskChecks] = Table("copy_checks", DiskChecks, lambda row: row.key)
         self._by_node: dict[str, set[tuple[str, str]]] = {}
 
     @property
@@ -30,7 +32,7 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
         return bool(self.rows or self.retired.rows or self.reports.rows or self.pools.rows)
 
     def stored(self) -> Iterator[Stored]:
-        for table in (self, self.reports, self.retired, self.pools, self.leaving, self.lags):
+        for table in (self, self.reports, self.retired, self.pools, self.leaving, self.lags, self.checks):
             yield Stored(table, table.load, bool(table))
 
     def of(self, volume: Volume) -> ReplicatedDisk | None:
@@ -51,11 +53,18 @@ class Replicas(Table[tuple[str, str], ReplicatedDisk]):
         report = self.reports.get(copy.node_id)
         return None if report is None else report.copies.get(copy.id)
 
+    def check(self, row: ReplicatedDisk, copy: Copy) -> Check:
+        """Return what the copy's host has last said about the copy's storage, which may be nothing."""
+        checks = self.checks.get(row.key)
+        return (checks.copies.get(copy.id) if checks else None) or Check(copy_id=copy.id)
+
     def remove(self, key: tuple[str, str]) -> ReplicatedDisk:
         self._unindex(self.rows[key])
         for copy in self.rows[key].pair.copies:
             if copy.id in self.lags.rows:
                 self.lags.remove(copy.id)
+        if key in self.checks.rows:
+            self.checks.remove(key)
         return super().remove(key)
 
     def _set(self, key: tuple[str, str], row: ReplicatedDisk, frame: bytes) -> ReplicatedDisk | None:

@@ -140,6 +140,8 @@ THIN_COPIES = 12
 """Copies compare checksums and are trimmed, and a restore must fit into its pools (replicas/room.py)."""
 FIT_HOSTS = 12
 """A service leaves a holder whose copy has lost its disk, and avoids a host that can't write its own disk."""
+COPY_CHECKS = 12
+"""Hosts check the storage of their copies, and may say that a copy went back in time (replicas/checks.py)."""
 MOVING_COPIES = 12
 """A working copy of a replicated disk can be replaced, and copies follow their host's address and its removal."""
 PLACES_OF_COPIES = 12

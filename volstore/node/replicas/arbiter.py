@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from http import HTTPStatus
 
 import msgspec
@@ -9,6 +10,7 @@ import msgspec
 from volstore.client import segment
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
+from volstore.protocol.copy_checks import ChecksReport, CopyCheck, KnownMarks
 from volstore.protocol.replicas import CopiesReport, CopyRequest, Granted, Pair, Recall, Replica
 
 ANSWER_SECONDS = 3.0
@@ -48,3 +50,16 @@ class Arbiter:
 
     async def report(self, report: CopiesReport) -> None:
         await self._registry.done("PUT", f"{self._path}/copies", report)
+
+    async def report_checks(self, checks: list[CopyCheck]) -> dict[str, int]:
+        """Return the highest marks that the servers know, by the copies' IDs."""
+        answer = await self._registry.done("PUT", f"{self._path}/copy-checks", ChecksReport(checks=checks))
+        try:
+            return msgspec.json.decode(answer.text, type=KnownMarks).marks
+        except msgspec.DecodeError as error:
+            raise RegistryUnavailable(f"its answer can't be read: {error}") from None
+
+    def silent_seconds(self) -> float:
+        """For how long all requests of this node agent have failed."""
+        since = self._registry.silent_since
+        return 0.0 if since is None else asyncio.get_running_loop().time() - since

@@ -20,10 +20,12 @@ from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.registry import Refused, Registry
 from volstore.node.replicas import drbd
 from volstore.node.replicas.arbiter import Arbiter
+from volstore.node.replicas.checks import Checks
 from volstore.node.replicas.handlers import Handlers
 from volstore.node.replicas.kernel import MAJOR, Kernel
 from volstore.node.replicas.notes import Notes
 from volstore.node.replicas.pair_store import PairStore
+from volstore.node.replicas.probes import Probes
 from volstore.node.replicas.rounds import Rounds, Surroundings
 from volstore.node.replicas.users import DeviceUsers
 from volstore.node.work import RegistryUnavailable
@@ -64,6 +66,7 @@ def surroundings(registry: Registry, reconciler: Reconciler, state_dir: Path, so
         node_id=registry.identity.id,
         arbiter=Arbiter(registry),
         kernel=Kernel(),
+        probes=Probes(),
         handlers=Handlers(state_dir / "drbd-handler", notes.directory / "handlers"),
         notes=notes,
         pairs=PairStore(state_dir / "replicas"),
@@ -124,6 +127,7 @@ class Copies:
         try:
             self._tasks.start(self._keep_reporting())
             self._tasks.start(self._keep_checking_disks())
+            self._tasks.start(Checks(self._host, lambda: (rounds for rounds, _ in self._copies.values())).run())
             await self._watch()
         finally:
             await self._tasks.stop()

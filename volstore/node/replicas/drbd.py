@@ -56,6 +56,14 @@ class Seen(Struct, frozen=True):
     """Whether any process uses the mount and hasn't got SIGKILL."""
     kernel_uses: bool = False
     """Whether the kernel itself uses the mount, as for an NFS export."""
+    went_back: bool = False
+    """Whether the copy's mark is lower than a mark that it has reported."""
+    barred: bool | None = None
+    """Whether DRBD has a secret with which it can't connect again. It is None while the servers keep no marks."""
+    unheard: bool = False
+    """Whether the servers have been silent for long, and the last request has failed too."""
+    holds_back: bool = False
+    """Whether a resync from this copy has failed, and the next must wait."""
 
     @property
     def connected(self) -> bool:
@@ -75,6 +83,7 @@ class Device(Struct, frozen=True):
 
     seen: Seen = Seen()
     percent: int | None = None
+    verifies: bool = False
 
 
 _DEVICE = re.compile(
@@ -102,4 +111,4 @@ def _device(connection: str, role: str, disk: str, peer_disk: str, flag: str, pe
         return Device()
     disk, peer_disk = _PASSING_DISKS.get(disk, disk), _PASSING_DISKS.get(peer_disk, peer_disk)
     seen = Seen(_CONNECTIONS.get(connection, CONNECTING), role == "Primary", disk, peer_disk, frozen=flag == "s")
-    return Device(seen, int(percent) if percent else None)
+    return Device(seen, int(percent) if percent else None, verifies=connection.startswith("Verify"))

@@ -10,6 +10,7 @@ import errno
 import hashlib
 import os
 import re
+import secrets
 import shutil
 from collections.abc import Collection
 from pathlib import Path
@@ -26,6 +27,7 @@ _PATH = "/usr/local/sbin:/usr/sbin:/sbin:/usr/bin:/bin"
 # `drbdmeta` shows a disk's state as four UUIDs and some flags, between colons. It leaves an empty field as it is.
 _IS_CONSISTENT = re.compile(r"(\w+:){4}1:")
 _FULL_SYNC = "::::::::1"
+_JUST_CREATED = "4:0:0:0"
 
 # The protocol's README says why safety needs the first line of each of these lists.
 RESOURCE_OPTIONS = ("--on-no-data-accessible=suspend-io",)
@@ -162,6 +164,16 @@ class Commands:
         secret = hashlib.sha256(" ".join((replica.secret, *ids)).encode()).hexdigest()[:48]
         options = (*NET_OPTIONS, CHECKSUMS) if link.checksums else NET_OPTIONS
         await self._setup("connect", self._resource, link.own, link.peer, *options, f"--shared-secret={secret}")
+
+    async def bar(self, link: Link) -> None:
+        """DRBD checks the secret only when a connection begins."""
+        await self._setup("net-options", link.own, link.peer, f"--shared-secret={secrets.token_hex(24)}")
+
+    async def forget(self, metadata: str) -> None:
+        """With the UUIDs of a new disk, the copy gets all blocks from any whole peer. Until then it stays whole itself,
+        so that a person can still choose it."""
+        await self._meta(metadata, "apply-al")
+        await self._meta(metadata, "set-gi", _JUST_CREATED)
 
     async def disconnect(self, link: Link) -> None:
         await self._setup("disconnect", link.own, link.peer, "--force=yes")

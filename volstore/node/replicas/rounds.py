@@ -27,8 +27,11 @@ from volstore.node.replicas.backing import Backing, CallPlugin
 from volstore.node.replicas.drbd import Seen
 from volstore.node.replicas.handlers import Handlers
 from volstore.node.replicas.kernel import Commands, Kernel, link_of
+from volstore.node.replicas.marks import Mark
 from volstore.node.replicas.notes import Notes
 from volstore.node.replicas.pair_store import PairStore
+from volstore.node.replicas.probes import Counters, Probes
+from volstore.node.replicas.resyncs import Resyncs
 from volstore.node.replicas.steps import Ask, Do
 from volstore.node.replicas.users import DeviceUsers
 from volstore.node.work import RegistryUnavailable
@@ -42,6 +45,8 @@ HANDLER_SECONDS = 3.0
 record its peer as outdated, and would wait for that peer after the next boot."""
 REPEAT_SECONDS = 3.0
 """The least time between two tries to attach, to connect or to grow. Each may succeed without a lasting effect."""
+UNHEARD_SECONDS = 30.0
+"""After so long a silence of the servers, a frozen primary connects without their word. An election is shorter."""
 UNMOUNT_SECONDS = 0.2
 UNLISTED_SECONDS = 60.0
 _PLAIN_COMMANDS = {
@@ -62,6 +67,7 @@ class Surroundings:
     node_id: str
     arbiter: Arbiter
     kernel: Kernel
+    probes: Probes
     handlers: Handlers
     notes: Notes
     pairs: PairStore
@@ -85,6 +91,11 @@ class Rounds:
         self.news = asyncio.Event()
         self.backing = Backing(key, copy_id, host.call_plugin, self.news.set)
         self.needs_reset = self.disk_gives_errors = False
+        self.mark, self.resyncs = Mark(), Resyncs()
+        self.attaches = 0
+        self._barred = self._unheard = False
+        self._last_pipes: list[Path] = []
+        self._turn = asyncio.Lock()
         self.error = ""
         self.busy_since: float | None = None
         """When the copy last began to have something to do, on the event loop's clock."""
@@ -101,6 +112,8 @@ class Rounds:
     def tell(self, told: Replica | RetiredCopy | None) -> None:
         """Take the newest work. The answer to a request may have overtaken it."""
         is_unlisted = told is None
+        if self.told is None and isinstance(told, Replica) and told.checks and told.checks.bad_area:
+            self.resyncs.disk_failed = self.resyncs.must_read = told.checks.disk_failed
         if (told, is_unlisted) != (self.told, self.is_unlisted) and not _is_older(told, self.told):
             self.told, self.is_unlisted = told, is_unlisted
             self.news.set()
@@ -123,7 +136,8 @@ class Rounds:
                 self.news.clear()
                 self._sleep, self.busy_since = None, self.busy_since or self._now()
                 try:
-                    has_acted = await self._round()
+                    async with self._turn:
+                        has_acted = await self._round()
                 except (OSError, Refused, RegistryUnavailable) as error:
                     if str(error) != self.error:
                         self._log.warning("copy_step_failed", reason=str(error))
@@ -151,6 +165,13 @@ class Rounds:
         finally:
             await self._unlock()
 
+    async def verify(self, start: int, end: int) -> None:
+        """Have DRBD begin to compare these bytes, between two rounds. Raises OSError."""
+        async with self._turn:
+            if (note := self.note) is None or self._commands is None or not self._state(note.minor).in_step:
+                raise OSError("the copies aren't in step")
+            await self._commands.on_device("verify", f"--start={start // 512}s", f"--stop={end // 512}s")
+
     def _look_again_in(self, seconds: float) -> None:
         self._sleep = seconds if self._sleep is None else min(self._sleep, seconds)
 
@@ -172,6 +193,8 @@ class Rounds:
             return False
         if isinstance(told, RetiredCopy):
             return await self._retire(told)
+        if told.checks is not None:
+            self.mark.hear(told.checks.mark)
         if told.orders.doubted_since:
             if steps.next_step(told.orders, Seen()) is Do.RECALL:
                 await self._recall(told)
@@ -226,6 +249,32 @@ class Rounds:
         works = self.backing.devices is not None
         return replace(seen, handler=due if due in waiting else "", disk_works=works), waiting.get(due, [])
 
+    def _with_memory(self, replica: Replica, note: Note, seen: Seen, *, disk_has_failed: bool) -> Seen:
+        """Add what DRBD doesn't show. A node agent that starts anew bars again, and forgets the pause of a resync."""
+        if seen.connection in (drbd.DOWN, drbd.STANDALONE):
+            self._barred = False
+        if seen.disk == drbd.DISKLESS and not seen.disk_works:
+            self.mark.found = None
+        now, failures = self._now(), self.resyncs.failures
+        left = 0 if seen.in_step else self._host.probes.counters().get(note.minor, Counters()).left
+        self.resyncs.look(seen, now, left, has_lost_disk=disk_has_failed)
+        if note.link != link_of(replica, note.link):
+            self.resyncs.forgive()
+        if self.resyncs.failures > failures:
+            self._log.warning("resync_failed", stalled=self.resyncs.stalled, own_disk_failed=self.resyncs.disk_failed)
+        if (seconds := self.resyncs.next_look(now)) is not None:
+            self._look_again_in(seconds)
+        unheard, self._unheard = self._unheard, False
+        barred, holds_back = None if replica.checks is None else self._barred, self.resyncs.holds_back(now)
+        return replace(seen, went_back=self.mark.went_back, barred=barred, unheard=unheard, holds_back=holds_back)
+
+    async def _read_mark(self, minor: int) -> bool:
+        devices, self.backing.devices, known = self.backing.devices, None, self.mark.known
+        path = devices[1] if devices else self._host.probes.metadata_of(minor)
+        self.mark.find(await self._host.probes.read_mark(path, self.copy_id), known)
+        self.backing.devices = devices  # After an error, the plugin must look at the disk again.
+        return True
+
     async def _with_users(self, note: Note, seen: Seen) -> Seen:
         """Close the disk first, so that no user can arrive after the search."""
         self.change_note(state=CLOSED, why="this host is giving the volume up")
@@ -246,10 +295,14 @@ class Rounds:
     async def _follow(self, replica: Replica, note: Note, granted: str) -> bool:
         await self._commands_for(note.minor)
         orders, (seen, pipes) = replica.orders, self._look(note.minor)
+        if granted == replicas.RESYNC and pipes != self._last_pipes:  # The other copy may have gone back since.
+            granted = ""
+        self._last_pipes = pipes
         self._provide(replica, seen)
         has_lost_disk = seen.disk == drbd.DISKLESS and note.minor in self._host.kernel.devices()
         if seen.catches_up or (has_lost_disk and not self._gave_up_disk):
             self._host.pairs.note_holes(self.key, possible=True)
+        seen = self._with_memory(replica, note, seen, disk_has_failed=has_lost_disk and not self._gave_up_disk)
         if not (seen.primary and orders.wanted):
             self.change_note(state=CLOSED, why=steps.why_closed(orders, seen, replica.port))
         if not seen.primary:
@@ -261,6 +314,8 @@ class Rounds:
             return await self._do(Do.DISCONNECT, note)  # The other copy was replaced, or a setting has changed.
         elif self.disk_gives_errors:
             return await self._do(Do.DETACH, note)
+        elif self.mark.known and self.mark.found is None and (seen.disk_works or seen.disk != drbd.DISKLESS):
+            return await self._read_mark(note.minor)
         elif awaits_handler:
             return False
         elif seen.primary and not orders.wanted:
@@ -295,7 +350,12 @@ class Rounds:
             self.backing.provide(own.pool, replica.size, may_create=False)
 
     async def _ask(self, replica: Replica, request: str) -> bool:
-        granted = await self._host.arbiter.ask(replica, self.copy_id, request)
+        stands_alone = self._state(replica.minor).connection == drbd.STANDALONE
+        try:
+            granted = await self._host.arbiter.ask(replica, self.copy_id, request)
+        except RegistryUnavailable:
+            self._unheard = stands_alone and self._host.arbiter.silent_seconds() >= UNHEARD_SECONDS
+            raise
         if granted is None:  # Newer orders are on their way.
             self._look_again_in(RETRY.longest)
             return False
@@ -315,7 +375,8 @@ class Rounds:
         return True
 
     async def _serve(self, replica: Replica, note: Note, seen: Seen) -> bool:
-        if self._host.kernel.size(note.minor) < self.backing.size and seen.in_step and self._is_due("grow"):
+        can_grow = seen.in_step and not self._host.kernel.devices().get(note.minor, drbd.Device()).verifies
+        if self._host.kernel.size(note.minor) < self.backing.size and can_grow and self._is_due("grow"):
             # DRBD grows as far as both logical volumes allow. Their new parts read as zeros, and need no resync.
             await (await self._commands_for(note.minor)).on_device("resize", "--assume-clean=yes")
             return True
@@ -344,6 +405,16 @@ class Rounds:
             host.kernel.use_handler(host.handlers.install())
             await commands.attach(*devices, may_have_holes=host.pairs.may_have_holes(self.key))
             self._gave_up_disk = False
+            self.attaches += 1
+        elif step is Do.FORGET and (devices := self.backing.devices):
+            self._log.warning("copy_went_back", mark=self.mark.found, expected=self.mark.known)
+            host.pairs.note_holes(self.key, possible=True)
+            await commands.forget(devices[1])
+            self.mark.found = await host.probes.write_mark(devices[1], self.copy_id, self.mark.known + 1)
+            self.mark.went_back = False
+        elif step is Do.BAR and note.link:
+            await commands.bar(note.link)
+            self._barred = True
         elif step in (Do.PROMOTE, Do.PROMOTE_BY_FORCE):
             agreeing = drbd.FENCE_PEER if steps.agrees(drbd.FENCE_PEER, granted) else ""
             async with host.handlers.answering(note.minor, agreeing):

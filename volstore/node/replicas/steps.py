@@ -29,7 +29,9 @@ class Do(Enum):
     SERVE = "let users mount the volume, and wait"
     RECALL = "send the stored pair to the servers"
     ATTACH = "make the device and attach its disk, without connecting"
+    FORGET = "give the disk the UUIDs of a new disk, and then a new mark"
     CONNECT = "connect"
+    BAR = "give DRBD a secret that nobody knows"
     SKIP_FIRST_SYNC = "new-current-uuid --clear-bitmap"
     DISCONNECT = "disconnect --force"
     PROMOTE = "primary"
@@ -52,8 +54,10 @@ def next_step(orders: Orders, seen: Seen, granted: str = "") -> Step:
         return Do.WAIT if orders.recalled else Do.RECALL
     if must_give_up(orders, seen):
         return give_up(seen)
+    if seen.went_back and seen.connection != drbd.DOWN:
+        return Do.DOWN
     if seen.handler == drbd.BEFORE_RESYNC:
-        return _before_resync(orders, granted)
+        return _before_resync(orders, seen, granted)
     return _as_primary(orders, seen, granted) if seen.primary else _as_secondary(orders, seen, granted)
 
 
@@ -65,10 +69,11 @@ def agrees(handler: str, granted: str) -> bool:
     return granted == replicas.RESYNC
 
 
-def _before_resync(orders: Orders, granted: str) -> Step:
+def _before_resync(orders: Orders, seen: Seen, granted: str) -> Step:
+    """A source that holds back still asks, because the grant makes an unproven source current, so that it can serve."""
     own, other = orders.pair.sides(orders.node_id)
     if agrees(drbd.BEFORE_RESYNC, granted):
-        return Do.AGREE
+        return Do.REFUSE if seen.holds_back else Do.AGREE
     if own.state == BEHIND:
         return Do.REFUSE
     return Do.WAIT if orders.pair.owner == other.id else Ask(replicas.RESYNC)
@@ -78,7 +83,7 @@ def must_give_up(orders: Orders, seen: Seen) -> bool:
     """A primary whose disk has failed serves from the other copy while that is current and connected. It gives up when
     its own disk works again, so that it is never the target of a resync while it has users."""
     own, other = orders.pair.sides(orders.node_id)
-    if not seen.primary or orders.pair.owner != own.id:
+    if not seen.primary or orders.pair.owner != own.id or seen.went_back:
         return seen.primary
     return seen.disk != UP_TO_DATE and (seen.disk_works or seen.peer_disk != UP_TO_DATE or other.state != CURRENT)
 
@@ -99,10 +104,16 @@ def give_up(seen: Seen) -> Do:
 def _as_primary(orders: Orders, seen: Seen, granted: str) -> Step:
     if seen.frozen:
         if not agrees(drbd.FENCE_PEER, granted):
-            return Ask(replicas.ALONE)
+            # A barred primary is left standing alone once its peer has reached it again.
+            may_connect = (
+                seen.unheard and seen.connection == drbd.STANDALONE and not (orders.apart or orders.pair.ousted)
+            )
+            return Do.CONNECT if may_connect else Ask(replicas.ALONE)
         return Do.AGREE if seen.handler else Do.RESUME  # Somebody may have killed the handler.
     if seen.disk == DISKLESS and _hides_failed_disk(orders):
         return Ask(replicas.DETACHED)
+    if seen.connection == drbd.CONNECTED and seen.barred is False:
+        return Do.BAR
     if (step := _keep_in_touch(orders, seen)) is not None:
         return step
     if orders.wanted:
@@ -133,6 +144,8 @@ def _start(orders: Orders, seen: Seen, granted: str) -> Step:
     """The log must hear of a detached disk before DRBD attaches it, because DRBD may call an old disk `UpToDate`."""
     if not seen.disk_works:
         return Ask(replicas.DETACHED) if _hides_failed_disk(orders) else Do.WAIT
+    if seen.went_back:
+        return Do.FORGET if granted == replicas.WENT_BACK else Ask(replicas.WENT_BACK)
     return Do.ATTACH if granted == replicas.DETACHED else Ask(replicas.DETACHED)
 
 
@@ -160,8 +173,11 @@ def _keep_in_touch(orders: Orders, seen: Seen) -> Step | None:
     own, other = pair.sides(orders.node_id)
     if _has_parted(seen) and own.state == CURRENT and other.state != BEHIND and pair.owner != other.id:
         return Ask(replicas.PARTED)
-    if orders.apart and seen.disk == UP_TO_DATE:
+    rests = seen.holds_back and own.state == CURRENT and other.state != CURRENT
+    if ((orders.apart or rests) and seen.disk == UP_TO_DATE) or own.state == other.state == BEHIND:
         return None if seen.connection == drbd.STANDALONE else Do.DISCONNECT
+    if seen.barred and seen.connection == drbd.CONNECTING:
+        return Do.DISCONNECT
     if seen.connection == drbd.STANDALONE and pair.ousted != other.id:  # A connection could thaw an ousted primary.
         return Do.CONNECT
     are_new = (seen.connection, seen.disk, seen.peer_disk) == (drbd.CONNECTED, drbd.INCONSISTENT, drbd.INCONSISTENT)

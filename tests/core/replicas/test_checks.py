@@ -1,0 +1,172 @@
+"""The servers keep the copies' marks, have one disk compared at a time, and name the cure for what the hosts find."""
+
+import pytest
+
+from tests.core.replicas.cluster import DISK, ask, create, held, pair, refusal, request, sees, shown
+from volstore.core import fsm
+from volstore.core.codec import Stamped
+from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.replicas import check_problems, checks, problems
+from volstore.core.replicas.check_rows import Check
+from volstore.core.replicas.checks import DAY, CompareCopies, ReportChecks
+from volstore.core.replicas.commands import AskAboutCopy, ReplaceCopy, UseCopy
+from volstore.protocol.copy_checks import BadArea
+from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, RESYNC, TAKE_OVER, WENT_BACK
+
+BAD = BadArea("/dev/mapper/a b", 131072, 65536)
+
+
+def found(machine, nodes, **fields):
+    for node in nodes:
+        ids = [row.pair.sides(node)[0].id for row in machine.state.replicas.on_node(node)]
+        machine.done(ReportChecks(node, tuple(Check(copy_id=id, **fields) for id in ids)))
+
+
+def told(machine, node="a", disk=DISK):
+    return checks.orders_for(machine.state, machine.state.replicas.get(disk), node)
+
+
+def health(machine):
+    state = machine.state
+    return "\n".join(one.text for one in (*problems.of_all(state, state.stamp), *check_problems.of_all(state)))
+
+
+def runs_after(machine, days):
+    fsm.apply(machine.state, Stamped(machine.state.stamp + days * DAY, ReportChecks("a", ())))
+    return bool(told(machine).comparison)
+
+
+def compare(machine, **result):
+    machine.done(CompareCopies(*DISK))
+    found(machine, "ab", read=told(machine).comparison)
+    found(machine, "a", ended=told(machine).comparison, **result)
+
+
+def part(machine):
+    ask(machine, "a", ALONE, PARTED)
+    for node in "ab":
+        sees(machine, node, disk="UpToDate")
+
+
+@pytest.fixture
+def machine():
+    machine = held()
+    found(machine, "ab")
+    for node in "ab":
+        sees(machine, node, connected=True, disk="UpToDate")
+    return machine
+
+
+def test_a_mark_never_falls_and_only_its_own_host_raises_it(machine):
+    for mark in (9, 3):
+        found(machine, "a", mark=mark)
+    machine.done(ReportChecks("b", (Check(copy_id=pair(machine).sides("a")[0].id, mark=99),)))
+    assert [told(machine.restored(), node).mark for node in "ab"] == [9, 0]
+
+
+def test_servers_and_hosts_of_the_last_release_are_asked_for_nothing_new():
+    old = held(level=11)
+    assert told(old) is None
+    assert "is no request about a copy" in refusal(old, request(old, "b", WENT_BACK))
+    found(mixed := held(), "a")
+    assert "upgrade that node" in refusal(mixed, CompareCopies(*DISK))
+    assert not runs_after(mixed, 31)
+
+
+def test_a_copy_that_went_back_can_only_be_overwritten(machine):
+    ask(machine, "b", DETACHED)
+    ask(machine, "a", LET_GO, WENT_BACK)
+    for name in (RESYNC, TAKE_OVER, IN_STEP):
+        refusal(machine, request(machine, "a", name))
+    assert "isn't current" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))
+    ask(machine, "b", RESYNC)
+    assert shown(machine) == "a:unproven b:current"
+
+
+@pytest.mark.parametrize("is_partly_written", [False, True])
+def test_a_person_chooses_if_the_only_current_copy_went_back(machine, is_partly_written):
+    part(machine)
+    if is_partly_written:
+        ask(machine, "a", RESYNC)
+        sees(machine, "b", disk="Inconsistent")
+        sees(machine, "a", disk="UpToDate", connected=True)
+    ask(machine, "a", LET_GO, WENT_BACK)
+    assert "went back in time" in health(machine)
+    assert [f"`volstore volume copy use -- v {node}`" in health(machine) for node in "ab"] == [
+        True,
+        not is_partly_written,
+    ]
+    for node in "ab":
+        refusal(machine, ReplaceCopy(*DISK, node, "c"))
+    machine.done(UseCopy(*DISK, "a", pair(machine).epoch))
+    assert shown(machine) == "a:current b:behind"
+
+
+@pytest.mark.parametrize(("failure", "days"), [("", 30), ("no log", 1)])
+def test_the_next_comparison_comes_after_a_month_or_a_day_after_a_failure(machine, failure, days):
+    assert not told(machine).comparison
+    compare(machine, failure=failure)
+    assert ("couldn't be compared: no log" in health(machine)) == bool(failure)
+    assert [runs_after(machine, days - 1), runs_after(machine, 1)] == [False, True]
+
+
+def test_one_disk_is_compared_at_a_time_and_only_after_both_copies_were_read(machine):
+    second = create(machine, "w", on="a,c")
+    for node in "ac":
+        now = machine.state.replicas.get(second.key).pair
+        machine.done(AskAboutCopy(*second.key, node, now.sides(node)[0].id, now.epoch, IN_STEP))
+    found(machine, "ac")
+    for disk in (DISK, second.key):
+        machine.done(CompareCopies(*disk))
+    for node, verifiers in (("a", 0), ("b", 1)):
+        found(machine, node, read=told(machine).comparison)
+        assert sum(told(machine, one).verify for one in "ab") == verifiers
+    assert not told(machine, disk=second.key).comparison
+    machine.done(SetNodeStatus("b", "down"))
+    found(machine, "a")
+    assert (told(machine).comparison, told(machine, disk=second.key).comparison) == (0, machine.state.index)
+    machine.state.replicas.remove(second.key)
+    assert [row.key for row in machine.state.replicas.checks] == [DISK]
+
+
+def test_a_difference_stays_until_a_person_has_renewed_a_copy(machine):
+    compare(machine, differing=8192)
+    found(machine, "ab")
+    assert "To keep the data of a, run `volstore volume copy replace -- v b b`" in health(machine)
+    assert "`volstore volume move -- v b`, and then run `volstore volume copy replace -- v a a`" in health(machine)
+    machine.done(ReplaceCopy(*DISK, "b", "b"))
+    part(machine)
+    assert "differ" not in health(machine)
+
+
+def test_data_is_given_up_only_if_no_other_copy_has_it(machine):
+    found(machine, "a", bad_area=BAD)
+    assert "copy replace -- v a a" in health(machine)
+    for command in (ReplaceCopy(*DISK, "b", "b"), CompareCopies(*DISK)):
+        assert "can't be read" in refusal(machine, command)
+    found(machine, "b", bad_area=BAD)
+    assert (health(machine).count("blkdiscard"), health(machine).count("Cure the other copy first")) == (1, 1)
+    found(machine, "b")
+    part(machine)
+    assert "blkdiscard" not in health(machine)
+    found(machine, "a", bad_area=BAD, disk_failed=True)
+    assert "`blkdiscard --force --offset=131072 --length=65536 -- '/dev/mapper/a b'` on a" in health(machine)
+
+
+@pytest.mark.parametrize(
+    ("source", "target", "words"),
+    [
+        ({}, {}, "the link between address-of-a and address-of-b broke"),
+        ({"stalled": True}, {}, "stopped advancing"),
+        ({"disk_failed": True}, {}, "the disk of a gave errors"),
+        ({}, {"disk_failed": True}, "the disk of b gave errors"),
+    ],
+)
+def test_health_names_the_cause_of_a_failed_resync_in_the_pause_and_in_the_next_try(machine, source, target, words):
+    part(machine)
+    found(machine, "a", failed_resyncs=2, **source)
+    found(machine, "b", **target)
+    assert (words in health(machine), "TCP" in health(machine)) == (True, False)
+    sees(machine, "a", connected=True, disk="UpToDate")
+    sees(machine, "b", connected=True, disk="Inconsistent", percent=3)
+    assert words in health(machine)

@@ -1,0 +1,107 @@
+"""A host notices that its copy went back in time, and takes nothing else for that."""
+
+import os
+
+import pytest
+from msgspec.structs import replace
+
+from tests.node.replicas import scripted
+from tests.node.replicas.scripted import FROZEN, PRIMARY, ScriptedHost, orders, replica
+from volstore.node.replicas import drbd, marks
+from volstore.node.replicas.rounds import UNHEARD_SECONDS
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.copy_checks import CheckOrders
+from volstore.protocol.replicas import BEHIND, CURRENT
+
+MIB = 2**20
+
+
+@pytest.fixture
+def disk(tmp_path):
+    (path := tmp_path / "metadata").write_bytes(b"x" * 4 * MIB)
+    return path
+
+
+def test_an_image_has_a_lower_mark_and_never_catches_up(disk):
+    unmarked, first = marks.read(disk, "one"), marks.rise(disk, "one", 0)
+    image = disk.read_bytes()
+    second = marks.rise(disk, "one", first)
+    assert unmarked < first < second == marks.rise(disk, "one", first)
+    assert disk.read_bytes()[:-4096] == b"x" * (4 * MIB - 4096)
+    disk.write_bytes(image)
+    assert [marks.rise(disk, "one", second) for _ in range(3)] == [first] * 3
+    assert marks.read(disk, "another") == unmarked
+
+
+def test_growing_is_no_way_back_and_hides_none(disk):
+    before, image = marks.rise(disk, "one", 0), disk.read_bytes()
+    os.truncate(disk, 8 * MIB)
+    assert marks.read(disk, "one") > before
+    after = marks.rise(disk, "one", before)
+    disk.write_bytes(image)
+    os.truncate(disk, 8 * MIB)
+    assert marks.read(disk, "one") < after
+
+
+def test_the_mark_rises_twice_after_a_write_and_each_time_waits_for_the_servers():
+    mark = marks.Mark()
+    for number in (1, 2):
+        assert mark.is_to_rise(written=40)
+        mark.find(number, mark.known)
+        mark.has_risen()
+        assert not mark.is_to_rise(written=40)
+        mark.hear(number)
+    assert (mark.is_to_rise(written=40), mark.is_to_rise(written=44)) == (False, True)
+    mark.find(1, known_before=1)  # A slow read.
+    assert not mark.went_back
+    mark.find(1, known_before=2)
+    assert (mark.went_back, mark.is_to_rise(written=48)) == (True, False)
+
+
+def marked(folder, told, seen, on_disk=7):
+    host = ScriptedHost(folder, told, seen)
+    host.mark = on_disk
+    host.rounds.tell(replica(told, CheckOrders(mark=7)))
+    return host
+
+
+async def deeds(host, rounds):
+    return [deed for _ in range(rounds) for deed in await host.round()]
+
+
+@pytest.mark.parametrize(("on_disk", "repair"), [(7, []), (8, []), (6, ["ask went-back", "new UUIDs", "write mark"])])
+async def test_an_old_disk_is_reported_and_then_reset_before_it_is_attached(tmp_path, on_disk, repair):
+    host = marked(tmp_path, orders(CURRENT, BEHIND), scripted.STOPPED, on_disk)
+    assert await deeds(host, 5 if repair else 3) == ["ProvideCopy", "read mark", *repair, "ask detached"]
+
+
+@pytest.mark.parametrize(("seen", "last"), [(replace(FROZEN, users=True), "kill"), (scripted.SOURCE, "down")])
+async def test_a_running_copy_that_went_back_stops_and_asks_for_nothing(tmp_path, seen, last):
+    done = await deeds(marked(tmp_path, orders(owner="own"), seen, on_disk=6), 2)
+    assert (done[0], len(done), done[-1]) == ("read mark", 3, last)
+
+
+async def test_a_primary_bars_its_connection_and_connects_anew_once_it_may_go_on_alone(tmp_path):
+    host = marked(tmp_path, orders(owner="own"), PRIMARY)
+    assert await deeds(host, 4) == ["read mark", "net-options"]
+    host.seen = replace(PRIMARY, connection=drbd.CONNECTING, peer_disk=drbd.OUTDATED)
+    host.after["disconnect --force=yes"] = replace(host.seen, connection=drbd.STANDALONE)
+    host.rounds.tell(replica(orders(CURRENT, BEHIND, owner="own", epoch=20), CheckOrders(mark=7)))
+    assert await deeds(host, 2) == ["disconnect --force=yes", "connect"]
+
+
+async def test_a_frozen_primary_connects_without_the_servers_only_after_a_long_silence(tmp_path):
+    host = marked(tmp_path, orders(owner="own"), replace(FROZEN, connection=drbd.STANDALONE))
+    await host.round()
+    for seconds in (0, UNHEARD_SECONDS - 1, UNHEARD_SECONDS):
+        host.silence = seconds
+        with pytest.raises(RegistryUnavailable):
+            await host.round()
+    assert await host.round() == ["connect"]
+
+
+async def test_the_grant_of_a_resync_does_not_answer_a_later_handler(tmp_path):
+    host = ScriptedHost(tmp_path, orders(wanted=False), scripted.SOURCE)
+    assert await host.round() == ["ask resync"]
+    host.waiting = lambda: {scripted.MINOR: {drbd.BEFORE_RESYNC: ["another pipe"]}}
+    assert await host.round() == ["ask resync"]

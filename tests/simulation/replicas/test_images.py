@@ -1,0 +1,60 @@
+"""A host goes back to an image, or a source holds its resyncs back, with any other fault before or after."""
+
+import pytest
+from msgspec.structs import replace
+
+from tests.simulation.replicas import drbd, images, world
+from tests.simulation.replicas.drbd import LOST
+from tests.simulation.replicas.images import BACK, ModelWithImages
+from tests.simulation.replicas.search import STUCK, Counterexample, search
+from volstore.core.replicas import requests
+from volstore.node.replicas import steps
+from volstore.node.replicas.steps import Do
+from volstore.protocol.replicas import WENT_BACK
+
+pytestmark = pytest.mark.slow
+
+
+def test_the_promises_hold():
+    events = search(ModelWithImages(), 2).events
+    assert {f"does: {step.value}" for step in (Do.BAR, Do.FORGET, Do.REFUSE)} | {images.RESTS, images.UNHEARD} <= events
+
+
+def test_a_holder_that_goes_back_is_noticed_beside_a_standby_of_the_last_release():
+    assert f"is answered: {WENT_BACK}" in search(ModelWithImages(of_old_release=[1]), [f"a {BACK}"]).events
+
+
+@pytest.mark.parametrize(
+    ("hidden", "image"), [({"went_back": False}, "the disks of a holder"), ({"barred": None}, "its own memory")]
+)
+def test_without_the_mark_or_the_bar_an_old_holder_spoils_the_other_copy(monkeypatch, hidden, image):
+    real = steps.next_step
+    monkeypatch.setattr(steps, "next_step", lambda orders, seen, grant: real(orders, replace(seen, **hidden), grant))
+    with pytest.raises(Counterexample, match=LOST):
+        search(ModelWithImages(), [f"a {BACK} to {image}"], healing=False)
+
+
+def test_a_copy_that_keeps_its_old_uuids_never_catches_up(monkeypatch):
+    monkeypatch.setattr(drbd, "FORGOTTEN", drbd.NEWER)
+    with pytest.raises(Counterexample, match=STUCK):
+        search(ModelWithImages(), [f"a {BACK} to the disks of a lone holder"])
+
+
+def test_a_grant_must_not_serve_a_later_resync(monkeypatch):
+    monkeypatch.setattr(ModelWithImages, "_meet", world.Model._meet)
+    with pytest.raises(Counterexample, match=STUCK):
+        search(ModelWithImages(), [f"b {BACK}"])
+
+
+def test_if_the_only_current_copy_goes_back_neither_copy_serves(monkeypatch):
+    """If the other copy is or becomes unproven, it serves although it may lack writes. The README has that limit."""
+
+    def stays_behind(model, now, me):
+        return now.log.pair.copies[1].state == "behind" and not now.agents[0].asking
+
+    faults = ["a loses the link", f"a {BACK} to the disks"]
+    monkeypatch.setattr(ModelWithImages, "may_go_back", stays_behind)
+    assert f"is answered: {WENT_BACK}" in search(ModelWithImages(), faults, healing=False).events
+    monkeypatch.setitem(requests.RULES, WENT_BACK, lambda pair, own, other: pair)
+    with pytest.raises(Counterexample, match=LOST):
+        search(ModelWithImages(), faults, healing=False)
