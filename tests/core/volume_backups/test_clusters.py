@@ -106,6 +106,15 @@ def test_a_cluster_finds_its_own_repositories_again(way, level):
     assert (len(fleet.place.folders), fleet.saved_contents(), clusters(fleet)) == (1, ["real", "again"], ["", ""])
 
 
+def test_a_backup_that_has_vanished_while_the_cluster_had_another_target_is_reported():
+    fleet = saved_once()
+    fleet.save("lost")
+    fleet.set_up(address="/slip")
+    next(iter(fleet.place.folders.values())).backups.popitem()
+    fleet.set_up()
+    assert fleet.problems() == ["backup-vanished"]
+
+
 def test_a_repository_from_the_lost_part_of_the_log_goes_on_with_its_volume(fleet):
     survivor = fleet.restored().fsm
     fleet.save("real")

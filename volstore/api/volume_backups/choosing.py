@@ -79,8 +79,11 @@ def _unreadable(call: http.Call, volume_id: str) -> list[Repository]:
 
 def _may_be_outdated(call: http.Call, name: str) -> bool:
     """No report tells this cluster of another cluster's new backups. A backup that is named in full needs none."""
-    found = visible(call, name)
-    return not found or any(row.disk is None and not catalogue.is_in_full(saved, name) for row, saved in found)
+    if found := visible(call, name):
+        return any(row.disk is None and not catalogue.is_in_full(saved, name) for row, saved in found)
+    # A reading interrupts a running backup. A mistyped name isn't worth that where no other cluster was ever seen.
+    rows = catalogue.shown_in(call.service.registry.state, call.query.namespace)
+    return not rows or any(row.disk is None for row in rows)
 
 
 async def _read_anew(call: http.Call, volume_id: str) -> str:

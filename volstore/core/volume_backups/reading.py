@@ -30,7 +30,8 @@ def take_in(state: State, target: Target, found: Found, asked_at: int) -> None:
     elif row.edition != target.edition or not (row.disk or jobs.working_in(state, row)):
         row = replace(_with_backups(state, target, row, found), damage=short(found.damage) or row.damage)
     if old is not None:
-        losses.note(state, old, row)
+        is_back = not old.edition and row.disk is not None  # This cluster has deleted nothing while it was away.
+        losses.note(state, replace(old, edition=row.edition) if is_back else old, row)
     if row != old:
         catalogue.store(state, row)
 
