@@ -149,6 +149,24 @@ def test_a_service_on_a_mount_of_fstab_is_paused_and_thawed_without_the_node_age
     a.sh("systemctl stop bank; umount /srv/fs")
 
 
+def test_a_service_that_requires_a_mount_by_hand_is_paused(backups):
+    a, _ = backups.hosts
+    backups.lab.register("hand")
+    bank = f"sh -c '{BANK.format('/srv/hand', 'journal')}'"
+    a.write(
+        "/etc/systemd/system/hand.service", f"[Unit]\nRequiresMountsFor=/srv/hand/db\n[Service]\nExecStart={bank}\n"
+    )
+    a.sh("systemctl daemon-reload; volstore mount hand /srv/hand; systemctl start hand")
+    a.sh("systemd-run --unit=bystander --property=After=srv-hand.mount sleep 900")
+    wait_for_load(backups, "hand")
+    backups.allow_pause("hand", 60)
+    with backups.stopped("hand", IS_PAUSING) as (_, making):
+        until(lambda: frozen(a), "the service is frozen")
+        assert "volstore-pause" not in a.sh("cat /proc/$(systemctl show -P MainPID bystander)/cgroup")
+    assert (making.result(), backups.is_sound("hand")) == ("", True)
+    a.sh("systemctl stop hand bystander; volstore unmount hand")
+
+
 def test_the_backup_of_an_unused_volume_yields_to_another_host(backups, record_property):
     hosts = backups.hosts
     backups.lab.register("unused")

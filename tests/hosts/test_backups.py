@@ -196,11 +196,15 @@ def test_backups_give_way_to_a_service_and_outlast_their_volume_and_the_registry
 
     # A new volume of the same name gets a repository of its own.
     a.sh("volstore volume delete --yes db1; volstore volume create db1 --class default")
-    fill(a, "db1")
+    inside(a, "db1", "head -c 1M /dev/urandom > large; echo sound > small")
     a.sh("volstore volume backup create db1")
     old, _, new = listed(lab, "db1")
     flip_a_byte(largest(storage / new["Folder"] / "data"))
-    assert "damaged" in a.run("volstore volume create db2 --from-backup db1").stdout
+    said = a.run(f"volstore volume create db2 --from-backup db1/{new['ID']}").stdout
+    assert "damaged in the backup: '/large'." in said
+    mount, delete = re.findall("`(.*?)`", said)
+    assert a.sh(f"{mount}; cat /mnt/restored/small").endswith("sound\n")
+    a.sh(f"volstore unmount /mnt/restored; {delete}")
     assert states(lab, "db1") == ["good", "good", "damaged"]
     assert "* the backups of volume db1" in a.run("volstore operator health").stdout
     until(lambda: not lab.api("GET", "/v1/volume/csi/db1").get("Attachments"), "the volume is unused")

@@ -49,6 +49,14 @@ def test_the_loss_of_a_deleted_volumes_last_backup_stays_with_the_target(fleet):
     assert fleet.problems() == []
 
 
+def test_a_loss_during_the_time_with_another_target_is_reported(fleet):
+    folder, oldest = saved(fleet, 2), fleet.listed()[0]
+    fleet.set_up(address="/other")
+    del folder.backups[oldest.id]
+    fleet.set_up()
+    assert fleet.problems() == ["backup-vanished"]
+
+
 def test_the_host_of_an_append_only_target_may_prune_what_has_expired(fleet):
     fleet.place.append_only = True
     fleet.done(ScheduleBackups("default", every=HOUR, keep=HOUR))
@@ -59,7 +67,7 @@ def test_the_host_of_an_append_only_target_may_prune_what_has_expired(fleet):
 
 
 def test_another_cluster_may_prune_its_backups_but_not_lose_them_all(fleet):
-    folder, other = saved(fleet, 5), SavingFleet(fleet.places)
+    folder, other = saved(fleet, 5), SavingFleet(fleet.places, begun_later=5)
     other.set_up(secrets={"RESTIC_PASSWORD": "drawn"})
     del folder.backups[fleet.listed()[0].id]
     assert other.finish(CHECK).state == "done"

@@ -13,6 +13,7 @@ from tests.csi.world import needs_root
 from tests.node.backups.conftest import FOLDER
 from tests.node.backups.helpers import flip_a_byte, largest, refusal
 from volstore.node.backups import placing, process
+from volstore.node.backups.complaints import signs_of_damage
 from volstore.node.backups.repository import Repository
 from volstore.node.backups.restic import FAILED, Output, ResticFailed
 from volstore.node.moments import surveys
@@ -50,6 +51,12 @@ async def test_an_unreadable_lock_is_no_damage():
 
     with pytest.raises(ResticFailed, match="remove the files in /target/db/locks"):
         await Repository(SimpleNamespace(repository="/target/db", run=run)).check()
+
+
+def test_a_write_that_fails_because_the_folder_was_away_is_no_damage():
+    pack = f"/target/db/data/00/{'0' * 64}"
+    cause = f"rename {pack}-tmp-5 {pack}: no such file or directory"
+    assert not signs_of_damage(FAILED, Output(complaints=[f"Save(<data/00>) failed: {cause}", f"Fatal: {cause}"]))
 
 
 def test_a_restore_names_a_damaged_file_and_brings_the_others(node):

@@ -192,13 +192,20 @@ Declaration(
 Declaration(
     ScheduleBackups,
     apply=_schedule,
+    fresh_time=lambda command, lag: lag > SECOND,
     level=jobs.LEVEL,
     may=management_only,
     cause=REQUEST,
     names=lambda command: [command.namespace],
 )
 Declaration(
-    TuneBackups, apply=_tune, level=12, may=management_only, cause=REQUEST, names=lambda command: [command.namespace]
+    TuneBackups,
+    apply=_tune,
+    fresh_time=lambda command, lag: lag > SECOND,
+    level=12,
+    may=management_only,
+    cause=REQUEST,
+    names=lambda command: [command.namespace],
 )
 Declaration(
     RemoveBackupTarget,

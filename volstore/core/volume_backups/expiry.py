@@ -36,19 +36,19 @@ def expired(repository: Repository, keep: int, thinning: Thinning = _NO_THINNING
     full = [saved for saved in backups if saved.files]
     sound = [saved for saved in full if saved.consistent and not is_repaired(repository, saved)]
     spared = {saved.id for some in (backups, full, sound) for saved in some[-NEWEST_KEPT:]}
-    spared.update(_thinned(full, thinning))
+    spared.update(_thinned(full, {saved.id for saved in sound}, thinning))
     return [saved for saved in backups if saved.id not in spared and saved.listed_at < backups[-1].listed_at - keep]
 
 
-def _thinned(backups: list[Saved], thinning: Thinning) -> Iterator[str]:
+def _thinned(backups: list[Saved], sound: set[str], thinning: Thinning) -> Iterator[str]:
     """Yield the ID of one backup for each of the last days, weeks and months that have backups, as restic counts them.
-    That is the period's last consistent backup, or else its last."""
+    That is the period's last `sound` backup, or else its last."""
     for count, (name, length) in zip(thinning, _PERIODS, strict=True):
         periods: dict[str, list[Saved]] = {}
         for saved in reversed(backups) if count else ():
             periods.setdefault(datetime.fromtimestamp(saved.time, UTC).strftime(name), []).append(saved)
         for number, newest_first in enumerate(periods.values()):
-            chosen = next((saved for saved in newest_first if saved.consistent), newest_first[0])
+            chosen = next((saved for saved in newest_first if saved.id in sound), newest_first[0])
             # A clock that jumps about uses periods up, so log time must agree that they have passed.
             if number < count or backups[-1].listed_at - chosen.listed_at < (count - 1) * length:
                 yield chosen.id

@@ -24,8 +24,11 @@ def with_report(state: State, repository: Repository, report: Report) -> Reposit
 
 
 def note(state: State, before: Repository, after: Repository) -> None:
-    """Compare a repository's list before and after a node has looked at the target."""
-    if not state.has(levels.BACKUP_WARNINGS) or before.edition != after.edition:
+    """Compare a repository's list before and after a node has looked at the target. The list of another edition counts
+    only if the namespace has returned to its former target. A lost part of the log may have pruned backups, and a copy
+    of the target may never have had them."""
+    has_returned = not before.edition and before.modify_index > catalogue.lost_at(state)
+    if not (state.has(levels.BACKUP_WARNINGS) and (before.edition == after.edition or has_returned)):
         return
     table = state.volume_backups.losses
     old = table.get(after.id)

@@ -10,7 +10,8 @@ import re
 
 from volstore.node.backups.restic import FAILED, INCOMPLETE, Output
 
-_LOCK_FILE = re.compile(r"<lock/|invalid lock file")
+_ABOUT_NO_BACKUP = re.compile(r"<lock/|invalid lock file|Save\(<|/\w{64}-tmp-")
+"""A bad lock or a write that has failed says nothing about the stored backups."""
 _WRONG_OR_MISSING = re.compile(
     "ciphertext verification failed|invalid data returned|nonce is invalid|file is too short|out of bounds read"
     r"|pack \w+: (does not exist|unexpected file size)|unexpected pack id|already contains (keys|snapshots)"
@@ -35,7 +36,7 @@ def failed_downloads(output: Output) -> list[str]:
 
 def signs_of_damage(code: int | None, output: Output) -> list[str]:
     """Return the complaints of a failed command that show damage."""
-    lines = [line for line in output.complaints if not _LOCK_FILE.search(line)]
+    lines = [line for line in output.complaints if not _ABOUT_NO_BACKUP.search(line)]
     proof = list(filter(_WRONG_OR_MISSING.search, lines))
     if code not in (FAILED, INCOMPLETE) or (failed_downloads(output) and not proof):
         return []
