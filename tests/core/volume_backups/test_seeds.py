@@ -6,7 +6,7 @@ import pytest
 
 from tests.core.volume_backups.shared_target import SharedTarget
 from tests.core.volume_backups.simulation import World
-from volstore.core.volume_backups import ownership, restoring, upkeep
+from volstore.core.volume_backups import expiry, ownership, restoring, upkeep
 
 pytestmark = pytest.mark.slow
 _MUST_HAPPEN = ("backup", "backup-restore", "backup-check", "pruned", "restored", "MoveByCopy", "RevertToBackup")
@@ -21,7 +21,7 @@ def test_listed_backups_restore_and_no_volume_is_torn():
 @pytest.mark.parametrize(
     ("module", "name", "fault", "finding"),
     [
-        (upkeep, "NEWEST_KEPT", 1, "newest backups was pruned"),
+        (expiry, "NEWEST_KEPT", 1, "newest backups was pruned"),
         (upkeep, "_marked", lambda repository, ids, leaving: repository, "can't be restored"),
         (restoring, "_dispose", lambda state, row: None, "temporary volume stays|never ends"),
     ],
