@@ -335,8 +335,8 @@ class Repository:
             if error.code == LOCKED:
                 raise self._locked(error) from None
             if complaints.has_unreadable_lock(error.output):
-                text = f"a lock can't be read. If no restic uses the repository, remove the files in {self.place}/locks"
-                raise ResticFailed(text, LOCKED, error.output) from None
+                cure = f"a lock can't be read. If no restic uses the repository, remove the files in {self.place}/locks"
+                raise ResticFailed(cure, LOCKED, error.output) from None
             if not (signs := complaints.signs_of_damage(error.code, error.output)):
                 if error.code in (FAILED, INCOMPLETE) and (failed := complaints.failed_downloads(error.output)):
                     raise self._not_handed_over(failed, error.output, error.code) from None
