@@ -5,7 +5,7 @@ For example, those clients fail if the resources are null, so an answer always h
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from operator import attrgetter
 from typing import Any
 
@@ -16,11 +16,9 @@ from volstore.api.acl.views import go_time
 from volstore.api.common.filters import schema_of
 from volstore.api.common.views import ZERO_TIME, View
 from volstore.core.nodes.rows import Drain, Fingerprint, LastDrain, Node, ReportedNode, SeenVolume, full, reported
-from volstore.core.replicas.rows import USUAL_PLUGIN_ID
 from volstore.core.state import State
 from volstore.core.volumes.rows import Topology
 from volstore.formats.filter import schema as filter_schema
-from volstore.protocol.plugin_properties import attribute_prefix
 
 TopologyView = dict[str, Any]
 """A topology is shown as it was given: either as `{"Segments": {…}}`, or as a flat map."""
@@ -200,18 +198,13 @@ VERSIONS = ("nomad.version", "volstore.version")
 OS = "os.name"
 
 
-def _address_for_copies(attributes: Mapping[str, str]) -> str:
-    """A node agent listens on no address, so this is the only address that the servers may know of its host."""
-    return attributes.get(f"{attribute_prefix(USUAL_PLUGIN_ID)}replicates_on", "")
-
-
 def node_item(node: Node, *, os: bool = False, resources: bool = False) -> NodeItem:
     """Make a node's item for a list. `os` adds the attribute with its operating system, and `resources` adds its
     resources."""
     known = reported(node)
     details = known.details
     return NodeItem(
-        address=known.http_addr.rpartition(":")[0].strip("[]") or _address_for_copies(known.attributes),
+        address=known.http_addr.rpartition(":")[0].strip("[]"),
         attributes={OS: known.attributes.get(OS, "")} if os else UNSET,
         create_index=node.create_index,
         datacenter=node.datacenter,
