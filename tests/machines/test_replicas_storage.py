@@ -1,5 +1,6 @@
 """The storage below a copy goes back in time, rots or has a bad sector, and the link passes only small packets."""
 
+import mmap
 import re
 import shutil
 
@@ -69,9 +70,9 @@ def write_marked_file(replicas, holder):
 
 def spoil_sector(replicas, host, text):
     """The host must have its copies on its own disk."""
-    search = f"LC_ALL=C grep -abzoF '{text}' {host.own_disk.file} | tr '\\0' '\\n'"
-    found = replicas.until(lambda: replicas.cluster.run(search).stdout, "the disk has the file")
-    host.own_disk.set_bad_sectors(int(found.split(":")[0]))
+    with host.own_disk.file.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as disk:
+        offset = replicas.until(lambda: max(0, disk.find(text.encode())), "the disk has the file")
+    host.own_disk.set_bad_sectors(offset)
 
 
 def test_a_holder_that_goes_back_with_its_memory_writes_nothing_to_the_other_copy(replicas, image):

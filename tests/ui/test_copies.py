@@ -34,6 +34,7 @@ def test_a_dead_hosts_copy_is_replaced_and_the_new_one_shows_its_progress(page, 
     a.serve("pg", 50, User(SERVICE, "pg.service"), b)
     page.goto("#/volumes/default/pg")
     expect_copies(page, "host-athis host holds the volumeCurrent$", "host-bCurrent$")
+    expect(card(page, "Copies")).to_contain_text("Last compared: never")
     expect(page.get_by_role("button", name="Take snapshot")).to_have_count(0)
     limits = [{"Kind": "space", "Used": 97 * GIB, "Available": 3 * GIB}]
     b.own(f"node/{b.id}/storage-report", {"PluginID": "replicated", "Name": "vg0", "Limits": limits})

@@ -109,6 +109,7 @@ def test_a_host_from_an_image_catches_up_after_both_have_lost_power(tmp_path, is
         for computer in simulation.computers:
             await computer.stop_agent()
             computer.change(drbd.down)
+            computer.notes.remove(DISK[1])
         old.mark = image
         old.change(lambda host, peer, linked: (replace(host, whole=False, went_back=drbd.KNOWN), peer, linked))
         for computer in simulation.computers:

@@ -203,8 +203,8 @@ class _Wording:
         hosts = sorted(node_argument(self._state, one.node_id) for one in self._copies if one.is_whole)
         uses = " or ".join(self._command("copy use", host) for host in hosts or ["HOST"])
         return (
-            "the storage of its only current copy went back in time, as when a host is restored from an image. Restore "
-            f"a backup, or go on with older data by {uses}, which first says what would be lost"
+            "one copy went back in time, as when a host is restored from an image, and the other lacks writes too. "
+            f"Restore a backup, or go on with older data by {uses}, which first says what would be lost"
         )
 
     def _without_good_copy(self, worse: Condition, better: Condition) -> Iterator[_Trouble]:

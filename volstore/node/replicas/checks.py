@@ -20,7 +20,7 @@ from volstore.node.work import RegistryUnavailable
 from volstore.protocol.copy_checks import LONGEST_TEXT, MOST_CHECKS, CheckOrders, CopyCheck
 from volstore.protocol.replicas import Replica
 
-TICK_SECONDS = 5.0
+TICK_SECONDS = 5
 REPEAT_SECONDS = 600.0
 """An unchanged report is sent this often, because the servers begin the monthly comparisons when a report arrives."""
 RETRY_SECONDS = 30.0
@@ -97,14 +97,23 @@ class Checks:
         self._checks: dict[Rounds, _CopyChecks] = {}
         self._failure = ""
         self._repeat_at = 0.0
+        self._idle: dict[int, Counters] = {}
+        """The counters of the marked copies, if no mark had to rise in the last tick."""
 
     async def run(self) -> None:
         try:
             while True:
-                await asyncio.sleep(TICK_SECONDS)
+                await self._pause()
                 await self._tick()
         finally:
             await self._tasks.stop()
+
+    async def _pause(self) -> None:
+        """The first write to an idle host ends the pause, so that an image from before that write is soon too old."""
+        for _ in range(TICK_SECONDS):
+            await asyncio.sleep(1)
+            if self._idle and not self._idle.items() <= self._host.probes.counters().items():
+                return
 
     async def _tick(self) -> None:
         replicas = {rounds: rounds.told for rounds in self._copies() if isinstance(rounds.told, Replica)}
@@ -143,6 +152,7 @@ class Checks:
             for rounds, minor in minors.items()
             if rounds.mark.is_to_rise(counters.get(minor, Counters()).written)
         }
+        self._idle = {} if due else {minor: counters[minor] for minor in minors.values() if minor in counters}
         found = await probes.raise_marks(list(due.values())) if due else []
         for (rounds, (_, _, known)), mark in zip(due.items(), found, strict=True):
             if isinstance(mark, str):

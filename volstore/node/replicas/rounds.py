@@ -106,6 +106,7 @@ class Rounds:
         self._commands: Commands | None = None
         self._not_before: dict[str, float] = {}
         self._sleep: float | None = None
+        self._resync_look: float | None = None
         self._now = asyncio.get_running_loop().time
         self._log = log.bind(disk=key.external_id)
 
@@ -148,6 +149,9 @@ class Rounds:
                         retry.succeeded()
                     if not (has_acted or self.error):
                         self.busy_since = None
+                if self._resync_look is not None:  # Unlike the other waits, this doesn't keep an old error alive.
+                    self._look_again_in(self._resync_look)
+                    self._resync_look = None
                 self._ended()
                 await (asyncio.sleep(0) if has_acted else wait_for(self.news, self._sleep))
         finally:
@@ -262,8 +266,7 @@ class Rounds:
             self.resyncs.forgive()
         if self.resyncs.failures > failures:
             self._log.warning("resync_failed", stalled=self.resyncs.stalled, own_disk_failed=self.resyncs.disk_failed)
-        if (seconds := self.resyncs.next_look(now)) is not None:
-            self._look_again_in(seconds)
+        self._resync_look = self.resyncs.next_look(now)
         unheard, self._unheard = self._unheard, False
         barred, holds_back = None if replica.checks is None else self._barred, self.resyncs.holds_back(now)
         return replace(seen, went_back=self.mark.went_back, barred=barred, unheard=unheard, holds_back=holds_back)

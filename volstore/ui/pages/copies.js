@@ -5,6 +5,7 @@ import { ask, attempt, get, segment } from '../api.js'
 import { h } from '../dom.js'
 import { action, confirm } from '../parts/action.js'
 import { namespaceTag, nodeLink, section, stateOf } from '../parts/pieces.js'
+import { ago } from '../parts/time_ago.js'
 import { unlessManagement } from '../rights.js'
 import { capital } from '../words.js'
 
@@ -36,7 +37,14 @@ export const lackingCopies = (copies = []) =>
 
 /** @param {Copies | undefined} volume */
 export const copiesCard = (volume) =>
-  volume && card(volume.Copies.map((copy) => item(volume, copy, nodeLink(copy.NodeID, copy.NodeName))))
+  volume &&
+  card(
+    volume.Copies.map((copy) => item(volume, copy, nodeLink(copy.NodeID, copy.NodeName))),
+    compared(volume.Comparison),
+  )
+
+/** @param {Copies['Comparison']} last */
+const compared = (last) => h('p', {}, 'Last compared: ', last.Time > 0 && [ago(last.Time), ', '], last.Result)
 
 /** The copies on one node, and how each volume's other copy is doing. @param {Copies[]} volumes @param {string} node */
 export const copiesOnNode = (volumes, node) =>
@@ -55,8 +63,8 @@ export const copiesOnNode = (volumes, node) =>
     }),
   )
 
-/** @param {import('../dom.js').Child[]} items */
-const card = (items) => section('Copies', h('ul', { class: 'claims copies' }, items))
+/** @param {import('../dom.js').Child[]} items @param {import('../dom.js').Child} [below] */
+const card = (items, below) => section('Copies', h('ul', { class: 'claims copies' }, items), below)
 
 /** @param {Copies} volume @param {Copy} copy @param {import('../dom.js').Child} title */
 const item = (volume, copy, title) =>

@@ -1,0 +1,83 @@
+"""A host does the job that the servers or a failed resync ask for, once, and reports its result."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from tests.node.replicas.scripted import LONE, STANDBY, ScriptedHost, orders, replica
+from volstore.node.replicas import checks, drbd
+from volstore.node.replicas.comparing import Comparer
+from volstore.protocol.copy_checks import CheckOrders
+from volstore.protocol.replicas import UNPROVEN
+
+
+class CheckedHost(ScriptedHost):
+    def __init__(self, folder, monkeypatch):
+        super().__init__(folder, orders(wanted=False), STANDBY)
+        self.reports, self.checks = [], checks.Checks(self.rounds._host, lambda: [self.rounds])
+        monkeypatch.setattr(checks, "RETRY_SECONDS", 0)
+        monkeypatch.setattr(Comparer, "read_through", self.read_through)
+        monkeypatch.setattr(Comparer, "differing_bytes", self.differing_bytes)
+
+    async def read_through(self, minor):
+        self._did("read")
+
+    async def differing_bytes(self, minor):
+        await self.rounds.verify(0, 4096)
+        return 4096
+
+    async def raise_marks(self, copies):
+        return [known + 1 for _, _, known in copies]
+
+    async def report_checks(self, reported):
+        self.reports += reported
+        return {"own": reported[0].mark}
+
+    async def ticks(self, told, **roles):
+        self.deeds = []
+        self.rounds.tell(replica(orders(wanted=False, **roles), told))
+        for _ in range(6):
+            await self.checks._tick()
+            await asyncio.sleep(0)
+        return self.deeds
+
+
+@pytest.fixture
+async def host(tmp_path, monkeypatch):
+    await (host := CheckedHost(tmp_path, monkeypatch)).round()
+    return host
+
+
+async def test_old_servers_get_no_report_a_blank_copy_no_mark_and_an_idle_copy_no_further_marks(host):
+    await host.ticks(None)
+    assert host.reports == []
+    await host.ticks(CheckOrders(), blank=True)
+    await host.ticks(CheckOrders())
+    assert [report.mark for report in host.reports] == [0, 1, 2]
+
+
+async def test_a_copy_is_read_and_then_compared_only_while_it_is_in_step(host):
+    assert (await host.ticks(CheckOrders(comparison=5)), host.reports[-1].read) == (["read"], 5)
+    assert await host.ticks(CheckOrders(comparison=5, verify=True)) == ["verify"]
+    assert (host.reports[-1].ended, host.reports[-1].differing) == (5, 4096)
+    host.seen = LONE
+    assert await host.ticks(CheckOrders(comparison=6, verify=True)) == ["read"]
+    assert (host.reports[-1].ended, host.reports[-1].failure) == (6, "the copies aren't in step")
+
+
+async def test_a_source_that_has_read_its_copy_tries_again_also_under_old_servers(host):
+    host.rounds.resyncs.must_read = True
+    assert (await host.ticks(None), host.rounds.resyncs.must_read) == (["read"], False)
+
+
+async def test_the_watch_over_a_long_resync_does_not_make_an_old_error_look_stuck(host):
+    host.seen = replace(STANDBY, connection=drbd.SOURCE, peer_disk=drbd.INCONSISTENT)
+    host.rounds.tell(replica(orders(other=UNPROVEN, wanted=False)))
+    host.rounds.error, ended = "no server answers", asyncio.Event()
+    host.rounds._ended = ended.set
+    running = asyncio.create_task(host.rounds.run())
+    await ended.wait()
+    running.cancel()
+    await asyncio.wait([running])
+    assert (host.rounds.error, host.rounds.busy_since, host.rounds._sleep) == ("", None, 15)
