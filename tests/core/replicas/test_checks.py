@@ -4,6 +4,7 @@ import pytest
 
 from tests.core.replicas.cluster import DISK, ask, create, held, pair, refusal, request, sees, shown
 from volstore.core import fsm
+from volstore.core.attachments.commands import FenceNode
 from volstore.core.codec import Stamped
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.replicas import check_problems, checks, problems
@@ -170,3 +171,16 @@ def test_health_names_the_cause_of_a_failed_resync_in_the_pause_and_in_the_next_
     sees(machine, "a", connected=True, disk="UpToDate")
     sees(machine, "b", connected=True, disk="Inconsistent", percent=3)
     assert words in health(machine)
+
+
+@pytest.mark.parametrize(("old", "kept"), ["ab", "ba"])
+@pytest.mark.parametrize("has_booted", [False, True])
+def test_a_person_discards_the_copy_of_a_restored_host_before_that_host_starts(machine, old, kept, has_booted):
+    restored = pair(machine).sides(old)[0]
+    machine.done(SetNodeStatus(old, "down"))
+    if has_booted:
+        ask(machine, kept, LET_GO, DETACHED)
+    machine.done(FenceNode(old, on=True))
+    machine.done(UseCopy(*DISK, kept, pair(machine).epoch))
+    new, other = pair(machine).sides(old)
+    assert (new.id != restored.id, new.state, other.state) == (True, "behind", "current")
