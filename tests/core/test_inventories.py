@@ -4,10 +4,14 @@ import pytest
 
 from tests.core.machine import volume
 from tests.core.standbys import KEY, finds, health, join, leave, states, takes, tell, with_inventories
+from volstore.core.claims.commands import ClaimVolume
+from volstore.core.claims.rows import WRITE
 from volstore.core.failover import demand
+from volstore.core.failover.commands import SetFailover
 from volstore.core.nodes.commands import SetNodeStatus, UpdateDrain
 from volstore.core.nodes.rows import Drain
 from volstore.core.safety import why_no_failover
+from volstore.core.standbys import automatic
 from volstore.core.standbys.commands import LeaveQueue, MoveVolume
 from volstore.core.standbys.inventories import ReportInventory
 from volstore.core.standbys.rows import Inventory, Standing
@@ -133,3 +137,42 @@ def test_the_troubles_of_containers_are_named():
 @pytest.mark.parametrize("found", [{"used": {"a": "x" * 251}}, {"left_behind": ("x",) * 17}, {"doubt": "x" * 251}])
 def test_an_inventory_is_bounded(found):
     assert with_inventories().do(ReportInventory(*KEY, "a", "run", Inventory(**found))).status == 400
+
+
+@pytest.mark.parametrize(
+    "trouble", [ReportStanding(*KEY, "a", "run", Standing(obstacle="it has no link")), UpdateDrain("a", Drain())]
+)
+def test_an_obstacle_on_a_living_holder_gives_the_earlier_version_no_turn(trouble):
+    machine = updated()
+    fails(machine, "a")
+    machine.done(trouble)
+    assert states(machine) == "b:waiting a:waiting"
+    assert "that the holder has replaced" in health(machine)["standbys-blocked"]
+    finds(machine, "b", images={"app": "2"})
+    assert states(machine) == "b:called a:waiting"
+
+
+def test_a_standby_whose_containers_would_do_without_a_volume_never_starts():
+    machine = with_inventories("ab", app="1")
+    finds(machine, "a", used={"app": "1"}, mounts={"db:/data": "v/db"})
+    assert health(machine) == {}
+    finds(machine, "b", mounts={"db": "", "db:/data": "v/other"})
+    assert "doesn't mount v/db at db:/data" in health(machine)["standby-differs"]
+    finds(machine, "b", mounts={"db": "", "db:/data": "v2"})
+    assert "wouldn't mount volume v" in health(machine)["no-standby"]
+    leave(machine, "a")
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    machine.done(SetNodeStatus("a", "down"))
+    assert states(machine) == "b:waiting"
+    finds(machine, "b", mounts={"db": "", "db:/data": "v/db"})
+    assert states(machine) == "b:called"
+
+
+@pytest.mark.parametrize(("volumes", "kinds"), [((), ["no-standby"]), (("w",), [])])
+def test_a_volume_that_moves_with_a_project_needs_no_standby_of_its_own(volumes, kinds):
+    machine, key = with_inventories(), ("default", "w")
+    machine.register(volume("w", external_id="w"))
+    machine.done(SetFailover(*key, "automatic"))
+    machine.done(ClaimVolume(*key, "a", WRITE))
+    finds(machine, "a", volumes=volumes)
+    assert [each.kind for each in automatic.of_some(machine.state, [key], machine.state.stamp + 10**11)] == kinds

@@ -27,6 +27,7 @@ from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover import demand
 from volstore.core.failover.commands import SetFailover
+from volstore.core.kept.bin import delete_volume
 from volstore.core.nodes.commands import SetNodeStatus, UpdateDrain
 from volstore.core.nodes.rows import Drain
 from volstore.core.replicas.cures import fence_frees
@@ -35,6 +36,7 @@ from volstore.core.standbys.commands import JoinQueueWithOthers, LeaveQueue, Mov
 from volstore.core.standbys.owner import ForgetServiceVolume, SetServiceState
 from volstore.core.standbys.problems import without_failover
 from volstore.core.store.levels import LEVEL
+from volstore.core.volumes.commands import DeregisterVolume
 from volstore.protocol import service_events as events
 from volstore.protocol.volume_users import HOLD_SUFFIX
 
@@ -214,3 +216,28 @@ def test_a_stopped_service_gains_and_loses_volumes_and_outdated_units_stay_out()
     assert states(machine) == "a:waiting"
     machine.done(SetServiceState("default", "x", "running"))
     assert states(machine) == "a:called"
+
+
+def test_a_running_service_says_how_it_can_gain_a_volume():
+    assert with_volumes("vw").do(unit("b", "vwx")).text.endswith("volstore service stop -- v")
+
+
+@pytest.mark.parametrize(("before", "job"), [("v", "vw"), ("vw", "vwx"), ("vw", "vw")])
+def test_a_job_that_has_done_its_work_leaves_the_volumes_as_it_found_them(before, job):
+    machine = with_volumes(before)
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    machine.done(unit("b", job))
+    tell(machine, "b", events.ENDED)
+    machine.done(LeaveQueue(*KEY, "b", "run"))
+    assert machine.restored().do(unit("a", "w")).status == (409 if "w" in before else 200)
+    machine.done(unit("a", before))
+
+
+def test_a_stopped_service_keeps_its_main_volume_while_its_units_wait():
+    machine = with_volumes("vw")
+    machine.done(STOP)
+    deleting = delete_volume(machine.state, machine.volume("v"), {}, "", despite_snapshots=False)
+    for refusal in (deleting, machine.do(DeregisterVolume(*KEY))):
+        assert "volstore service uninstall -- v" in refusal.text
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    machine.done(DeregisterVolume(*KEY))

@@ -267,6 +267,7 @@ _INVENTORY = http.Object(
         "RunID": ("run_id", IDENTIFIER),
         "Used": ("used", http.MapOf(IDENTIFIER)),
         "Images": ("images", http.MapOf(IDENTIFIER)),
+        "Mounts": ("mounts", http.MapOf(IDENTIFIER)),
         "Volumes": ("volumes", http.ListOf(IDENTIFIER)),
         "LeftBehind": ("left_behind", http.ListOf(IDENTIFIER)),
         "Crashing": ("crashing", IDENTIFIER),

@@ -178,6 +178,9 @@ class Inventory(Message, frozen=True, kw_only=True):
     - `images` maps names to the IDs that they have on this host, or to "" if the host lacks the image. The names are
       those in `Service.images`, and any others that this host's command is known to start.
     - `left_behind` names the writable volumes and folders of the containers that wouldn't move with the service.
+    - `mounts` maps places in a Compose project, such as "web:/data", to a volume or a directory in it, such as
+      "app/files". Between turns these come from the Compose file, and each of Compose's services is also mapped to "",
+      so that `mounts` is empty only if nothing is known.
     - `volumes` names the volumes that the containers get from Docker's driver, and that the run doesn't mount itself.
     - `doubt` says why this host probably couldn't serve, or is empty. Unlike an obstacle, a doubt costs no turn.
     - `crashing` says which container keeps crashing, or is empty.
@@ -188,6 +191,7 @@ class Inventory(Message, frozen=True, kw_only=True):
     doubt: str = ""
     images: dict[str, str] = {}
     left_behind: tuple[str, ...] = ()
+    mounts: dict[str, str] = {}
     state: str = RUNNING
     used: dict[str, str] = {}
     volumes: tuple[str, ...] = ()

@@ -23,6 +23,7 @@ from volstore.core.kept.rows import DELETED, DamagedVolume, KeptVolume, damaged
 from volstore.core.lifecycle import deleting, guards, lives, operations, snapshots
 from volstore.core.lifecycle.rows import ASSIGNED, CANCELLED, DELETE, DONE, SECOND, VolumeOperation
 from volstore.core.rules import Refusal, quoted, short
+from volstore.core.standbys.states import removal_refusal
 from volstore.core.state import State
 from volstore.core.store import levels
 from volstore.core.store.rows import RowChanged
@@ -68,7 +69,7 @@ def delete_volume(
     if why := guards.revert_words(state, volume):
         return Refusal(409, f"volume in use: {volume.id}: {why}; wait for that, or cancel it")
     is_begun = destruction_of(state, volume.plugin_id, volume.external_id) is not None
-    refusal = protection_refusal(state, volume) or _protected_elsewhere(state, volume)
+    refusal = protection_refusal(state, volume) or _protected_elsewhere(state, volume) or removal_refusal(state, volume)
     if refusal := refusal or (None if despite_snapshots or is_begun else snapshots_refusal(state, volume)):
         return refusal
     if is_begun or not keep_deleted_of(class_of(state, volume)):

@@ -10,6 +10,7 @@ from volstore.core.facts.values import protection_refusal
 from volstore.core.lifecycle.rows import DELETE, DELETE_VOLUME, LEAKED, FullOperation, VolumeOperation
 from volstore.core.nodes.rows import reported
 from volstore.core.rules import Refusal
+from volstore.core.standbys.states import removal_refusal
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume
 
@@ -77,7 +78,7 @@ def register_refusal(state: State, given: Volume) -> Refusal | None:
 def deregister_refusal(state: State, volume: Volume) -> Refusal | None:
     """Refuse to deregister a volume that is protected, or is being reverted or deleted. A deregister promises to keep
     the disk, which a running delete would destroy. And it must not be a way around protection."""
-    if refusal := protection_refusal(state, volume):
+    if refusal := protection_refusal(state, volume) or removal_refusal(state, volume):
         return refusal
     if why := revert_words(state, volume):
         return Refusal(409, f"volume in use: {volume.id}: {why}; wait for that, or cancel it")

@@ -11,7 +11,7 @@ from volstore.core.failover.rules import is_automatic
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
 from volstore.core.refused.waiting import could_mount, standing_by
 from volstore.core.replicas.cures import lacks_a_copy
-from volstore.core.standbys import queue
+from volstore.core.standbys import inventories, queue
 from volstore.core.standbys.one_writer import writing_nodes
 from volstore.core.standbys.problems import HAND_OVER_SECONDS, NO_STANDBY, set_manual
 from volstore.core.standbys.rows import HOLDING
@@ -59,8 +59,11 @@ def of_some(state: State, keys: Iterable[Key], now: int) -> Iterator[Problem]:
 
 
 def _is_alone(state: State, volume: Volume, claim: Claim, waiting: Collection[str]) -> bool:
-    """Whether nothing would take the volume if the claim's host died. A `volstore run` that holds the volume is left to
-    the problems of its service."""
+    """Whether nothing would take the volume if the claim's host died. A volume that a `volstore run` or its Compose
+    project holds is left to the problems of that service."""
+    for row in state.standbys.on_node(claim.node_id):
+        if row.state == HOLDING and volume in inventories.container_volumes(state, (row.namespace, row.volume_id)):
+            return False
     rows = state.standbys.of_volume(*state.standbys.queue_of((volume.namespace, volume.id)))
     if any(row.state == HOLDING for row in rows) or queue.next_up(
         state, volume.namespace, volume.id, but=claim.node_id

@@ -15,7 +15,7 @@ from volstore.core.history.changes import MOVED, REQUEST
 from volstore.core.quota import LEAST_REWRITTEN, volume_cost
 from volstore.core.rules import Refusal, short
 from volstore.core.standbys import queue
-from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, Service, Standby, full_service
+from volstore.core.standbys.rows import CALLED, HOLDING, WAITING, FullService, Service, Standby, full_service
 from volstore.core.standbys.states import desired_state, service_command
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -110,10 +110,13 @@ def _volumes_refusal(state: State, command: JoinQueue | JoinQueueWithOthers, oth
             continue  # A stopped service may gain a volume, although other hosts still have the earlier unit.
         rows = [row for row in standbys.of_volume(*first) if first != key or row.node_id != command.node_id]
         if rows and (first, present) != (key, others):
+            is_gain = first == key and state.has(levels.SERVICES_KEEP_VOLUMES)
+            cure = f". To add a volume, first run: {service_command('stop', key)}" if is_gain else ""
             return Refusal(
                 409,
                 f"volume {volume_id} belongs to a service that node {rows[0].node_id} runs with the volumes "
-                f"{', '.join((first[1], *present))}: give each volstore run the same volumes, and the same one first",
+                f"{', '.join((first[1], *present))}: give each volstore run the same volumes, and the same one first"
+                + cure,
             )
     return None
 
@@ -128,7 +131,8 @@ def _why_outdated(state: State, key: tuple[str, str], named: tuple[str, ...]) ->
         forget = service_command("forget", (key[0], missing[0]), *(() if key[1] in missing else missing[1:]))
         return (
             f"the service has the volumes {', '.join(volumes)}, but this volstore run lacks {', '.join(missing)}: give "
-            f"each volstore run the same volumes. If the service shall do without, run: {forget}"
+            "each volstore run the same volumes, or use volstore mount to reach the files of one. If the service shall "
+            f"do without, run: {forget}"
         )
     if surplus := [id for id in named if id in service.forgotten]:
         return (
@@ -146,6 +150,7 @@ def _why_outdated(state: State, key: tuple[str, str], named: tuple[str, ...]) ->
 def _name_volumes(state: State, key: tuple[str, str], others: tuple[str, ...]) -> None:
     """Record which volumes the service has. If one of them belonged to another service, that service has no standbys
     left, and its row is removed."""
+    added = tuple(id for id in others if not queue.others_of(state, state.standbys.queue_of((key[0], id))))
     for volume_id in (key[1], *others):
         first = state.standbys.queue_of((key[0], volume_id))
         if first != key and state.standbys.service(first) is not None:
@@ -154,6 +159,8 @@ def _name_volumes(state: State, key: tuple[str, str], others: tuple[str, ...]) -
     if others != service.others and desired_state(state, key) == STOPPED:
         for row in state.standbys.of_volume(*key):
             queue.remove(state, row)  # Its run joins again, and is then told which volume it lacks.
+    if state.has(levels.SERVICES_KEEP_VOLUMES) and (added or isinstance(service, FullService)):
+        service = replace(full_service(service), added=added, was_job=False)
     since = service.since if state.standbys.has_queue(key) else state.stamp
     queue.put_service(state, replace(service, others=others, since=since))
 

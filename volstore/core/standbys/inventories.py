@@ -9,7 +9,7 @@ from volstore.core.commands import Command, Declaration, in_namespace
 from volstore.core.history.changes import REQUEST
 from volstore.core.quota import LEAST_REWRITTEN
 from volstore.core.rules import Refusal
-from volstore.core.standbys import images, queue, rows
+from volstore.core.standbys import images, mounts, queue, rows
 from volstore.core.state import State
 from volstore.core.volumes.rows import Key, Volume
 from volstore.protocol.service_events import MOST_VOLUMES
@@ -17,6 +17,8 @@ from volstore.protocol.volume_users import listed
 from volstore.protocol.work import LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND
 
 SAME_IMAGES = "give that host the same images and Compose file as the holder, as with docker compose pull"
+_SAME_VERSION = "name the newer version in the Compose file or unit of both hosts, and pull it on both"
+"""After a takeover it is the holder that may have the earlier version."""
 
 
 class ReportInventory(Command, frozen=True, tag="report-inventory"):
@@ -33,13 +35,14 @@ def _size_refusal(found: rows.Inventory) -> Refusal | None:
     for name, items, most in (
         ("Used", found.used, MOST_IMAGES),
         ("Images", found.images, MOST_IMAGES),
+        ("Mounts", found.mounts, MOST_IMAGES),
         ("LeftBehind", found.left_behind, MOST_LEFT_BEHIND),
         ("Volumes", found.volumes, MOST_VOLUMES),
     ):
         if len(items) > most:
             return Refusal(400, f"validation: {name} may have {most} entries")
     texts = [found.crashing, found.doubt, found.state, *found.left_behind, *found.volumes]
-    texts += [text for pair in (*found.used.items(), *found.images.items()) for text in pair]
+    texts += [text for pair in (*found.used.items(), *found.images.items(), *found.mounts.items()) for text in pair]
     if any(len(text) > LONGEST_ITEM for text in texts):
         return Refusal(400, f"validation: each text of an inventory may have {LONGEST_ITEM} characters")
     return None
@@ -55,6 +58,8 @@ def _report(state: State, report: ReportInventory) -> Refusal | None:
         return None
     queue.put(state, replace(rows.FullStandby(**asdict(row)), inventory=report.inventory))
     changed = images.after_report(rows.full_service(service), row.node_id, report.inventory)
+    if row.node_id == service.last_holder and report.inventory.used:
+        changed = replace(changed, mounted=mounts.volumes_in(service, report.inventory))
     # Other standbys may have reported the holder's images before the holder did.
     for other in state.standbys.of_volume(*key):
         if (inventory := rows.inventory_of(other)) is not None:
@@ -114,7 +119,8 @@ def difference(state: State, row: rows.Standby) -> str:
     for volume in container_volumes(state, key):
         if why := queue.mount_obstacle(state, node, volume):
             return f"its containers couldn't mount volume {volume.id}, as {why}"
-    return _other_images(rows.inventory_of(row) or rows.Inventory(), of_holder(state, key).used)
+    found, held = rows.inventory_of(row) or rows.Inventory(), of_holder(state, key)
+    return _other_images(found, held.used) or mounts.difference(found, held)
 
 
 def _other_images(own: rows.Inventory, used: dict[str, str]) -> str:
@@ -123,5 +129,5 @@ def _other_images(own: rows.Inventory, used: dict[str, str]) -> str:
     if missing := sorted(name for name in used if own.images.get(name) == ""):
         return f"it lacks the image{'s' if missing[1:] else ''} {listed(missing)}; {SAME_IMAGES}"
     if others := sorted(name for name, id in used.items() if own.images.get(name, id) != id):
-        return f"it has another version of the image{'s' if others[1:] else ''} {listed(others)}; {SAME_IMAGES}"
+        return f"it has another version of the image{'s' if others[1:] else ''} {listed(others)}; {_SAME_VERSION}"
     return ""

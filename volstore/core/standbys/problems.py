@@ -212,7 +212,7 @@ def _of_standbys(state: State, key: Key, holder: Standby, rows: list[Standby], *
         return
     for row, obstacle in waiting:
         host = node_name(state, row.node_id)
-        if obstacle and obstacle == standing_of(row).obstacle:
+        if obstacle and obstacle == queue.own_obstacle(state, row):
             yield Problem(STANDBY_UNFIT, f"{name} can't move to node {host}: {obstacle}", row.node_id, "", *key)
         elif not obstacle and (why := inventories.difference(state, row) or queue.why_held_back(state, row)):
             text = f"the standby on node {host} isn't ready for {name}: {why}"

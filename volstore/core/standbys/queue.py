@@ -20,7 +20,7 @@ from volstore.core.nodes.own_disk import why_unwritable
 from volstore.core.nodes.rows import Node
 from volstore.core.replicas import access as copies
 from volstore.core.rules import Refusal
-from volstore.core.standbys import images, one_writer, states
+from volstore.core.standbys import images, mounts, one_writer, states
 from volstore.core.standbys.rows import (
     CALLED,
     HOLDING,
@@ -51,16 +51,22 @@ def obstacle(state: State, row: Standby) -> str:
 
 
 def why_held_back(state: State, row: Standby) -> str:
-    """Return why the standby is outdated, as long as the last holder's host could go on with the service, or ""."""
+    """Return why the standby is outdated, or "". That counts only until the last holder is lost."""
     service = state.standbys.service((row.namespace, row.volume_id))
     if not isinstance(service, FullService) or row.state == HOLDING or row.node_id == service.last_holder:
         return ""
-    host = state.attachments.host(service.last_holder)
-    if host is None or is_present(state, service) or not (why := images.why_outdated(service, row)):
-        return ""
-    # A run whose command has ended is out of the queue until systemd starts it again.
-    last = state.standbys.get(*service.key, host.id) or as_standby(service.key, host.id, host.boot_id)
-    return "" if host_obstacle(state, last) else why
+    why = images.why_outdated(service, row)
+    return why if why and not _has_lost_holder(state, service) else ""
+
+
+def _has_lost_holder(state: State, service: Service) -> bool:
+    """Whether the last holder's host is down or fenced, or has lost the storage. Lesser obstacles, such as a disk that
+    the new image has filled, can be mended. What an earlier version does to migrated data can't."""
+    node, host = state.node(service.last_holder), state.attachments.host(service.last_holder)
+    if node is None or host is None or node.status == "down" or host.fenced or state.failover.under_way(node.id):
+        return True
+    volumes = volumes_of(state, service.key)
+    return is_present(state, service) or any(copies.obstacle(state, volume, node.id) for volume in volumes)
 
 
 def as_standby(key: Key, node_id: str, boot_id: str) -> Standby:
@@ -92,7 +98,12 @@ def host_obstacle(state: State, row: Standby) -> str:
         other = state.volume(row.namespace, volume_id)
         if why := f"its volume {volume_id} is gone" if other is None else mount_obstacle(state, node, other):
             return why
-    return standing_of(row).obstacle
+    return own_obstacle(state, row)
+
+
+def own_obstacle(state: State, row: Standby) -> str:
+    """Return an obstacle that the standby's `volstore run` has found, and that no problem of its node would show."""
+    return standing_of(row).obstacle or mounts.obstacle(state.standbys.service((row.namespace, row.volume_id)), row)
 
 
 def mount_obstacle(state: State, node: Node, volume: Volume) -> str:
@@ -131,7 +142,7 @@ def holder_of(state: State, key: Key) -> Standby | None:
 
 
 def drain_refusal(state: State, node_id: str) -> Refusal | None:
-    """Refuse a drain that would interrupt a maintenance, or hand updated data to an earlier version."""
+    """Refuse a drain that would interrupt a maintenance, or leave updated data with only outdated standbys."""
     for key in ((row.namespace, row.volume_id) for row in state.standbys.on_node(node_id) if row.state == HOLDING):
         text, stop = f"node {node_id} has the service on volume {key[1]}", states.service_command("stop", key)
         if states.desired_state(state, key) == MAINTENANCE:
@@ -139,7 +150,8 @@ def drain_refusal(state: State, node_id: str) -> Refusal | None:
             return Refusal(409, f"{text}, which is in maintenance: first run {start} or {stop}")
         waiting = (row for row in state.standbys.of_volume(*key) if row.state != HOLDING)
         first = next((row for row in waiting if not host_obstacle(state, row)), None)
-        if first is not None and (why := why_held_back(state, first)):
+        if first is not None and next_up(state, *key) is None:
+            why = why_held_back(state, first)
             return Refusal(409, f"{text}, and node {first.node_id} would get it, but {why}: mend that, or run {stop}")
     return None
 
@@ -307,6 +319,9 @@ def _settle_service(state: State, key: Key) -> None:
         service = replace(service, blocked_on="", blocked="")
     if not is_present(state, service):
         service = replace(service, sickness=None)
+    if not rows and isinstance(service, FullService) and service.was_job:
+        others = tuple(id for id in service.others if id not in service.added)
+        service = replace(service, others=others, added=(), was_job=False)
     shall_run = any(is_automatic(state, volume) for volume in volumes_of(state, key))
     is_needed = shall_run or _is_remembered(state, full_service(service))
     if state.volume(*key) is not None and (rows or is_needed or service.failures or service.sickness):

@@ -68,6 +68,7 @@ class Inventory(Frozen, frozen=True, kw_only=True):
 
     used: dict[str, str] = field(default_factory=dict)
     images: dict[str, str] = field(default_factory=dict)
+    mounts: dict[str, str] = field(default_factory=dict)
     volumes: tuple[str, ...] = ()
     left_behind: tuple[str, ...] = ()
     crashing: str = ""
@@ -141,6 +142,12 @@ class FullService(Service, frozen=True, kw_only=True):
     desired_since: int = 0
     forgotten: tuple[str, ...] = ()
     """The volumes that the owner has taken from the service. An outdated unit must not bring them back."""
+    mounted: tuple[str, ...] = ()
+    """The service's volumes that the last holder's Compose project has mounted."""
+    added: tuple[str, ...] = ()
+    """The further volumes that only the latest run has named."""
+    was_job: bool = False
+    """Whether that run's command has done its work, such as a copy between two volumes, which then don't stay tied."""
     images: dict[str, str] = field(default_factory=dict)
     """The IDs of the images that a holder has run last, by their names."""
     had_images: tuple[str, ...] = ()

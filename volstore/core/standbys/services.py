@@ -60,6 +60,8 @@ def _report(state: State, report: ReportService) -> Refusal | None:
     if service is None or state.attachments.host(report.node_id) is None or (row is None and not has_volume):
         return None
     changed = _changed(state, service, replace(report, text=report.text[:LONGEST_TEXT]))
+    if report.event == events.ENDED and isinstance(changed, FullService) and changed.added and row is not None:
+        changed = replace(changed, was_job=True)
     queue.put_service(state, changed)
     if changed.failures and report.event in (events.FAILED, events.ENDED, events.PASSED):
         service_failed(state, key, report.node_id, report.text)

@@ -60,3 +60,18 @@ def claim_refusal(state: State, volume: Volume, allocation: Allocation, mode: in
         f"mount, or run: {service_command('start', key)}",
         refusals.TAKEN,
     )
+
+
+def removal_refusal(state: State, volume: Volume) -> Refusal | None:
+    """Refuse to remove the main volume of a service whose units only its state holds back. The state would go with the
+    volume, so they would start as soon as a volume has that name again, even an empty one."""
+    key = volume.namespace, volume.id
+    for row in state.standbys.of_volume(*key) if desired_state(state, key) != RUNNING else ():
+        if (node := state.node(row.node_id)) is not None and node.status != "down":
+            return Refusal(
+                409,
+                f"volume in use: {volume.id}: its service waits on node {node.id}, and would start on any new volume "
+                f"of that name: first end it on each host, as {service_command('uninstall', key)} does, or replace the "
+                "data with volstore volume revert",
+            )
+    return None
