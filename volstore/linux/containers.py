@@ -34,6 +34,7 @@ ENGINE_SECONDS = 2.0
 """How long an engine gets to end frozen containers before they are killed without it."""
 _CONTAINER_CGROUP = re.compile(r"\b(docker|libpod)(?:-payload)?[-/]([0-9a-f]{64})\b")
 _LOCAL_VOLUME = re.compile(r"/volumes/[^/]+/_data$")
+_ON_A_DISK = frozenset(("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "vfat", "exfat", "overlay"))
 
 Run = Callable[[Sequence[str], float], Awaitable[object]]
 """A function that runs a program for at most so many seconds. It raises OSError if the program fails."""
@@ -157,16 +158,28 @@ def every() -> list[Running]:
     return [Running(each, tuple(sorted(some)), _top_cgroup(lines[each])) for each, some in members.items()]
 
 
-def using(*places: Place) -> list[Running]:
-    """Return the running containers that use any of the places."""
-    if not places or not (running := every()):
+def using(*places: Place, also: Callable[[Container], bool] | None = None) -> list[Running]:
+    """Return the running containers that use any of the places, or for which `also` is true."""
+    if not (places or also) or not (running := every()):
         return []
     table, found = mountinfo.read(), []
     for container in running:
+        if also is not None and also(container.container):
+            found.append(container)
+            continue
         sources, mounts = _sources(container.members[0][1]), _mounts(container)
         if any(_uses(place, container.began, sources, mounts, table) for place in places):
             found.append(container)
     return found
+
+
+def points_on_host(container: Running, places: Collection[Place]) -> set[str]:
+    """Return the mount points in a container that show something of this host's disks, other than the places."""
+    return {
+        mount.point
+        for mount in _mounts(container)
+        if mount.fs_type in _ON_A_DISK and not any(_shows(mount, place) for place in places)
+    }
 
 
 def _sources(pid: int) -> list[str]:

@@ -182,10 +182,17 @@ class Children:
         if os.getppid() != parent:
             os._exit(1)
 
-    async def output_of(self, command: Sequence[str], seconds: float = 30) -> str:
+    async def output_of(
+        self,
+        command: Sequence[str],
+        seconds: float = 30,
+        *,
+        variables: Mapping[str, str] = os.environ,
+        user: Account | None = None,
+    ) -> str:
         """Run a program, and return what it has printed. Raises OSError if it fails or takes longer than `seconds`."""
         with memory_file() as output:
-            child = self.start(command, os.environ, output=output)
+            child = self.start(command, variables, user=user, output=output)
             try:
                 await wait_for(child.ended, seconds)
             finally:

@@ -1,4 +1,4 @@
-"""The containers that an engine runs for a service: those that use the service's paths.
+"""The containers that an engine runs for a service: those of its Compose project, and those that use its paths.
 
 They belong to the service although they aren't in its cgroup, so the turn stops, kills and freezes them together with
 the command. They may also outlast the command, as with `docker compose up -d`. The service then runs until they have
@@ -15,9 +15,11 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
 from volstore.cli_common.output import complain
-from volstore.linux import containers, mountinfo, proc_stat, processes
+from volstore.linux import compose, containers, mountinfo, proc_stat, processes
+from volstore.linux.compose import Project
 from volstore.linux.containers import Container, Place, Running
 from volstore.linux.workload import Child
+from volstore.run.engines import GRACE_SECONDS
 from volstore.run.service import Service
 
 RESTART_SECONDS = 3.0
@@ -26,13 +28,11 @@ DAEMON_SECONDS = 2.0
 """If the command fails because Docker's daemon is stopping, the daemon is gone within so many seconds."""
 FRESH_SECONDS = 60.0
 """A script is taken to have started a container if it ends within so many seconds of that container's start."""
-_GRACE_SECONDS = 10.0
-"""A container that is stopped without its engine gets so many seconds, as both engines give it by default."""
 _LOOK_SECONDS = 0.25
 _LONGEST_PAUSE = 30.0
 
 
-def _ticks(seconds_ago: float = 0) -> int:
+def ticks(seconds_ago: float = 0) -> int:
     """Return the time in the unit in which /proc gives the start of a process."""
     return int((time.clock_gettime(time.CLOCK_BOOTTIME) - seconds_ago) * os.sysconf("SC_CLK_TCK"))
 
@@ -43,7 +43,7 @@ def places_of(service: Service, directories: Mapping[str, str]) -> list[Place]:
     A volume without a path is in the node agent's own directory, which containers that name the volume get too. Those
     can't be told from the service's, so such a place counts only if the command is known to start containers.
     """
-    table, now = mountinfo.read(), _ticks()
+    table, now = mountinfo.read(), ticks()
     places = []
     for volume, directory in directories.items():
         is_shared = not service.paths[volume]
@@ -73,8 +73,15 @@ def send(command: Child, number: int) -> None:
 class ServiceContainers:
     """The containers of one turn. Those in the turn's `cgroup` are left out, because they are part of the command."""
 
-    def __init__(self, places: list[Place], cgroup: Path | None, run: containers.Run) -> None:
-        self._places = places
+    def __init__(
+        self,
+        places: list[Place],
+        cgroup: Path | None,
+        run: containers.Run,
+        project: Callable[[], Project | None] = lambda: None,
+    ) -> None:
+        self._project = project
+        self.places = places
         self._cgroup = cgroup
         self._run = run
         self._clock = asyncio.get_running_loop().time
@@ -84,9 +91,15 @@ class ServiceContainers:
         self._daemon: tuple[int, int] | None = None
         """The Docker daemon that has started the first container."""
         self.were_seen = False
+        self.labelled: set[Container] = set()
+        """The containers that the engine has named as the project's. Only for root and Docker is that not needed."""
+
+    def all(self) -> list[Running]:
+        """Return the running containers, with those in the turn's cgroup."""
+        return compose.running(self._project(), *self.places, known=self.labelled)
 
     def find(self) -> list[Running]:
-        found = [each for each in containers.using(*self._places) if not each.is_in(self._cgroup)]
+        found = [each for each in self.all() if not each.is_in(self._cgroup)]
         if not self.were_seen:
             # The daemon may have stopped since it started the container, so the one of the last search comes first.
             if not found or self._daemon is None:
@@ -112,7 +125,7 @@ class ServiceContainers:
         """
         if status < 0 or not (found := self.find()):
             return False
-        if status == 0 and (are_expected or any(each.began >= _ticks(FRESH_SECONDS) for each in found)):
+        if status == 0 and (are_expected or any(each.began >= ticks(FRESH_SECONDS) for each in found)):
             return True
         deadline = self._clock() + DAEMON_SECONDS
         while containers.docker_daemon() == self._daemon:
@@ -121,11 +134,12 @@ class ServiceContainers:
             await asyncio.sleep(_LOOK_SECONDS)
         return True
 
-    async def until_ended(self) -> None:
+    async def until_ended(self, is_being_changed: Callable[[], bool]) -> None:
+        """Wait until no container runs, and the owner isn't about to bring any back."""
         found: list[Running] = []
         seen_at = self._clock()
         while self._clock() - seen_at < RESTART_SECONDS:
-            if any(each.lives for each in found) or (found := self.find()):
+            if any(each.lives for each in found) or (found := self.find()) or is_being_changed():
                 seen_at = self._clock()
             await asyncio.sleep(_LOOK_SECONDS)
 
@@ -136,7 +150,7 @@ class ServiceContainers:
         for container in left:
             with contextlib.suppress(PermissionError):  # The node agent kills the container when the hold ends.
                 container.terminate()
-        deadline = self._clock() + _GRACE_SECONDS
+        deadline = self._clock() + GRACE_SECONDS
         while any(each.lives for each in left) and self._clock() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(_LOOK_SECONDS / 5)
 

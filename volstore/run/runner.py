@@ -21,7 +21,9 @@ from volstore.protocol.control_socket import Line
 from volstore.protocol.service_events import FAILED
 from volstore.run.agent import Agent
 from volstore.run.containers import send
+from volstore.run.engines import Engines
 from volstore.run.network import Network
+from volstore.run.readiness import Readiness
 from volstore.run.service import NOT_STARTED, News, Service
 from volstore.run.standing import Standing
 from volstore.run.turn import STUCK_SECONDS, UNKILLABLE_SECONDS, End, Turn
@@ -50,6 +52,8 @@ class Runner:
         self._news = News()
         self._standing = Standing(service, self._news, self._agent)
         self._children = Children()
+        self._engines = Engines(service, self._children)
+        self._readiness = Readiness(service, self._news, self._engines)
         self._waits = f"standby: {service.volume}"
         """The node agent's latest description of this run's place in the queue."""
         self._on_terminal = sys.stderr.isatty()
@@ -82,11 +86,13 @@ class Runner:
             systemd.notify("READY=1", f"STATUS={self._waits}")
             await stack.enter_async_context(news.beside(self._standing.keep_telling()))
             queued = await stack.enter_async_context(news.beside(self._stand_by()))
+            tasks = queued, links, await stack.enter_async_context(news.beside(self._readiness.watch()))
             while True:
-                await news.until(lambda: news.has_turn or news.ending or queued.done() or links.done())
+                async with news.beside(self._readiness.keep_project_down()):
+                    await news.until(lambda: news.has_turn or news.ending or any(task.done() for task in tasks))
                 if news.ending is not None:
                     return 0 if news.ending == signal.SIGTERM else -news.ending
-                for task in (queued, links):
+                for task in tasks:
                     if task.done():
                         task.result()
                 self._in_turn, self._is_busy, news.is_fenced = True, True, False
@@ -117,6 +123,8 @@ class Runner:
                 if not news.agent_takes_reports and (others or service.addresses):
                     raise Failed("Error: --volume and --address need a node agent of 0.3.0 or later: restart it")
                 news.frozen = line.get("Frozen", {})
+                news.is_queued, news.state = True, line.get("State", news.state)
+                news.holders_images = line.get("Images", news.holders_images)
                 if line.get("Turn", news.turn) != news.turn:
                     continue  # This line is about an earlier turn, which has ended.
                 news.has_turn, news.relief = line["Kind"] == "turn", line.get("Relief")
@@ -144,6 +152,7 @@ class Runner:
                         directories=directories,
                         cgroup=cgroup,
                         network=self._network,
+                        engines=self._engines,
                     )
                     await stack.enter_async_context(self._turn.watched())
                     end = await self._turn.serve()
@@ -206,6 +215,8 @@ class Runner:
         """
         news, turn = self._news, self._turn
         self._in_turn, news.unready = False, NOT_STARTED
+        inventory = self._standing.inventory()
+        news.used, news.left_behind, news.crashing = {}, [], ""
         news.wake()
 
         def is_sick() -> bool:
@@ -217,6 +228,7 @@ class Runner:
                 asked = {"Turn": news.turn, "Event": end.event, "Text": end.text, "Taken": end.is_taken}
                 asked["MayStay"] = turn is not None and not (turn.is_sick or turn.may_be_fenced)
                 asked["WasKilled"] = turn is not None and turn.was_killed
+                asked["Inventory"] = inventory
                 telling = await stack.enter_async_context(news.beside(self._agent.done("turn-over", asked)))
                 await news.until(telling.done, _TURN_OVER_SECONDS)
             releasing = await stack.enter_async_context(news.beside(self._release(holds)))

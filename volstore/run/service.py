@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import re
 import signal
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
@@ -17,9 +18,12 @@ from typing import Any, TypeVar
 from volstore.cli_common.output import complain
 from volstore.linux import systemd
 from volstore.linux.addresses import Address
+from volstore.linux.compose import Project
 from volstore.linux.workload import Account
 from volstore.protocol.control_socket import Line
+from volstore.protocol.service_states import MAINTENANCE, RUNNING
 from volstore.run.checks import Health
+from volstore.run.compose import ComposeCommand, parse
 from volstore.run.standstills import Standstills
 
 T = TypeVar("T")
@@ -34,6 +38,7 @@ class Service:
     `paths` maps each volume to its mount point, or to "" if it is mounted only in the node agent's own directory. The
     first volume is the main volume, in whose queue the run waits. `first_use` has the class and the size with which a
     missing volume is created. `storage_seconds` is --storage-timeout, and is 0 if the storage isn't checked.
+    `is_stop_time_given` says that the user has chosen `stop_seconds`, so that containers can't ask for longer.
     """
 
     namespace: str
@@ -48,6 +53,7 @@ class Service:
     addresses: Sequence[Address]
     on_start: str
     on_stop: str
+    is_stop_time_given: bool = False
 
     @property
     def volume(self) -> str:
@@ -60,6 +66,18 @@ class Service:
         scripts = (word for word in (*self.command, self.on_start) if " " in word)
         return any(map(_STARTS_CONTAINERS.search, (" ".join(self.command), *scripts)))
 
+    @property
+    def compose(self) -> ComposeCommand | None:
+        """The parts of the command, if it starts a Compose project."""
+        command = parse(self.command)
+        return command if command is not None and command.verb in ("up", "start") else None
+
+    def variables(self, directories: Mapping[str, str]) -> dict[str, str]:
+        """Return the environment of the command, given the directory of each volume."""
+        variables = {name: value for name, value in os.environ.items() if name != systemd.SOCKET_VARIABLE}
+        variables |= {"VOLSTORE_VOLUME": self.volume, "VOLSTORE_PATH": directories[self.volume]}
+        return variables | {f"VOLSTORE_PATH_{number}": path for number, path in enumerate(directories.values(), 1)}
+
 
 NOT_STARTED = "its command hasn't started yet"
 
@@ -71,6 +89,10 @@ class News:
         self.turn = 0
         """The number of turns that this run has ended. The node agent repeats it, so that old news can be ignored."""
         self.has_turn = False
+        self.is_queued = False
+        """Whether the servers have given this run a place in the queue."""
+        self.state = RUNNING
+        """The state that the owner has given the service. It stays as it is while nobody answers."""
         self.adopt: dict[str, str] = {}
         """For each volume, the ID of a hold that an earlier turn has left on this host, and that this turn takes
         over."""
@@ -93,11 +115,32 @@ class News:
         """Why the service doesn't work on this host, or "" if it works. `volstore volume move` waits for that."""
         self.obstacle = ""
         """Why this host couldn't serve even if it had the volume, or "". The queue passes such a host over."""
+        self.lack = ""
+        """An obstacle that counts only between turns: the program that has vanished from this host."""
+        self.project: Project | None = None
+        self.holders_images: dict[str, str] = {}
+        """The images that the last holder has used, each with its ID."""
+        # The next five fields are those of the run's `Inventory` (protocol/work.py).
+        self.images: dict[str, str] = {}
+        self.used: dict[str, str] = {}
+        self.left_behind: list[str] = []
+        self.crashing = ""
+        self.doubt = ""
         self.ending: signal.Signals | None = None
         """The signal that has asked the run to end. SIGTERM replaces any other signal that came before it."""
         self.standstills = Standstills(self.wake)
         self._changed = asyncio.Event()
         self._said = ""
+
+    @property
+    def in_maintenance(self) -> bool:
+        return self.state == MAINTENANCE
+
+    def note_project(self, project: Project | None) -> None:
+        """Take note of the service's project. What its containers have shown about the same project stays known."""
+        old = self.project
+        if project is not None and (old is None or (old.name, old.parts) != (project.name, project.parts)):
+            self.project = project
 
     def note_fence(self, line: Line) -> None:
         """Take note if this line of the node agent says that another host may be running the service."""

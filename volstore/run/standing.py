@@ -25,8 +25,22 @@ class Standing:
         return {
             "Unready": news.unready,
             "IsFailing": is_failing,
-            "Obstacle": news.obstacle,
+            "Obstacle": news.obstacle or news.lack,
             "Addresses": self._addresses,
+            "Inventory": self.inventory(),
+        }
+
+    def inventory(self) -> Line:
+        """Return what this run has found of its service on this host (protocol/work.py)."""
+        news = self._news
+        return {
+            "Used": news.used,
+            "Images": news.images,
+            "LeftBehind": news.left_behind,
+            "Crashing": news.crashing,
+            "Doubt": news.doubt,
+            "Volumes": news.project.volumes if news.project and news.used else (),
+            "State": news.state,
         }
 
     def fields(self) -> Line:

@@ -3,6 +3,9 @@
 The addresses are added first, then `--on-start` runs, and then the command. At the end these steps are undone in the
 opposite order. The containers that use the service's paths are treated as a part of the command (containers.py).
 
+During a maintenance only a signal or the loss of a volume ends the turn, and the command isn't started. The owner may
+have left the data half changed.
+
 Meanwhile the turn tells the registry whether this host is sick. The host is *ailing* when its storage seems not to
 work, and *stuck* when it has tried to give the volume up and can't. A stuck host may be switched off, so the turn
 reports that only for storage that doesn't work, or for a command that outlives SIGKILL. A failed health check alone
@@ -13,8 +16,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import enum
 import math
-import os
 import signal
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
@@ -27,11 +30,14 @@ from volstore.linux.storage_ways import ways_to
 from volstore.linux.workload import Child, Children, ending_of
 from volstore.protocol.control_socket import Line
 from volstore.protocol.service_events import AILING, ENDED, FAILED, MOST_WAYS, RECOVERED, STUCK, WELL
+from volstore.protocol.service_states import STOPPED
 from volstore.run.agent import Agent
 from volstore.run.checks import AFTER_PAUSE_SECONDS, NOT_PASSED, STALL_SECONDS, HealthCheck, StorageCheck
 from volstore.run.containers import ServiceContainers, places_of, send
+from volstore.run.engines import GRACE_SECONDS, Engines
 from volstore.run.network import Network
-from volstore.run.service import News, Service
+from volstore.run.service import NOT_STARTED, News, Service
+from volstore.run.survey import Survey
 
 CAN_NOT_RUN, NOT_FOUND = 126, 127
 WELL_SECONDS = 60.0
@@ -57,6 +63,8 @@ LINK_SECONDS = 5.0
 _UNTIL = "until a server says that the host wasn't fenced"
 _REASON_LAG_SECONDS = 0.2
 """When the node agent kills the command, its reason arrives within so many seconds."""
+_LAST_LOOK_SECONDS = 3.0
+"""Before the service is stopped, its engine gets so many seconds to say which containers the service has by now."""
 _DYING_SECONDS = 2.0
 """The turn waits so long for killed processes to end, and then goes on without that."""
 
@@ -74,6 +82,12 @@ class End:
     event: str = ""
     text: str = ""
     is_taken: bool = False
+
+
+class _Outcome(enum.Enum):
+    MUST_START = enum.auto()
+    MUST_STOP = enum.auto()
+    HAS_ENDED = enum.auto()
 
 
 class Turn:
@@ -94,19 +108,25 @@ class Turn:
         directories: Mapping[str, str],
         cgroup: Path | None,
         network: Network,
+        engines: Engines,
     ) -> None:
         self._service, self._news, self._agent, self._children = service, news, agent, children
         self._holds, self._directories, self._cgroup, self._network = holds, directories, cgroup, network
-        self._containers = ServiceContainers(places_of(service, directories), cgroup, children.output_of)
+        self._containers = ServiceContainers(
+            places_of(service, directories), cgroup, children.output_of, lambda: news.project
+        )
+        self._engines = engines
+        self._survey = Survey(service, news, engines, self._containers, self.tell_of_containers)
         self._clock = asyncio.get_running_loop().time
-        self._variables = {name: value for name, value in os.environ.items() if name != systemd.SOCKET_VARIABLE}
-        self._variables |= {"VOLSTORE_VOLUME": service.volume, "VOLSTORE_PATH": directories[service.volume]}
-        self._variables |= {f"VOLSTORE_PATH_{number}": path for number, path in enumerate(directories.values(), 1)}
+        self._variables = service.variables(directories)
         self._storage = [
             StorageCheck(children, volume, directory, service.storage_seconds, news.wake, lambda: self.may_be_fenced)
             for volume, directory in (directories.items() if service.storage_seconds else ())
         ]
-        self._running = f"running: {', '.join(f'{volume} is at {path}' for volume, path in directories.items())}"
+        self._where = ", ".join(f"{volume} is at {path}" for volume, path in directories.items())
+        self._running = f"running: {self._where}"
+        self._was_signalled = False
+        """Whether the command was still running when the service was stopped."""
         self.command: Child | None = None
         self._is_detached = False
         """Whether the command has ended, and the service goes on in its containers."""
@@ -190,6 +210,7 @@ class Turn:
         if not await self._confirm_before_start():
             return self._not_started(self._storage_fault())
         try:
+            await self._learn_project()
             # A container that runs already was started on the bare directory. Compose would take it for up to date.
             await self._containers.kill()
             async with self._tasks() as tasks:
@@ -198,6 +219,7 @@ class Turn:
                 except OSError as error:
                     return self._not_started(f"its address can't be added: {error}")
                 tasks.start(self._guard())
+                tasks.start(self._survey.watch())
                 if not await self._may_start():
                     return self._not_started(self._storage_fault())
                 try:
@@ -214,6 +236,19 @@ class Turn:
             await self._containers.kill()
             await self._network.remove()
 
+    async def _learn_project(self) -> None:
+        """Tell the node agent of the Compose project before it starts, so that a crash leaves no container behind."""
+        news = self._news
+
+        async def learn() -> None:
+            if news.project is None:
+                with contextlib.suppress(OSError):  # The command will say what is wrong with the file.
+                    news.note_project((await self._engines.read_project())[0])
+            await self.tell_of_containers()
+
+        async with news.beside(learn()) as learning:
+            await news.until(lambda: learning.done() or self._must_stop())
+
     async def _may_start(self) -> bool:
         """Wait while this host may have been fenced. Returns False if the turn must end instead."""
         await self._news.until(lambda: not self.may_be_fenced or self._must_stop())
@@ -221,7 +256,7 @@ class Turn:
 
     def _not_started(self, failure: str) -> End:
         """End a turn whose command never started. That is no failure if the turn was ended from outside."""
-        if self._taken or self._news.ending or self._news.is_fenced:
+        if self._taken or self._news.ending or self._news.is_fenced or self._news.state == STOPPED:
             return End(is_taken=bool(self._taken))
         self._news.say(f"not starting the command: {failure}")
         return End(None, FAILED, failure)
@@ -262,56 +297,114 @@ class Turn:
     # Starting and stopping the command.
 
     async def _run_command(self) -> End:
+        """Run the command until the service is over. The end of a maintenance starts it again, if it has ended."""
         service, news = self._service, self._news
-        if not await self._may_start():
-            return self._not_started(self._storage_fault())
+        outcome = _Outcome.MUST_START
         try:
-            self.command = command = self._children.start(
-                service.command, self._variables, cgroup=self._leaf("command"), user=service.user
-            )
-        except OSError as error:
-            complain(f"Error: {service.command[0]} can't be run: {error.strerror}")
-            status = NOT_FOUND if isinstance(error, FileNotFoundError) else CAN_NOT_RUN
-            return End(status, FAILED, f"its command can't be run: {error.strerror}")
-        self._is_gone = False
-        try:
-            news.say(self._running)
-            async with self._tasks() as tasks:
-                tasks.start(self._watch_health())
-                tasks.start(self._watch_link())
-                async with news.beside(self._until_ended(command)) as running:
-                    await news.until(lambda: running.done() or self._must_stop())
-                    if running.done():
-                        running.result()
-                    is_stopped = not running.done() and (command.status is None or self._is_detached)
-            await self._await_reason(command)
+            while outcome is _Outcome.MUST_START and await self._may_run():
+                try:
+                    self.command = command = self._children.start(
+                        service.command, self._variables, cgroup=self._leaf("command"), user=service.user
+                    )
+                except OSError as error:
+                    complain(f"Error: {service.command[0]} can't be run: {error.strerror}")
+                    status = NOT_FOUND if isinstance(error, FileNotFoundError) else CAN_NOT_RUN
+                    return End(status, FAILED, f"its command can't be run: {error.strerror}")
+                self._is_gone = self._is_detached = False
+                outcome = await self._follow(command)
+            if self.command is not None:
+                await self._await_reason(self.command)
             failure = self._failure or self._storage_fault()
             if not news.is_fenced:
-                await self._stop(command, self._taken or failure)
+                await self._stop("its owner has stopped it" if news.state == STOPPED else self._taken or failure)
         finally:
-            await self._kill(command)
+            if self.command is not None:
+                await self._kill(self.command)
+        if self.command is None:
+            return self._not_started(failure)
+        return self._end_of(self.command, failure, is_stopped=outcome is not _Outcome.HAS_ENDED)
+
+    async def _may_run(self) -> bool:
+        """Wait until the command may start, and return False if the turn must end instead."""
+        news = self._news
+        while await self._may_start():
+            if news.in_maintenance:
+                news.unready = NOT_STARTED
+                news.say(f"maintenance: {self._where}; the command starts when the maintenance ends")
+                news.wake()
+                await news.until(lambda: not news.in_maintenance or self._must_stop())
+            elif self.command is not None and self._kill_leftovers(self.command):
+                await asyncio.sleep(TICK_SECONDS)
+            else:
+                return True
+        return False
+
+    def _kill_leftovers(self, command: Child) -> bool:
+        """Kill the processes that an ended command has left behind, and return whether there were any."""
+        command.kill()
+        leaf = self._leaf("command")
+        return self._children.kill_orphans() if leaf is None else cgroups.is_populated(leaf)
+
+    async def _follow(self, command: Child) -> _Outcome:
+        """Watch the service until it has ended, must stop, or must be started again after a maintenance."""
+        news = self._news
+        async with news.beside(self._until_ended(command)) as running:
+
+            def is_over() -> bool:
+                return running.done() or self._must_stop()
+
+            while not is_over():
+                news.say(self._running)
+                async with self._tasks() as tasks:
+                    tasks.start(self._watch_health())
+                    tasks.start(self._watch_link())
+                    await news.until(lambda: is_over() or news.in_maintenance)
+                if news.in_maintenance:
+                    self._failure = ""
+                    news.say(f"maintenance: {self._where}")
+                    await news.until(lambda: is_over() or not news.in_maintenance)
+                    # Compose leaves the containers that run alone, and starts those that the owner has left stopped.
+                    has_ended = running.done() or self._service.compose or not self._containers.find()
+                    if command.status is not None and has_ended:
+                        return _Outcome.MUST_START
+            if running.done():
+                running.result()
+            lives = not running.done() and (command.status is None or self._is_detached)
+            return _Outcome.MUST_STOP if lives else _Outcome.HAS_ENDED
+
+    def _end_of(self, command: Child, failure: str, *, is_stopped: bool) -> End:
+        """Describe the end of a turn whose command has run. `is_stopped` says that it didn't end by itself."""
+        service, news = self._service, self._news
         if news.is_fenced:
             news.say(f"killed the command: {news.why_fenced}")
         status = -signal.SIGKILL if command.status is None else command.status
-        if self._is_detached and is_stopped:
+        # Shells, Java and Docker's client answer a signal with 128 and its number. Compose takes each for SIGINT.
+        has_obeyed = status in (128 + service.stop_signal, 128 + signal.SIGINT) or (service.compose and status > 0)
+        if is_stopped and (self._is_detached or not self._was_signalled or has_obeyed) and not self.was_killed:
             status = 0
-        if news.is_fenced or self._taken:
+        if news.is_fenced or self._taken or news.state == STOPPED:
             return End(None if news.ending is None else status, is_taken=True)
         if news.ending is not None:
             return End(status)
         if is_stopped:
-            return End(None, FAILED, failure)
+            return End(None, FAILED, failure) if failure else End()
         how = "its containers have ended" if self._is_detached else f"its command {ending_of(status)}"
         return End(status, FAILED if status else ENDED, how)
 
     async def _until_ended(self, command: Child) -> None:
-        """Wait until the service has ended by itself."""
+        """Wait until the service has ended by itself. An attached `docker compose up` also ends when the owner restarts
+        or replaces the containers, and the service then goes on without it."""
         await command.ended.wait()
         status, are_expected = command.status or 0, self._service.has_containers
-        if self._news.ending is None and await self._containers.outlast(status, are_expected=are_expected):
+        if self._news.ending is None and (
+            self._survey.is_being_changed()
+            or (status == 0 and self._service.compose is not None and self._containers.were_seen)
+            or await self._containers.outlast(status, are_expected=are_expected)
+        ):
             self._is_detached = True
-            self._news.say(f"{self._running}; the command has ended, and its containers go on")
-            await self._containers.until_ended()
+            if not self._news.in_maintenance:
+                self._news.say(f"{self._running}; the command has ended, and its containers go on")
+            await self._containers.until_ended(self._survey.is_being_changed)
 
     def _must_stop(self) -> bool:
         """Return whether the service must be stopped, or must not start.
@@ -321,14 +414,21 @@ class Turn:
         news = self._news
         has_command = self.command is not None and self.command.status is None
         is_ending = news.ending == signal.SIGTERM or (news.ending is not None and not has_command)
-        return bool(
-            is_ending or news.is_fenced or self._taken or self._failure or self._defect or self._storage_fault()
-        )
+        is_taken = news.is_fenced or self._taken or news.state == STOPPED
+        return bool(is_ending or is_taken or self._failure or self._defect or self._storage_fault())
 
-    async def _stop(self, command: Child, why: str) -> None:
+    async def _stop(self, why: str) -> None:
         """Stop what still runs of the service, and wait until it has ended or its time is over."""
-        news, seconds = self._news, self._service.stop_seconds
-        async with news.beside(self._stop_in_order(command, f": {why}" if why else "")) as stopping:
+        service, news = self._service, self._news
+        # The servers must learn of a new image before they choose the next host.
+        async with news.beside(self._survey.look(_LAST_LOOK_SECONDS)) as looking:
+            await news.until(lambda: looking.done() or news.is_fenced or self._storage_fault())
+        grace = 0 if service.is_stop_time_given else self._survey.grace_seconds
+        seconds = max(service.stop_seconds, grace and grace + GRACE_SECONDS)
+        if seconds > service.stop_seconds:
+            systemd.notify(f"EXTEND_TIMEOUT_USEC={int((seconds + 2 * HOOK_SECONDS) * 1e6)}")
+        in_order = self._stop_in_order(f": {why}" if why else "", seconds, max(seconds / 2, grace))
+        async with news.beside(in_order) as stopping:
 
             def is_over() -> bool:
                 return news.is_fenced or stopping.done()
@@ -342,21 +442,28 @@ class Turn:
             elif not news.is_fenced:
                 news.say(f"killing the command: it hasn't stopped within {seconds:g} s")
 
-    async def _stop_in_order(self, command: Child, why: str) -> None:
-        """Stop the command first, because it may know the order in which its containers must stop. If it doesn't stop
-        them, they still get half of the time."""
-        if command.status is None:
+    async def _stop_in_order(self, why: str, seconds: float, first_seconds: float) -> None:
+        """Stop the command first, because it may know the order in which its containers must stop. Compose knows that
+        order also after the command has ended. After `first_seconds`, all containers are stopped at once."""
+        command, compose, project = self.command, self._service.compose, self._news.project
+        if command is not None and command.status is None:
+            self._was_signalled = True
             send(command, self._service.stop_signal)
             # A process that SIGSTOP has paused would not handle the stop signal. But without a cgroup, SIGCONT would
             # thaw a command that is frozen after a standstill.
             if not self.may_be_fenced:
                 command.send(signal.SIGCONT)
             self._news.say(f"stopping the command{why}")
-            await wait_for(command.ended, self._service.stop_seconds / 2)
+            await wait_for(command.ended, first_seconds if compose else seconds / 2)
+        elif compose and project and self._engines.present() and self._containers.find():
+            self._news.say(f"stopping its containers{why}")
+            with contextlib.suppress(OSError):  # What is left is stopped below.
+                await self._engines.run([*compose.prefix, "stop", *project.parts], first_seconds)
         if found := self._containers.find():
             self._news.say(f"stopping its containers{why}")
-            await self._containers.stop(found, self._service.stop_seconds)
-        await command.ended.wait()
+            await self._containers.stop(found, seconds)
+        if command is not None:
+            await command.ended.wait()
 
     async def _kill(self, command: Child) -> None:
         """Kill all processes of the command, and wait briefly for their end. If a process doesn't die, the turn goes on
@@ -389,9 +496,10 @@ class Turn:
 
     async def tell_of_containers(self) -> None:
         """If the service has had containers, tell the node agent, which then blocks the paths after the turn."""
-        for names in self._holds.values() if self._containers.were_seen else ():
+        project = self._news.project
+        for names in self._holds.values() if self._containers.were_seen or project else ():
             try:
-                await self._agent.done("hold-has-containers", names)
+                await self._agent.done("hold-has-containers", {**names, "Project": project})
             except Failed:
                 complain("Warning: the node agent is too old to look after the service's containers: restart it")
                 return
@@ -430,6 +538,7 @@ class Turn:
         async with asyncio.TaskGroup() as group:
             if service.health is None:
                 await asyncio.sleep(STARTED_SECONDS)
+                await self._survey.until_up()
                 news.unready = ""
                 news.wake()
                 await asyncio.sleep(WELL_SECONDS)
@@ -454,8 +563,16 @@ class Turn:
             is_excused=lambda: self.may_be_fenced,
             since_pause=self._agent.seconds_since_pause,
             has_stalled=self._has_stalled,
+            renewed_at=self._renewed_at,
         )
         self._news.wake()
+
+    async def _renewed_at(self) -> float:
+        """Return when the owner last replaced or restarted a container. That is now while Compose is at work."""
+        if self._survey.is_being_changed():
+            return self._clock()
+        await self._survey.look(_LAST_LOOK_SECONDS)
+        return self._survey.renewed_at
 
     async def _has_stalled(self) -> bool:
         """Return whether a replicated volume stalls now, or has done so lately."""
@@ -477,7 +594,10 @@ class Turn:
 
         Errors always count. Storage that hangs counts only if a standby could take over, because a service that waits
         for its NFS server goes on unharmed when the server is back. With `alone`, it counts without a standby too.
+        Without `alone`, nothing counts during a maintenance.
         """
+        if self._news.in_maintenance and not alone:
+            return ""
         hanging_counts = alone or self._news.relief != ""
         return next(
             (check.doubt for check in self._storage if check.is_broken or (hanging_counts and check.is_hung)), ""
@@ -535,7 +655,7 @@ class Turn:
             async with self._tasks() as tasks:
                 for address in self._network.placed:
                     tasks.start(self._network.keep(address))
-                await news.until(lambda: self.may_be_fenced)
+                await self._until_in_danger()
             if news.is_fenced:
                 # The next host has the addresses, so their removal doesn't wait for processes that may not die.
                 return await self._network.try_to(addresses.remove, "removed")
@@ -553,6 +673,25 @@ class Turn:
                 self._freeze(frozen=False)
                 runs = self._is_detached or (self.command is not None and self.command.status is None)
                 news.say(self._running if runs else "this host wasn't fenced")
+
+    async def _until_in_danger(self) -> None:
+        """Wait until the service must be held back.
+
+        A busy host can't be told from one that was paused. DRBD freezes the writes of a holder that was ousted, so a
+        service on replicated volumes goes on while the servers are asked, unless one of those volumes is frozen.
+        """
+        news = self._news
+
+        def is_guarded() -> bool:
+            has_others = news.project is not None and bool(news.project.volumes)
+            return not (news.is_fenced or has_others or any(news.frozen.get(volume, True) for volume in self._holds))
+
+        while await news.until(lambda: self.may_be_fenced) and is_guarded():
+            async with news.beside(self._confirm()) as confirming:
+                await news.until(lambda: confirming.done() or not is_guarded())
+                if confirming.done() and not news.is_fenced:
+                    news.standstills.settle(confirming.result())
+                    news.wake()
 
     def _freeze(self, *, frozen: bool) -> None:
         """Freeze or thaw the command, its containers and the hooks. No child may be started in a frozen cgroup, because

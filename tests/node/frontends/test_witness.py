@@ -58,10 +58,20 @@ async def test_a_holder_of_several_volumes_names_only_the_ways_of_the_one_that_h
     reports = asyncio.Queue()
     agent = SimpleNamespace(done=lambda do, asked: reports.put(asked))
     news = SimpleNamespace(agent_takes_reports=True, frozen={})
-    service = SimpleNamespace(volume="db", storage_seconds=0, paths={"db": "", "wal": ""}, has_containers=False)
+    service = SimpleNamespace(
+        volume="db", storage_seconds=0, paths={"db": "", "wal": ""}, has_containers=False, variables=dict
+    )
     children = SimpleNamespace(output_of=None)
     turn = Turn(
-        service, news, agent, children, holds={}, directories={"db": "/", "wal": "/"}, cgroup=None, network=None
+        service,
+        news,
+        agent,
+        children,
+        holds={},
+        directories={"db": "/", "wal": "/"},
+        cgroup=None,
+        network=None,
+        engines=SimpleNamespace(own=""),
     )
     turn._storage = [
         SimpleNamespace(ways=["tcp:127.0.0.1:1"], doubt="", is_hung=False),

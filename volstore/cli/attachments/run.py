@@ -131,7 +131,9 @@ def _duration(flag: str, default: str, help: str) -> Callable[[Callable[..., int
 @click.option(
     "--stop-signal", default="TERM", show_default=True, callback=_signal, metavar="NAME", help="It stops the command."
 )
-@_duration("--stop-timeout", "1m", "Kill the command so long after that signal.")
+@_duration(
+    "--stop-timeout", "1m", "Kill the command so long after that signal. Without it, containers may ask for longer."
+)
 @click.option(
     "--volume", "others", multiple=True, metavar="VOLUME:PATH", help="A further volume of the service. Repeatable."
 )
@@ -207,8 +209,9 @@ def checked_service(
         raise click.UsageError("VOLUME, PATH and COMMAND must not be empty")
     if (user or addresses) and os.geteuid() != 0:
         raise click.UsageError(f"{'--user' if user else '--address'} needs root")
+    ctx = click.get_current_context()
     try:
-        _check_options(click.get_current_context(), options)
+        _check_options(ctx, options)
         health = Health(
             command=options["health_cmd"],
             interval=options["health_interval"],
@@ -224,6 +227,7 @@ def checked_service(
             user=account(user) if user else None,
             stop_signal=stop_signal,
             stop_seconds=stop_timeout,
+            is_stop_time_given=ctx.get_parameter_source("stop_timeout") != click.core.ParameterSource.DEFAULT,
             storage_seconds=options["storage_timeout"],
             health=health if health.command else None,
             addresses=[parse(text) for text in addresses],

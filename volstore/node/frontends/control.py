@@ -16,10 +16,13 @@ from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
 from typing import Any
 
+import msgspec
+
 from volstore.common.tasks import Supervisor, log_only
 from volstore.csi.sockets import make_room
 from volstore.linux import processes
 from volstore.linux.addresses import parse as parse_address
+from volstore.linux.compose import Project
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
 from volstore.node.frontends.mounting import Mounting
@@ -132,7 +135,8 @@ class Control:
             case "standby":
                 await self._tell(self._stand_by(_wanted(asked), _peer(writer), asked), reader, writer)
             case "hold-has-containers":
-                self._holds.note_containers(self._key(asked))
+                project = msgspec.convert(asked["Project"], Project) if asked.get("Project") else None
+                self._holds.note_containers(self._key(asked), project)
                 await _say(writer, {"Done": "noted"})
             case "turn-over" | "report" | "confirm":
                 await self._tell(self._standbys.answer(_wanted(asked), _peer(writer), asked), reader, writer)

@@ -25,7 +25,7 @@ from volstore.node.plugins.plugins import Plugins, probe
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
 from volstore.protocol.service_events import CUT_OFF, REACHES
-from volstore.protocol.work import Sickness, Standby, Work
+from volstore.protocol.work import Inventory, Sickness, Standby, Work
 
 Key = tuple[str, str]
 """A service is named by its namespace and the ID of its first volume."""
@@ -70,6 +70,18 @@ class ServiceReports:
             await self._registry.done("PUT", f"{self._node}/service", body, parameters=parameters)
         except Refused as error:
             log.warning("service_report_refused", volume=key[1], report=event, reason=str(error))
+
+    async def send_inventory(self, key: Key, run_id: str, inventory: Inventory) -> None:
+        """Try once to report what a run has found on this host. Raises RegistryUnavailable."""
+        body = {"Namespace": key[0], "VolumeID": key[1], "RunID": run_id, **msgspec.to_builtins(inventory)}
+        try:
+            await self._registry.done("PUT", f"{self._node}/inventory", body)
+        except Refused as error:
+            log.warning("inventory_refused", volume=key[1], reason=str(error))
+
+    async def deliver_inventory(self, key: Key, run_id: str, inventory: Inventory) -> None:
+        """Report an inventory, however long the servers are away."""
+        await until_done(lambda: self.send_inventory(key, run_id, inventory), RegistryUnavailable, _RETRY)
 
     async def fresh_work(self) -> Work:
         """Ask the servers afresh for this node's work, however long that takes. Raises RequestFailed.

@@ -23,7 +23,7 @@ from volstore.node.frontends.claiming import RequestFailed, Update, WantedMount
 from volstore.node.frontends.mounting import Mounting
 from volstore.node.frontends.recovery import SicknessRecovery
 from volstore.node.frontends.service_reports import ServiceReports, Witness
-from volstore.node.frontends.standings import keep_reporting, take_standing
+from volstore.node.frontends.standings import inventory_in, keep_reporting, keep_reporting_inventory, take_standing
 from volstore.node.frontends.turns import NOT_ANSWERED, Run, ServiceTurns, run_of
 from volstore.node.holds import hold_users
 from volstore.node.holds.hold_users import Process
@@ -121,6 +121,7 @@ class LocalStandbys:
         run.expects_pauses = "Standing" in asked
         joining = self._tasks.start(self._stay_in_queue(run))
         reporting = self._tasks.start(keep_reporting(run, self._registry, lambda: self._listed().get(key)))
+        listing = self._tasks.start(keep_reporting_inventory(run, self._reports, lambda: self._listed().get(key)))
         try:
             said = None
             while True:
@@ -132,6 +133,7 @@ class LocalStandbys:
         finally:
             joining.cancel()
             reporting.cancel()
+            listing.cancel()
             if self._connected.get(key) is run:
                 del self._connected[key]
             self._ended.add(run.id)
@@ -191,6 +193,7 @@ class LocalStandbys:
         while (work := self._reconciler.work) is not None:
             run.changed.set()
             run.standing_changed.set()
+            run.inventory_changed.set()
             row = self._listed().get(run.key)
             if row is not None and row.run_id == run.id:
                 may_create, run.problem = False, ""
@@ -240,7 +243,9 @@ class LocalStandbys:
                 log.warning("service_failed", volume=wanted.volume, reason=text)
             else:
                 log.info("service_stopped", volume=wanted.volume)
-            await self._turns.end(run, asked, event if is_heard else "", text)
+            last, service = inventory_in(asked), row.service if row is not None else None
+            is_new = last and service and service.takes_inventory and last.used not in ({}, service.images)
+            await self._turns.end(run, asked, event if is_heard else "", text, last if is_new else None)
         elif "Standing" in asked:
             if run is not None and run.owner == owner:
                 take_standing(run, asked)

@@ -1,4 +1,4 @@
-"""Keeps the standing in a run's row of the queue the same as what that `volstore run` has said last.
+"""Keeps the standing and the inventory in a run's row of the queue the same as what that `volstore run` has said last.
 
 A standing says whether the service works, and whether this host could serve. The node's work shows what the servers
 have, so a standing is sent again after a restore, and after an upgrade of the servers.
@@ -11,20 +11,21 @@ import math
 from collections.abc import Callable
 from typing import Any
 
+import msgspec
 import structlog
 
 from volstore.client import segment
 from volstore.common.tasks import wait_for
+from volstore.node.frontends.service_reports import ServiceReports
 from volstore.node.frontends.turns import Run
 from volstore.node.registry import Refused, Registry
 from volstore.node.work import RegistryUnavailable
-from volstore.protocol.work import Standby, Standing
+from volstore.protocol.work import LONGEST_ITEM, MOST_IMAGES, MOST_LEFT_BEHIND, Inventory, Standby, Standing
 
 REWORDED_SECONDS = 5.0
 """A standing in which only the words have changed is sent at most this often. A failing health check may print
 something new every second, and each report is an entry in the log."""
 _AGAIN_SECONDS = 1.0
-_LONGEST_BYTES = 250
 _MOST_ADDRESSES = 32
 
 log = structlog.get_logger()
@@ -39,12 +40,27 @@ def take_standing(run: Run, asked: dict[str, Any]) -> None:
         addresses=tuple(map(str, given.get("Addresses", ())))[:_MOST_ADDRESSES],
         is_failing=bool(given.get("IsFailing")),
     )
+    run.inventory = inventory_in(given)
     run.standing_changed.set()
+    run.inventory_changed.set()
+
+
+def inventory_in(fields: dict[str, Any]) -> Inventory | None:
+    """Return the inventory in a run's request, cut to what the servers take. A run of 0.4.0 sends none."""
+    if "Inventory" not in fields:
+        return None
+    return msgspec.convert({name: _cut(value) for name, value in dict(fields["Inventory"]).items()}, Inventory)
+
+
+def _cut(value: object) -> object:
+    if isinstance(value, dict):
+        return {_line(name): _line(id) for name, id in list(value.items())[:MOST_IMAGES]}
+    return list(map(_line, value[:MOST_LEFT_BEHIND])) if isinstance(value, list) else _line(value)
 
 
 def _line(text: object) -> str:
     line = "".join(letter if letter.isprintable() else " " for letter in str(text))
-    return line.encode()[:_LONGEST_BYTES].decode(errors="ignore")
+    return line.encode()[:LONGEST_ITEM].decode(errors="ignore")
 
 
 def _gist(standing: Standing) -> tuple[object, ...]:
@@ -74,6 +90,26 @@ async def keep_reporting(run: Run, registry: Registry, listed: Callable[[], Stan
             except Refused as error:
                 log.warning("standing_refused", volume=run.key[1], reason=str(error))
             sent, sent_at = wanted, clock()
+
+
+async def keep_reporting_inventory(run: Run, reports: ServiceReports, listed: Callable[[], Standby | None]) -> None:
+    """Do for the run's inventory what `keep_reporting` does for its standing."""
+    clock, sent, sent_at = asyncio.get_running_loop().time, None, -math.inf
+    while True:
+        run.inventory_changed.clear()
+        row, wanted = listed(), run.inventory
+        service = row.service if row is not None and row.run_id == run.id else None
+        if wanted is None or service is None or not service.takes_inventory or service.inventory == wanted:
+            await run.inventory_changed.wait()
+        elif sent == wanted and clock() < sent_at + REWORDED_SECONDS:
+            await wait_for(run.inventory_changed, sent_at + REWORDED_SECONDS - clock())
+        else:
+            try:
+                await reports.send_inventory(run.key, run.id, wanted)
+            except RegistryUnavailable:
+                await asyncio.sleep(_AGAIN_SECONDS)
+            else:
+                sent, sent_at = wanted, clock()
 
 
 def _as_request(standing: Standing) -> dict[str, object]:

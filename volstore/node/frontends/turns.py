@@ -33,7 +33,7 @@ from volstore.node.holds.holds import Holds
 from volstore.node.reconcile.reconciler import Reconciler
 from volstore.node.work import is_hold
 from volstore.protocol.service_events import BLOCKED, KEPT, PASSED
-from volstore.protocol.work import ATTACHED, Service, Standby, Standing, Work
+from volstore.protocol.work import ATTACHED, Inventory, Service, Standby, Standing, Work
 
 KEPT_SECONDS = 2.0
 """How long something must keep the volume on this host before the service starts here again."""
@@ -74,6 +74,8 @@ class Run:
     expects_pauses: bool = False
     standing: Standing = field(default_factory=Standing)
     standing_changed: asyncio.Event = field(default_factory=asyncio.Event)
+    inventory: Inventory | None = None
+    inventory_changed: asyncio.Event = field(default_factory=asyncio.Event)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     look_again: float | None = None
     """After how many seconds to decide about this run again without news from the servers. None means to wait for
@@ -123,19 +125,23 @@ class ServiceTurns:
         self._work: tuple[Work | None, float] = (None, 0)
         """The latest work, and when this class first saw it. The pause of a failing service counts from that moment."""
 
-    async def end(self, run: Run, asked: dict[str, Any], event: str, text: str) -> None:
-        """Note that a run is about to end its holds. If `event` isn't empty, report it to the servers as the reason."""
+    async def end(self, run: Run, asked: dict[str, Any], event: str, text: str, last: Inventory | None) -> None:
+        """Note that a run is about to end its holds. If `event` isn't empty, report it to the servers as the reason.
+
+        `last` is the turn's last inventory, if the servers lack it. They must know of a replaced image before they
+        choose the next host.
+        """
         run.turn, run.has_turn, run.adopted = int(asked["Turn"]), False, {}
         run.patience = KEPT_AFTER_MOVE_SECONDS if asked.get("Taken") else KEPT_SECONDS
         run.kept_since = run.due_since = math.inf
         run.changed.set()
         if not asked.get("WasKilled"):
             self._unfinished.discard(run.key)
-        if event and run.key not in self._parked:
+        if (event or last) and run.key not in self._parked:
             kept = [hold.allocation_id for hold in self._holds_of(run)] if asked.get("MayStay") else []
-            await asyncio.wait((self._tasks.start(self._park(run, kept, event, text)),), timeout=REPORT_SECONDS)
+            await asyncio.wait((self._tasks.start(self._park(run, kept, event, text, last)),), timeout=REPORT_SECONDS)
 
-    async def _park(self, run: Run, allocation_ids: list[str], event: str, text: str) -> None:
+    async def _park(self, run: Run, allocation_ids: list[str], event: str, text: str, last: Inventory | None) -> None:
         """Report the end of a turn, and keep the claims of these allocations until a server has taken the report."""
         with contextlib.ExitStack() as stack:
             for allocation_id in allocation_ids:
@@ -143,7 +149,10 @@ class ServiceTurns:
             if allocation_ids:
                 stack.callback(self._parked.discard, run.key)
                 self._parked.add(run.key)
-            await self._reports.deliver(run.key, event, text)
+            if last is not None:
+                await self._reports.deliver_inventory(run.key, run.id, last)
+            if event:
+                await self._reports.deliver(run.key, event, text)
 
     async def next_update(self, run: Run, row: Standby | None) -> Update | None:
         """Return what to tell a run now, or None if there is nothing to say yet. `row` is the run's place in the
@@ -183,6 +192,8 @@ class ServiceTurns:
             await self._say_blocked(run, service, why, now)
         details = {"Turn": turn, "Adopt": run.adopted, "Relief": None if service is None else service.relief}
         details |= {"InPlace": run.in_place, "TakesStanding": True}
+        if service is not None:
+            details |= {"State": service.state, "Images": service.images}
         if why == NOT_ANSWERED:
             run.kept_since = min(run.kept_since, now)
             return Update("waits", why) if now - run.kept_since >= 1 else None

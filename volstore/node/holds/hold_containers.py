@@ -14,7 +14,7 @@ from pathlib import Path
 
 import structlog
 
-from volstore.linux import children, containers, syscalls
+from volstore.linux import children, compose, containers, syscalls
 from volstore.linux.containers import Place, Running
 from volstore.node.holds.hold_store import Hold
 
@@ -32,7 +32,7 @@ def _place_of(hold: Hold) -> Place:
 def of(hold: Hold) -> list[Running]:
     """Return the containers of a run, except those in its cgroup, which end with its command."""
     cgroup = Path(hold.cgroup) if hold.cgroup else None
-    return [each for each in containers.using(_place_of(hold)) if not each.is_in(cgroup)]
+    return [each for each in compose.running(hold.project, _place_of(hold)) if not each.is_in(cgroup)]
 
 
 async def kill(hold: Hold) -> bool:
@@ -45,6 +45,11 @@ async def kill(hold: Hold) -> bool:
         deadline = clock() + _DYING_SECONDS
         while any(each.lives for each in found) and clock() < deadline:  # noqa: ASYNC110
             await asyncio.sleep(_LOOK_SECONDS)
+    if hold.project is not None:
+        try:
+            compose.keep_down(hold.project)
+        except OSError as error:  # The volume must leave anyway. A waiting run stops such containers.
+            log.warning("containers_may_return", volume=hold.key.volume, reason=str(error))
     return bool(found)
 
 

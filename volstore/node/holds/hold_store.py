@@ -15,6 +15,7 @@ import msgspec
 import structlog
 
 from volstore.common.private_files import UNFINISHED, replace_private
+from volstore.linux.compose import Project
 from volstore.node.holds.hold_users import Process
 from volstore.node.reconcile.record_store import RecordStoreError
 from volstore.protocol import phrases
@@ -46,6 +47,7 @@ class Hold(msgspec.Struct, frozen=True, kw_only=True):
     - `count` is the number of an engine's Mount requests that have had no Unmount yet.
     - `addresses` are the IP addresses that the owner adds to this host.
     - `has_containers` says that an engine runs containers for the owner. The path is then blocked after the hold.
+    - `project` is the Compose project of those containers.
     """
 
     key: HoldKey
@@ -62,6 +64,7 @@ class Hold(msgspec.Struct, frozen=True, kw_only=True):
     count: int = 1
     addresses: tuple[str, ...] = ()
     has_containers: bool = False
+    project: Project | None = None
 
     def __str__(self) -> str:
         if self.key.kind == CONTAINER:
@@ -103,14 +106,14 @@ class HoldStore:
                 file.unlink()
         return found
 
-    def paths_of_containers(self) -> list[str]:
-        """Return the paths of the stored holds that have containers. This changes nothing. Raises OSError."""
-        paths = []
+    def with_containers(self) -> list[Hold]:
+        """Return the stored holds that have containers. This changes nothing. Raises OSError."""
+        holds = []
         for file in self._directory.glob("*.json"):
             with contextlib.suppress(msgspec.DecodeError):  # `load` reports such a file.
                 hold = msgspec.json.decode(file.read_bytes(), type=Hold)
-                paths += [hold.path] if hold.has_containers and hold.path else []
-        return sorted(paths)
+                holds += [hold] if hold.has_containers else []
+        return holds
 
     def write(self, hold: Hold) -> None:
         """Store a hold. Raises OSError."""

@@ -25,6 +25,7 @@ from msgspec.structs import replace
 
 from volstore.common.tasks import wait_for
 from volstore.linux.cgroups import remove_cgroup
+from volstore.linux.compose import Project
 from volstore.node.frontends.claimed import Claimed
 from volstore.node.frontends.claiming import Claiming, RequestFailed, Update, WantedMount, wanted_by
 from volstore.node.frontends.left_addresses import LeftAddresses
@@ -114,6 +115,8 @@ class Holds:
         self._ending: dict[HoldKey, float] = {}
         """The holds that their users have ended and whose paths are still mounted. The value is the number of seconds
         for which the claim stays afterwards."""
+        self._of_ended_projects: set[HoldKey] = set()
+        """The containers' holds after which the claim doesn't stay, because their project is leaving this host."""
         self._clearing: dict[str, asyncio.Task[None]] = {}
         self._busy: dict[HoldKey, _Busy] = {}
         self._watched: WeakValueDictionary[HoldKey, asyncio.Event] = WeakValueDictionary()
@@ -294,10 +297,10 @@ class Holds:
             except HostRefused as refusal:
                 raise RequestFailed(str(refusal)) from None
 
-    def note_containers(self, key: HoldKey) -> None:
+    def note_containers(self, key: HoldKey, project: Project | None = None) -> None:
         """Note that an engine runs containers for a run's hold."""
-        if (hold := self.get(key)) is not None and not hold.has_containers:
-            self._rewrite(replace(hold, has_containers=True))
+        if (hold := self.get(key)) is not None and (not hold.has_containers or project not in (None, hold.project)):
+            self._rewrite(replace(hold, has_containers=True, project=project))
 
     def _rewrite(self, hold: Hold) -> None:
         self._table.by_volume[hold.key.namespace, hold.key.volume][hold.key] = hold
@@ -524,6 +527,7 @@ class Holds:
         self._unuse(hold.allocation_id)
         self.came_or_went.set()
         self._by_path.pop(hold.path, None)
+        self._of_ended_projects.discard(hold.key)
         for facts in (self._taken_at, self._ending, self._busy):
             facts.pop(hold.key, None)
 
@@ -590,6 +594,10 @@ class Holds:
                 raise
 
     def _drop(self, hold: Hold, linger: float) -> None:
+        if hold.key in self._of_ended_projects:
+            linger = 0
+        for volume in hold.project.volumes if hold.project is not None else ():
+            self._send_along(hold.key.namespace, volume)
         self._remove(hold)
         self._forget(hold)
         if not self._table.is_used(hold.allocation_id):
@@ -598,6 +606,13 @@ class Holds:
                 self._freed = True
         self._tell(hold.key)
         self._changed.set()
+
+    def _send_along(self, namespace: str, volume: str) -> None:
+        """Release a project's volume as soon as no container has it. The next host would be refused a lingering one."""
+        self._of_ended_projects |= {hold.key for hold in self.of(namespace, volume) if hold.key.kind == CONTAINER}
+        for found in self._claims.of_volume(namespace, volume):
+            if is_hold(id := found.claim.allocation_id) and not self._table.is_used(id):
+                self._shared.keep(id, 0)
 
     def _forget(self, hold: Hold) -> None:
         log.info("hold_ended", kind=hold.key.kind, id=hold.key.id, volume=hold.key.volume)

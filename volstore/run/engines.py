@@ -1,0 +1,147 @@
+"""Asks Docker, podman and Compose about the service's containers and images, as the service's user.
+
+Nothing that guards a volume depends on these answers, because an engine may be down or hang. Each question raises
+OSError then.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+from collections.abc import Collection, Mapping, Sequence
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from volstore.linux import containers
+from volstore.linux.compose import ONE_OFF_LABEL, PROJECT_LABEL, Project
+from volstore.linux.containers import DOCKER, PODMAN, Container
+from volstore.linux.workload import Children
+from volstore.run.service import Service
+
+ASK_SECONDS = 20.0
+GRACE_SECONDS = 10.0
+"""Both engines give a container so many seconds to stop, unless it has a time of its own."""
+
+
+class Facts(NamedTuple):
+    """What an engine says about a container. `image` is the name by which the container asked for the image `image_id`.
+    `created` and `started` are dates. `restarts` counts what its restart policy has done since somebody started it."""
+
+    container: Container
+    name: str
+    labels: Mapping[str, str]
+    image: str
+    image_id: str
+    status: str
+    exit_code: int
+    created: float
+    started: float
+    restarts: int
+    policy: str
+    grace_seconds: float
+    mounts: Sequence[Mapping[str, Any]]
+    hostname_file: str
+
+    @property
+    def is_one_off(self) -> bool:
+        """Whether `docker compose run` has made the container."""
+        return self.labels.get(ONE_OFF_LABEL) == "True"
+
+
+def _facts(engine: str, shown: dict[str, Any]) -> Facts:
+    config, state = shown["Config"], shown["State"]
+    return Facts(
+        container=Container(engine, shown["Id"]),
+        name=shown["Name"].lstrip("/"),
+        labels=config.get("Labels") or {},
+        image=config["Image"],
+        image_id=shown["Image"].removeprefix("sha256:"),
+        status=state["Status"],
+        exit_code=state["ExitCode"],
+        created=datetime.fromisoformat(shown["Created"]).timestamp(),
+        started=datetime.fromisoformat(state["StartedAt"]).timestamp(),
+        restarts=shown.get("RestartCount", 0),
+        policy=(shown["HostConfig"].get("RestartPolicy") or {}).get("Name", ""),
+        grace_seconds=max(0, config.get("StopTimeout") or GRACE_SECONDS),
+        mounts=shown.get("Mounts") or (),
+        hostname_file=shown.get("HostnamePath", ""),
+    )
+
+
+def _json_in(text: str) -> Any:
+    """Return the JSON value in a program's output, which may also have lines with warnings. Raises ValueError."""
+    start = re.search(r"^[\[{]", text, re.MULTILINE)
+    return json.JSONDecoder().raw_decode(text, start.start() if start else 0)[0]
+
+
+class Engines:
+    """`own` is the engine that the command line names, or "" if it names none."""
+
+    def __init__(self, service: Service, children: Children) -> None:
+        self._service, self._children = service, children
+        named = re.search(r"(?:^|[\s/;&(])(docker|podman)(?:-compose)?\s", " ".join(service.command))
+        self.own = named[1] if named else ""
+
+    def is_there(self, engine: str) -> bool:
+        """Return whether an engine may be asked. Asking would start a Docker that somebody has stopped."""
+        is_elsewhere = engine != DOCKER or "DOCKER_HOST" in os.environ
+        return shutil.which(engine) is not None and (is_elsewhere or containers.docker_daemon() is not None)
+
+    def present(self) -> list[str]:
+        """Return the engines that the service may use, and that may be asked."""
+        return list(filter(self.is_there, [self.own] if self.own else [DOCKER, PODMAN]))
+
+    async def run(self, command: Sequence[str], seconds: float = ASK_SECONDS) -> str:
+        service = self._service
+        variables = service.variables({volume: path or "/nonexistent" for volume, path in service.paths.items()})
+        return await self._children.output_of(command, seconds, variables=variables, user=service.user)
+
+    async def ask(self, engine: str, *words: str) -> str:
+        if not self.is_there(engine):
+            raise OSError(f"{engine} doesn't run")
+        return await self.run([engine, *words])
+
+    async def inspect(self, some: Collection[Container]) -> list[Facts]:
+        found = []
+        for engine in {each.engine for each in some}:
+            text = await self.ask(engine, "container", "inspect", *(each.id for each in some if each.engine == engine))
+            try:
+                found += [_facts(engine, shown) for shown in _json_in(text)]
+            except (ValueError, LookupError, TypeError) as error:
+                raise OSError(f"the output of {engine} inspect can't be read: {error!r}") from None
+        return sorted(found, key=lambda each: each.created)
+
+    async def members(self, project: Project, *options: str) -> list[Facts]:
+        """Return the project's containers that `ps` lists with these options, oldest first, without the one-offs."""
+        listed, label = [], f"--filter=label={PROJECT_LABEL}={project.name}"
+        for engine in self.present() or [self.own or DOCKER]:
+            text = await self.ask(engine, "ps", "--quiet", "--no-trunc", label, *options)
+            listed += [Container(engine, id) for id in re.findall(r"^[0-9a-f]{64}$", text, re.MULTILINE)]
+        return [each for each in await self.inspect(listed) if project.has(each.labels) and not each.is_one_off]
+
+    async def image_ids(self, engine: str, names: Sequence[str]) -> dict[str, str]:
+        """Return the IDs of those of the images that the engine has."""
+        try:
+            text = await self.ask(engine, "image", "inspect", "--format={{.Id}}", "--", *names) if names else ""
+        except OSError:
+            await self.ask(engine, "version")  # If the engine answers, one of the images is missing.
+            singles = [await self.image_ids(engine, [name]) for name in names if len(names) > 1]
+            return {name: id for single in singles for name, id in single.items()}
+        return dict(zip(names, re.findall(r"^(?:sha256:)?([0-9a-f]{64})$", text, re.MULTILINE), strict=False))
+
+    async def read_project(self) -> tuple[Project | None, list[str]]:
+        """Return the project that the command would start, and the names of its images. Only Compose 2 can tell."""
+        command = self._service.compose
+        if command is None or "compose" not in command.prefix[1:2] or self.own != DOCKER:
+            return None, []
+        text = await self.run([*command.prefix, "config", "--format=json", *command.parts])
+        try:
+            config = _json_in(text)
+            parts = command.parts if "--no-deps" in self._service.command else tuple(config["services"])
+            project = Project(config["name"], parts if command.parts else ())
+            started = [part for name, part in config["services"].items() if name in (project.parts or [name])]
+        except (ValueError, LookupError, TypeError) as error:
+            raise OSError(f"the output of docker compose config can't be read: {error!r}") from None
+        return project, sorted({part["image"] for part in started if "image" in part})

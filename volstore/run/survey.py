@@ -1,0 +1,215 @@
+"""Follows what the engine says about the service's containers during a turn.
+
+/proc shows which containers run (containers.py). Only the engine knows their images, whether one was replaced on
+purpose or has crashed, and how long each may take to stop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from volstore.linux import containers
+from volstore.linux.compose import PROJECT_LABEL, Project
+from volstore.linux.containers import DOCKER, Container
+from volstore.run import compose
+from volstore.run.containers import FRESH_SECONDS, ServiceContainers, ticks
+from volstore.run.engines import ASK_SECONDS, Engines, Facts
+from volstore.run.service import News, Service
+
+LOOK_SECONDS = 5.0
+CRASHES, CRASH_SECONDS, STEADY_SECONDS = 3, 600.0, 60.0
+"""A container keeps crashing after CRASHES restarts within CRASH_SECONDS, until it has run for STEADY_SECONDS."""
+UP_SECONDS = 1.0
+"""A container counts as started once it has run for so many seconds."""
+WORK_SECONDS = 300.0
+"""A Compose command of the owner is waited for at most so many seconds, or for --health-start-period."""
+_ROUNDS = 3
+_DIRECTORY_LABEL = "com.docker.compose.project.working_dir"
+
+
+class Survey:
+    """Keeps the news about the containers of one turn up to date. `changed` is called when the project has changed."""
+
+    def __init__(
+        self,
+        service: Service,
+        news: News,
+        engines: Engines,
+        running: ServiceContainers,
+        changed: Callable[[], Awaitable[None]],
+    ) -> None:
+        self._service, self._news, self._engines, self._running = service, news, engines, running
+        self._changed = changed
+        self._clock = asyncio.get_running_loop().time
+        self._began, self._began_at, self._first_tick = time.time(), self._clock(), ticks()
+        self._lock = asyncio.Lock()
+        self._known: dict[Container, Facts] = {}
+        self._is_known = True
+        """Whether the engine has answered at the last look."""
+        self._first: set[str] = set()
+        """The names of the containers that came with the command, if they form no project. Later ones are guests."""
+        self._first_until = math.inf if engines.own else self._clock() + FRESH_SECONDS
+        self._used: dict[str, tuple[float, dict[str, str]]] = {}
+        """For each container's name, when it was last seen, and its image."""
+        self._crashes: dict[Container, list[float]] = {}
+        self._left_behind: dict[Container, list[str]] = {}
+        self._directory = ""
+        self.renewed_at = -math.inf
+        """When somebody last replaced or restarted a container. What a restart policy does doesn't count."""
+
+    @property
+    def grace_seconds(self) -> float:
+        """How long the containers may take to stop, one after the other."""
+        return sum(each.grace_seconds for each in self._known.values())
+
+    def is_being_changed(self) -> bool:
+        """Return whether the owner's `docker compose` is at work on the project."""
+        project, health = self._news.project, self._service.health
+        since = max(self._first_tick, ticks(max(WORK_SECONDS, health.start_period if health else 0)))
+        return project is not None and compose.is_at_work(project.name, self._directory or str(Path.cwd()), since)
+
+    async def watch(self) -> None:
+        """Look at the containers regularly, and more often at first, until the task is cancelled."""
+        pause, told = 1.0, self._news.project
+        while True:
+            await asyncio.sleep(pause)
+            pause = min(pause * 1.25, LOOK_SECONDS)
+            await self.look()
+            if self._news.project != told:
+                told = self._news.project
+                await self._changed()
+
+    async def until_up(self) -> None:
+        """Wait until the project's containers have started, and none of them crashes."""
+        while self._service.compose is not None and self._news.project is not None:
+            await self.look()
+            if not self._is_known or (self._known and all(map(self._is_up, self._known.values()))):
+                return
+            await asyncio.sleep(min(LOOK_SECONDS, max(UP_SECONDS / 2, (self._clock() - self._began_at) / 10)))
+
+    def _is_up(self, each: Facts) -> bool:
+        if each.status in ("running", "paused"):
+            return abs(time.time() - each.started) >= UP_SECONDS * (10 if self._crashes.get(each.container) else 1)
+        return each.status != "created" and not each.exit_code
+
+    async def look(self, seconds: float = ASK_SECONDS) -> None:
+        """Ask the engine now. If it doesn't answer in time, its last answer stays."""
+        if not (self._news.project or self._running.were_seen or self._engines.own):
+            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds), self._lock:
+                for _ in range(_ROUNDS):  # The question fails if a container is removed at that moment.
+                    with contextlib.suppress(OSError):
+                        self._note(await self._find())
+                        await self._tame_policies()
+                        return
+        self._is_known = False
+
+    async def _find(self) -> list[Facts]:
+        """Return the containers that were made or started for the service in this turn."""
+        if self._news.project is None:
+            found = await self._engines.inspect([each.container for each in self._running.all()])
+            if found and self._clock() < self._first_until:
+                self._first_until = min(self._first_until, self._clock() + FRESH_SECONDS)
+                self._first |= {each.name for each in found}
+                await self._adopt_project(found)
+            if self._news.project is None:
+                return [each for each in found if each.name in self._first]
+        return list(filter(self._is_of_turn, await self._engines.members(self._news.project, "--all")))
+
+    def _is_of_turn(self, each: Facts) -> bool:
+        is_alive = each.status in ("running", "paused", "restarting")
+        return is_alive or each.container in self._known or max(each.created, each.started) >= self._began
+
+    async def _adopt_project(self, found: list[Facts]) -> None:
+        """Take the project from the label of the first containers, as is needed if a script runs Compose. A project
+        that was running before the turn is somebody else's, even if one of its containers looks into the volume."""
+        names = {each.labels.get(PROJECT_LABEL, "") for each in found if not each.is_one_off}
+        if len(names) == 1 and (name := names.pop()):
+            command = self._service.compose
+            project = Project(name, command.parts if command else ())
+            if command or all(each.started >= self._began for each in await self._engines.members(project)):
+                self._news.note_project(project)
+
+    def _note(self, found: list[Facts]) -> None:
+        news, now = self._news, self._clock()
+        self._crashes = {each.container: self._crashes_of(each) for each in found}
+        for each in found:
+            old = self._known.get(each.container)
+            if old is None or (old.started != each.started and each.restarts <= old.restarts):
+                date = each.created if each.restarts else max(each.created, each.started)
+                self.renewed_at = max(self.renewed_at, now - max(0, time.time() - date))
+            self._used[each.name] = now, {each.image: each.image_id}
+            self._directory = each.labels.get(_DIRECTORY_LABEL, self._directory)
+        self._known, self._is_known = {each.container: each for each in found}, True
+        is_changing = self.is_being_changed()
+        if found and not is_changing:
+            self._used = {name: seen for name, seen in self._used.items() if seen[0] == now}
+        news.used = {name: id for _, image in self._used.values() for name, id in image.items()}
+        news.used |= {each.image: each.image_id for each in found}
+        news.crashing = "" if is_changing else next(filter(None, map(self._trouble_of, found)), "")
+        self._note_mounts(found)
+        self._running.labelled = set(self._known) if news.project else set()
+        news.wake()
+
+    def _crashes_of(self, each: Facts) -> list[float]:
+        """Return the times of a container's recent crashes. A worker that exits with 0 to be restarted has none."""
+        old, now = self._known.get(each.container), self._clock()
+        new = each.restarts - (old.restarts if old else 0)
+        if new < 0 or (each.status == "restarting" and not each.exit_code):
+            return []
+        times = [*self._crashes.get(each.container, ()), *[now] * min(new, CRASHES)]
+        return [at for at in times[-CRASHES:] if now - at < CRASH_SECONDS]
+
+    def _trouble_of(self, each: Facts) -> str:
+        crashes = self._crashes[each.container]
+        if each.status in ("exited", "dead"):
+            return f"its container {each.name} has exited with {each.exit_code}" if each.exit_code else ""
+        if len(crashes) >= CRASHES and (each.status == "restarting" or self._clock() - crashes[-1] < STEADY_SECONDS):
+            return f"its container {each.name} keeps crashing"
+        return ""
+
+    def _note_mounts(self, found: list[Facts]) -> None:
+        news = self._news
+        new = {each.container for each in found if each.status == "running"} - self._left_behind.keys()
+        for running in containers.every() if new else ():
+            if running.container in new:
+                points = containers.points_on_host(running, self._running.places)
+                mounts = self._known[running.container].mounts
+                self._left_behind[running.container] = [
+                    f"the volume {mount['Name']}" if mount.get("Name") else f"the folder {mount['Source']}"
+                    for mount in mounts
+                    if mount.get("RW") and str(Path(mount["Destination"])) in points and self._stays(mount)
+                ]
+        if found:
+            self._left_behind = {key: some for key, some in self._left_behind.items() if key in self._known}
+        news.left_behind = sorted({each for some in self._left_behind.values() for each in some})
+        if news.project is not None and found:
+            mounts = [mount for each in found for mount in each.mounts if mount.get("Driver") == "volstore"]
+            volumes = {mount["Name"].removesuffix(".read-only") for mount in mounts} - self._service.paths.keys()
+            news.project = news.project._replace(volumes=tuple(sorted(volumes)))
+            if found[0].container.engine == DOCKER and (file := Path(found[0].hostname_file)).match("containers/*/*"):
+                news.project = news.project._replace(records=str(file.parents[1]))
+
+    def _stays(self, mount: Mapping[str, Any]) -> bool:
+        """Return whether a mount from this host's disks is for data. A single file is a setting or a socket, and a
+        parent of the service's paths is there for their sake."""
+        if mount.get("Name"):
+            return mount.get("Driver") == "local"
+        is_parent = any(Path(place.directory).is_relative_to(mount["Source"]) for place in self._running.places)
+        return not is_parent and os.path.isdir(mount["Source"])  # noqa: PTH112  # Path.is_dir may raise.
+
+    async def _tame_policies(self) -> None:
+        """Change `restart: always` to `unless-stopped`. The only difference is that Docker, when it starts, brings back
+        a container of the first kind even if it was stopped, and this host may be a standby by then."""
+        known = self._known.values() if self._news.project else ()
+        if ids := [each.container.id for each in known if each.policy == "always" and each.container.engine == DOCKER]:
+            with contextlib.suppress(OSError):  # A container that is just restarting gets it at the next look.
+                await self._engines.ask(DOCKER, "update", "--restart=unless-stopped", *ids)
