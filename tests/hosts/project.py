@@ -122,8 +122,9 @@ class Project:
 
 
 @contextlib.contextmanager
-def project(lab):
-    """Follows the manual's steps, and yields once the project serves on the first host."""
+def project(lab, prepare=lambda host: None, install=None):
+    """Follows the manual's steps, and yields once the project serves on the first host. `prepare` may change a host's
+    files first, and `install` replaces the manual's command."""
     lab.start_server()
     hosts = lab.nodes("a", "b")
     lab.in_hub("ip link add switch type bridge; ip link set switch up; ip addr add 10.0.0.254/24 dev switch")
@@ -145,13 +146,14 @@ def project(lab):
         host.write("/etc/app/db.sh", _DATABASE)
         host.write("/etc/app/web.sh", f"{_TICKS.format('/data/ticks')}\nexec python3 /etc/app/web.py")
         host.write("/etc/app/web.py", _WEB)
+        prepare(host)
     with power_switch(lab, before_off={}) as fenced:
         made = Project(lab, hosts, fenced)
         for node in lab.api("GET", "/v1/nodes"):
             device = {"Program": "fence_lab", "Options": {"plug": node["Name"]}}
             lab.api("PUT", f"/v1/node/{node['ID']}/fence-device", device)
         for host in hosts:
-            host.sh(block("cd /etc/app"))
+            host.sh(install or block("cd /etc/app"))
             until(lambda host=host: f"{host.name}:" in made.queue(), f"{host.name} is in the queue")
         hosts[0].sh("volstore volume failover app automatic; volstore volume failover db automatic")
         lab.start_in_hub([sys.executable, "-c", _CLIENT])

@@ -160,6 +160,34 @@ def test_a_project_with_a_named_volume_outlasts_its_daemon_but_not_its_run(host,
     assert service.log() == ["starts", "starts", "stops"]
 
 
+@pytest.mark.parametrize("up", ["up", "up -d"])
+def test_a_project_gets_its_grace_period_although_the_run_and_its_unit_would_wait_less(host, service, up):
+    command = service.compose(up)
+    file = f"/root/{service.name}.yaml"
+    host.sh(f"sed -i 's/echo stops/sleep 6; &/; s/^    image: bb/&\\n    stop_grace_period: 3m/' {file}")
+    hurried = (
+        'from volstore.cli.attachments.run import run; run.context_settings["default_map"] = {"stop_timeout": "1s"}'
+    )
+    host.write("/root/hurried", f"#!/opt/volstore/bin/python\n{hurried}; exit(run(standalone_mode=False))\n", "755")
+    start = f"ExecStart=\nExecStart=/root/hurried {service.name} {service.path} -- {command}"
+    host.write(f"/etc/systemd/system/{service.name}.service.d/x.conf", f"[Service]\nTimeoutStopSec=5\n{start}\n")
+    service.start(command)
+    assert host.sh(f"systemctl stop {service.name}; systemctl show -P Result {service.name}") == "success\n"
+    assert service.log() == ["starts", "stops"]
+
+
+def test_the_project_of_a_script_is_found_by_its_label_and_its_crashes_are_named(host, service):
+    host.write("/root/start", f"#!/bin/sh\n{service.compose('up -d')}\n", "755")
+    for name, command in (("idle", "sleep 600"), ("broken", "/bin/false")):
+        part = f"{name}: {{image: bb, network_mode: none, restart: always, stop_signal: KILL, command: {command}}}"
+        host.sh(f"sed -i '1a\\  {part}' /root/{service.name}.yaml")
+    service.start("/root/start")
+    route = f"/v1/volume/csi/{service.name}/problems"
+    until(lambda: "broken-1 keeps crashing" in str(host.lab.api("GET", route)), "health names the container")
+    host.sh(f"systemctl stop {service.name}; systemctl restart docker")
+    assert host.sh(f"docker ps -qf name={service.name}-") == ""
+
+
 def test_a_container_that_runs_on_the_bare_directory_is_replaced(host, service):
     host.sh(service.container("docker", "-d --restart always", f"{service.path}:/volume --tmpfs /data"))
     bare = host.sh("docker ps -q")

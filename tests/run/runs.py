@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import subprocess
 import sys
 
@@ -93,3 +94,14 @@ def service(pair, tmp_path, request):
         for run in made.runs:
             run.kill()
     until(lambda: not any(host.holds(made.volume) for host in pair) and not made.queue(), "nothing is left")
+
+
+@contextlib.contextmanager
+def resumed_without_servers(run, service):
+    """Pause a run for longer than it tolerates. It can't learn whether its host was fenced until the block ends."""
+    service.fleet.servers[0].kill()
+    try:
+        subprocess.run(["sh", "-c", f"kill -STOP {run.pid}; sleep 5.5; kill -CONT {run.pid}"], check=True)
+        yield
+    finally:
+        service.fleet.serve()

@@ -12,7 +12,7 @@ import pytest
 from tests.csi.world import needs_root, until
 from tests.node.frontends.helpers import run_hold
 from tests.node.host.helpers import frozen, write_note
-from tests.run.runs import Service, pair, service  # noqa: F401  # fixtures
+from tests.run.runs import Service, pair, resumed_without_servers, service  # noqa: F401  # fixtures
 from volstore.linux import proc_stat
 from volstore.node import doctor
 from volstore.protocol.replica_notes import CLOSED, directory_of
@@ -86,6 +86,21 @@ def test_a_stall_is_no_failure_and_no_sickness(pair, service, note, tmp_path, is
         assert service.fleet.ask("GET", f"/v1/volume/csi/{service.volume}/problems") == []
     assert "stopping" not in service.errors()
     assert (service.queue(), service.log()) == ("a:holding b:waiting", ["starts"])
+
+
+def test_a_run_that_got_no_processor_freezes_its_service_only_once_the_disk_is_frozen(pair, service, note):
+    run = service.start(pair[0])
+    service.reaches("a:holding", "a starts with ")
+    with resumed_without_servers(run, service):
+        for count in (2, 3):
+            run.send_signal(signal.SIGHUP)
+            until(lambda count=count: len(service.log()) == count, service.errors)
+        assert "stood still" not in service.errors()
+        note(frozen=True)
+        until(lambda: "stood still: the command is frozen" in service.errors(), service.errors)
+    note()
+    run.send_signal(signal.SIGHUP)
+    service.reaches("a:holding", "a starts with ", *["a reloads"] * 3)
 
 
 def test_a_failing_check_counts_while_the_disk_works(pair, service, note):

@@ -16,7 +16,7 @@ from tests.csi.driver import Fault
 from tests.csi.world import PLUGIN, needs_root, until
 from tests.node.frontends.helpers import steps
 from tests.process.builds import release
-from tests.run.runs import pair, service  # noqa: F401  # fixtures
+from tests.run.runs import pair, resumed_without_servers, service  # noqa: F401  # fixtures
 from volstore.node.holds.hold_users import process
 
 pytestmark = [needs_root, pytest.mark.slow]
@@ -223,17 +223,6 @@ def test_what_the_hooks_leave_behind_ends_with_the_turn(pair, service, tmp_path)
     assert service.volstore("volume", "move", service.volume, "b").returncode == 0
     service.reaches("b:holding a:waiting", "a starts", "a stops", "b starts")
     assert (process(of_start), process(pid_in(tmp_path / "stop", service))) == (None, None)
-
-
-@contextlib.contextmanager
-def resumed_without_servers(run, service):
-    """Pause a run for longer than it tolerates. It can't learn whether its host was fenced until the block ends."""
-    service.fleet.servers[0].kill()
-    try:
-        subprocess.run(["sh", "-c", f"kill -STOP {run.pid}; sleep 5.5; kill -CONT {run.pid}"], check=True)
-        yield
-    finally:
-        service.fleet.serve()
 
 
 def test_a_run_that_has_stood_still_in_its_hook_asks_before_it_starts_the_command(pair, service, tmp_path):

@@ -37,7 +37,10 @@ class Project(NamedTuple):
     records: str = "/var/lib/docker/containers"
 
     def has(self, labels: Mapping[str, str]) -> bool:
-        """Return whether a container with these labels belongs to the project."""
+        """Return whether a container with these labels belongs to the project. An image that Compose has built
+        passes the project's label on to any container, so that label alone isn't enough."""
+        if labels.keys().isdisjoint((ONE_OFF_LABEL, "com.docker.compose.container-number")):
+            return False
         return labels.get(PROJECT_LABEL) == self.name and (not self.parts or labels.get(SERVICE_LABEL) in self.parts)
 
 

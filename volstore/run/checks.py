@@ -201,6 +201,7 @@ class HealthCheck:
         is_excused: Callable[[], bool],
         since_pause: Callable[[], float],
         has_stalled: Callable[[], Awaitable[bool]],
+        is_being_changed: Callable[[], bool],
         renewed_at: Callable[[], Awaitable[float]],
     ) -> str:
         """Check the service until too many checks in a row have failed, and return a description of the last failure.
@@ -210,8 +211,8 @@ class HealthCheck:
         the checks begin to pass, and whether that is a single failure after a check that passed. `since_pause` returns
         the seconds since a backup's pause has ended. No check begins during that pause, and failures don't count until
         AFTER_PAUSE_SECONDS after it. Nor does a failure count if `has_stalled` then finds that a replicated volume has
-        waited for its other copy. `renewed_at` returns when the owner last replaced or restarted a part of the service,
-        which begins a new start period.
+        waited for its other copy, or while the service `is_being_changed` by its owner. `renewed_at` returns when the
+        owner last replaced or restarted a part of the service, which begins a new start period.
         """
         health, clock, failures = self._health, asyncio.get_running_loop().time, 0
         counts_from, has_passed, passes_since = clock() + health.start_period, False, 0.0
@@ -222,6 +223,8 @@ class HealthCheck:
             if is_excused() or since_pause() < 0:
                 continue
             began, failure = clock(), await self._check()
+            if failure and is_being_changed():
+                continue
             if failure and (renewal := await renewed_at()) > settled_at:
                 settled_at, counts_from = renewal, renewal + health.start_period
                 if is_starting := clock() < counts_from:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -42,6 +43,13 @@ def parse(words: Sequence[str]) -> ComposeCommand | None:
     if not plain:
         return None
     return ComposeCommand(tuple(words[: plain[0]]), words[plain[0]], tuple(words[at] for at in plain[1:]))
+
+
+def parts_in(words: Sequence[str]) -> tuple[str, ...]:
+    """Return the Compose services to which a command line limits itself, also in a script for `sh -c`."""
+    lines = (line.strip().removeprefix("exec ").split() for word in words for line in re.split(r"\d?>|[;&|\n]", word))
+    ups = [command.parts for command in map(parse, (words, *lines)) if command and command.verb in ("up", "start")]
+    return tuple(part for parts in ups for part in parts) if all(ups) else ()
 
 
 def is_at_work(name: str, directory: str, since: int) -> bool:

@@ -69,6 +69,13 @@ class Survey:
         """How long the containers may take to stop, one after the other."""
         return sum(each.grace_seconds for each in self._known.values())
 
+    async def stop_crashing(self) -> None:
+        """Stop the containers that their restart policy keeps bringing back. Between two tries they have no process, so
+        only the engine can find them."""
+        for container in [each.container for each in self._known.values() if each.restarts or each.exit_code]:
+            with contextlib.suppress(OSError):  # A waiting run stops the container if it comes back.
+                await self._engines.ask(container.engine, "stop", container.id)
+
     def is_being_changed(self) -> bool:
         """Return whether the owner's `docker compose` is at work on the project."""
         project, health = self._news.project, self._service.health
@@ -131,11 +138,10 @@ class Survey:
     async def _adopt_project(self, found: list[Facts]) -> None:
         """Take the project from the label of the first containers, as is needed if a script runs Compose. A project
         that was running before the turn is somebody else's, even if one of its containers looks into the volume."""
-        names = {each.labels.get(PROJECT_LABEL, "") for each in found if not each.is_one_off}
-        if len(names) == 1 and (name := names.pop()):
-            command = self._service.compose
-            project = Project(name, command.parts if command else ())
-            if command or all(each.started >= self._began for each in await self._engines.members(project)):
+        project = Project(found[0].labels.get(PROJECT_LABEL, ""), compose.parts_in(self._service.command))
+        if all(project.has(each.labels) and not each.is_one_off for each in found):
+            members = await self._engines.members(project)
+            if self._service.compose or all(each.started >= self._began for each in members):
                 self._news.note_project(project)
 
     def _note(self, found: list[Facts]) -> None:

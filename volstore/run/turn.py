@@ -360,8 +360,10 @@ class Turn:
                     tasks.start(self._watch_link())
                     await news.until(lambda: is_over() or news.in_maintenance)
                 if news.in_maintenance:
-                    self._failure = ""
+                    # Whoever ends the maintenance must wait for new evidence that the service works.
+                    self._failure, news.unready = "", NOT_PASSED if self._service.health else NOT_STARTED
                     news.say(f"maintenance: {self._where}")
+                    news.wake()
                     await news.until(lambda: is_over() or not news.in_maintenance)
                     # Compose leaves the containers that run alone, and starts those that the owner has left stopped.
                     has_ended = running.done() or self._service.compose or not self._containers.find()
@@ -462,6 +464,7 @@ class Turn:
         if found := self._containers.find():
             self._news.say(f"stopping its containers{why}")
             await self._containers.stop(found, seconds)
+        await self._survey.stop_crashing()
         if command is not None:
             await command.ended.wait()
 
@@ -563,14 +566,13 @@ class Turn:
             is_excused=lambda: self.may_be_fenced,
             since_pause=self._agent.seconds_since_pause,
             has_stalled=self._has_stalled,
+            is_being_changed=self._survey.is_being_changed,
             renewed_at=self._renewed_at,
         )
         self._news.wake()
 
     async def _renewed_at(self) -> float:
-        """Return when the owner last replaced or restarted a container. That is now while Compose is at work."""
-        if self._survey.is_being_changed():
-            return self._clock()
+        """Return when the owner last replaced or restarted a container."""
         await self._survey.look(_LAST_LOOK_SECONDS)
         return self._survey.renewed_at
 

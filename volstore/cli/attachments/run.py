@@ -227,7 +227,7 @@ def checked_service(
             user=account(user) if user else None,
             stop_signal=stop_signal,
             stop_seconds=stop_timeout,
-            is_stop_time_given=ctx.get_parameter_source("stop_timeout") != click.core.ParameterSource.DEFAULT,
+            is_stop_time_given=ctx.get_parameter_source("stop_timeout") == click.core.ParameterSource.COMMANDLINE,
             storage_seconds=options["storage_timeout"],
             health=health if health.command else None,
             addresses=[parse(text) for text in addresses],

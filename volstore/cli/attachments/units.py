@@ -46,13 +46,14 @@ class _KeepsArguments(SingleDash):
     ],
 )
 @click.pass_context
-def install(ctx: click.Context, socket_path: Path, **given: Any) -> None:
+def install(ctx: click.Context, /, socket_path: Path, **given: Any) -> None:
     """Write and start the systemd unit volstore-run-VOLUME, which runs `volstore run` with these arguments. Type the
     same command on each host that shall be able to run the service.
 
     COMMAND runs in the present directory, but without the variables of your shell. Repeat this command to update the
     unit. A service that runs on this host isn't restarted, because a restart would move it.
     """
+    from volstore.run.images import pull_missing
     from volstore.setup.services import program_for_units
 
     with _unit_of(given["namespace"], given["volume"]) as unit:
@@ -70,6 +71,8 @@ def install(ctx: click.Context, socket_path: Path, **given: Any) -> None:
                 f"Error: another unit or a shell runs the service {service.volume} on this host. Stop and disable that "
                 "unit first, which moves the service to a standby"
             )
+        if why := pull_missing(service):
+            complain(f"Warning: this host may lack images of the service, because {why}")
         unit.enable(text)
         if not unit.runs(command, directory):
             if unit.is_running() and _runs_here(socket_path, service):
