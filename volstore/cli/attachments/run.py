@@ -132,7 +132,7 @@ def _duration(flag: str, default: str, help: str) -> Callable[[Callable[..., int
     "--stop-signal", default="TERM", show_default=True, callback=_signal, metavar="NAME", help="It stops the command."
 )
 @_duration(
-    "--stop-timeout", "1m", "Kill the command so long after that signal. Without it, containers may ask for longer."
+    "--stop-timeout", "1m", "Kill the command so long after that signal. A stop_grace_period may lengthen the default."
 )
 @click.option(
     "--volume", "others", multiple=True, metavar="VOLUME:PATH", help="A further volume of the service. Repeatable."
