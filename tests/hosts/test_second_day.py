@@ -77,6 +77,12 @@ def says(host, text):
     until(lambda: text in host.sh(f"systemctl show -P StatusText {UNIT}"), f"{host.name} says {text}")
 
 
+def is_checked(app, times):
+    checks = app.lab.shared / "checks"
+    before = checks.stat().st_size
+    until(lambda: checks.stat().st_size > before + times, "the health check has run")
+
+
 def compose(host, words):
     return host.sh(f"cd /etc/app; docker compose {words}")
 
@@ -131,11 +137,9 @@ def test_health_names_what_stays_behind_a_crashing_worker_and_a_pruned_standby(a
 
 def test_an_update_and_a_restart_move_nothing_and_the_old_image_never_gets_the_data(app):
     a = app.hosts[0]
-    checks = app.lab.shared / "checks"
     build(a, 2)
     compose(a, "up -d")
-    before = checks.stat().st_size
-    until(lambda: checks.stat().st_size > before + 5, "more checks than --health-retries have failed")
+    is_checked(app, times=5)  # That is more than --health-retries.
     (app.lab.shared / "app/migrated-2").touch()
     app.is_served_by(a)
     compose(a, "restart")
@@ -144,7 +148,7 @@ def test_an_update_and_a_restart_move_nothing_and_the_old_image_never_gets_the_d
     assert "stopping" not in a.journal(UNIT).replace("Gracefully stopping", "")
 
     names(app, WEB_IMAGE)
-    says(a, "check passes")
+    is_checked(app, times=2)
     compose(a, "kill web")
     until(lambda: "its health check" in "".join(re.findall("stopping .*", a.journal(UNIT))), "the checks have failed")
     app.is_served_by(a)
@@ -212,9 +216,9 @@ def test_a_detached_project_stays_at_a_restart_and_moves_whole_at_a_crash_or_a_p
     app.is_served_by(b)
     assert starts(app) == ["a3", "b3"]
 
+    a.sh(INSTALL)
     build(a, 3)  # Another version is no reason to refuse the takeover from a dead holder.
     names(app, WEB_IMAGE)
-    a.sh(INSTALL)
     b.power_cut()
     app.is_served_by(a)
     boot(app, b)

@@ -56,8 +56,8 @@ class Survey:
         self._first: set[str] = set()
         """The names of the containers that came with the command, if they form no project. Later ones are guests."""
         self._first_until = math.inf if engines.own else self._clock() + FRESH_SECONDS
-        self._used: dict[str, tuple[float, dict[str, str]]] = {}
-        """For each container's name, when it was last seen, and its image."""
+        self._using: dict[str, Facts] = {}
+        """The containers whose images are reported, by name. One that Compose is just replacing stays among them."""
         self._crashes: dict[Container, list[float]] = {}
         self._left_behind: dict[Container, list[str]] = {}
         self._directory = ""
@@ -120,7 +120,7 @@ class Survey:
         self._is_known = False
 
     async def _find(self) -> list[Facts]:
-        """Return the containers that were made or started for the service in this turn."""
+        """Return the service's containers. Those of a project may have been stopped before this turn."""
         if self._news.project is None:
             found = await self._engines.inspect([each.container for each in self._running.all()])
             if found and self._clock() < self._first_until:
@@ -129,7 +129,7 @@ class Survey:
                 await self._adopt_project(found)
             if self._news.project is None:
                 return [each for each in found if each.name in self._first]
-        return list(filter(self._is_of_turn, await self._engines.members(self._news.project, "--all")))
+        return await self._engines.members(self._news.project, "--all")
 
     def _is_of_turn(self, each: Facts) -> bool:
         is_alive = each.status in ("running", "paused", "restarting")
@@ -144,22 +144,22 @@ class Survey:
             if self._service.compose or all(each.started >= self._began for each in members):
                 self._news.note_project(project)
 
-    def _note(self, found: list[Facts]) -> None:
-        news, now = self._news, self._clock()
+    def _note(self, every: list[Facts]) -> None:
+        news, now, found = self._news, self._clock(), list(filter(self._is_of_turn, every))
         self._crashes = {each.container: self._crashes_of(each) for each in found}
         for each in found:
             old = self._known.get(each.container)
             if old is None or (old.started != each.started and each.restarts <= old.restarts):
                 date = each.created if each.restarts else max(each.created, each.started)
                 self.renewed_at = max(self.renewed_at, now - max(0, time.time() - date))
-            self._used[each.name] = now, {each.image: each.image_id}
             self._directory = each.labels.get(_DIRECTORY_LABEL, self._directory)
         self._known, self._is_known = {each.container: each for each in found}, True
         is_changing = self.is_being_changed()
-        if found and not is_changing:
-            self._used = {name: seen for name, seen in self._used.items() if seen[0] == now}
-        news.used = {name: id for _, image in self._used.values() for name, id in image.items()}
-        news.used |= {each.image: each.image_id for each in found}
+        if found:
+            # An image that is left out looks replaced, although its container may merely be waiting for another one.
+            using = [each for each in every if each in found or news.holders_images.get(each.image) == each.image_id]
+            self._using = (self._using if is_changing else {}) | {each.name: each for each in using}
+            news.used = {each.image: each.image_id for each in (*self._using.values(), *found)}
         news.crashing = "" if is_changing else next(filter(None, map(self._trouble_of, found)), "")
         self._note_mounts(found)
         self._running.labelled = set(self._known) if news.project else set()
