@@ -118,7 +118,10 @@ class Project:
             if other is not host and other.is_on:
                 assert ADDRESS not in other.sh("ip -br addr")
                 assert other.sh("docker ps -q") == ""
-                until(lambda other=other: self.queue() == f"{host.name}:holding {other.name}:waiting", "it waits")
+                until(
+                    lambda other=other: set(self.queue().split()) == {f"{host.name}:holding", f"{other.name}:waiting"},
+                    "it waits",
+                )
 
 
 @contextlib.contextmanager

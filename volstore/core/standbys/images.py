@@ -17,9 +17,12 @@ _MOST_REMEMBERED = 128
 def after_report(service: FullService, node_id: str, inventory: Inventory) -> FullService:
     """Return the service's row as a node's inventory changes it."""
     if node_id == service.last_holder and inventory.used and inventory.used != service.images:
+        # One image may have two names, of which only one is updated.
+        lost = sorted(id for _, id in service.images.items() - inventory.used.items())
+        gained = {id for _, id in inventory.used.items() - service.images.items()}
         # A host that never had the service's images has taken over with what it had, which may be an earlier version.
-        earlier = (*service.replaced, *sorted(service.images.values())) if node_id in service.had_images else ()
-        replaced = tuple(id for id in dict.fromkeys(earlier) if id not in inventory.used.values())
+        earlier = (*service.replaced, *lost) if node_id in service.had_images else ()
+        replaced = tuple(id for id in dict.fromkeys(earlier) if id not in gained)
         return replace(service, images=inventory.used, replaced=replaced[-_MOST_REMEMBERED:], had_images=(node_id,))
     if service.images and node_id not in service.had_images and service.images.items() <= inventory.images.items():
         return replace(service, had_images=(*service.had_images, node_id)[-_MOST_REMEMBERED:])
@@ -37,7 +40,7 @@ def why_outdated(service: FullService, row: Standby) -> str:
     if (inventory := inventory_of(row)) is None:
         return "it hasn't said which images it has, and the holder has updated them" if service.failures else ""
     for name, id in sorted(inventory.images.items()):
-        if id in service.replaced:
+        if id in service.replaced and id != service.images.get(name):
             return f"it still has a version of the image {name} that the holder has replaced"
     for name, id in sorted(service.images.items()):
         if (own := inventory.images.get(name)) != id and (service.failures or not own):
