@@ -45,7 +45,7 @@ def _move(app: Project, old: Host, new: Host) -> tuple[float, float]:
     before, asked = len(app.orders()), time.time()
     app.lab.api("PUT", "/v1/volume/csi/app/move", {"NodeID": node})
     app.is_served_by(new)
-    own_stop = _last_container(old, "FinishedAt") - _said(old, "stopping the command", asked)
+    own_stop = _last_container(old, "FinishedAt") - _said(old, "stopping its containers", asked)
     return _said(new, "running: ", asked) - asked - own_stop, _outage(app, before)
 
 

@@ -159,6 +159,7 @@ def test_an_update_and_a_restart_move_nothing_and_the_old_image_never_gets_the_d
 def test_a_maintenance_outlasts_the_containers_the_unit_the_node_agent_and_the_power(app):
     a, b = app.hosts
     maintain, _pull, up, start = block("volstore service maintain").splitlines()
+    starts(app)
     a.sh(maintain)
     app.lab.kill_server()
     a.sh("systemctl restart volstore-node")

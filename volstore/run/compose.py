@@ -52,6 +52,11 @@ def parts_in(words: Sequence[str]) -> tuple[str, ...]:
     return tuple(part for parts in ups for part in parts) if all(ups) else ()
 
 
+def time_option(words: Sequence[str]) -> list[str]:
+    """Return the option of `up` that says how long containers may take to stop, if it is given."""
+    return [f"--timeout={seconds}" for seconds in re.findall(r" (?:-t|--timeout)[ =]?(\d+)", " ".join(words))]
+
+
 def is_at_work(name: str, directory: str, since: int) -> bool:
     """Return whether a Compose command is changing the project that has this name and directory. Only commands count
     that have begun after `since` (clock ticks since the boot), and that this process hasn't started."""

@@ -33,6 +33,7 @@ from volstore.protocol.service_events import AILING, ENDED, FAILED, MOST_WAYS, R
 from volstore.protocol.service_states import STOPPED
 from volstore.run.agent import Agent
 from volstore.run.checks import AFTER_PAUSE_SECONDS, NOT_PASSED, STALL_SECONDS, HealthCheck, StorageCheck
+from volstore.run.compose import time_option
 from volstore.run.containers import ServiceContainers, places_of, send
 from volstore.run.engines import GRACE_SECONDS, Engines
 from volstore.run.network import Network
@@ -445,9 +446,21 @@ class Turn:
                 news.say(f"killing the command: it hasn't stopped within {seconds:g} s")
 
     async def _stop_in_order(self, why: str, seconds: float, first_seconds: float) -> None:
-        """Stop the command first, because it may know the order in which its containers must stop. Compose knows that
-        order also after the command has ended. After `first_seconds`, all containers are stopped at once."""
+        """Stop the command before the containers, because it may know the order in which they must stop. After
+        `first_seconds`, all containers are stopped at once.
+
+        A project is first stopped by `compose stop`. The command may have ended, and Compose 2.26 sometimes takes one
+        signal for two, and then kills the containers.
+        """
         command, compose, project = self.command, self._service.compose, self._news.project
+        deadline = self._clock() + (first_seconds if project else seconds / 2)
+        if compose and project and self._engines.present() and self._containers.find():
+            self._news.say(f"stopping its containers{why}")
+            stop = [*compose.prefix, "stop", *time_option(self._service.command), *project.parts]
+            try:
+                await self._engines.run(stop, first_seconds)
+            except OSError as error:  # What is left is stopped below.
+                complain(f"Warning: {error}")
         if command is not None and command.status is None:
             self._was_signalled = True
             send(command, self._service.stop_signal)
@@ -456,11 +469,7 @@ class Turn:
             if not self.may_be_fenced:
                 command.send(signal.SIGCONT)
             self._news.say(f"stopping the command{why}")
-            await wait_for(command.ended, first_seconds if compose else seconds / 2)
-        elif compose and project and self._engines.present() and self._containers.find():
-            self._news.say(f"stopping its containers{why}")
-            with contextlib.suppress(OSError):  # What is left is stopped below.
-                await self._engines.run([*compose.prefix, "stop", *project.parts], first_seconds)
+            await wait_for(command.ended, max(0, deadline - self._clock()))
         if found := self._containers.find():
             self._news.say(f"stopping its containers{why}")
             await self._containers.stop(found, seconds)
