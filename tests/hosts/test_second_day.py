@@ -107,6 +107,7 @@ def copy_images(source, target):
 def boot(app, host):
     host.boot()
     plug_into_switch(app.lab, host)
+    until(lambda: f"{host.name}:" in app.queue() and "volstore run: " in host.sh("journalctl -b"), "its run is back")
     assert host.sh("docker events --since 1 --until 0s --filter event=start") == ""
 
 

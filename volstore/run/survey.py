@@ -160,6 +160,8 @@ class Survey:
             using = [each for each in every if each in found or news.holders_images.get(each.image) == each.image_id]
             self._using = (self._using if is_changing else {}) | {each.name: each for each in using}
             news.used = {each.image: each.image_id for each in (*self._using.values(), *found)}
+            if now - self._began_at < FRESH_SECONDS and news.used.items() <= news.holders_images.items():
+                news.used = news.holders_images  # The other containers may not have been made yet.
         news.crashing = "" if is_changing else next(filter(None, map(self._trouble_of, found)), "")
         self._note_mounts(found)
         self._running.labelled = set(self._known) if news.project else set()
