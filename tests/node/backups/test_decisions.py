@@ -89,6 +89,14 @@ def test_a_backup_outlasts_the_change_of_its_snapshots(versions, is_copy, chosen
     assert set(listing.parts([A])) - {A} == {note.id, chosen} - {A}
 
 
+@pytest.mark.parametrize("tags", [(), ("repaired",)])
+def test_a_copied_repair_does_not_pass_for_the_whole_copy_at_a_second_site(tags):
+    copies = changed(data(A), "mended", *tags), changed(data(A), "whole", tree="saved")
+    pair = Listing([*copies, changed(record(A), "record", "tree=saved")]).pairs[A]
+    assert (pair.data.id, pair.is_repaired) == ("whole", False)
+    assert Listing([*copies, changed(record(A), "of version 0.4.0")]).repaired() == (A,)
+
+
 def test_a_backup_that_was_copied_in_from_another_repository_is_not_taken_for_the_volumes():
     copied = changed(data(B), "data"), changed(record(B), "record", "folder=web-0b")
     assert list(Listing([data(A), record(A), *copied], folder="db-0a").good) == [A]

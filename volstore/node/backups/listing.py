@@ -120,13 +120,16 @@ class Listing:
         for record, backup in self._records:
             other = self.pairs.get(backup.id)
             if (data := self._data_of(record, backup)) and (other is None or _rank(record) < _rank(other.record)):
-                self.pairs[backup.id] = Pair(backup, record, data, _is_repaired(backup, record, data))
+                versions = self._made_from.get(backup.id, ())
+                self.pairs[backup.id] = Pair(backup, record, data, _is_repaired(backup, record, data, versions))
         self.good = {id: pair.backup for id, pair in self.pairs.items()}
 
     def _data_of(self, record: Snapshot, backup: Backup) -> Snapshot | None:
         found = [*filter(None, [self.snapshots.get(backup.id)]), *self._made_from.get(backup.id, ())]
         tree = record.origin().tree
         found = found or self._changed_twice(record, backup)
+        if backup.id not in self.snapshots:  # A second site may have a whole copy, and a later copy of its repair.
+            found = [data for data in found if data.tree == tree] or found
         return min(found, key=lambda data: (_rank(data), data.tree != tree, data.id), default=None)
 
     def _changed_twice(self, record: Snapshot, backup: Backup) -> list[Snapshot]:
@@ -173,10 +176,13 @@ def _rank(version: Snapshot) -> tuple[bool, bool, bool]:
     return _REPAIRED_TAG not in version.tags, _REWRITTEN_TAG in version.tags, bool(version.original)
 
 
-def _is_repaired(backup: Backup, record: Snapshot, data: Snapshot) -> bool:
+def _is_repaired(backup: Backup, record: Snapshot, data: Snapshot, versions: Iterable[Snapshot]) -> bool:
     if data.id == backup.id:
         return bool(record.original)
     if tree := record.origin().tree:
         return data.tree != tree
-    # A record of version 0.4.0 names no tree. A copy gives both snapshots new IDs, and a repair mostly only the data.
+    # A record of version 0.4.0 names no tree, so it doesn't say which of two different copies is whole.
+    if any(other.tree != data.tree for other in versions):
+        return True
+    # A copy gives both snapshots new IDs, and a repair mostly only the data.
     return not record.original or data.original != backup.id or bool({_REPAIRED_TAG, _REWRITTEN_TAG} & set(data.tags))
