@@ -204,6 +204,8 @@ async def test_another_clusters_backup_is_deleted_only_if_it_is_named(password, 
     await run(f"backup setup {S3} --read-only")
     assert "only reads" in await run("backup delete web --cluster 0123abcd", code=1)
     await run(f"backup setup {S3} --read-write")
+    assert "present volume" in await run("backup delete web --earlier --cluster 0123abcd", code=2)
+    assert (await cluster.admin("DELETE", "/v1/volume/csi/web/backup?earlier=true&cluster=0123abcd"))[0] == 400
     assert folder.backups
     await run("backup delete web --cluster 0123abcd")
     assert not folder.backups

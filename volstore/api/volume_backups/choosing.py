@@ -133,7 +133,7 @@ def _whose(state: State, row: Repository) -> str:
     if ownership.is_former_tenants(state, row):
         return "a volume of a deleted namespace"
     if cluster := ownership.other_cluster(row):
-        return f"a volume of cluster {cluster}"
+        return f"a volume of the other cluster {cluster}"
     volume = catalogue.volume_of(state, row)
     return "an earlier volume of this cluster" if volume is None else f"the present volume {volume.id}"
 

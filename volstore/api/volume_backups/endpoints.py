@@ -141,8 +141,8 @@ async def _delete(call: http.Call) -> http.Reply:
     waiting, query = Waiting(call), call.query
     which, is_damaged, is_earlier = query.text("backup"), query.flag("damaged"), query.flag("earlier")
     if cluster := query.text("cluster"):
-        if which or query.flag("vanished"):
-            raise ApiError(400, "validation: the parameter cluster goes with neither backup nor vanished")
+        if which or is_earlier or query.flag("vanished"):
+            raise ApiError(400, "validation: the parameter cluster goes with none of backup, earlier and vanished")
         others = DeleteOthersBackups(*_key(call), cluster, is_damaged)
         return await _answer(call, waiting, await http.commit(call, others))
     if bool(which) + is_damaged + is_earlier + query.flag("all") + query.flag("vanished") != 1:

@@ -503,8 +503,11 @@ def delete(
     Another cluster's backup is deleted only if you give its whole name, its ID, or --cluster.
     """
     volume_id, _, which = name.partition("/")
-    if cluster and (which or vanished):
-        raise click.UsageError("--cluster goes with VOLUME alone, or with --damaged")
+    if cluster and (which or vanished or earlier):
+        raise click.UsageError(
+            "--cluster also deletes the backups of that cluster's present volume. It goes with VOLUME alone, or with "
+            "--damaged"
+        )
     if not cluster and bool(which) + is_all + earlier + damaged + vanished != 1:
         raise click.UsageError("give VOLUME/TIME as `list` shows it, or VOLUME with --all, --earlier or --damaged")
     if vanished:
