@@ -29,6 +29,10 @@ NO_CATALOGUE = "lacks the catalogue"
 
 OTHER_PASSWORD = "the target's password doesn't open"
 
+# The end of a repository's damage, if the target lacks the whole repository.
+
+REPOSITORY_GONE = "is gone"
+
 # The error of a job whose restic has hung. The number of seconds follows.
 
 NO_PROGRESS = "made no progress for"

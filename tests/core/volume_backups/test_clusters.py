@@ -175,3 +175,29 @@ def test_an_upgraded_node_is_preferred(fleet):
     fleet.save("real")
     fleet.up("n2", attributes={RESTIC_ATTRIBUTE: "0.18.1", OWNERS_ATTRIBUTE: "true"})
     assert fleet.finish(DeleteBackups(*V)).executor == "n2"
+
+
+@pytest.mark.parametrize("removes", [False, True])
+def test_damage_stays_with_its_target_when_the_cluster_visits_a_second_site(fleet, removes):
+    def move_to(address):
+        if removes:
+            fleet.done(RemoveBackupTarget("default"))
+        assert fleet.set_up(address=address, secrets=KEY).state == "done"
+        assert fleet.problems() == ["backup-damaged"]
+
+    fleet.save("real")
+    fleet.places["/site"] = deepcopy(fleet.place)
+    (folder,) = fleet.place.folders.values()
+    folder.damage = "a pack is bad"
+    fleet.finish(commands.CheckBackups(*V))
+    move_to("/site")
+    assert "may be whole" in fleet.do(DeleteBackups(*V, only_damaged=True)).text
+    assert (fleet.finish(commands.CheckBackups(*V)).state, fleet.problems()) == ("done", [])
+    assert fleet.restored().state.digest() == fleet.state.digest()
+    move_to(ADDRESS)
+    fleet.save("after")
+    assert len(folder.backups) == 1
+    folder.damage = ""
+    fleet.finish(commands.CheckBackups(*V))
+    fleet.set_up()
+    assert fleet.problems() == []

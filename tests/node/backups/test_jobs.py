@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import re
 import shutil
 import signal
 import stat
@@ -14,6 +15,7 @@ import pytest
 from tests.csi.world import needs_root, until
 from tests.node.backups.conftest import FOLDER, PASSWORD, on_small_disk
 from tests.node.backups.helpers import flip_a_byte, largest, refusal
+from volstore.core.volume_backups import problems
 from volstore.node.backups import process, program, target, top_directory
 from volstore.node.moments.access import Yielded
 from volstore.protocol.backup_jobs import Catalogue, Check, Found, Prune, Report, Save, Setup, Source
@@ -370,3 +372,11 @@ def test_a_backup_that_was_repaired_and_rewritten_outlasts_a_prune_and_restores(
     known = node.first.id, made.id
     assert node.do(Prune, folder=FOLDER, known=known, forget=known[:1]) == Report(gone=known[:1], repaired=known[1:])
     assert (node.restore(made.id), (node.folder / "new/small").read_text()) == (Report(), "whole")
+
+
+def test_the_repair_that_health_advises_mends_a_repository_that_has_lost_a_pack(node):
+    largest(node.repository / "data").unlink()
+    advice = problems._repair("PLACE", node.do(Check, folder=FOLDER).damage)
+    for words in re.findall("`restic -r PLACE (.*?)`", advice):
+        subprocess.run(**node.by_hand(*words.split()), capture_output=True, check=words.startswith("repair"))
+    assert node.do(Check, folder=FOLDER, known=(node.first.id,)) == Report(repaired=(node.first.id,))

@@ -29,6 +29,7 @@ from volstore.core.volume_backups import (
     losses,
     new_disks,
     ownership,
+    reading,
     restoring,
     saving,
     schedules,
@@ -370,8 +371,13 @@ def _delete_others(state: State, command: DeleteOthersBackups) -> Refusal | Resu
     return catalogue.writing_refusal(state, command.namespace) or _begin_deletes(state, command, found, name)
 
 
-def _begin_deletes(state: State, command: AboutBackups, found: dict[str, set[str]], name: str) -> Refusal | Result:
+def _begin_deletes(
+    state: State, command: DeleteBackups | DeleteOthersBackups, found: dict[str, set[str]], name: str
+) -> Refusal | Result:
     rows = state.volume_backups.repositories.rows
+    if command.only_damaged and any(rows[id].damage == reading.DAMAGED_ELSEWHERE for id in found):
+        check = catalogue.advice("check", command.namespace, command.id)
+        return Refusal(409, f"these backups may be whole: {reading.DAMAGED_ELSEWHERE}. First run {check}")
     if refusal := _upkeep_refusal(state, command, found):
         return refusal
     for id, ids in found.items():

@@ -11,7 +11,7 @@ from volstore.core.facts.values import facts_of
 from volstore.core.lifecycle.rows import SECOND
 from volstore.core.problem import IN_TEXT, PROBLEM, Problem, declare, label
 from volstore.core.state import State
-from volstore.core.volume_backups import catalogue, expiry, losses, ownership, settings
+from volstore.core.volume_backups import catalogue, expiry, losses, ownership, reading, settings
 from volstore.core.volume_backups.catalogue import advice
 from volstore.core.volume_backups.rows import Loss, Plan, Repository, Saved
 from volstore.core.volumes.rows import Volume
@@ -114,6 +114,9 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
             "backup delete --help"
         )
         yield Problem(BACKUP_DAMAGED, text, *about)
+    elif row.damage == reading.DAMAGED_ELSEWHERE:
+        text = f"the backups of volume {name} in {address} may be damaged: {row.damage}"
+        yield Problem(BACKUP_DAMAGED, f"{text}. Run {advice('check', row.namespace, id)}", *about)
     elif row.damage and row.disk is None:
         text = (
             f"the backups of volume {name} that cluster {ownership.other_cluster(row)} has made in the folder "
@@ -123,9 +126,8 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
         yield Problem(BACKUP_DAMAGED, text, *about)
     elif row.damage:
         text = (
-            f"the backups of volume {name} in {address} are damaged: {row.damage}. To mend them, run "
-            f"restic -r {shlex.quote(address)} check --read-data, and each restic repair that it advises. Then "
-            f"run {advice('check', row.namespace, id)}, or give them up with "
+            f"the backups of volume {name} in {address} are damaged: {row.damage}. {_repair(address, row.damage)}. "
+            f"Then run {advice('check', row.namespace, id)}. If they can't be mended, give them up with "
             f"{advice('delete --damaged', row.namespace, id)}"
         )
         yield Problem(BACKUP_DAMAGED, text, *about)
@@ -148,6 +150,17 @@ def _of_repository(state: State, row: Repository, volume: Volume | None) -> Iter
             f"{_cure(state, volume, newest[-1])}, or accept such backups with --pause {NEVER_PAUSE}"
         )
         yield Problem(BACKUPS_INCONSISTENT, text, *about)
+
+
+def _repair(address: str, damage: str) -> str:
+    """restic's check advises a command only for a pack with wrong content, and none for a file that is missing."""
+    if damage.endswith(phrases.REPOSITORY_GONE):
+        return "If that folder was moved, or you have a copy, put the folder back"
+    restic = f"restic -r {shlex.quote(address)}"
+    return (
+        f"To mend them, run `{restic} repair index`, then `{restic} check --read-data` and any `repair packs` that it "
+        f"prints, and then `{restic} repair snapshots --forget`"
+    )
 
 
 def _cure(state: State, volume: Volume, last: Saved) -> str:

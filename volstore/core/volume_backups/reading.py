@@ -11,6 +11,9 @@ from volstore.core.volume_backups import catalogue, jobs, losses, ownership
 from volstore.core.volume_backups.rows import FullRepository, Repository, Target, full, full_target
 from volstore.protocol.backup_jobs import PRUNE, SAVE, Found
 
+DAMAGED_ELSEWHERE = "the folder was damaged in a former target, and hasn't been checked in this target"
+"""Another address may lead to the same files, or to a copy that is whole. Only a check can tell."""
+
 
 def take_in(state: State, target: Target, found: Found, asked_at: int) -> None:
     """List a repository of the catalogue, which a node has read at some time after the index `asked_at`."""
@@ -22,7 +25,7 @@ def take_in(state: State, target: Target, found: Found, asked_at: int) -> None:
         namespace=target.namespace, folder=found.folder, volume_id=found.volume, edition=0, create_index=state.index
     )
     if state.has(levels.BACKUP_OWNERS):
-        row = _with_damage(ownership.with_claims(state, row, found.owners), found)
+        row = _with_damage(_back_in(target, ownership.with_claims(state, row, found.owners)), found)
         if row.edition != target.edition or not _is_better_known(state, row, asked_at):
             row = catalogue.with_repaired(_with_backups(state, target, row, found), found.repaired)
         if full_target(target).read_only:
@@ -62,6 +65,22 @@ def _with_damage(row: Repository, found: Found) -> Repository:
     return replace(full(row), damage=short(found.damage), is_unreadable=bool(found.damage))
 
 
+def leave(state: State, target: Target) -> None:
+    """Remember the damage in a target that the namespace leaves, so that no check of a copy can clear that damage."""
+    for row in map(full, state.volume_backups.repositories.in_namespace(target.namespace)):
+        if row.damage not in ("", DAMAGED_ELSEWHERE) and not row.is_unreadable:
+            damaged_in = (*row.damaged_in, (target.address, row.damage))
+            catalogue.store(state, replace(row, damage=DAMAGED_ELSEWHERE, damaged_in=damaged_in))
+
+
+def _back_in(target: Target, row: Repository) -> Repository:
+    """Give the repository the damage that it had when the namespace left this target."""
+    damaged_in = dict(full(row).damaged_in)
+    if not (damage := damaged_in.pop(target.address, "")):
+        return row
+    return replace(full(row), damage=damage, is_unreadable=False, damaged_in=tuple(damaged_in.items()))
+
+
 def drop_others(state: State, target: Target) -> None:
     """Take the repositories that the catalogue hasn't named off the list. The rows of the cluster's own are only
     hidden, so that their volumes go on with them if the namespace returns to its former target."""
@@ -77,6 +96,8 @@ def drop_others(state: State, target: Target) -> None:
 
 def drop_all(state: State, namespace: str) -> None:
     """Forget the list, because the target is removed. Only the folders of the registered volumes are remembered."""
+    if state.has(levels.BACKUP_OWNERS):
+        leave(state, state.volume_backups.targets.rows[namespace])
     table = state.volume_backups.repositories
     for row in table.in_namespace(namespace):
         if state.has(levels.BACKUP_OWNERS) and row.is_made and catalogue.volume_of(state, row) is not None:

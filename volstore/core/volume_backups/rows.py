@@ -142,6 +142,8 @@ class FullRepository(Repository, frozen=True, kw_only=True):
     """The IDs of the backups whose files a person has changed with restic."""
     is_unreadable: bool = False
     """`damage` only says that the last reading of the target couldn't open the repository."""
+    damaged_in: tuple[tuple[str, str], ...] = ()
+    """The address of each former target in which the repository was damaged, with that damage."""
 
 
 def full(row: Repository) -> FullRepository:

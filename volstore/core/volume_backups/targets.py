@@ -132,6 +132,8 @@ def _opened(state: State, job: VolumeOperation, page: Catalogue) -> Target:
         create_index=old.create_index if old is not None else state.index,
     )
     if state.has(levels.BACKUP_OWNERS):
+        if old is not None and old.address != address:
+            reading.leave(state, old)
         former = tuple(row for row in _known(old) if row.address != address)[-_MOST_FORMER:]
         target = replace(full_target(target), read_only="read_only" in job.parameters, former=former)
         for other in jobs.unfinished(state, job.namespace, SAVE, PRUNE, CHECK) if target.read_only else ():

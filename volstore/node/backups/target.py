@@ -179,4 +179,4 @@ def _rival(lines: list[Entry], owner: Owner) -> Owner | None:
 
 
 def _gone(repository: Repository) -> Damaged:
-    return Damaged(f"the repository {repository.place} is gone")
+    return Damaged(f"the repository {repository.place} {phrases.REPOSITORY_GONE}")
