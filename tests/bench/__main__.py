@@ -39,13 +39,11 @@ from tests.bench.report import Row
 
 class Part(NamedTuple):
     """`beside`: what its figures are held against. `offline`: it runs in a network namespace with only loopback.
-    `preface` says above its table at which scale it ran. Only a part with a preface may write a scaled table.
     `in_manual` is false if no user's choice depends on its table, which is then only printed."""
 
     rows: Callable[[Options], Iterable[Row]]
     beside: str = ""
     offline: bool = False
-    preface: Callable[[Options], str] | None = None
     in_manual: bool = True
 
 
@@ -66,7 +64,7 @@ PARTS = {
     "compose": Part(compose.rows),
     "large": Part(large.rows, in_manual=False),
     "growth": Part(growth.rows, "against", in_manual=False),
-    "fleet": Part(fleet.rows, preface=fleet.preface),
+    "fleet": Part(fleet.rows, in_manual=False),
 }
 _OFFLINE = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 
@@ -99,8 +97,7 @@ def _measure(name: str, options: Options, *, write: bool) -> None:
     rows = list(part.rows(options))
     print(f"## {name}\n\n{machine}; load before {load:.1f}.\n\n{report.table(rows, part.beside)}", flush=True)
     if write and part.in_manual:
-        preface = f"{part.preface(options)}\n\n" if part.preface else ""
-        report.write(name, f"{preface}{machine}.\n\n{report.table(rows, part.beside, budgets=False)}")
+        report.write(name, f"{machine}.\n\n{report.table(rows, part.beside, budgets=False)}")
 
 
 def main() -> int:
@@ -109,8 +106,8 @@ def main() -> int:
     names, here, write = given.pop("parts") or list(PARTS), given.pop("here"), given.pop("write")
     if unknown := [name for name in names if name not in PARTS]:
         parser.error(f"there is no part {unknown[0]}; the parts are {', '.join(PARTS)}")
-    if write and given["scale"] != 1 and not all(PARTS[name].preface for name in names):
-        parser.error("--write takes --scale only for the part fleet: the other tables are of the full sizes")
+    if write and given["scale"] != 1:
+        parser.error("--write takes no --scale, because the tables are of the full sizes")
     if here:
         _measure(here, Options(**given), write=write)
         return 0

@@ -306,11 +306,6 @@ async def run(seconds: float, scale: float) -> dict[str, Any]:
             return await Fleet(nodes, session, scale).run(seconds)
 
 
-def preface(options: Options) -> str:
-    flags = f"--scale {options.scale:g} --fleet-seconds {options.fleet_seconds}"
-    return f"This is {options.scale:.0%} of the full load (`{flags}`)."
-
-
 def rows(options: Options) -> Iterator[Row]:
     found = uvloop.run(run(options.fleet_seconds, options.scale))
     figures = list(_rows(found, options))

@@ -22,7 +22,7 @@ from tests.process.agents import free_ports, until
 ROOT = Path(__file__).parents[2]
 BESIDE_MAKE_RUN = ("README.md", "docs/api.md", "docs/cli.md", "docs/volumes.md", "deploy/drivers.md")
 AS_ROOT = {
-    "docs/quickstart.md": ("volstore volume create ", "volstore mount "),
+    "README.md": ("volstore volume restore ", "volstore volume create ", "volstore mount "),
     "docs/nomad.md": ("volstore volume create ",),
 }
 """Pages that start a node agent, each with the commands that its walk must contain."""
