@@ -62,10 +62,13 @@ def test_a_client_of_the_project_keeps_every_order_through_each_fault(lab):
         until(lambda: not app.obstacles(), "b has its link")
         assert app.fenced == []
 
+        a.sh("docker run -d --restart always --network none -v /srv/app:/data bb sleep 600")
         a.power_cut()
         app.is_served_by(b)
-        a.boot()  # Docker starts before volstore, and applies the restart policy.
+        a.boot()  # Docker starts before volstore, and applies the restart policy outside the project.
         assert "error while creating mount source path" in a.journal("docker")
+        starts = "docker events --since 1 --until 0s --filter event=start"
+        assert (a.sh(starts), "app-db-1" in b.sh(starts)) == ("", True)
         plug_into_switch(lab, a)
         app.is_served_by(b)
         until(lambda: not app.obstacles(), "the fence of a has ended")
