@@ -34,7 +34,10 @@ class Repository:
 
     def _restic(self, *words, cwd=None):
         command = ["restic", "--no-cache", "--insecure-no-password", "--repo", self._folder / "repository", *words]
-        return subprocess.run(command, cwd=cwd, check=True, capture_output=True, text=True, timeout=120).stdout
+        done = subprocess.run(command, cwd=cwd, capture_output=True, text=True, timeout=120)
+        journal_went = done.returncode == 3 and "db-journal" in done.stderr  # SQLite deletes it at each commit.
+        assert done.returncode == 0 or journal_went, done.stderr
+        return done.stdout
 
     async def one_pass(self, wanted):
         options = ["--force"] if wanted.force or not self._last else ["--parent", self._last]
