@@ -176,3 +176,11 @@ def test_a_volume_that_moves_with_a_project_needs_no_standby_of_its_own(volumes,
     machine.done(ClaimVolume(*key, "a", WRITE))
     finds(machine, "a", volumes=volumes)
     assert [each.kind for each in automatic.of_some(machine.state, [key], machine.state.stamp + 10**11)] == kinds
+
+
+def test_a_run_that_has_just_joined_gets_no_updated_data_before_it_names_its_images():
+    machine = updated()
+    leave(machine, "a")
+    machine.done(LeaveQueue(*KEY, "a", "run"))
+    machine.done(join("b", run="next"))
+    assert states(machine) == "b:waiting"

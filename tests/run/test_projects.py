@@ -2,12 +2,13 @@
 
 import json
 import shlex
+from types import SimpleNamespace
 
 import pytest
 
 from volstore.linux import containers
 from volstore.linux.compose import ONE_OFF_LABEL, PROJECT_LABEL, SERVICE_LABEL, Project, keep_down
-from volstore.run import compose, images
+from volstore.run import compose, images, plans
 
 
 @pytest.mark.parametrize(
@@ -71,3 +72,43 @@ def test_only_the_services_records_are_changed_and_only_while_docker_is_down(tmp
 
     texts |= {id: texts[id].replace("true", "false") for id in kept_down}
     assert {file.parent.name: file.read_text() for file in tmp_path.glob("*/*")} == texts
+
+
+@pytest.mark.parametrize(
+    ("line", "names"),
+    [
+        ("docker run --rm -p 5432:5432 -e A=b -v /srv/pg:/data pg:17", ["pg:17"]),
+        ("/bin/docker container run -it --init --name db -p80:80 -dv /a:/b pg:17 sh -c x", ["pg:17"]),
+        ("podman run --replace --cgroups=split --no-hosts -- pg", ["pg"]),
+        ("podman run --rootfs /tree sh", []),
+        ("docker run --name", []),
+        ("docker compose run web", []),
+        ("cargo run x", []),
+    ],
+)
+def test_the_image_of_a_single_container_is_found(line, names):
+    assert images.named_in(line.split()) == names
+
+
+def test_a_short_name_is_the_same_image_as_podmans_long_name():
+    name = "docker.io/library/pg:2"
+    assert images.versions([name], ["pg:1"], {name: "new", "pg:1": "old"})[name] == "old"
+
+
+@pytest.mark.parametrize(("status", "last"), [(0, "image inspect -- pg:17"), (1, "pull -- pg:17")])
+def test_the_image_of_a_single_container_is_pulled_only_if_it_is_missing(tmp_path, status, last):
+    engine = tmp_path / "docker"
+    engine.write_text(f'#!/bin/sh\necho "$@" > "$0.last"; [ $1 = pull ] || exit {status}')
+    engine.chmod(0o755)
+    assert images.pull_missing(SimpleNamespace(command=[str(engine), "run", "--rm", "pg:17"], compose=None)) == ""
+    assert (tmp_path / "docker.last").read_text().strip() == last
+
+
+def test_a_plan_has_the_mounts_of_volumes_and_the_networks_that_compose_expects():
+    binds = [{"type": "bind", "source": f"/srv/{name}", "target": f"/{name}/"} for name in ("db/x", "db2")]
+    part = {"image": "pg", "volumes": [*binds, {"type": "tmpfs", "target": "/t"}], "networks": {"p": None, "q": None}}
+    config = {"services": {"pg": part}, "networks": {"p": {"name": "proxy", "external": True}, "q": {"name": "own"}}}
+    plan = plans.plan_of(Project("app"), config, {"v": "/srv/db"})
+    assert (plan.images, plan.mounts, plan.networks) == (["pg"], {"pg": "", "pg:/db/x": "v/x"}, ["proxy"])
+    part["volumes_from"] = ["other"]
+    assert plans.plan_of(Project("app"), config, {"v": "/srv/db"}).mounts == {}

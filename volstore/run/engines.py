@@ -18,6 +18,7 @@ from volstore.linux import containers
 from volstore.linux.compose import ONE_OFF_LABEL, PROJECT_LABEL, Project
 from volstore.linux.containers import DOCKER, PODMAN, Container
 from volstore.linux.workload import Children
+from volstore.run.plans import Plan, plan_of
 from volstore.run.service import Service
 
 ASK_SECONDS = 20.0
@@ -131,17 +132,16 @@ class Engines:
             return {name: id for single in singles for name, id in single.items()}
         return dict(zip(names, re.findall(r"^(?:sha256:)?([0-9a-f]{64})$", text, re.MULTILINE), strict=False))
 
-    async def read_project(self) -> tuple[Project | None, list[str]]:
-        """Return the project that the command would start, and the names of its images. Only Compose 2 can tell."""
+    async def read_project(self) -> Plan:
+        """Return what the command would start. Only Compose 2 can tell."""
         command = self._service.compose
         if command is None or "compose" not in command.prefix[1:2] or self.own != DOCKER:
-            return None, []
+            return Plan()
         text = await self.run([*command.prefix, "config", "--format=json", *command.parts])
         try:
             config = _json_in(text)
             parts = command.parts if "--no-deps" in self._service.command else tuple(config["services"])
             project = Project(config["name"], parts if command.parts else ())
-            started = [part for name, part in config["services"].items() if name in (project.parts or [name])]
+            return plan_of(project, config, self._service.paths)
         except (ValueError, LookupError, TypeError) as error:
             raise OSError(f"the output of docker compose config can't be read: {error!r}") from None
-        return project, sorted({part["image"] for part in started if "image" in part})

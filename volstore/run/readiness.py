@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from volstore.cli_common.output import complain
@@ -29,8 +29,10 @@ def _last_line(error: OSError) -> str:
 class Readiness:
     def __init__(self, service: Service, news: News, engines: Engines) -> None:
         self._service, self._news, self._engines = service, news, engines
-        self._own: list[str] = []
-        """The names of the images in this host's Compose file."""
+        self._own: Sequence[str] = images.named_in(service.command)
+        """The names of the images in this host's command or Compose file."""
+        self.has_read = service.compose is None
+        """Whether this run has tried to read its Compose file."""
         self._places = list(filter(None, service.paths.values()))
         self._has_program_on_volume = any(map(Path(service.command[0]).absolute().is_relative_to, self._places))
 
@@ -49,6 +51,8 @@ class Readiness:
         wanted, turn, daemon = news.holders_images, news.turn, containers.docker_daemon()
         # During a turn the Compose file may lie on the volume, where reading it could keep the volume from leaving.
         doubt = "" if news.has_turn else await self._read_project()
+        self.has_read = True
+        news.wake()
         is_there = news.has_turn or self._has_program_on_volume or shutil.which(program)
         news.lack = "" if is_there else f"its host has no program {program}"
         own = [] if news.has_turn else self._own
@@ -67,17 +71,24 @@ class Readiness:
         return ids
 
     async def _read_project(self) -> str:
-        """Read this host's Compose file. Returns why that has failed, unless the file needs the volumes or the hook."""
+        """Read the Compose file. Returns why it couldn't be started, unless it needs the volumes or the hook."""
         if self._service.compose is None or not self._engines.present():
             return ""
         try:
-            project, self._own = await self._engines.read_project()
+            plan = await self._engines.read_project()
         except OSError as error:
-            self._own = []
+            self._own, self._news.planned_mounts = [], {}
             is_expected = self._service.on_start or any(path in str(error) for path in (*self._places, "/nonexistent"))
             return "" if is_expected else f"its Compose file can't be read: {_last_line(error)}"
+        # The hook may write the Compose file, or make its networks.
+        self._own, self._news.planned_mounts = plan.images, {} if self._service.on_start else dict(plan.mounts)
         if not self._news.has_turn:
-            self._news.note_project(project)
+            self._news.note_project(plan.project)
+        for network in () if self._service.on_start else plan.networks:
+            try:
+                await self._engines.ask(containers.DOCKER, "network", "inspect", "--format={{.Id}}", "--", network)
+            except OSError:
+                return f"it lacks the external network {network}; make it there with docker network create"
         return ""
 
     async def keep_project_down(self) -> None:

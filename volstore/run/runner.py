@@ -41,6 +41,9 @@ _FAILED_SECONDS = 1.0
 _TURN_LAG_SECONDS = 2.0
 """A mount may be refused because this host has lost its turn. The news of that loss may arrive so many seconds
 later."""
+_READ_SECONDS = 10.0
+"""The run waits so long for its Compose file to be read before it joins the queue. If the volumes are free, the servers
+must know at once whether that file would mount them."""
 _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
 _PASSED = (signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2, signal.SIGWINCH)
 
@@ -75,6 +78,8 @@ class Runner:
             loop.add_signal_handler(number, self._signalled, number)
         loop.add_signal_handler(signal.SIGCHLD, self._collect)
         async with contextlib.AsyncExitStack() as stack:
+            # A child that ends while the loop is being closed would make Python print a traceback.
+            stack.callback(loop.remove_signal_handler, signal.SIGCHLD)
             try:
                 stack.enter_context(cgroups.vacated(cgroup := cgroups.own_cgroup()))
                 self._cgroup = cgroup
@@ -85,8 +90,10 @@ class Runner:
             links = await stack.enter_async_context(news.beside(self._network.watch_links()))
             systemd.notify("READY=1", f"STATUS={self._waits}")
             await stack.enter_async_context(news.beside(self._standing.keep_telling()))
+            looking = await stack.enter_async_context(news.beside(self._readiness.watch()))
+            await news.until(lambda: self._readiness.has_read or news.ending, _READ_SECONDS)
             queued = await stack.enter_async_context(news.beside(self._stand_by()))
-            tasks = queued, links, await stack.enter_async_context(news.beside(self._readiness.watch()))
+            tasks = queued, links, looking
             while True:
                 async with news.beside(self._readiness.keep_project_down()):
                     await news.until(lambda: news.has_turn or news.ending or any(task.done() for task in tasks))

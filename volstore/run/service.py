@@ -120,7 +120,10 @@ class News:
         self.project: Project | None = None
         self.holders_images: dict[str, str] = {}
         """The images that the last holder has used, each with its ID."""
-        # The next five fields are those of the run's `Inventory` (protocol/work.py).
+        self.planned_mounts: dict[str, str] = {}
+        """What this host's Compose file would mount. It is reported between turns, in place of `mounts`."""
+        # The next six fields are those of the run's `Inventory` (protocol/work.py).
+        self.mounts: dict[str, str] = {}
         self.images: dict[str, str] = {}
         self.used: dict[str, str] = {}
         self.left_behind: list[str] = []

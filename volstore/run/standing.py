@@ -36,6 +36,7 @@ class Standing:
         return {
             "Used": news.used,
             "Images": news.images,
+            "Mounts": news.mounts if news.used else {} if news.has_turn else news.planned_mounts,
             "LeftBehind": news.left_behind,
             "Crashing": news.crashing,
             "Doubt": news.doubt,

@@ -16,11 +16,12 @@ from pathlib import Path
 from typing import Any
 
 from volstore.linux import containers
-from volstore.linux.compose import PROJECT_LABEL, Project
+from volstore.linux.compose import PROJECT_LABEL, SERVICE_LABEL, Project
 from volstore.linux.containers import DOCKER, Container
 from volstore.run import compose
 from volstore.run.containers import FRESH_SECONDS, ServiceContainers, ticks
 from volstore.run.engines import ASK_SECONDS, Engines, Facts
+from volstore.run.plans import mounts_of
 from volstore.run.service import News, Service
 
 LOOK_SECONDS = 5.0
@@ -162,10 +163,16 @@ class Survey:
             news.used = {each.image: each.image_id for each in (*self._using.values(), *found)}
             if now - self._began_at < FRESH_SECONDS and news.used.items() <= news.holders_images.items():
                 news.used = news.holders_images  # The other containers may not have been made yet.
+            news.mounts = {at: what for each in self._using.values() for at, what in self._data_of(each).items()}
         news.crashing = "" if is_changing else next(filter(None, map(self._trouble_of, found)), "")
         self._note_mounts(found)
         self._running.labelled = set(self._known) if news.project else set()
         news.wake()
+
+    def _data_of(self, each: Facts) -> dict[str, str]:
+        """Return what a project's container can write of the volumes. Compose binds its secrets too, but read-only."""
+        binds = {one["Destination"]: one["Source"] for one in each.mounts if one.get("RW") and not one.get("Name")}
+        return mounts_of(each.labels.get(SERVICE_LABEL, ""), binds, self._service.paths) if self._news.project else {}
 
     def _crashes_of(self, each: Facts) -> list[float]:
         """Return the times of a container's recent crashes. A worker that exits with 0 to be restarted has none."""

@@ -244,7 +244,7 @@ class Turn:
         async def learn() -> None:
             if news.project is None:
                 with contextlib.suppress(OSError):  # The command will say what is wrong with the file.
-                    news.note_project((await self._engines.read_project())[0])
+                    news.note_project((await self._engines.read_project()).project)
             await self.tell_of_containers()
 
         async with news.beside(learn()) as learning:

@@ -32,13 +32,13 @@ def after_report(service: FullService, node_id: str, inventory: Inventory) -> Fu
 def why_outdated(service: FullService, row: Standby) -> str:
     """Return why the standby would run a version from before the service's last update, or "" if it wouldn't.
 
-    A version that the holder never had may well be newer, so it counts only while the service is failing. The same
-    holds for a run of 0.4.0, which reports no images.
+    A version that the holder never had may well be newer, so it counts only while the service is failing. A run that
+    has just joined, or is of 0.4.0, has reported no images, and may have any version.
     """
     if not service.replaced:
         return ""
     if (inventory := inventory_of(row)) is None:
-        return "it hasn't said which images it has, and the holder has updated them" if service.failures else ""
+        return "it hasn't said whether it has the holder's updated images, as a unit of 0.4.0 never does"
     for name, id in sorted(inventory.images.items()):
         if id in service.replaced and id != service.images.get(name):
             return f"it still has a version of the image {name} that the holder has replaced"

@@ -276,6 +276,9 @@ class ServiceTurns:
                 if claims and run.has_cgroup:
                     await self._say_kept(run, row, now)
                 return _place(row)
+            is_unheard = service.takes_inventory and service.inventory is None and not service.was_here
+            if is_unheard and run.inventory and run.inventory.mounts and now - run.due_since < FAILING_SECONDS:
+                return "the servers have yet to compare this host's Compose file with the service"
             if now < max(run.quiet_until, self._work[1] + service.pause_ns / 1e9) and service.failures:
                 return f"the service has failed {service.failures} times in a row, and starts again after a pause"
         run.in_place = bool(holds or leaving)
