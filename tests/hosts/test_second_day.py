@@ -136,6 +136,20 @@ def test_health_names_what_stays_behind_a_crashing_worker_and_a_pruned_standby(a
     assert starts(app) == ["a1"]
 
 
+def test_health_names_a_standby_whose_file_would_miss_the_data_or_a_network(app):
+    b, right = app.hosts[1], block("services:")
+    for text, words in (
+        (right.replace("/srv/db/", "/srv/database/"), "wouldn't mount volume db"),
+        (right + "networks: {default: {name: proxy, external: true}}", "lacks the external network proxy"),
+    ):
+        b.write("/etc/app/compose.yaml", text)
+        b.sh(f"systemctl restart {UNIT}")
+        names(app, words)
+    b.write("/etc/app/compose.yaml", right)
+    b.sh(f"systemctl restart {UNIT}")
+    is_healthy(app)
+
+
 def test_an_update_and_a_restart_move_nothing_and_the_old_image_never_gets_the_data(app):
     a = app.hosts[0]
     build(a, 2)
