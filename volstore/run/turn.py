@@ -373,6 +373,7 @@ class Turn:
             if running.done():
                 running.result()
             lives = not running.done() and (command.status is None or self._is_detached)
+            self._failure = self._failure or self._storage_fault()  # The storage may answer again in a moment.
             return _Outcome.MUST_STOP if lives else _Outcome.HAS_ENDED
 
     def _end_of(self, command: Child, failure: str, *, is_stopped: bool) -> End:
@@ -609,6 +610,7 @@ class Turn:
         """
         if self._news.in_maintenance and not alone:
             return ""
+        self._excuse_stalls()  # After a standstill, this may run before `_keep_time` does.
         hanging_counts = alone or self._news.relief != ""
         return next(
             (check.doubt for check in self._storage if check.is_broken or (hanging_counts and check.is_hung)), ""
