@@ -21,7 +21,7 @@ def test_a_standby_with_a_full_root_disk_has_an_obstacle_until_there_is_room(rep
     filling = "for size in 1G 64M 4M 64k; do while fallocate -l $size /filler/$((++n)); do :; done; done"
     try:
         replicas.on(standby, f"mkdir /filler; {filling}")
-        replicas.until(lambda: "/var/lib/volstore/csi is full" in replicas.problems(), "health names the disk")
+        replicas.until(lambda: "/var/lib/volstore/node is full" in replicas.problems(), "health names the disk")
         assert "is full" in replicas.cluster.run(f"volstore volume move {VOLUME} {standby.name}").stdout
     finally:
         replicas.on(standby, "rm -r /filler")

@@ -17,7 +17,7 @@ from volstore.protocol.replicas import DETACHED, LET_GO
 from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 
-FULL = "the disk of /var/lib/volstore/csi is full"
+FULL = "the disk of /var/lib/volstore/node is full"
 
 
 def served(level=LEVEL):

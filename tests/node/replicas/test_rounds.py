@@ -246,6 +246,15 @@ async def test_a_copy_leaves_a_peer_that_was_replaced(start):
     assert [await host.round() for _ in range(3)] == [["disconnect --force=yes"], ["connect"], []]
 
 
+async def test_an_upgrade_reconnects_once_and_a_restart_of_a_plugin_never(start):
+    host = start(IDLE, STANDBY)
+    host.after = {"disconnect --force=yes": LONE, "connect": SEEKING}
+    host.rounds.tell(replica(replace(IDLE, checksums=True)))
+    assert [await host.round() for _ in range(3)] == [["disconnect --force=yes"], ["connect"], []]
+    host.rounds.tell(replica(replace(IDLE, checksums=None)))
+    assert (await host.round(), host.rounds.note.link.checksums) == ([], True)
+
+
 # The copy's disk
 
 
