@@ -178,14 +178,14 @@ def test_a_link_that_passes_only_small_packets_is_left_alone_between_the_tries(r
     write_marked_file(replicas, holder)
     try:
         for host in (holder, standby):
-            replicas.on(host, "ip link set eth0 mtu 9000")
+            replicas.on(host, "ip link set eth0 mtu 9000 gso_max_segs 1")  # The bridge passes unsplit packets.
         replicas.link_between(up=True)
         (restart,) = cures(replicas, "has failed to catch up several times, because .*the link between")
         replicas.until(lambda: replicas.drbd(holder).connection == "StandAlone", "the holder stays disconnected")
         assert replicas.writes(holder) == run
     finally:
         for host in (holder, standby):
-            replicas.on(host, "ip link set eth0 mtu 1500")
+            replicas.on(host, "ip link set eth0 mtu 1500 gso_max_segs 65535")
     replicas.on(holder, restart)
     replicas.compare_copies()
 
