@@ -283,10 +283,14 @@ async def _use(call: http.Call) -> http.Reply:
 
 
 async def _compare(call: http.Call) -> http.Reply:
-    await call.barrier()
-    row, _ = _meant(call, call.service.registry.state)
+    """The volume is looked up in `prepare`, after the check of the rights, so a stranger learns nothing of it."""
+
+    async def prepare(call: http.Call, _: checks.CompareCopies) -> checks.CompareCopies:
+        await call.barrier()
+        return checks.CompareCopies(*_meant(call, call.service.registry.state)[0].key)
+
     with _naming_hosts():
-        return (await http.commit(call, checks.CompareCopies(*row.key))).reply()
+        return (await http.commit(call, checks.CompareCopies("", call.path_id("missing volume ID")), prepare)).reply()
 
 
 READ = http.Read(
