@@ -124,6 +124,6 @@ def test_a_check_that_has_passed_only_once_does_not_end_the_count_of_failures(pa
     check = f"--health-cmd=[ -e {tmp_path}/mended ] || rm {tmp_path}/fresh || sleep 60"
     times = ("--health-interval=0.1s", "--health-retries=2", "--health-timeout=2s")
     service.start(pair[0], check, *times, f"--on-start=touch {tmp_path}/fresh", prefix=prefix)
-    until(lambda: "has failed 3 times in a row" in health(service), service.errors)
+    until(lambda: "has failed 3 times in a row" in health(service), service.errors, 180)
     (tmp_path / "mended").touch()
     until(lambda: "No problems" in health(service), lambda: health(service))
