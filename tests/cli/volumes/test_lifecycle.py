@@ -66,7 +66,7 @@ def volume(cli, agent):
 
 async def test_a_volume_of_a_class_goes_through_its_life(volume, agent):
     assert await volume("create db --class fast --size 2MiB") == "Created external volume pid-1 with ID db\n"
-    assert await volume("create db --class fast") == "Kept external volume pid-1 with ID db\n"
+    assert await volume("create db --class fast") == "Created external volume pid-1 with ID db\n"
     assert await volume("expand db --size 3MiB") == 'Expanded volume "db" to 3.0 MiB\n'
     assert await volume("expand db --size 1MiB") == 'Volume "db" has 3.0 MiB already\n'
     assert "the largest of class fast is 64 MiB" in await volume("expand db --size 1GiB", 1)
@@ -280,3 +280,10 @@ async def test_rm_takes_what_ls_prints_and_its_f_skips_no_check(volume, agent):
     assert "protected" in refused
     assert await volume("ls -q") == "b\n"
     assert "--quiet lists only IDs" in await volume("ls -q --json", 2)
+
+
+async def test_a_repeated_create_tells_a_person_only_that_the_volume_exists(volume, cli, monkeypatch):
+    await volume("create db --class fast")
+    monkeypatch.setattr("volstore.cli.volumes.overview.on_terminal", lambda: True)
+    repeated = await cli("volume", "create", "db", "--class", "fast")
+    assert (repeated.code, repeated.stdout, "exists already" in repeated.stderr) == (0, "", True)

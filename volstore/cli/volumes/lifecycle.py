@@ -9,13 +9,12 @@ from typing import Any
 import click
 
 from volstore.cli.host_volumes import create_host_volume, delete_host_volume, host_volume_id, policy_override
-from volstore.cli.volumes import backups, from_backup
+from volstore.cli.volumes import backups, from_backup, overview
 from volstore.cli.volumes.bin_table import kept_volumes
 from volstore.cli.volumes.facts import facts_if_known
 from volstore.cli.volumes.inconsistent import warn_of_volume
 from volstore.cli.volumes.kept import asks, confirm, despite_snapshots_option, tell_of_bin
 from volstore.cli.volumes.operations import begin, detach_option, follow, operation_table, secret_option, wait_for
-from volstore.cli.volumes.overview import read_overview
 from volstore.cli.volumes.snapshots import OURS, find_snapshot, schedule_fields, snapshot_table, volume_of
 from volstore.cli.volumes.views import show_volume
 from volstore.cli.volumes.waits import once_unmounted, read_disk, why_not_grown
@@ -186,11 +185,12 @@ def _create(
         if (namespace, id) in unchanged and copies:
             echo(f'Volume "{id}" exists already, and keeps its content: nothing was copied')
         elif (namespace, id) in unchanged:
-            echo(f"Kept external volume {external_id} with ID {id}")  # Scripts find both IDs where Nomad has them.
+            if not overview.on_terminal():  # Scripts expect Nomad's line, even if the volume existed already.
+                echo(f"Created external volume {external_id} with ID {id}")
             complain(f'Volume "{id}" exists already, and keeps its disk')
         else:
             echo(f"Created external volume {external_id} with ID {id}")
-        if (found := read_overview(client, id, namespace)) and (local_to := found["Overview"]["LocalTo"]):
+        if (found := overview.read_overview(client, id, namespace)) and (local_to := found["Overview"]["LocalTo"]):
             complain(f'The disk of volume "{id}" is on node {local_to}')
         if found and (names := [copy["NodeName"] for copy in found["Overview"].get("Copies", ())]):
             complain(f'The copies of volume "{id}" are on {" and ".join(names)}')
@@ -233,7 +233,7 @@ def expand(client: SyncClient, volume_id: str, size: int, current_size: int | No
         capacity = bytes_text((_if_there(client, _path(volume_id)) or {}).get("Capacity", size))
     if answer.get("Operations"):
         echo(f'Expanded volume "{volume_id}" to {capacity}')
-        _warn_of_pool(read_overview(client, volume_id, client.connection.namespace))
+        _warn_of_pool(overview.read_overview(client, volume_id, client.connection.namespace))
     else:
         echo(f'Volume "{volume_id}" has {capacity} already')
 
