@@ -1,0 +1,74 @@
+"""A cluster of release 0.4.0 is upgraded host by host, as docs/install.md says, while a replicated volume is in use."""
+
+import compileall
+from functools import partial
+
+from tests.machines import program
+from tests.machines.cluster import Cluster
+from tests.machines.lab import Lab, at_once
+from tests.machines.replicas import VOLUME, Replicas
+from tests.releases.trees import check_out
+
+RELEASE = "9c88811d"
+_SWITCH = "sed -i '1c {}' /opt/volstore/lib/*/site-packages/lab.pth; sync"
+
+
+class OldCluster(Cluster):
+    """The server and the hub's commands run the code in `source`."""
+
+    def __init__(self, lab, source):
+        self.source = source
+        super().__init__(lab)
+
+    def _environment(self):
+        return super()._environment() | {"PYTHONPATH": str(self.source)}
+
+
+def install_release(cluster, name):
+    unpacking = "mkdir /opt/release; dd if=/dev/disk/by-id/virtio-shared0 bs=1M iflag=direct | tar -xC /opt/release"
+    cluster.guest(name).sh(f"{unpacking}; {_SWITCH.format('/opt/release')}")
+
+
+def upgrade(replicas, host):
+    replicas.on(host, f"{_SWITCH.format('/opt/source')}; volstore setup node")
+    replicas.on(host, "systemctl try-restart volstore-replicated")
+
+
+def fails_over(replicas):
+    old, new = replicas.settle()
+    old.link(up=False)
+    replicas.serves(new)
+    old.link(up=True)
+    assert replicas.settle() == (new, old)
+
+
+def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(guest_image, tmp_path):
+    release = check_out(RELEASE, tmp_path, "cluster", "volstore", "deploy")
+    compileall.compile_dir(release, quiet=1)
+    with Lab(guest_image) as lab:
+        cluster = OldCluster(lab, release)
+        cluster.sh(f"tar -cC {release} cluster volstore deploy 1<>{cluster.shared_disks[0]}")
+        at_once(*(partial(install_release, cluster, name) for name in "ab"))
+        replicas = Replicas(cluster, spare_disks="")
+        replicas.start()
+        holder, other = hosts = replicas.settle()
+        run, renewing = replicas.writes(holder), f"volstore volume copy replace {VOLUME} {other.name} {other.name}"
+        assert "only while its host is switched off" in cluster.run(renewing).stdout
+
+        cluster.kill_server()
+        cluster.source = program.source()
+        cluster.start_server()
+        replicas.until(lambda: "upgrade that node" in cluster.run(renewing).stdout, "the new level is in use")
+        upgrade(replicas, holder)
+        assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
+        replicas.hub(renewing)
+        assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
+
+        for _ in hosts:
+            fails_over(replicas)
+        run = replicas.writes(holder)
+        upgrade(replicas, other)
+        assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
+        fails_over(replicas)
+        replicas.compare_copies()
+        replicas.until(lambda: VOLUME not in replicas.problems(), "health doesn't name the volume")
