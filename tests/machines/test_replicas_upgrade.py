@@ -6,7 +6,8 @@ from functools import partial
 from tests.machines import program
 from tests.machines.cluster import Cluster
 from tests.machines.lab import Lab, at_once
-from tests.machines.replicas import VOLUME, Replicas
+from tests.machines.replicas import PATH, VOLUME, Replicas
+from tests.machines.test_replicas_room import taken
 from tests.releases.trees import check_out
 
 RELEASE = "9c88811d"
@@ -54,6 +55,7 @@ def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(gu
         holder, other = hosts = replicas.settle()
         run, renewing = replicas.writes(holder), f"volstore volume copy replace {VOLUME} {other.name} {other.name}"
         assert "only while its host is switched off" in cluster.run(renewing).stdout
+        replicas.on(holder, f"cd {PATH}; yes | head -c 24M >large; sync -f .; rm large; sync -f .")
 
         cluster.kill_server()
         cluster.source = program.source()
@@ -67,7 +69,10 @@ def test_the_writer_outlasts_each_upgrade_and_fails_over_between_the_releases(gu
         for _ in hosts:
             fails_over(replicas)
         run = replicas.writes(holder)
+        assert all(taken(replicas, host, VOLUME) > 24 for host in hosts)
         upgrade(replicas, other)
+        # No host has booted, and the copy that release 0.4.0 has renewed may take its full size.
+        replicas.until(lambda: all(taken(replicas, host, VOLUME) < 16 for host in hosts), "both pools have room back")
         assert (replicas.settle(), replicas.writes(holder)) == (hosts, run)
         fails_over(replicas)
         replicas.compare_copies()
