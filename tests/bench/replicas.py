@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 import signal
+import sys
 import time
 from collections.abc import Iterator
 from statistics import harmonic_mean, median
@@ -17,19 +18,19 @@ from tests.bench.report import Row, short
 from tests.machines import image
 from tests.machines.cluster import Cluster
 from tests.machines.lab import HUB, Lab
-from tests.machines.replicas import PATIENCE, VOLUME, Replicas
+from tests.machines.replicas import PATIENCE, VOLUME, Replicas, with_writer
 from tests.simulation.replicas.options import resync_limit
 from volstore.node.replicas.kernel import DISK_OPTIONS, NET_OPTIONS
 from volstore.protocol.replicas import PORTS
 
 _BY_HAND = PORTS.start - 100
 """The device number and the port of the DRBD that volstore doesn't manage."""
-_SET_UP_BY_HAND = """pool=$(lvs --noheadings -S segtype=thin-pool -o lv_name vg0 | xargs)
-lvcreate -y -V 64M -n hand vg0/$pool; lvcreate -y -L 4M -n hand-meta vg0
-drbdmeta --force {number} v08 /dev/vg0/hand-meta flex-external create-md
-drbdmeta {number} v08 /dev/vg0/hand-meta flex-external apply-al
+_SET_UP_BY_HAND = """pool=$(lvs --noheadings -S segtype=thin-pool -o lv_name {group} | xargs)
+lvcreate -y -V 64M -n hand {group}/$pool; lvcreate -y -L 4M -n hand-meta {group}
+drbdmeta --force {number} v08 /dev/{group}/hand-meta flex-external create-md
+drbdmeta {number} v08 /dev/{group}/hand-meta flex-external apply-al
 drbdsetup new-resource hand; drbdsetup new-minor hand {number} 0
-drbdsetup attach {number} /dev/vg0/hand /dev/vg0/hand-meta flexible
+drbdsetup attach {number} /dev/{group}/hand /dev/{group}/hand-meta flexible
 drbdsetup connect hand ipv4:{own}:{number} ipv4:{other}:{number} --protocol=C"""
 _SERVER_PORTS = {"a": 4656, "b": 4666}
 
@@ -40,7 +41,8 @@ def writes(replicas: Replicas, rounds: int) -> list[Row]:
     volume, device = replicas.create("speed", hosts), f"/dev/drbd{_BY_HAND}"
     for host, other in ((second, first), (first, second)):
         replicas.stop_writer(host)
-        replicas.on(host, _SET_UP_BY_HAND.format(number=_BY_HAND, own=host.address, other=other.address))
+        ends = {"own": host.address, "other": other.address}
+        replicas.on(host, _SET_UP_BY_HAND.format(number=_BY_HAND, group=host.pool.group, **ends))
     replicas.until(lambda: f"{_BY_HAND}: cs:Connected" in first.sh("cat /proc/drbd"), "the DRBD by hand connects")
     replicas.on(first, f"drbdsetup new-current-uuid {_BY_HAND} --clear-bitmap; drbdsetup primary {_BY_HAND}")
     replicas.on(first, f"volstore mount {volume} /srv/ours; mkdir -p /srv/hand")
@@ -58,7 +60,7 @@ def writes(replicas: Replicas, rounds: int) -> list[Row]:
         found.append(Row(f"a synced write of {size}", median(ours), " ms", median(by_hand), most=1.05, note=spread))
     replicas.on(first, f"umount /srv/hand; volstore unmount {volume}")
     for host in hosts:
-        replicas.on(host, "drbdsetup down hand; udevadm settle; lvremove -y vg0/hand vg0/hand-meta")
+        replicas.on(host, f"drbdsetup down hand; udevadm settle; lvremove -y {host.pool.group}/hand{{,-meta}}")
         replicas.start_writer(host)
     replicas.destroy(volume)
     replicas.settle()
@@ -119,24 +121,26 @@ def failover(replicas: Replicas, rounds: int, *, leads: bool = False) -> list[Ro
 
 
 def _writes_a_second(replicas: Replicas, host, volume: str) -> float:
-    said = replicas.on(host, f"dd if=/dev/zero of=/srv/{volume}/file bs=4k count=200 oflag=direct,dsync conv=notrunc")
-    return 200 / float(re.search(r"([\d.]+) s,", said)[1])
+    said = replicas.on(host, f"dd if=/dev/zero of=/srv/{volume}/file bs=4k count=100 oflag=direct,dsync conv=notrunc")
+    return 100 / float(re.search(r"([\d.]+) s,", said)[1])
 
 
 def resync(replicas: Replicas) -> list[Row]:
     """The resync is that of a new copy. Only the rounds of the writer that end within the resync count."""
     holder, other = replicas.settle()
     volume = replicas.new_name("resync")
-    replicas.hub(f"volstore volume create {volume} --class replicated --size 384MiB")
+    replicas.hub(f"volstore volume create {volume} --class replicated --size 256MiB")
     replicas.in_step(volume)
-    replicas.on(holder, f"volstore mount {volume} /srv/{volume}; cd /srv/{volume}; yes | head -c 128M >data; sync -f .")
-    usual, rates = median(_writes_a_second(replicas, holder, volume) for _ in range(5)), []
+    replicas.on(holder, f"volstore mount {volume} /srv/{volume}; cd /srv/{volume}; yes | head -c 64M >data; sync -f .")
+    usual, rates = median(_writes_a_second(replicas, holder, volume) for _ in range(9)), []
     replicas.hub(f"volstore volume copy replace {volume} {other.name} {other.name}")
     replicas.until(lambda: replicas.drbd(holder, volume).connection == "SyncSource", "the resync begins")
     began = time.monotonic()
     while replicas.drbd(holder, volume).connection == "SyncSource":
+        assert time.monotonic() < began + 3 * PATIENCE, "the resync doesn't end"
         rates.append(_writes_a_second(replicas, holder, volume))
-    speed, during = 384 / (time.monotonic() - began), harmonic_mean(rates[:-1] or rates)
+    assert len(rates) > 1, "no round of the writer has ended within the resync"
+    speed, during = 256 / (time.monotonic() - began), harmonic_mean(rates[:-1])
     replicas.on(holder, f"volstore unmount {volume}")
     replicas.destroy(volume)
     note = f"{short(during)} synced writes a second instead of {short(usual)}; the resync had {short(speed)} MiB/s"
@@ -158,24 +162,34 @@ def failover_of_ten(replicas: Replicas, rounds: int, of_one: float) -> list[Row]
     for host in hosts:
         replicas.on(host, f"sed -i 's|volstore run|& {options}|' /etc/systemd/system/{VOLUME}.service")
         replicas.on(host, "systemctl daemon-reload")
-    for volume in volumes:
-        replicas.in_step(volume)
     for host in hosts:
         replicas.start_writer(host)
-    seconds = [_one_failover(replicas, leads=False) for _ in range(rounds)]
+    seconds = []
+    for _ in range(rounds):
+        replicas.settle()
+        for volume in volumes:
+            replicas.in_step(volume)
+        seconds.append(_one_failover(replicas, leads=False))
     case = "from a power cut to the first write on the other host, with ten volumes"
     return [Row(case, median(seconds), " s", most=2 * of_one, note=f"runs: {', '.join(map(short, seconds))} s")]
 
 
+def _cases(replicas: Replicas, rounds: int) -> Iterator[Row]:
+    yield from writes(replicas, max(20, 10 * rounds))
+    yield from resync(replicas)
+    (of_one,) = failover(replicas, rounds)
+    yield of_one
+    yield from failover(replicas, rounds, leads=True)
+    yield from failover_of_ten(replicas, rounds, of_one.figure)
+
+
 def rows(options: Options) -> Iterator[Row]:
+    """Each row is also printed at once, so that a late failure doesn't cost the earlier figures."""
     if reason := image.lacking():
         raise SystemExit(reason)
     with Lab(image.build()) as lab:
-        replicas = Replicas(Cluster(lab), spare_disks="ab")
+        replicas = Replicas(Cluster(lab, with_writer))
         replicas.start()
-        yield from writes(replicas, 10 * options.rounds)
-        yield from resync(replicas)
-        (of_one,) = failover(replicas, options.rounds)
-        yield of_one
-        yield from failover(replicas, options.rounds, leads=True)
-        yield from failover_of_ten(replicas, options.rounds, of_one.figure)
+        for row in _cases(replicas, options.rounds):
+            print(*filter(None, row.cells()), sep=" | ", file=sys.stderr, flush=True)
+            yield row
