@@ -57,3 +57,11 @@ def test_only_a_socket_that_nobody_serves_is_replaced(tmp_path: Path) -> None:
         ended.bind(str(path))
     make_room(path)
     assert not path.exists()
+
+
+async def test_a_client_may_hang_up_before_its_request(tmp_path: Path) -> None:
+    ours, clients = socket.socketpair()
+    clients.close()
+    reader, writer = await asyncio.open_unix_connection(sock=ours)
+    await Control(tmp_path, *[None] * 9)._answer(reader, writer)
+    assert writer.is_closing()

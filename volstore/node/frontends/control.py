@@ -113,7 +113,8 @@ class Control:
                 raise ValueError("expected an object")
             await self._do(asked, reader, writer)
         except (ValueError, KeyError, TypeError) as error:
-            await _say(writer, {"Failed": f"the request can't be read: {error}"})
+            with contextlib.suppress(ConnectionError):  # A client may hang up without a request.
+                await _say(writer, {"Failed": f"the request can't be read: {error}"})
         except ConnectionError:
             pass
         finally:
