@@ -75,6 +75,7 @@ from volstore.node.replicas.copies import Copies, surroundings
 from volstore.node.settings import NodeSettings
 from volstore.protocol import replica_notes
 from volstore.protocol.fence_devices import ATTRIBUTE, GROUPS_ATTRIBUTE
+from volstore.protocol.plugin_properties import AGENT_PID
 from volstore.protocol.replicas import STAYS_APART
 from volstore.protocol.tickets import ticket_directory
 
@@ -288,6 +289,7 @@ def _about(
             ATTRIBUTE: str(settings.fence_dir),
             GROUPS_ATTRIBUTE: "true",
             STAYS_APART: "true",
+            AGENT_PID: str(os.getpid()),
         },
         "HostVolumes": host_volumes.report(),
     }

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 
+AGENT_PID = "volstore.agent_pid"
+"""This attribute of a node changes when its node agent restarts, and thus begins anew to watch the plugins."""
 MANIFEST = "volstore."
 """The keys of the properties in a plugin's manifest begin with this."""
 ONLY_FIND = "volstore/only-find"

@@ -5,9 +5,11 @@ from __future__ import annotations
 import time
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.attachments.helpers import call, end, fleet, release, report, take
 from tests.core.machine import Machine, allocation, controller, fingerprint, node, put_managed_node, put_node, volume
+from tests.core.replicas.cluster import host, hosts
 from tests.problems import details, of_registry, of_volume, seen
 from volstore.api.health.flapping import LOSSES, WINDOW_SECONDS, Flapping
 from volstore.api.health.metrics import families
@@ -17,6 +19,7 @@ from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.rows import TargetState, UnexpectedMount, VolumeState
 from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
+from volstore.protocol.plugin_properties import AGENT_PID
 
 
 def problems(state, flapping):
@@ -89,6 +92,16 @@ def test_a_plugin_that_is_lost_often_within_the_window_flaps(apart: float, flaps
     assert (
         any("plugin p on node n1 (up) comes and goes" in one.text for one in flapping.problems(machine.state)) is flaps
     )
+
+
+@pytest.mark.parametrize(("pids", "flaps"), [("111111", True), ("122334", False)])
+def test_a_plugin_that_restarts_with_its_node_agent_does_not_flap(pids, flaps) -> None:
+    machine, flapping = hosts("a"), Flapping()
+    for pid, healthy in zip(f"1{pids}", (True, *(False, True) * LOSSES), strict=True):
+        told = host("a", healthy=healthy)
+        machine.done(replace(told, node=replace(told.node, attributes={AGENT_PID: pid})))
+        flapping.follow(machine.fsm.take_events())
+    assert bool(list(flapping.problems(machine.state))) == flaps
 
 
 def test_many_problems_are_told_shortly() -> None:

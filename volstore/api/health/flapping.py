@@ -7,10 +7,11 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from volstore.core.events import Event, NodeChanged
-from volstore.core.nodes.rows import Fingerprint, Node
+from volstore.core.nodes.rows import Fingerprint, Node, reported
 from volstore.core.problem import PROBLEM, Problem, declare
 from volstore.core.state import State
 from volstore.core.wording import for_people
+from volstore.protocol.plugin_properties import AGENT_PID
 
 PLUGIN_FLAPS = declare(
     "plugin-flaps", PROBLEM, "A plugin was lost three times in ten minutes.", "Read the plugin's log on that node."
@@ -36,6 +37,13 @@ class Flapping:
         for event in events:
             if isinstance(event, NodeChanged) and event.old is not None and event.new is not None:
                 self._compare(event.old, event.new)
+                if reported(event.old).attributes.get(AGENT_PID) != reported(event.new).attributes.get(AGENT_PID):
+                    self._forget(event.old)
+
+    def _forget(self, node: Node) -> None:
+        """The count begins anew with the node agent, which a setup and an upgrade restart together with the plugins."""
+        for plugin_id in (*node.node_plugins, *node.controller_plugins):
+            self._lately.pop((node.id, plugin_id), None)
 
     def _compare(self, old: Node, new: Node) -> None:
         """Note the plugins that were healthy in the old node and are unhealthy in the new one. A plugin that is missing
