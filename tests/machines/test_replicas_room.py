@@ -7,7 +7,7 @@ import re
 
 from tests.machines.disks import Model
 from tests.machines.pools import FILE, SpareDisk
-from tests.machines.replicas import LVM, VOLUME
+from tests.machines.replicas import VOLUME
 from tests.machines.test_replicas_uses import create_from_file, settle_with_backups
 
 
@@ -118,10 +118,18 @@ def test_what_cannot_fit_is_refused_while_the_writer_goes_on_in_that_pool(replic
     assert replicas.logical_volumes(c) <= before
     assert sorted(replicas.copies(wide)) == ["a", "b"]
 
-    replicas.on(c, f"pvresize {LVM} /dev/mapper/own; lvextend {LVM} --size +128m vg0/volstore-pool")
-    replicas.until(lambda: not is_tight(), "the servers know of the larger pool")
+    # A tight pool is trimmed even while the other copy is away, and that copy gets its room back later.
+    replicas.on(c, f"volstore mount {ballast} /srv/{ballast}")
+    replicas.link_of(c, ballast, up=False)
+    replicas.until(lambda: replicas.drbd(c, ballast).peer_disk == "Outdated", "c goes on alone")
+    replicas.on(c, f"rm /srv/{ballast}/zeros")
+    replicas.until(lambda: not is_tight(), "the servers know that the pool has room")
+    assert taken(replicas, a, ballast) > 100
+    replicas.link_of(c, ballast, up=True)
+    replicas.in_step(ballast)
+    replicas.until(lambda: taken(replicas, a, ballast) < 32, "the copy that missed the trim has its room back")
     replicas.hub(f"volstore volume {moving}")
-    for volume in (wide, ballast, VOLUME):
+    for volume in (wide, VOLUME):
         replicas.in_step(volume)
     assert 40 <= taken(replicas, c, wide) < 50
     replicas.serves(holder)

@@ -11,7 +11,7 @@ from volstore.plugins.lvm import devices, programs
 from volstore.plugins.lvm.locks import Locks
 from volstore.plugins.replicated import trimming
 from volstore.plugins.replicated.changes import chunk_size
-from volstore.protocol.replica_notes import Link
+from volstore.protocol.replica_notes import Link, read
 
 GIB, LINK = 2**30, Link("own", "peer", "c2", checksums=True)
 WHOLE = ["sync", *(f"fstrim --offset={number * GIB} --length={GIB}" for number in range(3))]
@@ -41,6 +41,7 @@ def volume(host, tmp_path, monkeypatch):
     monkeypatch.setattr(devices, "size_of", lambda device: 3 * GIB)
     monkeypatch.setattr(os, "statvfs", lambda path: it.figures)
     monkeypatch.setattr(trimming, "PAUSE_SECONDS", 0)
+    monkeypatch.setattr(trimming, "_EXT4", tmp_path)
     return it
 
 
@@ -63,6 +64,22 @@ async def test_no_trim_reaches_an_old_host_a_frozen_volume_or_a_block_volume(hos
 async def test_a_trim_stops_when_the_other_copy_leaves_unless_the_pool_is_tight(volume):
     volume.after = lambda: setattr(volume, "disks", "UpToDate/Outdated")
     assert [await volume.look(500, percent) for percent in (10, 10, 85)] == [WHOLE[:2], [], WHOLE]
+
+
+async def test_a_trim_that_the_other_copy_has_missed_is_repeated_although_ext4_remembers_it(host, volume, tmp_path):
+    def ext4_notes_the_least_gap():
+        if volume.ran[-1] != "sync":
+            gaps.append(int(least_gap.read_text()))
+            least_gap.write_text("16")
+
+    minor = read(host.machine.run / "replicas", VOLUME).minor
+    (least_gap := tmp_path / f"drbd{minor}/last_trim_minblks").parent.mkdir()
+    least_gap.write_text("16")
+    gaps, volume.after, volume.disks = [], ext4_notes_the_least_gap, "UpToDate/Outdated"
+    assert [await volume.look(500, 85), await volume.look(100, 85)] == [WHOLE, []]
+    volume.disks = "UpToDate/UpToDate"
+    assert [await volume.look(100), await volume.look(100)] == [WHOLE, []]
+    assert [gap > 16 for gap in gaps] == [False] * 3 + [True] * 3
 
 
 async def test_an_unmount_trims_for_a_limited_time_and_goes_on_if_that_fails(volume, monkeypatch, caplog):

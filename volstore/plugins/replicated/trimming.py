@@ -12,6 +12,7 @@ import math
 import os
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -33,6 +34,7 @@ FIRST_SECONDS, AGAIN_SECONDS = 600.0, 7 * 24 * 3600.0
 UNMOUNT_SECONDS = 3.0
 TIGHT_PERCENT = 80
 """A pool that is so full can't wait until the other copy is current, although that copy then misses the trim."""
+_EXT4 = Path("/sys/fs/ext4")
 
 log = logging.getLogger(__name__)
 
@@ -45,15 +47,32 @@ class Waste:
     """The part that no trim frees, such as the gaps in chunks that are partly used."""
     at_last_trim: int | None = None
     due_at: float = field(default_factory=lambda: time.monotonic() + FIRST_SECONDS)
+    was_missed: bool = False
+    """Whether the other copy was away during a trim, and so still takes that room."""
 
     def needs_trim(self, wasted: int, worth: int) -> bool:
         """Only a trim that has changed nothing raises the floor, because more files may have been deleted since."""
         was_in_vain = self.at_last_trim is not None and abs(wasted - self.at_last_trim) < worth
         self.floor, self.at_last_trim = wasted if was_in_vain else min(self.floor, wasted), None
-        return wasted - self.floor >= worth or time.monotonic() >= self.due_at
+        return wasted - self.floor >= worth
 
-    def note_trim(self, wasted: int) -> None:
-        self.at_last_trim, self.due_at = wasted, time.monotonic() + AGAIN_SECONDS
+    def is_due(self) -> bool:
+        """Whether all free room must be trimmed for the sake of the other copy."""
+        return self.was_missed or time.monotonic() >= self.due_at
+
+    def note_whole_trim(self) -> None:
+        self.was_missed, self.due_at = False, time.monotonic() + AGAIN_SECONDS
+
+
+def _forget_trims(note: replica_notes.Note) -> None:
+    """ext4 skips the areas that it has trimmed since the mount, unless its last trim left out small gaps. xfs skips
+    nothing, and Linux before 5.17 lacks this file."""
+    with suppress(FileNotFoundError), (_EXT4 / f"drbd{note.minor}/last_trim_minblks").open("r+") as least_gap:
+        least_gap.write(str(2**30))
+
+
+async def _has_both_copies(note: replica_notes.Note) -> bool:
+    return (await programs.run("drbdsetup", "dstate", str(note.minor))).strip() == "UpToDate/UpToDate"
 
 
 class Trimmer:
@@ -99,27 +118,36 @@ class Trimmer:
             size, found = devices.size_of(mounted[0].device), await threads.shared(os.statvfs, mounted[1])
             wasted = self._taken.get(name, 0) - (size - found.f_bfree * found.f_frsize)
             waste = self._wastes.setdefault(name, Waste())
-            if found.f_flag & os.ST_RDONLY or not waste.needs_trim(wasted, max(LEAST_WASTE, size // 100)):
+            is_whole = lock is None and waste.is_due() and await _has_both_copies(mounted[0])
+            if found.f_flag & os.ST_RDONLY or not (waste.needs_trim(wasted, max(LEAST_WASTE, size // 100)) or is_whole):
                 return
             offsets = range(0, found.f_blocks * found.f_frsize, SLICE)
             for offset in offsets:
-                step = partial(self._trim_slice, name, offset, SLICE if offset < offsets[-1] else size - offset)
+                length = SLICE if offset < offsets[-1] else size - offset
+                step = partial(self._trim_slice, name, offset, length, waste, is_whole=is_whole)
                 is_done = await (self._locks.on_device(name, step) if lock is None else step(lock))
                 if not is_done or time.monotonic() >= end:
                     return
                 await asyncio.sleep(PAUSE_SECONDS)
-            waste.note_trim(wasted)
+            waste.at_last_trim = wasted
+            if is_whole:
+                waste.note_whole_trim()
         except (Refusal, OSError) as error:
             log.warning("Warning: the deleted files of %s keep their room for now: %s", name, in_words(error))
 
-    async def _trim_slice(self, name: str, offset: int, length: int, lock: int) -> bool:
+    async def _trim_slice(
+        self, name: str, offset: int, length: int, waste: Waste, lock: int, *, is_whole: bool
+    ) -> bool:
         """Programs do the work, because the node agent kills all that has a volume open when it gives that up."""
         if (mounted := self._mounted(name)) is None:
             return False
         note, point = mounted
-        own, _, other = (await programs.run("drbdsetup", "dstate", str(note.minor))).strip().partition("/")
-        if not (self._is_tight or own == other == "UpToDate"):
-            return False
+        if not await _has_both_copies(note):
+            if is_whole or not self._is_tight:
+                return False
+            waste.was_missed = True
+        if is_whole:
+            _forget_trims(note)
         if not offset:  # A deleted file's blocks are free only once the journal has the deletion.
             await programs.run("sync", "--file-system", point, lock=lock)
         await programs.run("fstrim", f"--offset={offset}", f"--length={length}", point, lock=lock)
