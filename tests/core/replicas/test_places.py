@@ -91,6 +91,7 @@ def test_unlike_hosts_are_never_paired_and_an_older_pair_is_reported(odd, why):
     for command in (creation("x", "a,b"), first_use("a", "x"), ReplaceCopy(*DISK, "b", "a"), ReplaceCopy(*DISK, "b")):
         assert why in refusal(machine, command)
     assert why in health(machine)
+    assert "`volstore volume copy replace -- w a`" in health(machine)
     machine.done(ReplaceCopy("p", "ext-w", "a"))
     assert health(machine) == ""
 

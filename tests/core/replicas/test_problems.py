@@ -38,7 +38,7 @@ CASES = {
     "dead source": (troubles.source_is_dead, "away away", NONE, "only a backup has the data"),
     "older copy": (troubles.only_the_older_copy, "away away:use", NONE, "then `volstore volume copy use -- v b`"),
     "unused and apart": (troubles.unused_and_apart, "away away", ONE, "a (address-of-a) and b (address-of-b)"),
-    "split": (troubles.split_brain, "away:use away:use", ["split-brain"], "v HOST"),
+    "split": (troubles.split_brain, "away:use away:use", ["split-brain"], "use -- v a` or `volstore volume"),
     "frozen": (partial(troubles.holder_says, frozen=True), "current away", [*ONE, "volume-frozen"], "holds all reads"),
     "stuck": (
         partial(troubles.holder_says, connected=True, fault="stuck", detail="resize failed"),
@@ -161,6 +161,7 @@ def test_a_dead_host_is_one_problem_and_the_metrics_count_its_volumes():
     machine = troubles.many_on_a_dead_host(50)
     (problem,) = of_registry(machine.state, machine.clock)
     assert problem.text.startswith("50 volumes (v00, v01, v02 and 47 more) have only one good copy: the copy on b")
+    assert "-- v01 b` and `volstore volume copy replace -- v02 b` (and likewise" in problem.text
     assert metrics(machine) == dict.fromkeys(
         ("volstore_volumes_one_copy", "volstore_copies a current", "volstore_copies b away"), 50
     )

@@ -127,3 +127,11 @@ def test_a_removal_stops_the_devices_and_keeps_the_data(fresh, tmp_path, monkeyp
     (step,) = setup.stopping_steps(fresh.machine)
     step.do()
     assert (fresh.ran[0], list(fresh.mapper.iterdir()), len(fresh.volumes)) == ("drbdsetup", [], 3)
+
+
+@pytest.mark.parametrize(("has_old", "expected"), [(True, ADDRESS), (False, "10.0.0.77")])
+def test_auto_replaces_only_an_address_that_the_host_has_lost(fresh, monkeypatch, capsys, has_old, expected):
+    monkeypatch.setattr(host, "has_address", lambda address: has_old)
+    monkeypatch.setattr(setup, "address_towards_servers", lambda machine, token: "10.0.0.77")
+    assert fresh.set_up().set_up(None, "auto").settings.address == expected
+    assert ("won't be encrypted" in capsys.readouterr().err) != has_old

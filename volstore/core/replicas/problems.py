@@ -1,13 +1,13 @@
 """Words the problems of replicated volumes, each with its cure.
 
 One dead host or disk takes a copy from many volumes. So the volumes whose problems would read alike share a single
-problem, whose commands say ID in place of a volume's name.
+problem, which has the commands for the first few of them.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from volstore.common.text import command_line
@@ -16,6 +16,7 @@ from volstore.core.problem import IN_TEXT, NOTICE, PROBLEM, Problem, declare, la
 from volstore.core.replicas import access, check_problems, condition, cures, demand, doubt, placement
 from volstore.core.replicas.condition import BAD_DISK, CATCHING_UP, CURRENT, GONE, Condition
 from volstore.core.replicas.rows import ReplicatedDisk
+from volstore.core.rules import Refusal
 from volstore.core.state import State
 from volstore.core.volumes.rows import Volume, dated
 from volstore.core.wording import for_people, host_name, node_argument
@@ -37,6 +38,7 @@ UNUSABLE = (NO_COPY, COPIES_IN_DOUBT, VOLUME_FROZEN, SPLIT_BRAIN)
 """A volume has at most one problem of these kinds, and can't be relied on while it does."""
 NEW_SECONDS = 120
 """How long the copies of a new volume may take to find each other before that is a problem."""
+_MOST_COMMANDS = 3
 
 _VERDICTS = {
     ONE_COPY: "only one good copy",
@@ -72,8 +74,11 @@ def of_all(state: State, now: int) -> Iterator[Problem]:
         if len(members) == 1:
             yield list(of_one(state, first.volume, now))[position]
         else:
-            names = listed(sorted(disk.name for disk, _ in members))
-            text = f"{len(members)} volumes ({names}) have {_VERDICTS[shared.kind]}: {shared.why}"
+            disks = sorted((disk for disk, _ in members), key=lambda disk: disk.name)
+            names, group = listed([disk.name for disk in disks]), [disk.volume for disk in disks]
+            for_all = _Wording(state, first.row, first.volume, is_one_of_many=True, group=group)
+            why = list(for_all.troubles())[position].why
+            text = f"{len(members)} volumes ({names}) have {_VERDICTS[shared.kind]}: {why}"
             yield Problem(shared.kind, text, shared.node_id, subject=shared.subject, number=len(members))
     yield from _left_over(state)
     yield from _on_unlike_hosts(state)
@@ -113,12 +118,28 @@ def _on_unlike_hosts(state: State) -> Iterator[Problem]:
         by_hosts.setdefault((row.plugin_id, *sorted(copy.node_id for copy in row.pair.copies)), []).append(row)
     for (plugin_id, first, second), rows in sorted(by_hosts.items()):
         if why := for_people(state, placement.mismatch(state, plugin_id, first, second)):
-            volumes = filter(None, (volume_on(state, *row.key) for row in rows))
-            names = listed(sorted(label((volume.namespace, volume.id)) for volume in volumes))
-            cure = "Move one copy of each to a suitable host with `volstore volume copy replace ID HOST`"
-            if names:
-                text = f"a failover of {names} may not work: {why}. {cure}"
-                yield Problem(UNLIKE_HOSTS, text, subject=f"{first} {second}")
+            named = {label((one.namespace, one.id)): (row, one) for row in rows if (one := volume_on(state, *row.key))}
+            if names := sorted(named):
+                moves = _joined([_move_of_unlike(state, *named[name]) for name in names[:_MOST_COMMANDS]], len(names))
+                text = f"a failover of {listed(names)} may not work: {why}. To move a copy to a suitable host, run"
+                yield Problem(UNLIKE_HOSTS, f"{text} {moves}", subject=f"{first} {second}")
+
+
+def _move_of_unlike(state: State, row: ReplicatedDisk, volume: Volume) -> str:
+    """The copy that stays must suit a third host. If both do or neither does, the holder's copy stays."""
+    need, hosts = placement.Need(row.plugin_id, volume.namespace, row.size), [copy.node_id for copy in row.pair.copies]
+
+    def should_stay(copy: replicas.Copy) -> tuple[bool, bool]:
+        third = placement.choose(state, need, 1, but=hosts, peer=copy.node_id)
+        return not isinstance(third, Refusal), copy.id == row.pair.owner
+
+    return cures.command(
+        state, volume, "copy replace", node_argument(state, min(row.pair.copies, key=should_stay).node_id)
+    )
+
+
+def _joined(commands: Sequence[str], volumes: int) -> str:
+    return " and ".join(commands) + (" (and likewise for the other volumes)" if volumes > len(commands) else "")
 
 
 def _left_over(state: State) -> Iterator[Problem]:
@@ -136,9 +157,19 @@ def _left_over(state: State) -> Iterator[Problem]:
 
 
 class _Wording:
-    """The sentences about one disk. With `is_one_of_many`, they leave out what differs from volume to volume."""
+    """The sentences about one disk. With `is_one_of_many`, they leave out what differs from volume to volume, and
+    their commands are for the volumes of `group`."""
 
-    def __init__(self, state: State, row: ReplicatedDisk, volume: Volume, *, is_one_of_many: bool = False) -> None:
+    def __init__(
+        self,
+        state: State,
+        row: ReplicatedDisk,
+        volume: Volume,
+        *,
+        is_one_of_many: bool = False,
+        group: Sequence[Volume] = (),
+    ) -> None:
+        self._group = group if is_one_of_many else [volume]
         self._state, self.row, self.volume, self._is_one_of_many = state, row, volume, is_one_of_many
         self._key = volume.namespace, volume.id
         self._kept = [] if state.first_on_disk(*row.key) is not None else state.kept.on_disk(*row.key)
@@ -194,9 +225,12 @@ class _Wording:
 
     def _split_brain(self) -> str:
         hosts = " and ".join(sorted(map(self._host, self._copies)))
+        uses = " or ".join(
+            sorted(self._command("copy use", node_argument(self._state, one.node_id)) for one in self._copies)
+        )
         return (
             f"the copies on {hosts} each have writes that the other lacks. Stop what uses the volume, and choose the "
-            f"copy that stays with {self._command('copy use', 'HOST')}, which first says what would be lost"
+            f"copy that stays with {uses}, which first says what would be lost"
         )
 
     def _went_back(self) -> str:
@@ -243,7 +277,7 @@ class _Wording:
             ports = every if self._is_one_of_many else f"port {self.row.port}"
             return (
                 f"the copies aren't connected. If that lasts, check that {ends} reach each other on TCP {ports}. "
-                "On a host that has a new address, run `volstore setup node --replicate-on ADDRESS`"
+                "On a host that has a new address, run `volstore setup node --replicate-on auto`"
             )
         is_alive = other.seen is not None and other.seen.connected
         cure = {
@@ -268,7 +302,7 @@ class _Wording:
             return f"{lead}, run {replace}"
         there = "the other copy's host" if self._is_one_of_many else self._host(good)
         if lost.cause in BAD_DISK:
-            target = "HOST" if self._is_one_of_many else node_argument(self._state, good.node_id)
+            target = node_argument(self._state, good.node_id)
             move = f"{self._command('move', target)} for a service, or else stop what uses it"
             return f"{lead}, first let the volume move to {there} ({move}), and then run {replace}"
         if cures.fence_frees(self._state, self._key, lost.node_id):
@@ -294,9 +328,10 @@ class _Wording:
         return f"`{command_line('node fence', node_argument(self._state, lost.node_id))}` once that host is off, then "
 
     def _command(self, verb: str, *arguments: str) -> str:
-        if self._is_one_of_many:
-            return f"`{command_line(f'volume {verb}', 'ID', *arguments)}`"
-        return cures.command(self._state, self.volume, verb, *arguments)
+        if not self._group:  # This wording only finds the volumes whose problems are alike.
+            return command_line(f"volume {verb}", "ID", *arguments)
+        commands = [cures.command(self._state, volume, verb, *arguments) for volume in self._group[:_MOST_COMMANDS]]
+        return _joined(commands, len(self._group))
 
     def _host(self, one: Condition) -> str:
         return host_name(self._state, one.node_id)

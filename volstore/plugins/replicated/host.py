@@ -70,6 +70,14 @@ def check_address(text: str, *, may_be_public: bool) -> None:
         )
 
 
+def has_address(address: str) -> bool:
+    try:
+        _is_taken(address, 0)
+    except Failed:
+        return False
+    return True
+
+
 def check_ports(address: str) -> None:
     """Refuse an address that isn't this host's, or on which other programs have DRBD's ports."""
     taken = [port for port in PORTS if not Path(f"/dev/drbd{port}").exists() and _is_taken(address, port)]

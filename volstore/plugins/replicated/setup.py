@@ -38,6 +38,7 @@ from volstore.setup.storage import address_towards_servers
 
 _HEADING = "This host's storage for replicated volumes. Change it with `volstore setup node --replicated`."
 _SETTINGS = "replicated.toml"
+_AUTO = "auto"
 _REPLACE = "`volstore volume copy replace`"
 
 T = TypeVar("T")
@@ -61,11 +62,25 @@ def from_options(
         return []
     if replicated in (group_names or ()):
         raise click.UsageError(f"--lvm and --replicated can't share the volume group {replicated}: give each its own")
+    if replicate_on == _AUTO:
+        replicate_on = _in_place_of_lost_address(machine, token)
     try:
         address = "" if replicate_on is None else str(ip_address(replicate_on.strip("[]")))
     except ValueError:
         raise click.UsageError(f"--replicate-on: {replicate_on!r} is no IP address, such as 10.0.0.11") from None
     return [ReplicatedStorage(machine, replicated, address, token, may_be_public=allow_public_address)]
+
+
+def _in_place_of_lost_address(machine: Machine, token: JoinToken | None) -> str | None:
+    """Return None if the host still has its address, because health's cure may be typed on the wrong host. Setup never
+    changes the address unasked, because the lost address may be that of a tunnel."""
+    if not (machine.etc / _SETTINGS).exists() or host.has_address(lost := load(machine.etc / _SETTINGS).address):
+        return None
+    complain(
+        f"Warning: this host no longer has the address {lost}. If that was a tunnel's address, the copies' traffic "
+        f"won't be encrypted: start the tunnel, and run `volstore setup node --replicate-on {lost}`"
+    )
+    return address_towards_servers(machine, token)
 
 
 def _option_for(present: Settings) -> str | None:

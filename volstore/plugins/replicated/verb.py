@@ -24,8 +24,8 @@ SETUP = SetupOptions(
         click.Option(
             ["--replicate-on"],
             metavar="ADDRESS",
-            help="This host's IP address for replication. Give it alone to change the address. [the address from "
-            "which it reaches the servers]",
+            help="This host's IP address for replication. Give it alone to change the address; auto replaces an "
+            "address that the host has lost by the default. [the address from which it reaches the servers]",
         ),
         click.Option(
             ["--allow-public-address"],
