@@ -188,6 +188,16 @@ def test_an_old_copy_makes_room_for_a_new_one_in_its_pool_once_the_resync_begins
     assert retired(machine) == {"b": False}
 
 
+def test_two_renewals_in_one_pool_do_not_count_on_the_same_free_room():
+    machine = parted()
+    machine.done(ReportPool("p", "b", 4 * GIB, 3 * GIB // 2))
+    machine.done(use(machine, "a"))
+    ask(machine, "a", RESYNC)
+    assert retired(machine) == {"b": False}
+    machine.done(ReplaceCopy(*create(machine, "w", "a,b").key, "b", "b"))
+    assert [old.erase for old in machine.state.replicas.retired if old.disk == DISK] == [True]
+
+
 def test_an_old_copy_leaves_a_pool_that_is_too_full_to_start_the_new_one():
     machine = parted()
     machine.done(ReportPool("p", "b", 4 * GIB, 0))

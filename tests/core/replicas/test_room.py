@@ -59,3 +59,4 @@ def test_only_a_pool_that_has_promised_too_much_is_named():
     assert room.warning(machine.state, machine.volume("v")) == ""
     create(machine, "w", on="a,b")
     assert "take 2048 MiB in a pool of 1024 MiB on a. A full" in room.warning(machine.state, machine.volume("w"))
+    assert [(one.node_id, one.is_notice) for one in room.of_pools(machine.state)] == [("a", True)]

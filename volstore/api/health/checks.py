@@ -21,7 +21,7 @@ from volstore.core.lifecycle import problems as operations
 from volstore.core.nodes.own_disk import of_own_disks
 from volstore.core.problem import KINDS, Problem
 from volstore.core.refused.reading import of_refused_uses
-from volstore.core.replicas import check_problems
+from volstore.core.replicas import check_problems, room
 from volstore.core.replicas import problems as copies
 from volstore.core.schedules.consistency import of_inconsistent_schedules
 from volstore.core.schedules.running import of_schedules
@@ -103,6 +103,7 @@ CHECKS = [
         lambda seen: copies.of_all(seen.state, seen.now),
         lambda seen, volume: copies.of_one(seen.state, volume, seen.now),
     ),
+    Check(lambda seen: room.of_pools(seen.state), lambda seen, volume: ()),
     Check(
         lambda seen: check_problems.of_all(seen.state), lambda seen, volume: check_problems.of_one(seen.state, volume)
     ),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from volstore.cli.volumes.operations import begin, follow
-from volstore.cli.volumes.overview import read_overview
+from volstore.cli.volumes.overview import read_overview, warn_of_pool
 from volstore.cli.volumes.waits import once_unmounted
 from volstore.cli_common.output import complain, echo, failing
 from volstore.cli_common.short_ids import id_if_named
@@ -34,6 +34,7 @@ def create(
             found = read_overview(client, volume_id, client.connection.namespace)
             if found and (local_to := found["Overview"]["LocalTo"]):
                 complain(f'The disk of volume "{volume_id}" is on node {local_to}')
+            warn_of_pool(found)
 
 
 def revert(client: SyncClient, volume_id: str, backup: str, node: str, *, detach: bool) -> None:

@@ -155,11 +155,6 @@ def _source(client: SyncClient, class_name: str, snapshot: str, clone: str) -> d
     return {**named, "Class": class_name}
 
 
-def _warn_of_pool(overview: dict[str, Any] | None) -> None:
-    if overview and (warning := overview.get("PoolWarning")):
-        complain(f"Warning: {warning}")
-
-
 def _create(
     client: SyncClient, volumes: list[dict[str, Any]], node: str, *, keep_secrets: bool, detach: bool, verbose: bool
 ) -> None:
@@ -194,7 +189,7 @@ def _create(
             complain(f'The disk of volume "{id}" is on node {local_to}')
         if found and (names := [copy["NodeName"] for copy in found["Overview"].get("Copies", ())]):
             complain(f'The copies of volume "{id}" are on {" and ".join(names)}')
-        _warn_of_pool(found)
+        overview.warn_of_pool(found)
         if found and found["Overview"].get("Inconsistent"):
             warn_of_volume(id)
         if client.of_volstore and not detach:
@@ -233,7 +228,7 @@ def expand(client: SyncClient, volume_id: str, size: int, current_size: int | No
         capacity = bytes_text((_if_there(client, _path(volume_id)) or {}).get("Capacity", size))
     if answer.get("Operations"):
         echo(f'Expanded volume "{volume_id}" to {capacity}')
-        _warn_of_pool(overview.read_overview(client, volume_id, client.connection.namespace))
+        overview.warn_of_pool(overview.read_overview(client, volume_id, client.connection.namespace))
     else:
         echo(f'Volume "{volume_id}" has {capacity} already')
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from volstore.cli.volumes.copy_states import compared, copies_table, summary
 from volstore.cli.volumes.inconsistent import MEANING
-from volstore.cli_common.output import ago, bytes_text, echo, failing, fields, table
+from volstore.cli_common.output import ago, bytes_text, complain, echo, failing, fields, table
 from volstore.client import HttpError, SyncClient, segment
 from volstore.common.text import printable
 
@@ -47,6 +47,11 @@ def read_overview(client: SyncClient, volume_id: str, namespace: str) -> dict[st
                 raise
             return None
     return found if "Overview" in found else None
+
+
+def warn_of_pool(overview: dict[str, Any] | None) -> None:
+    if overview and (warning := overview.get("PoolWarning")):
+        complain(f"Warning: {warning}")
 
 
 def read_overviews(client: SyncClient, volumes: Sequence[dict[str, Any]]) -> dict[tuple[str, str], Overview]:

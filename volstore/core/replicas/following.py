@@ -15,7 +15,7 @@ from volstore.core.events import Event, NodeChanged, Restored, VolumeChanged
 from volstore.core.lifecycle import lives
 from volstore.core.nodes.declared import declared_on
 from volstore.core.nodes.rows import reported
-from volstore.core.replicas import access, demand, disks, doubt, epochs, replacing
+from volstore.core.replicas import access, demand, disks, doubt, epochs, replacing, room
 from volstore.core.replicas.rows import ReplicatedDisk, Retired
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -101,7 +101,9 @@ def _is_in_the_way(state: State, row: ReplicatedDisk, old: Copy) -> bool:
     """Whether a good copy is to fill a new one in the pool of `old`, which may lack the room for both. The resync would
     then never end, and the full pool would fail the copies of other disks too."""
     (new, source), pool = row.pair.sides(old.node_id), state.replicas.pools.get((row.plugin_id, old.node_id))
-    if (new.node_id, new.pool) != (old.node_id, old.pool) or pool is None or pool.free >= row.size:
+    if (new.node_id, new.pool) != (old.node_id, old.pool) or pool is None:
+        return False
+    if pool.free >= row.size + room.for_other_renewals(state, row, old.node_id):
         return False
     seen = state.replicas.seen(source)
     is_good = seen is not None and seen.disk == "UpToDate" and not access.weakness(state, row, source)

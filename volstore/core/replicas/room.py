@@ -5,9 +5,10 @@ A full pool fails all copies in it. So data of a known size, that of a restore o
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 
 from volstore.core.nodes.declared import declared_on
+from volstore.core.problem import IN_TEXT, NOTICE, Problem, declare
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.state import State
 from volstore.core.store import levels
@@ -16,6 +17,7 @@ from volstore.core.volumes.rows import Volume
 from volstore.core.wording import host_name
 from volstore.protocol.replicas import CURRENT
 
+OVERBOOKED = declare("pool-overbooked", NOTICE, "A pool has promised more room than it has.", IN_TEXT)
 DATA = "data"
 """This key in the `parameters` of a restore and of its create has the bytes that the restore will write."""
 _CURE = "enlarge that pool, or delete volumes and empty the bin"
@@ -30,11 +32,23 @@ def promised(state: State, plugin_id: str, node_id: str) -> int:
 
 def warning(state: State, volume: Volume) -> str:
     """Say which of the volume's pools have promised more than they have, or return ""."""
-    row, found = state.replicas.of(volume), []
-    for copy in row.pair.copies if row is not None else ():
-        pool = state.replicas.pools.get((volume.plugin_id, copy.node_id))
+    row = state.replicas.of(volume)
+    return "" if row is None else _overbooking(state, row.plugin_id, (copy.node_id for copy in row.pair.copies))
+
+
+def of_pools(state: State) -> Iterator[Problem]:
+    """A create at first use, as by Docker or fstab, has nobody to print a warning to. So health has the warning too."""
+    for pool in state.replicas.pools:
+        if text := _overbooking(state, pool.plugin_id, [pool.node_id]):
+            yield Problem(OVERBOOKED, text, pool.node_id, pool.plugin_id)
+
+
+def _overbooking(state: State, plugin_id: str, node_ids: Iterable[str]) -> str:
+    found = []
+    for node_id in node_ids:
+        pool = state.replicas.pools.get((plugin_id, node_id))
         if pool is not None and (total := promised(state, *pool.key)) > pool.size:
-            found.append(f"{total >> 20} MiB in a pool of {pool.size >> 20} MiB on {host_name(state, copy.node_id)}")
+            found.append(f"{total >> 20} MiB in a pool of {pool.size >> 20} MiB on {host_name(state, node_id)}")
     text = f"the replicated volumes may together take {', and '.join(sorted(found))}"
     return f"{text}. A full pool fails all of its copies, so enlarge it before the volumes fill" if found else ""
 
@@ -78,6 +92,14 @@ def for_new_copy(state: State, row: ReplicatedDisk, source_id: str, node_id: str
         data = taken(disk, source) if stays_thin(state, disk.plugin_id, (source, node_id)) else None
         total += max(0, (disk.size if data is None else data) - (taken(disk, node_id) or 0))
     return total
+
+
+def for_other_renewals(state: State, row: ReplicatedDisk, node_id: str) -> int:
+    """The most bytes that the new copies of other disks will take beside their old copies in the node's pool."""
+    if not state.has(levels.THIN_COPIES):
+        return 0
+    keys = {retired.disk for retired in state.replicas.retired_on(node_id)} - {row.key}
+    return sum(other.size for other in filter(None, map(state.replicas.get, keys)) if other.pair.is_on(node_id))
 
 
 def stays_thin(state: State, plugin_id: str, node_ids: Iterable[str]) -> bool | None:
