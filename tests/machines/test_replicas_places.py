@@ -47,7 +47,7 @@ def test_a_host_gets_a_new_address_and_then_both_get_wireguard(replicas):
     holder, other = hosts = replicas.settle()
     run, before, new = replicas.writes(holder), replicas.copies()[other.name]["ID"], "10.0.0.77"
     replicas.on(other, f"ip address del {other.address}/16 dev eth0; ip address add {new}/16 dev eth0")
-    replicas.on(other, cure(replicas, "--replicate-on").replace("ADDRESS", new))
+    replicas.on(other, cure(replicas, "--replicate-on"))
     assert (replicas.settle(), replicas.copies()[other.name]["Address"]) == (hosts, new)
     replicas.on(other, f"ip address add {other.address}/16 dev eth0")
 

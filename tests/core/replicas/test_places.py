@@ -139,3 +139,21 @@ def test_a_service_is_not_said_to_start_where_it_lacks_a_volume():
     assert "can start on b" in health(machine)
     stand_by(machine, "b")
     assert "can start on b" not in health(machine)
+
+
+@pytest.mark.parametrize("restart", [SetNodeStatus("a", "down"), host("a", healthy=False)])
+@pytest.mark.parametrize("link_breaks", [False, True])
+def test_a_new_address_does_not_cut_off_a_holder_whose_node_agent_restarts(restart, link_breaks):
+    def address():
+        return machine.state.replicas.get(DISK).pair.sides("b")[0].address
+
+    machine = troubles.healthy()
+    machine.done(restart)
+    machine.done(host("b", address="new"))
+    assert address() == "address-of-b"
+    if link_breaks:
+        sees(machine, "b", disk="UpToDate")
+    else:
+        machine.done(host("a"))
+        machine.done(SetNodeStatus("a", "ready"))
+    assert address() == "new"

@@ -64,10 +64,23 @@ def _follow_addresses(state: State) -> None:
         first, second = row.pair.copies
         one = declared(first.node_id, row.plugin_id) or first.address
         two = declared(second.node_id, row.plugin_id) or second.address
-        if one != first.address or two != second.address:
+        if (one != first.address or two != second.address) and not _needs_its_link(state, row):
             copies = replace(first, address=one), replace(second, address=two)
             state.replicas.put(replace(row, pair=replace(row.pair, copies=copies)))
             disks.wake(state, copies)
+
+
+def _needs_its_link(state: State, row: ReplicatedDisk) -> bool:
+    """Whether the old link still works, while one host is away or is being set up. A holder can't go on alone without
+    its node agent, so a disconnect would freeze its service, and then let the other host take the volume over."""
+
+    def is_ready(copy: Copy) -> bool:
+        node = state.node(copy.node_id)
+        plugin = None if node is None else node.node_plugins.get(row.plugin_id)
+        return plugin is not None and plugin.healthy and not access.is_gone(state, copy.node_id)
+
+    witnesses = [state.replicas.seen(copy) for copy in row.pair.copies if is_ready(copy)]
+    return len(witnesses) < 2 and all(seen is None or seen.connected for seen in witnesses)
 
 
 def _follow_demand(state: State) -> None:
