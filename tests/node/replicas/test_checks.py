@@ -81,3 +81,10 @@ async def test_the_watch_over_a_long_resync_does_not_make_an_old_error_look_stuc
     running.cancel()
     await asyncio.wait([running])
     assert (host.rounds.error, host.rounds.busy_since, host.rounds._sleep) == ("", None, 15)
+
+
+async def test_the_mark_of_an_idle_copy_rises_when_the_copy_has_grown(host):
+    await host.ticks(CheckOrders())
+    host.rounds.backing.size += 2**40
+    await host.ticks(CheckOrders())
+    assert [report.mark for report in host.reports] == [1, 2, 3, 4]

@@ -54,6 +54,10 @@ async def test_only_a_block_that_differs_three_times_counts():
     assert disk.ranges == [(0, PIECE), (4096, 6 * 4096), (3 * 4096, 6 * 4096), (PIECE, PIECE + 8192)]
 
 
+async def test_the_first_block_of_a_piece_counts_once():
+    assert await Disk(*[differ(PIECE // 4096)] * 6).comparer.differing_bytes(7800) == 4096
+
+
 async def test_a_comparison_that_was_broken_off_proves_nothing():
     with pytest.raises(OSError, match="broke the comparison off"):
         await Disk(DONE, "").comparer.differing_bytes(7800)

@@ -35,6 +35,7 @@ def test_the_pauses_grow_until_a_resync_succeeds(end):
     [
         (SENDING, 100, True),
         (replace(SENDING, connection=drbd.CONNECTED), 100, True),
+        (replace(SOURCE, handler=""), 104, True),
         (SENDING, 96, False),
         (SOURCE, 100, False),
     ],

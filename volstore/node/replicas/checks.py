@@ -150,7 +150,7 @@ class Checks:
         due = {
             rounds: (probes.metadata_of(minor), rounds.copy_id, rounds.mark.known)
             for rounds, minor in minors.items()
-            if rounds.mark.is_to_rise(counters.get(minor, Counters()).written)
+            if rounds.mark.is_to_rise(counters.get(minor, Counters()).written, rounds.backing.size)
         }
         self._idle = {} if due else {minor: counters[minor] for minor in minors.values() if minor in counters}
         found = await probes.raise_marks(list(due.values())) if due else []

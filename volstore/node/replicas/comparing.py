@@ -85,7 +85,8 @@ class Comparer:
         if "Online verify done" not in said:
             raise OSError("DRBD broke the comparison off")
         sectors = ((int(first), int(first) + int(count)) for first, count in _DIFFERENCE.findall(said))
-        return {block for first, after in sectors for block in range(first * 512 // BLOCK, after * 512 // BLOCK)}
+        blocks = (block for first, after in sectors for block in range(first * 512 // BLOCK, after * 512 // BLOCK))
+        return {block for block in blocks if block * BLOCK < end}  # DRBD may go one block further (`make_ov_request`).
 
     async def _await_end(self, minor: int, news: Callable[[], str]) -> str:
         said = ""

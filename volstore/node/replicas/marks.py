@@ -30,7 +30,7 @@ class Mark:
         self.found: int | None = None
         """The mark on the disk, or None if it must be read."""
         self.went_back = False
-        self._written: int | None = None
+        self._last: tuple[int, int] | None = None
         self._owed = 0
 
     def hear(self, mark: int) -> None:
@@ -43,10 +43,13 @@ class Mark:
         self.found = max(self.found or 0, mark)
         self.hear(0)
 
-    def is_to_rise(self, written: int) -> bool:
-        """`written` is DRBD's count of writes. The mark of an idle copy stays, and so costs the log nothing."""
-        if written != self._written:
-            self._written, self._owed = written, _RAISES
+    def is_to_rise(self, written: int, size: int = 0) -> bool:
+        """`written` is DRBD's count of writes. The mark of an idle copy stays, and so costs the log nothing.
+
+        A new `size` counts as a write, because an old image would otherwise get above the known mark by growing.
+        """
+        if (written, size) != self._last:
+            self._last, self._owed = (written, size), _RAISES
         return bool(self._owed) and not self.went_back and (self.found or 0) <= self.known
 
     def has_risen(self) -> None:

@@ -50,8 +50,9 @@ class Resyncs:
             self._fail(now, disk_failed=has_lost_disk)
         if not _sends(seen) or self.holds_back(now):
             return
-        if seen.handler or (seen.connection, left) != (self._sending, self._left):  # A handler waits for the servers.
-            self._sending, self._left, self._advanced_at = seen.connection, left, now
+        has_sent, self._left = left < self._left, left  # Until the resync begins, the service's writes add to `left`.
+        if seen.handler or has_sent or seen.connection != self._sending:  # A handler waits for the servers.
+            self._sending, self._advanced_at = seen.connection, now
         elif now - self._advanced_at >= STALL_SECONDS:
             self._fail(now, stalled=True)
 
