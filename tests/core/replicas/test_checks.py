@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.core.replicas.cluster import DISK, ask, create, held, pair, refusal, request, sees, shown
+from tests.core.replicas.cluster import DISK, KEY, ask, create, held, pair, refusal, request, sees, shown
 from volstore.core import fsm
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.codec import Stamped
@@ -11,6 +11,7 @@ from volstore.core.replicas import check_problems, checks, problems
 from volstore.core.replicas.check_rows import Check
 from volstore.core.replicas.checks import DAY, CompareCopies, ReportChecks
 from volstore.core.replicas.commands import AskAboutCopy, ReplaceCopy, UseCopy
+from volstore.core.standbys.commands import JoinQueue
 from volstore.protocol.copy_checks import BadArea
 from volstore.protocol.replicas import ALONE, DETACHED, IN_STEP, LET_GO, PARTED, RESYNC, TAKE_OVER, WENT_BACK
 
@@ -184,3 +185,24 @@ def test_a_person_discards_the_copy_of_a_restored_host_before_that_host_starts(m
     machine.done(UseCopy(*DISK, kept, pair(machine).epoch))
     new, other = pair(machine).sides(old)
     assert (new.id != restored.id, new.state, other.state) == (True, "behind", "current")
+
+
+@pytest.mark.parametrize("source", [{"failed_resyncs": 1}, {"disk_failed": True, "bad_area": BAD}])
+def test_a_standby_does_not_blame_the_port_while_a_resync_is_held_back(machine, source):
+    machine.done(JoinQueue(*KEY, "b", "boot", "run"))
+    part(machine)
+    for report, words in ((source, "operator health says why"), ({}, "TCP port")):
+        found(machine, "a", **report)
+        assert words in machine.state.standbys.get(*KEY, "b").obstacle
+
+
+@pytest.mark.parametrize("was_asked_for", [False, True])
+def test_a_monthly_comparison_that_loses_a_copy_rests_for_a_day(machine, was_asked_for):
+    compare(machine)
+    assert runs_after(machine, 31)
+    if was_asked_for:
+        machine.done(CompareCopies(*DISK))
+    for status in ("down", "ready"):
+        machine.done(SetNodeStatus("b", status))
+        found(machine, "a")
+    assert [runs_after(machine, 0), runs_after(machine, 1)] == [was_asked_for, True]

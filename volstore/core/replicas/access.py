@@ -51,14 +51,21 @@ def weakness(state: State, row: ReplicatedDisk, copy: Copy) -> str:
 
 
 def port_hint(state: State, row: ReplicatedDisk) -> str:
-    """Return a remark that names the port if both copies have started and don't find each other, and otherwise ""."""
+    """Return a remark on the likely cause if both copies have started and aren't connected, and otherwise ""."""
     if not state.has(levels.MOVING_COPIES) or row.pair.ousted or doubt.doubted_since(state, row):
         return ""
     for copy in row.pair.copies:
         seen = state.replicas.seen(copy)
         if seen is None or seen.connected or seen.fault or seen.disk == "Diskless" or is_gone(state, copy.node_id):
             return ""
+    if _are_apart_on_purpose(state, row):
+        return " (volstore operator health says why)"
     return f" (the copies aren't connected: check that {_hosts(state, row)} reach each other on TCP port {row.port})"
+
+
+def _are_apart_on_purpose(state: State, row: ReplicatedDisk) -> bool:
+    checks = (state.replicas.check(row, copy) for copy in row.pair.copies)
+    return lacks_source(state, row) or any(one.failed_resyncs or (one.disk_failed and one.bad_area) for one in checks)
 
 
 def lacks_source(state: State, row: ReplicatedDisk) -> bool:

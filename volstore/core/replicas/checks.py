@@ -12,7 +12,7 @@ from volstore.core.commands import Command, Declaration, management_only
 from volstore.core.history.changes import NODE_REPORTED, REQUEST
 from volstore.core.lifecycle import lives
 from volstore.core.quota import LOOKED_AT
-from volstore.core.replicas import access, disks
+from volstore.core.replicas import access, disks, epochs
 from volstore.core.replicas.check_rows import Check, DiskChecks
 from volstore.core.replicas.rows import ReplicatedDisk
 from volstore.core.rules import Refusal, short
@@ -62,13 +62,18 @@ def _obstacle(state: State, row: ReplicatedDisk) -> str:
     return ""
 
 
+def _called_off(state: State, checks: DiskChecks) -> DiskChecks:
+    """A comparison that has lost a copy begins anew after a day, unless a person waits for it. Its own load may have
+    caused the loss, and a disk that is interrupted again and again must not keep the other disks from their turns."""
+    return replace(checks, running=0, due=state.stamp + DAY if checks.due else 0)
+
+
 def _begin_next(state: State) -> None:
-    """A comparison that loses a copy stays due, and begins anew later."""
     tables = state.replicas
     for checks in [checks for checks in tables.checks if checks.running]:
         if not _obstacle(state, tables.rows[checks.key]):
             return
-        _announce(state, replace(checks, running=0))
+        _announce(state, _called_off(state, checks))
     for _, key in sorted((checks.due, checks.key) for checks in tables.checks if checks.due <= state.stamp):
         if not _obstacle(state, tables.rows[key]):
             _announce(state, replace(tables.checks.rows[key], running=state.index))
@@ -108,7 +113,10 @@ def _report(state: State, command: ReportChecks) -> Refusal | None:
     for row in state.replicas.on_node(command.node_id):
         own, _ = row.pair.sides(command.node_id)
         if (check := reported.get(own.id)) is not None:
+            hint = access.port_hint(state, row)
             _store(state, row, replace(check, mark=max(check.mark, state.replicas.check(row, own).mark)))
+            if hint != access.port_hint(state, row):  # The standbys' stored obstacles have this text.
+                epochs.announce(state, row)
     _begin_next(state)
     return None
 
@@ -134,7 +142,7 @@ def _first_row(state: State, row: ReplicatedDisk) -> DiskChecks:
 
 def _ended(state: State, row: ReplicatedDisk, checks: DiskChecks, result: Check) -> DiskChecks:
     if _obstacle(state, row):
-        return replace(checks, running=0)
+        return _called_off(state, checks)
     if result.failure:
         return replace(checks, running=0, due=state.stamp + DAY, failure=result.failure)
     done = replace(checks, running=0, due=state.stamp + MONTH, failure="")
