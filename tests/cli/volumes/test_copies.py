@@ -126,6 +126,19 @@ async def test_an_older_copy_is_used_only_after_the_warning_and_the_fence(serve,
     assert ((await use("--accept-loss")).code, shown(machine)) == (0, "b:current a:behind")
 
 
+async def test_the_consent_can_be_appended_to_the_printed_command_but_no_name_passes_for_it(serve, cli):
+    machine, use = serve(troubles.only_the_older_copy()), partial(cli, "volume", "copy", "use", "--", "v")
+    machine.done(FenceNode("a", True, force=True))
+    assert ((await use("--accept-loss")).code, "b:behind" in shown(machine)) == (1, True)
+    assert ((await use("b", "--accept-loss")).code, shown(machine)) == (0, "b:current a:behind")
+
+
+async def test_a_partly_written_copy_is_not_offered(serve, cli):
+    serve(troubles.source_is_dead())
+    told = await cli("volume", "copy", "use", "v", "b")
+    assert (told.code, "can't be chosen" in told.stdout, "To go on" in told.stderr) == (1, True, False)
+
+
 async def test_the_client_chooses_a_copy_only_with_consent_to_the_present_state(serve):
     machine, client = serve(troubles.split_brain()), SyncClient()
     seen = await asyncio.to_thread(client.copies, "v")

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from volstore.cli.volumes import copy_states
-from volstore.cli_common.arguments import Group, complete_volume, connected, output_options, reading
+from volstore.cli_common.arguments import Group, SingleDash, complete_volume, connected, output_options, reading
 from volstore.cli_common.output import Failed, Form, complain, echo, failing, table
 from volstore.cli_common.paging import Paging, choice_options
 from volstore.client import SyncClient, segment
@@ -105,7 +105,16 @@ def replace(client: SyncClient, volume_id: str, old: str, new: str, disk: str) -
     echo(printable(f'Volume "{volume_id}" gets a new copy on {made}. To follow it: volstore volume copy list --watch'))
 
 
+class _UseCommand(SingleDash):
+    """Health prints this command with `-- ID HOST`, and people then append --accept-loss to that line."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        is_appended = args[-4:-3] == ["--"] and args[-1] in ("--accept-loss", "-accept-loss")
+        return super().parse_args(ctx, [args[-1], *args[:-1]] if is_appended else args)
+
+
 @copy.command(
+    cls=_UseCommand,
     short_help="Go on with a copy that may lack writes.",
     examples=["volstore volume copy use db1 b", "volstore volume copy use db1 b --accept-loss"],
 )
@@ -125,6 +134,9 @@ def use(client: SyncClient, volume_id: str, host: str, accept_loss: bool, disk: 
         chosen = _copy_on(volume, host)
         copy_states.copies_table(volume["Copies"])
         echo(f"\n{printable(chosen['Loss'])}")
+        if not accept_loss and chosen["Cure"] != "use":
+            advice = "see volstore operator health before you try --accept-loss"
+            raise Failed(f"Nothing was changed. Choosing this copy isn't advised: {advice}")
         if not accept_loss:
             raise Failed("Nothing was changed. To go on, repeat the command with --accept-loss")
         client.use_copy(

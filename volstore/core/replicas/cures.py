@@ -49,6 +49,8 @@ def cure_of(state: State, row: ReplicatedDisk, own: Condition, other: Condition)
 def loss_by_using(state: State, row: ReplicatedDisk, own: Condition, other: Condition) -> str:
     """Say what `volume copy use` loses if it chooses `own`."""
     kept, erased = host_name(state, own.node_id), host_name(state, other.node_id)
+    if own.seen is not None and own.seen.disk == access.INCONSISTENT:
+        return f"The copy on {kept} is a mix of old and new blocks, so it can't be chosen."
     if SPLIT_BRAIN in (own.cause, other.cause):
         lost = f"Everything that was written on {erased} since the copies parted is lost."
     elif access.lacks_source(state, row):
