@@ -1,0 +1,117 @@
+"""A standby returns with or without its newest disk, a pool file lies on a bad sector, and a large volume rots."""
+
+import re
+import shlex
+import shutil
+from contextlib import contextmanager
+
+import pytest
+
+from tests.machines.cluster import until
+from tests.machines.machine import Machine
+from tests.machines.pools import FILE
+from tests.machines.replicas import PATH, VOLUME
+from tests.machines.test_replicas_storage import cures, has_gone_back, take_image, with_holder, write_marked_file
+from volstore.node.replicas.comparing import BLOCK, PIECE
+
+# This prints where a file has a text: as a block of that file, and as a block of its disk. The ioctl is FIBMAP.
+_LOCATE = """import fcntl, mmap, os, sys
+file, buffer = os.open(sys.argv[1], os.O_RDONLY | os.O_DIRECT), mmap.mmap(-1, 2**20)
+for start in range(0, os.fstat(file).st_size, len(buffer)):
+    os.preadv(file, [buffer], start)
+    if (found := buffer.find(sys.argv[2].encode(), 0)) >= 0:
+        block = (start + found) // 4096
+        print(block, int.from_bytes(fcntl.ioctl(file, 1, block.to_bytes(4, sys.byteorder)), sys.byteorder))
+        sys.exit()
+sys.exit("the file lacks the text")"""
+
+
+@contextmanager
+def bad_sector_below_the_pool_file(replicas, holder):
+    """The sector is in the middle of the volume's file `marked`."""
+    locating = shlex.join(["python3", "-ISc", _LOCATE, FILE, write_marked_file(replicas, holder)])
+    in_file, on_disk = map(int, replicas.on(holder, locating).split())
+    holder.root_disk.set_bad_sectors(on_disk * 4096)
+    try:
+        reading = f"dd if={FILE} of=/dev/null bs=4k skip={in_file} count=1 iflag=direct"
+        assert not replicas.succeeds(holder, reading), "the sector can still be read"
+        yield
+    finally:
+        holder.root_disk.set_bad_sectors()
+
+
+@pytest.mark.parametrize("restart", [Machine.reboot, Machine.boot], ids=["reboot", "power_cut"])
+def test_a_standby_that_restarts_gets_only_what_it_has_missed(replicas, restart):
+    holder, standby = with_holder(replicas, "b")
+    run = replicas.writes(holder)
+    replicas.on(holder, "dmesg -c >/dev/null")
+    restart(standby)
+    replicas.compare_copies()
+    kibibytes = re.findall(r"Began resync as SyncSource \(will sync (\d+) KB", replicas.on(holder, "dmesg"))
+    assert 0 < sum(map(int, kibibytes)) < 32 * 1024, f"of 64 MiB, the resyncs had these KiB: {kibibytes}"
+    assert (has_gone_back(replicas, standby), replicas.writes(holder)) == (False, run)
+
+
+def test_a_standby_from_a_disk_image_gets_the_file_that_its_image_lacks(replicas):
+    image = replicas.lab.work / replicas.new_name("image")
+    holder, standby = with_holder(replicas, "b")
+    take_image(replicas, standby, image)
+    written = replicas.on(holder, f"head -c 8M /dev/urandom | tee {PATH}/newer | md5sum; sync -f {PATH}")
+    replicas.writes(holder)  # After these syncs, the holder no longer counts the file as missed.
+    standby.load_disks(image)
+    shutil.rmtree(image)
+    standby.boot()
+    replicas.compare_copies()
+    assert has_gone_back(replicas, standby)
+    replicas.hub(f"volstore volume move {VOLUME} {standby.name}")
+    replicas.serves(standby)
+    assert replicas.on(standby, f"md5sum <{PATH}/newer") == written
+
+
+def test_a_holder_that_reads_a_bad_sector_hands_over_and_health_has_the_cure(replicas):
+    """A resync compares checksums, so it meets the sector on its target too."""
+    holder, standby = with_holder(replicas, "a")
+    with bad_sector_below_the_pool_file(replicas, holder):
+        holder.run(f"dd if={PATH}/marked of=/dev/null bs=64k iflag=direct", timeout=180)  # The reader may be killed.
+        run = replicas.writes(standby)
+        replicas.hub(cures(replicas, "the disk of a gave errors or was full")[0])
+        replicas.in_step()
+    replicas.compare_copies()
+    assert replicas.writes(standby) == run
+
+
+def test_a_bad_sector_of_the_only_whole_copy_can_be_given_up_in_a_pool_file(replicas):
+    holder, _ = with_holder(replicas, "a")
+    replicas.link_between(up=False)
+    replicas.goes_on_alone(holder)
+    with bad_sector_below_the_pool_file(replicas, holder):
+        replicas.link_between(up=True)
+        (discard,) = cures(replicas, "No other copy is whole")
+        run = replicas.writes(holder)
+        replicas.on(holder, discard)
+        replicas.until(lambda: "can't read its copy" not in replicas.problems(), "the holder has noticed")
+        replicas.in_step()
+    replicas.compare_copies()
+    assert replicas.writes(holder) == run
+
+
+def test_a_comparison_of_two_pieces_finds_the_rot_at_their_ends(replicas):
+    def result():
+        found = replicas.cluster.api("GET", f"/v1/volume/csi/{volume}/copies")["Comparison"]
+        return not found["Pending"] and found
+
+    volume, size, host = replicas.new_name("pieces"), PIECE + 2**22, replicas.hosts["b"]
+    replicas.hub(f"volstore volume create {volume} --class replicated --size {size // 2**20}MiB --hosts a,b")
+    try:
+        replicas.in_step(volume)
+        rot = f"dd if=/dev/urandom of={replicas.data_device(host, volume)} bs={BLOCK} count=1 oflag=direct"
+        for offset in (PIECE - BLOCK, PIECE, size - BLOCK):
+            replicas.on(host, f"{rot} seek={offset // BLOCK}")
+        asking = f"volstore volume copy compare {volume}"
+        replicas.until(lambda: replicas.cluster.run(asking).returncode == 0, "both hosts have checked their copies")
+        with replicas.explaining():
+            found = until(result, "the comparison has ended", 900)
+            assert found["DifferingBytes"] == 3 * BLOCK, found
+        replicas.in_step(volume)
+    finally:
+        replicas.destroy(volume)
