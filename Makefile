@@ -22,7 +22,7 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 RUNS := $(or $(wildcard $(READY)),$(VENV)/.runs)
 
-.PHONY: setup install run cluster drill test test-slow test-hosts test-machines check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
+.PHONY: setup install run cluster drill test test-slow test-hosts test-machines year check lowest simulate nightly bench lint lint-ui docs lock pin-base image clean dist deb zipapp try-deb try-guide audit
 
 setup: $(READY)
 
@@ -94,6 +94,10 @@ test-machines: $(READY)
 	$(BIN)/python -m tests.machines.image
 	$(BIN)/python -m pytest tests/machines $(ARGS)
 
+# Overlapping faults and upkeep on three guests, under five laws: make year ARGS="--minutes 60 --seed 1"
+year: $(READY)
+	$(BIN)/python -m tests.machines.year $(ARGS)
+
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
 # `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.
 SOURCE = $(if $(filter cluster,$(AREA)),cluster,volstore/$(AREA))
@@ -137,6 +141,8 @@ nightly: $(READY)
 	$(MAKE) test-machines LAB_DEBIAN=12 ARGS=--resume
 	$(MAKE) test-hosts LAB_DEBIAN=13
 	$(MAKE) test-machines LAB_DEBIAN=13 ARGS=--resume
+	$(MAKE) year LAB_DEBIAN=12
+	$(MAKE) year LAB_DEBIAN=13
 
 # The tables of docs/performance.md, as root: make bench ARGS="nomad mounts --write"
 bench: $(READY)

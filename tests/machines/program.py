@@ -18,9 +18,9 @@ from tests.hosts.host import CHECKOUT, LIBRARIES
 from tests.machines.cache import cached, digest
 
 _PRODUCT = ("volstore", "cluster", "deploy")
-_PLACES = {path: f"/opt/libraries/{number}" for number, path in enumerate(LIBRARIES)}
-_SITE = f"lib/python3.{sys.version_info.minor}/site-packages"
-_COMMAND = """#!/opt/volstore/bin/python
+PLACES = {path: f"/opt/libraries/{number}" for number, path in enumerate(LIBRARIES)}
+SITE = f"lib/python3.{sys.version_info.minor}/site-packages"
+COMMAND = """#!/opt/volstore/bin/python
 import sys
 from volstore.cli import main
 if sys.argv[1:2] == ["setup"]:  # on a busy machine, a guest's services need longer to start than setup waits for them
@@ -29,10 +29,10 @@ if sys.argv[1:2] == ["setup"]:  # on a busy machine, a guest's services need lon
 sys.exit(main())
 """
 INSTALL = f"""
-mkdir -p /opt/volstore/bin /opt/volstore/{_SITE}; cd /opt/volstore
+mkdir -p /opt/volstore/bin /opt/volstore/{SITE}; cd /opt/volstore
 printf 'home = /usr/bin\\ninclude-system-site-packages = false\\n' > pyvenv.cfg
-printf '%s\\n' /opt/source {" ".join(_PLACES.values())} > {_SITE}/lab.pth
-printf %s {shlex.quote(_COMMAND)} > bin/volstore
+printf '%s\\n' /opt/source {" ".join(PLACES.values())} > {SITE}/lab.pth
+printf %s {shlex.quote(COMMAND)} > bin/volstore
 chmod 755 bin/volstore; ln -s /usr/bin/python3 bin/python; ln -s /opt/volstore/bin/volstore /usr/local/bin/; sync
 """
 """Leaves in a guest what `pip install` would leave, without copying the libraries."""
@@ -73,8 +73,13 @@ def source():
 @cache
 def disks():
     """{place in a guest: file of the disk}. LAB_DRIVERS names a folder with CSI drivers that were built elsewhere."""
-    fillers = {"/opt/source": (source(), partial(_pack, source()))}
-    fillers |= {place: (_releases_in(path), partial(_pack, path)) for path, place in _PLACES.items()}
+    return {"/opt/source": cached("disk-opt-source", source(), partial(_pack, source())) / "disk", **other_disks()}
+
+
+@cache
+def other_disks():
+    """The disks with the libraries and with other people's programs."""
+    fillers = {place: (_releases_in(path), partial(_pack, path)) for path, place in PLACES.items()}
     programs = {}
     if restic := shutil.which("restic"):  # Debian 12 has too old a restic. This machine's is linked statically.
         programs["/opt/restic"] = [Path(restic)]

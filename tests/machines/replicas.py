@@ -21,11 +21,11 @@ from tests.machines.lab import HUB, at_once
 from tests.machines.pools import PoolFile, SpareDisk
 
 VOLUME, PATH, ADDRESS = "ledger", "/srv/ledger", "10.0.0.60"
-PATIENCE = 180
+PATIENCE = 400
 TAKEOVER_SECONDS = 25
 """To see that no host takes over, a scenario watches for this long."""
-_LEDGER = "/usr/bin/python3 -IS /opt/source/tests/machines/ledger.py"
-_UNIT = f"""\
+LEDGER = "/usr/bin/python3 -IS /opt/source/tests/machines/ledger.py"
+UNIT = f"""\
 [Unit]
 Wants=volstore-node.service
 After=volstore-node.service volstore-holds.service
@@ -33,7 +33,7 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=notify
-ExecStart=/opt/volstore/bin/volstore run --address {ADDRESS}/16 {VOLUME} {PATH} -- {_LEDGER} write
+ExecStart=/opt/volstore/bin/volstore run --address {ADDRESS}/16 {VOLUME} {PATH} -- {LEDGER} write
 Restart=always
 RestartSec=2
 KillMode=mixed
@@ -113,12 +113,15 @@ class Replicas:
         guest = self.guest(name)
         if name not in self.hosts:
             if not self.cluster.has_joined(name):
-                guest.write(f"/etc/systemd/system/{VOLUME}.service", _UNIT)
+                guest.write(f"/etc/systemd/system/{VOLUME}.service", UNIT)
                 self.cluster.node(name, f"--replicated {guest.pool.option}")
-            following = f"tail -n 0 -s 0.05 -f {guest.folder}/ttyS1 | grep -a --line-buffered . >> {self._announced}"
-            self.lab.start_in_hub(["sh", "-c", following])
-            self.hosts[name] = guest
+            self.listen_to(guest)
         return guest
+
+    def listen_to(self, guest):
+        following = f"tail -n 0 -s 0.05 -f {guest.folder}/ttyS1 | grep -a --line-buffered . >> {self._announced}"
+        self.lab.start_in_hub(["sh", "-c", following])
+        self.hosts[guest.name] = guest
 
     def start_writer(self, host):
         self.on(host, f"systemctl enable --no-reload {VOLUME}; sync -f /etc; systemctl start --no-block {VOLUME}")
@@ -246,7 +249,7 @@ class Replicas:
 
     def gives_up(self, host):
         """Waits until nothing of the service is left on the host."""
-        left = f"grep -w /dev/drbd{self.minor(host)} /proc/mounts || pgrep -fx '{_LEDGER} write'"
+        left = f"grep -w /dev/drbd{self.minor(host)} /proc/mounts || pgrep -fx '{LEDGER} write'"
         self.until(lambda: not self.succeeds(host, left), f"{host.name} has neither the mount nor a writer")
         self.until(lambda: not self.has_address(host), f"{host.name} has given up the address")
 
@@ -281,7 +284,7 @@ class Replicas:
     def lost(self, holder):
         """The acknowledged records that the volume lacks."""
         records = self.records()
-        stored = dict(line.split() for line in self.on(holder, f"VOLSTORE_PATH={PATH} {_LEDGER} read").splitlines())
+        stored = dict(line.split() for line in self.on(holder, f"VOLSTORE_PATH={PATH} {LEDGER} read").splitlines())
         return {record for record in records if record.number > int(stored.get(record.file, 0))} - self.accepted_losses
 
     def serves(self, holder):
@@ -294,15 +297,18 @@ class Replicas:
 
     def compare_copies(self):
         """Settles, and checks that both disks have the same bytes."""
-        holder, _ = hosts = self.settle()
+        self.compare_bytes(*self.settle())
+
+    def compare_bytes(self, holder, other, volume=VOLUME):
+        """The holder must have the volume at /srv/VOLUME."""
         reading = "set -o pipefail; dd if={} bs=4M iflag=direct status=none | md5sum"
-        sums = [partial(self.on, host, reading.format(self.data_device(host))) for host in hosts]
-        self.on(holder, f"mountpoint {PATH}; fsfreeze -f {PATH}")
+        sums = [partial(self.on, host, reading.format(self.data_device(host, volume))) for host in (holder, other)]
+        self.on(holder, f"mountpoint /srv/{volume}; fsfreeze -f /srv/{volume}")
         try:
             first, second = at_once(*sums)
         finally:
-            self.on(holder, f"fsfreeze -u {PATH}")
-        assert first == second, "the copies differ"
+            self.on(holder, f"fsfreeze -u /srv/{volume}")
+        assert first == second, f"the copies of {volume} differ"
 
     # Further volumes
 

@@ -23,9 +23,9 @@ STEPS = re.split(r"^\*\*\d\. ", README, flags=re.M)
 _PULLED = re.search(r" (postgres:\S+)", README)[1]
 ADDRESS = "10.0.0.50"
 _PLACES = {"each host": ["abc"], "a": ["a"], "c": ["c"], "a, then on b": ["a", "b"], "b, then on c": ["b", "c"]}
-_PATIENT_SERVER = "[Service]\nEnvironment=VOLSTORE_RAFT_MULTIPLIER=5\n"
+PATIENT_SERVER = "[Service]\nEnvironment=VOLSTORE_RAFT_MULTIPLIER=5\n"
 """With shorter time-outs, emulated servers elect one leader after another."""
-_SHARED_DISK = "/dev/disk/by-id/virtio-shared0"
+SHARED_DISK = "/dev/disk/by-id/virtio-shared0"
 _NTFY = f"""import http.server
 class Topic(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
@@ -33,10 +33,10 @@ class Topic(http.server.BaseHTTPRequestHandler):
         self.send_response(200)
         self.end_headers()
 http.server.socketserver.TCPServer(("{HUB}", 8001), Topic).serve_forever()"""
-_DATA = "/var/lib/postgresql/data"
+DATA = "/var/lib/postgresql/data"
 _AS_POSTGRES = "/usr/bin/setpriv --reuid postgres --regid postgres --clear-groups"
-_IMAGE = "".join(f"-v {path}:{path}:ro " for path in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group")) + "pg"
-_START = f"chown postgres {_DATA}; chmod 700 {_DATA}; exec {_AS_POSTGRES} {POSTGRESQL}/postgres -D {_DATA}"
+IMAGE = "".join(f"-v {path}:{path}:ro " for path in ("/usr", "/lib", "/lib64", "/etc/passwd", "/etc/group")) + "pg"
+START = f"chown postgres {DATA}; chmod 700 {DATA}; exec {_AS_POSTGRES} {POSTGRESQL}/postgres -D {DATA}"
 # Each file costs an emulated guest much time, so the hub makes the database, and drops its templates.
 _NEW_DATABASE = f"""cd /var/tmp; rm -rf data
 {POSTGRESQL}/initdb -N -k --no-locale --wal-segsize 1 -A trust data >&2; cd data
@@ -69,6 +69,11 @@ def commands_of(step):
     return [(command, _PLACES[place]) for command, place in found]
 
 
+def pack_database(lab, shared_disk):
+    """The archive reaches the guests on a shared disk."""
+    lab.in_hub(f"{shlex.join(lab.debian)} {_AS_POSTGRES} sh -ec {shlex.quote(_NEW_DATABASE)} 1<>{shared_disk}")
+
+
 class ThreeHosts:
     """`cluster` must be new. Only its guests are used."""
 
@@ -78,7 +83,7 @@ class ThreeHosts:
         self.hosts, self.on, self.until = self.tools.hosts, self.tools.on, self.tools.until
         self._words = {
             "10GiB": "256MiB",
-            _PULLED: _IMAGE,
+            _PULLED: IMAGE,
             "s3:https://s3.example/backups --secrets-file s3.env": f"rest:http://{HUB}:8000/",
             "https://ntfy.sh": f"http://{HUB}:8001",
             " --watch": "",
@@ -105,16 +110,11 @@ class ThreeHosts:
     def boot(self):
         def boot_one(name):
             self.hosts[name] = self.tools.guest(name)
-            self.hosts[name].write("/etc/systemd/system/volstore.service.d/lab.conf", _PATIENT_SERVER)
+            self.hosts[name].write("/etc/systemd/system/volstore.service.d/lab.conf", PATIENT_SERVER)
 
         self.cluster.kill_server()
-        self.pack_database()
+        pack_database(self.lab, self.cluster.shared_disks[0])
         at_once(*(partial(boot_one, name) for name in "abc"))
-
-    def pack_database(self):
-        """The archive reaches the guests on a shared disk."""
-        making = f"{shlex.join(self.lab.debian)} {_AS_POSTGRES} sh -ec {shlex.quote(_NEW_DATABASE)}"
-        self.lab.in_hub(f"{making} 1<>{self.cluster.shared_disks[0]}")
 
     def make_cluster(self):
         self.follow(2)
@@ -122,15 +122,18 @@ class ThreeHosts:
             (self.lab.work / file).write_text(self.on(self.hosts["a"], f"cat /etc/volstore/{file}"))
 
     def take_over_database(self):
-        change = shlex.quote(f"CMD {json.dumps(['/bin/sh', '-ec', _START])}")
+        change = shlex.quote(f"CMD {json.dumps(['/bin/sh', '-ec', START])}")
         self.on(self.hosts["a"], f"systemctl start docker; docker import -c {change} /busybox.tar pg")
-        unpacking = f"volstore mount pg /mnt/pg; tar -xf {_SHARED_DISK} -C /mnt/pg; volstore unmount pg"
-        self.on(self.hosts["a"], f"{unpacking}; docker save pg | dd of={_SHARED_DISK} bs=1M conv=fsync")
-        self.on(self.hosts["b"], f"systemctl start docker; head -c 8M {_SHARED_DISK} | docker load")
+        unpacking = f"volstore mount pg /mnt/pg; tar -xf {SHARED_DISK} -C /mnt/pg; volstore unmount pg"
+        self.on(self.hosts["a"], f"{unpacking}; docker save pg | dd of={SHARED_DISK} bs=1M conv=fsync")
+        self.on(self.hosts["b"], f"systemctl start docker; head -c 8M {SHARED_DISK} | docker load")
 
     def run_service(self):
         self.follow(3)
         at_once(*(partial(self.on, host, "sync -f /etc") for host in self.hosts.values()))
+        self.start_client()
+
+    def start_client(self):
         self._noted.write_text("0\n")  # This row was in the packed database.
         self.lab.start_in_hub(["bash", "-c", _CLIENT.format(psql=self._psql, noted=self._noted)])
 

@@ -1,0 +1,52 @@
+"""Debian packages of this checkout and of a release, for the guests.
+
+They have the code, the units and the scripts that `make deb` packs. The libraries stay on the guests' read-only disks,
+because unpacking them would take a guest minutes.
+"""
+
+import compileall
+import py_compile
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+from tests.hosts.host import CHECKOUT
+from tests.machines import program
+from tests.machines.cache import cached
+from tests.releases import trees
+
+_AROUND_THE_PROGRAM = """import pathlib, sys, deb
+deb.PYTHON, root = sys.executable, pathlib.Path(sys.argv[1])
+deb._install_around_it(root)
+deb._describe(root, sys.argv[2], "amd64")"""
+
+
+def of_checkout():
+    return cached("package", program.product_version(), lambda folder: _build(CHECKOUT, "1:0", folder)) / "volstore.deb"
+
+
+def of_release(commit, version):
+    def fill(folder):
+        with tempfile.TemporaryDirectory() as tree:
+            _build(trees.check_out(commit, Path(tree)), version, folder)
+
+    return cached(f"package-{commit}", version, fill) / "volstore.deb"
+
+
+def _build(tree, version, folder):
+    root = folder / "root"
+    home = root / "opt/volstore"
+    for name in ("volstore", "cluster"):
+        shutil.copytree(tree / name, home / program.SITE / name, ignore=shutil.ignore_patterns("__pycache__"))
+    unchecked = py_compile.PycInvalidationMode.UNCHECKED_HASH
+    compileall.compile_dir(home, quiet=1, stripdir=str(root), prependdir="/", invalidation_mode=unchecked)
+    (home / program.SITE / "lab.pth").write_text("".join(f"{place}\n" for place in program.PLACES.values()))
+    (home / "pyvenv.cfg").write_text("home = /usr/bin\ninclude-system-site-packages = false\n")
+    (home / "bin").mkdir()
+    (home / "bin/python").symlink_to("/usr/bin/python3")
+    (home / "bin/volstore").write_text(program.COMMAND)
+    (home / "bin/volstore").chmod(0o755)
+    trees.python(tree, tree / "deploy/packages", "-c", _AROUND_THE_PROGRAM, root, version, timeout=600)
+    subprocess.run(["dpkg-deb", "-Znone", "--build", root, folder / "volstore.deb"], capture_output=True, check=True)
+    shutil.rmtree(root)

@@ -1,0 +1,40 @@
+"""Types the commands that health prints, as an owner does who knows that no host or disk is lost for good."""
+
+import re
+
+from volstore.protocol.phrases import WENT_BACK
+
+_DOES_NOT_APPLY = re.compile(r"for good|shall stay off|new address|journalctl|if it has a bad sector|Once the other")
+_COMMAND = re.compile(r"`([^`]+)`(?: on (\w)\b)?|(?:[Rr]un|with) (volstore [^,;]+)")
+
+
+def commands_in(text):
+    """Each command, with the name of the host on which it must be typed, or with "" if any machine will do."""
+    sentences = (sentence for sentence in re.split(r"\.(?: |$)", text) if not _DOES_NOT_APPLY.search(sentence))
+    return [(quoted or bare, host) for sentence in sentences for quoted, host, bare in _COMMAND.findall(sentence)]
+
+
+def follow(site, problem):
+    """Returns whether there was anything to type. A command may fail; what counts is whether health becomes clean."""
+    text = f"{problem['Text']}. {problem['Cure']}"
+    if refused := re.match(rf"(\w) is refused: .*{WENT_BACK}", text):
+        _replace_server(site, site.hosts[refused[1]])
+        return True
+    if problem["Kind"] == "copies-differ":
+        rotten = site.rotten.get(problem["VolumeID"])
+        assert rotten, f"No block has rotted, but {text}"
+        text = re.search(rf"To keep the data of (?!{rotten.name})[^.]*", text)[0]
+    if problem["Kind"] == "backup-damaged":  # The owner gives the backups up.
+        text = problem["Text"].rpartition(". ")[2]
+    for command, name in (commands := commands_in(text)):
+        done = site.hosts[name].run(command) if name else site.run(command)
+        site.say(f"    typed: {command}" + (f": {done.stdout.strip()}" if done.returncode else ""))
+    return bool(commands)
+
+
+def _replace_server(site, host):
+    """The steps of "A lost disk" in docs/recovery.md."""
+    host.sh("systemctl stop volstore; rm -r /var/lib/volstore/data /etc/volstore/volstore.toml")
+    site.insist(f"volstore operator raft remove-peer --peer-id {host.name}")
+    host.sh(re.search(r"volstore setup server --join \S+", site.sh("volstore setup token create --role server"))[0])
+    site.say(f"    typed: the manual's steps for the lost disk of server {host.name}")

@@ -1,0 +1,81 @@
+"""The faults that may overlap with anything. Each takes the site, a host and random numbers, and ends by itself."""
+
+import time
+
+from tests.machines.lab import at_once
+
+
+def _a_while(random):
+    """Both shorter and longer than the time-outs of DRBD and of the servers."""
+    time.sleep(random.uniform(2, 30))
+
+
+def power_cut(site, host, random):
+    host.power_cut()
+    time.sleep(random.uniform(0, 10))
+    host.boot()
+
+
+def power_cut_of_all(site, host, random):
+    for each in site.hosts.values():
+        each.power_cut()
+    at_once(*(each.boot for each in site.hosts.values()))
+
+
+def pause(site, host, random):
+    host.pause(True)
+    _a_while(random)
+    host.wake()
+
+
+def pulled_cable(site, host, random):
+    host.link(up=False)
+    _a_while(random)
+    host.link(up=True)
+
+
+def flapping_cable(site, host, random):
+    for is_up in (False, True) * 3:
+        host.link(up=is_up)
+        time.sleep(random.uniform(1, 6))
+
+
+def one_way_link(site, host, random):
+    other = random.choice([each for each in site.hosts.values() if each is not host])
+    host.reach(other.address, can=False)
+    _a_while(random)
+    host.reach(other.address, can=True)
+
+
+def small_packets_only(site, host, random):
+    site.lab.in_hub(f"ip link set tap{host.number} mtu 1000")
+    _a_while(random)
+    site.lab.in_hub(f"ip link set tap{host.number} mtu 1500")
+
+
+def _kill(host, unit):
+    """Returns whether the unit had a process."""
+    return host.run(f"systemctl kill --kill-whom=main -s KILL {unit}").returncode == 0
+
+
+def killed_server(site, host, random):
+    return _kill(host, "volstore")
+
+
+def killed_node_agent(site, host, random):
+    return _kill(host, "volstore-node")
+
+
+def killed_plugin(site, host, random):
+    return _kill(host, "volstore-replicated")
+
+
+def killed_runner(site, host, random):
+    return _kill(host, "volstore-run-ledger" if host.name == "c" else f"volstore-run-{random.choice(['pg', 'ledger'])}")
+
+
+def absent_backup_target(site, host, random):
+    site.stop_target()
+    site.attempt("volstore volume backup create --detach ledger", seconds=0)
+    _a_while(random)
+    site.start_target()

@@ -1,0 +1,133 @@
+"""The events with which a month opens, while health is clean: a holder that goes, and the faults of storage.
+
+The manual makes no promise when the storage of the only current copy fails. So a month has only one fault of storage,
+which begins while there are two current copies. Each function takes the site, a service and random numbers. It returns
+the host and the function that ends its fault, because that end overlaps with the month's other events.
+"""
+
+import mmap
+import shutil
+import time
+
+from tests.machines.replicas import LVM
+from tests.machines.year import laws
+from tests.machines.year.beginning import SERVICES
+
+
+def _is_named(site, words):
+    """Health may stay clean only if the plug can still be pulled, which these faults rule out."""
+
+    def names_it():
+        time.sleep(2)
+        return any(words in problem["Text"] for problem in site.problems())
+
+    with laws.under(laws.RETURNS):
+        site.tools.until(names_it, f"health says: {words}")
+
+
+def _without(site, holder, switch_off):
+    heirs = {service: roles[1] for service in SERVICES if (roles := site.roles(service))[0] is holder}
+    switch_off()
+    for service, heir in heirs.items():
+        laws.returns(site, service, heir)
+    return holder, holder.boot
+
+
+def pulled_plug(site, service, random):
+    holder, _ = site.roles(service)
+    return _without(site, holder, holder.power_cut)
+
+
+def shutdown(site, service, random):
+    def switch_off():
+        holder.run("systemctl poweroff --no-block &")
+        site.tools.until(lambda: not holder.is_on, f"{holder.name} is off")
+
+    holder, _ = site.roles(service)
+    return _without(site, holder, switch_off)
+
+
+def failed_disk(site, service, random):
+    """The manual names a power cut before the hand-over as a limit, so this waits for the hand-over."""
+    host = random.choice(site.roles(service))
+    _without(site, host, host.pool.fail)
+    _is_named(site, f"the copy on {host.name} is away")
+    return host, host.pool.restore
+
+
+def full_pool(site, service, random):
+    _, host = site.roles(service)
+    ballast = f"{host.pool.group}/ballast"
+    host.sh(f"lvcreate {LVM} -V 2G -n ballast {host.pool.group}/volstore-pool")
+    assert host.run(f"dd if=/dev/zero of=/dev/{ballast} bs=4M oflag=direct").returncode
+    _write_file(site, service)
+    _is_named(site, "full")
+    return host, lambda: host.sh(f"lvremove {LVM} -y {ballast}")
+
+
+def full_root_disk(site, service, random):
+    host = random.choice(site.roles(service))
+    host.sh("mkdir /filler; for size in 1G 64M 4M 64k; do while fallocate -l $size /filler/$((++n)); do :; done; done")
+    _is_named(site, "/var/lib/volstore/node is full")
+    return host, lambda: host.sh("rm -r /filler; sync -f /")
+
+
+def _write_file(site, service):
+    """The service never reads this file. Returns the text that begins its block 128."""
+    text, noise = site.tools.new_name("a text that is easy to find on the disk"), "head -c 512K /dev/urandom"
+    site.roles(service)[0].sh(f"cd /srv/{service}; ({noise}; echo {text}; {noise}) >new; mv new marked; sync -f .")
+    return text
+
+
+def rotten_block(site, service, random):
+    """A comparison on request stands for the monthly comparison."""
+    site.rotten[service] = host = random.choice(site.roles(service))
+    device = site.tools.data_device(host, service)
+    finding = f"dd if={device} bs=4M iflag=direct status=none | grep -abo -m1 -F '{_write_file(site, service)}'"
+    block = int(host.sh(finding).split(":")[0]) // 4096
+    host.sh(f"dd if=/dev/urandom of={device} bs=4k seek={block} count=1 oflag=direct conv=fsync")
+    site.insist(f"volstore volume copy compare {service}")
+    _is_named(site, "differ")
+    return host, lambda: None
+
+
+def bad_sector(site, service, random):
+    """The database fails over to b, whose disk has a bad sector that nobody knows of. The resync then meets it."""
+    a, b = site.hosts["a"], site.hosts["b"]
+    if site.roles("pg")[0] is b:
+        site.insist("volstore volume move pg a")
+        laws.becomes_clean(site)
+    text = _write_file(site, "pg").encode()
+    with b.own_disk.file.open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as disk:
+        b.own_disk.set_bad_sectors(site.tools.until(lambda: max(0, disk.find(text)), "the disk has the file"))
+    _without(site, a, a.power_cut)
+    a.boot()
+    laws.becomes_clean(site)  # This disk has the only current copy, so no other fault may come first.
+    return b, b.own_disk.set_bad_sectors
+
+
+def restored_image(site, service, random):
+    """The image is older than the 15 s that the manual names as a limit."""
+    host, image = random.choice(site.roles(service)), site.lab.work / "image"
+    host.save(image)
+    host.wake()
+    laws.becomes_clean(site)
+    _write_file(site, service)
+    time.sleep(30)
+    laws.becomes_clean(site)
+    _without(site, host, lambda: host.load_disks(image))
+    shutil.rmtree(image)
+    host.boot()
+    laws.becomes_clean(site)  # The host's server has gone back too, so no other server may fail before its cure.
+    return host, lambda: None
+
+
+def damaged_backup_target(site, service, random):
+    """A repository loses its largest file. The next backup must notice, because it would share that file."""
+    _write_file(site, "ledger")
+    site.insist("volstore volume backup create ledger")
+    newest = max(site.api("GET", "/v1/volumes/backups"), key=lambda backup: backup["Time"])
+    max((site.backups / newest["Folder"]).glob("data/*/*"), key=lambda file: file.stat().st_size).unlink()
+    site.attempt("volstore volume backup create ledger", seconds=0)
+    laws.backups_restore(site)
+    return site.hosts["c"], lambda: None
