@@ -95,8 +95,12 @@ test-machines: $(READY)
 	$(BIN)/python -m pytest tests/machines $(ARGS)
 
 # Overlapping faults and upkeep on three guests, under five laws: make year ARGS="--minutes 60 --seed 1"
+year: export PYTHONDONTWRITEBYTECODE =
 year: $(READY)
 	$(BIN)/python -m tests.machines.year $(ARGS)
+
+# .ci/run installs restic and rclone there.
+test-machines year: export PATH := $(PATH):$(HOME)/.cache/volstore-programs/bin
 
 # For between two edits: lint, types and the quick tests. AREA is `cluster` or a folder of volstore/, as in
 # `make check AREA=node`. Without it: lint and types of everything, and the tests of registry, formats and API.

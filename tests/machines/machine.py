@@ -189,12 +189,15 @@ class Machine:
 
     def save(self, folder):
         """Stores the guest's memory and its two disks in a new folder, and leaves the guest paused."""
-        self.pause(True)
-        folder.mkdir()
+        self.save_disks(folder)
         self.ask_qemu("migrate-set-parameters", **{"max-bandwidth": 2**40})
         memory = shlex.quote(str(folder / "memory"))
         self.ask_qemu("migrate", uri=f"exec:cat >{memory}.new && mv {memory}.new {memory}")
         self._wait_for_migration(lambda: (folder / "memory").exists())
+
+    def save_disks(self, folder):
+        self.pause(True)
+        folder.mkdir()
         for disk in self._disks:
             copy_sparse(disk.file, folder / disk.name)
 

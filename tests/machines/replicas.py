@@ -270,6 +270,7 @@ class Replicas:
 
         def roles():
             rows, copies = self.cluster.api("GET", f"/v1/standbys?volume_id={VOLUME}"), self.copies()
+            rows = [row for row in rows if not row["Unready"]]  # A slow start may still end in a move.
             fit = {row["State"]: row["NodeName"] for row in rows if row["NodeName"] in copies and not row["Obstacle"]}
             return set(fit) == {"holding", "waiting"} and (self.hosts[fit["holding"]], self.hosts[fit["waiting"]])
 

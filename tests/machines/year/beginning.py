@@ -12,7 +12,7 @@ import time
 from functools import partial
 from pathlib import Path
 
-from tests.machines import ledger, package, program, replicas, three_hosts, wireguard
+from tests.machines import ledger, package, pools, program, replicas, three_hosts, wireguard
 from tests.machines.cache import cached
 from tests.machines.disks import USUAL
 from tests.machines.lab import Lab, at_once
@@ -43,8 +43,8 @@ def install(host, file):
 def load(lab):
     """Returns the running guests by their names. The set-up is done once, as it doesn't use this checkout's product."""
     disks = [(disk, disk.stat().st_mtime) for disk in (lab.image.disk, *program.other_disks().values())]
-    recipe = Path(__file__).read_text(), Path(ledger.__file__).read_text()
-    version = recipe, disks, subprocess.check_output(["qemu-img", "--version"]), time.strftime("%G-%V")
+    recipe = [Path(file).read_text() for file in (__file__, ledger.__file__, pools.__file__, three_hosts.__file__)]
+    version = recipe, replicas.UNIT, disks, subprocess.check_output(["qemu-img", "--version"]), time.strftime("%G-%V")
     folder, hosts = cached("year", version, partial(_prepare, lab.image)), _guests(lab)
     at_once(*(partial(host.load, folder / name) for name, host in hosts.items()))
     at_once(*(host.wake for host in hosts.values()))

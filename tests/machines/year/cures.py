@@ -4,12 +4,16 @@ import re
 
 from volstore.protocol.phrases import WENT_BACK
 
-_DOES_NOT_APPLY = re.compile(r"for good|shall stay off|new address|journalctl|if it has a bad sector|Once the other")
+_DOES_NOT_APPLY = re.compile(
+    r"for good|shall stay off|new address|journalctl|if it has a bad sector|Once the other|give .* up with"
+)
+_FOR_SERVERS = re.compile(r"volstore (volume|service|operator|node drain) |restic -r ")
+"""Only these commands may run in the hub, which shares its files and its systemd with the machine of the tests."""
 _COMMAND = re.compile(r"`([^`]+)`(?: on (\w)\b)?|(?:[Rr]un|with) (volstore [^,;]+)")
 
 
 def commands_in(text):
-    """Each command, with the name of the host on which it must be typed, or with "" if any machine will do."""
+    """Each command, with the name of the host on which it must be typed, or with "" if the text names none."""
     sentences = (sentence for sentence in re.split(r"\.(?: |$)", text) if not _DOES_NOT_APPLY.search(sentence))
     return [(quoted or bare, host) for sentence in sentences for quoted, host, bare in _COMMAND.findall(sentence)]
 
@@ -24,12 +28,17 @@ def follow(site, problem):
         rotten = site.rotten.get(problem["VolumeID"])
         assert rotten, f"No block has rotted, but {text}"
         text = re.search(rf"To keep the data of (?!{rotten.name})[^.]*", text)[0]
-    if problem["Kind"] == "backup-damaged":  # The owner gives the backups up.
-        text = problem["Text"].rpartition(". ")[2]
+    text = text.replace(" and any `repair packs` that it prints", "")  # It prints none for a file that is lost.
     for command, name in (commands := commands_in(text)):
-        done = site.hosts[name].run(command) if name else site.run(command)
+        assert "blkdiscard" not in command or site.has_bad_sector, f"No sector is bad, but {text}"
+        place = site if _FOR_SERVERS.match(command) else site.hosts[name or _host_of(site, problem)]
+        done = place.run(command)
         site.say(f"    typed: {command}" + (f": {done.stdout.strip()}" if done.returncode else ""))
     return bool(commands)
+
+
+def _host_of(site, problem):
+    return next((node["Name"] for node in site.api("GET", "/v1/nodes") if node["ID"] == problem["NodeID"]), "a")
 
 
 def _replace_server(site, host):

@@ -16,6 +16,7 @@ ONE_WRITER = "At most one host acknowledges writes."
 RESTORES = "Every backup that is listed as good restores."
 RETURNS = "If health is clean, the holder's plug can be pulled, and the service returns."
 CURED = "Once the faults have ended, the commands that health prints make it clean."
+_FILES = {"pg": "global/pg_control", "wal": "pg_wal/0*", "ledger": "*.append"}
 _CURE_AFTER = 45
 """An owner gives a problem so many seconds to end by itself, before typing its cure."""
 _CLEAN_WITHIN = 900
@@ -59,6 +60,9 @@ def all_is_there(site):
     """For a clean cluster. Copies that differ would lose records at the next failover."""
     for service, volumes in SERVICES.items():
         holder, standby = site.roles(service)
+        with under(RETURNS):
+            waits = f"pgrep -f '[v]olstore run .* {service} /srv/{service} '"
+            assert site.tools.succeeds(standby, waits), f"Nothing waits for {service} on {standby.name}."
         serves(site, service, holder)
         with under(KEPT):
             for volume in volumes:
@@ -91,15 +95,19 @@ def becomes_clean(site):
 
 def backups_restore(site):
     """Follows the manual's "Restore without volstore" in the hub, as a guest needs a minute for each backup."""
-    for backup in site.api("GET", "/v1/volumes/backups"):
-        if backup["State"] == "good":
+    backups = site.api("GET", "/v1/volumes/backups")
+    before, site.backed_up = site.backed_up, {backup["VolumeID"] for backup in backups}
+    with under(RESTORES):
+        assert before <= site.backed_up, f"All backups of {before - site.backed_up} are gone."
+    for backup in backups:
+        if backup["State"] == "good" and backup["VolumeID"] in _FILES:
             with tempfile.TemporaryDirectory(dir=site.lab.work) as folder, under(RESTORES):
                 restic = ["restic", "-r", site.backups / backup["Folder"], "-p", site.password, "--no-lock"]
                 restoring = [*restic, "restore", backup["ID"], "--no-cache", "--verify", "--target", folder]
                 done = subprocess.run(restoring, capture_output=True, text=True, timeout=1200)
                 assert done.returncode == 0, f"{backup['Name']}: {done.stderr}"
                 stored = {file.name: file.read_bytes().count(b"\n") for file in Path(folder).glob("*.append")}
-                assert any(Path(folder).iterdir()), f"{backup['Name']} is empty"
+                assert any(Path(folder).glob(_FILES[backup["VolumeID"]])), f"{backup['Name']} lacks its files"
                 if backup["VolumeID"] == "ledger":
                     has_its_records(site, backup, stored)
 

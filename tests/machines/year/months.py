@@ -16,16 +16,20 @@ from tests.machines.year import faults, laws, openings, upkeep
 from tests.machines.year.beginning import SERVICES
 from tests.machines.year.site import TARGET
 
+_GRAVE_OPENINGS = [
+    openings.shutdown,
+    openings.bad_sector,
+    openings.restored_image,
+    openings.damaged_backup_target,
+    openings.careless_update,
+]
+"""These have cost data in a release, so they come first."""
 _OPENINGS = [
     *[openings.pulled_plug] * 2,
-    openings.shutdown,
     openings.failed_disk,
     openings.full_pool,
     openings.full_root_disk,
     openings.rotten_block,
-    openings.bad_sector,
-    openings.restored_image,
-    openings.damaged_backup_target,
 ]
 _OF_LINKS = [faults.pause, faults.pulled_cable, faults.flapping_cable, faults.one_way_link, faults.small_packets_only]
 _KILLS = [faults.killed_server, faults.killed_node_agent, faults.killed_plugin, faults.killed_runner]
@@ -42,16 +46,18 @@ _TURNS = {
 """What an event needs for itself, if that isn't just its host. The lab can't type on a host that is off or paused."""
 
 
-def _deck(cards, random):
+def _deck(random, *piles):
     """Each card comes once before any comes again, so that a short run has many kinds of events."""
     while True:
-        yield from random.sample(cards, len(cards))
+        for cards in piles:
+            yield from random.sample(cards, len(cards))
 
 
 class Months:
     def __init__(self, site, seed):
         self._site, self._random = site, Random(seed)
-        self._openings, self._faults, self._upkeep = (_deck(x, self._random) for x in (_OPENINGS, _FAULTS, _UPKEEP))
+        self._openings = _deck(self._random, _GRAVE_OPENINGS, _OPENINGS)
+        self._faults, self._upkeep = _deck(self._random, _FAULTS), _deck(self._random, _UPKEEP)
         self._turns = {name: threading.Lock() for name in (*site.hosts, "target")}
         self.happened, self.refused = Counter(), Counter()
 
@@ -60,7 +66,7 @@ class Months:
         site, hosts = self._site, self._random.sample(list(self._site.hosts.values()), 3)
         site.tools.until(lambda: site.tools.records() and len(site.database.committed()) > 1, "both services write")
         upgrades = [(upkeep.upgrade, host, self._fork()) for host in hosts]
-        self._side_by_side(upgrades, self._line(_deck(_OF_LINKS, self._random), _FAULTS_IN_LINE))
+        self._side_by_side(upgrades, self._line(_deck(self._random, _OF_LINKS), _FAULTS_IN_LINE))
         self._side_by_side(*([(upkeep.new_units, host, self._fork())] for host in hosts))
         site.insist(f"volstore volume backup setup {TARGET} --password-file {site.password}")
         site.insist("volstore volume backup create ledger")
@@ -94,10 +100,15 @@ class Months:
         laws.backups_restore(site)
         upkeep.check_restores(site)
         laws.becomes_clean(site)
-        site.rotten.clear()
         site.say(f"the laws hold after {self.happened.total()} events")
 
     def last_day(self):
+        """Upkeep that was always refused must work now, because nothing is wrong."""
+        for event in dict.fromkeys(_UPKEEP):
+            if self.refused[event.__name__] and not self.happened[event.__name__]:
+                self._follow(self._line(iter([event]), 1))
+                assert self.happened[event.__name__], f"{event.__name__} fails in a clean cluster"
+                self.check()
         openings.pulled_plug(self._site, "pg", self._fork())
         self.happened[openings.pulled_plug.__name__] += 1
 

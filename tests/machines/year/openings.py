@@ -34,16 +34,26 @@ def _without(site, holder, switch_off):
 
 
 def pulled_plug(site, service, random):
+    """The cable goes first, so that a write which was acknowledged before it had reached the other copy is lost."""
+
+    def switch_off():
+        holder.link(up=False)
+        time.sleep(2)
+        holder.power_cut()
+        holder.link(up=True)
+
     holder, _ = site.roles(service)
-    return _without(site, holder, holder.power_cut)
+    return _without(site, holder, switch_off)
 
 
 def shutdown(site, service, random):
+    """The database still writes while it stops, so it needs the tunnel longest."""
+
     def switch_off():
         holder.run("systemctl poweroff --no-block &")
         site.tools.until(lambda: not holder.is_on, f"{holder.name} is off")
 
-    holder, _ = site.roles(service)
+    holder, _ = site.roles("pg")
     return _without(site, holder, switch_off)
 
 
@@ -83,11 +93,16 @@ def rotten_block(site, service, random):
     """A comparison on request stands for the monthly comparison."""
     site.rotten[service] = host = random.choice(site.roles(service))
     device = site.tools.data_device(host, service)
-    finding = f"dd if={device} bs=4M iflag=direct status=none | grep -abo -m1 -F '{_write_file(site, service)}'"
+    text = _write_file(site, service)
+    finding = f"dd if={device} bs=4M iflag=direct status=none | grep -abo -m1 -F '{text}'"
     block = int(host.sh(finding).split(":")[0]) // 4096
     host.sh(f"dd if=/dev/urandom of={device} bs=4k seek={block} count=1 oflag=direct conv=fsync")
     site.insist(f"volstore volume copy compare {service}")
     _is_named(site, "differ")
+    laws.becomes_clean(site)  # The manual says that a resync before the cure may spread the rot.
+    with laws.under(laws.KEPT):
+        site.roles(service)[0].sh(f"dd if=/srv/{service}/marked bs=2M iflag=direct | grep -aqF '{text}'")
+    site.rotten.clear()
     return host, lambda: None
 
 
@@ -102,16 +117,24 @@ def bad_sector(site, service, random):
         b.own_disk.set_bad_sectors(site.tools.until(lambda: max(0, disk.find(text)), "the disk has the file"))
     _without(site, a, a.power_cut)
     a.boot()
+    _is_named(site, "can't read its copy")
+    with laws.under(laws.RETURNS):
+        site.database.commits()
+        started = site.database.sql("select pg_postmaster_start_time()")
+        time.sleep(40)
+        assert site.database.sql("select pg_postmaster_start_time()") == started, "The database is restarted in a loop."
+    site.has_bad_sector = True
     laws.becomes_clean(site)  # This disk has the only current copy, so no other fault may come first.
+    site.has_bad_sector = False
     return b, b.own_disk.set_bad_sectors
 
 
 def restored_image(site, service, random):
-    """The image is older than the 15 s that the manual names as a limit."""
-    host, image = random.choice(site.roles(service)), site.lab.work / "image"
-    host.save(image)
+    """The image is older than the 15 s that the manual names as a limit. The copies must stay connected while it is
+    taken, or DRBD itself would later know it as old."""
+    host, image = site.roles(service)[1], site.lab.work / "image"
+    host.save_disks(image)
     host.wake()
-    laws.becomes_clean(site)
     _write_file(site, service)
     time.sleep(30)
     laws.becomes_clean(site)
@@ -119,6 +142,7 @@ def restored_image(site, service, random):
     shutil.rmtree(image)
     host.boot()
     laws.becomes_clean(site)  # The host's server has gone back too, so no other server may fail before its cure.
+    laws.all_is_there(site)  # A later resync could hide a loss.
     return host, lambda: None
 
 
@@ -130,4 +154,23 @@ def damaged_backup_target(site, service, random):
     max((site.backups / newest["Folder"]).glob("data/*/*"), key=lambda file: file.stat().st_size).unlink()
     site.attempt("volstore volume backup create ledger", seconds=0)
     laws.backups_restore(site)
+    laws.becomes_clean(site)
+    with laws.under(laws.RESTORES):
+        assert newest["Name"] in site.sh("volstore volume backup list ledger"), "The repair has erased a backup."
     return site.hosts["c"], lambda: None
+
+
+def careless_update(site, service, random):
+    """The database ends during a maintenance, as in a migration. Later, a unit that lacks the volume `wal` tries it."""
+    holder, standby = site.roles("pg")
+    site.insist("volstore service maintain pg")
+    holder.sh("docker kill $(docker ps -q)")
+    with laws.under(laws.KEPT):
+        site.tools.stays(lambda: site.roles("pg")[0] is holder, "the earlier version doesn't take the data over")
+        site.insist("volstore service start pg")
+        for host in (standby, holder):
+            host.sh("systemctl stop volstore-run-pg")
+        assert standby.run("volstore run pg /mnt/pg -- true").returncode, "The database could start without its log."
+    for host in (standby, holder):
+        host.sh("systemctl start volstore-run-pg")
+    return holder, lambda: None

@@ -1,6 +1,7 @@
 """The year's cluster as its owner sees it: commands from the hub, health, and what the services have acknowledged."""
 
 import json
+import shutil
 import subprocess
 import sys
 import time
@@ -26,6 +27,9 @@ class Site:
         self.backups = lab.work / "backups"
         self.password = lab.work / "password"
         self.image_version = 1
+        self.has_bad_sector = False
+        self.backed_up = set()
+        """The volumes that have had a backup."""
         self.rotten = {}
         """The host whose copy of a volume has rotted. An owner would learn that from the service's own check."""
         self.restored = {}
@@ -35,10 +39,11 @@ class Site:
         self._began, self._target = time.monotonic(), None
         (authority := lab.work / "ca.pem").write_text(hosts["a"].sh("cat /etc/volstore/ca.pem"))
         self._environment = {
-            "PATH": f"{Path(sys.executable).parent}:{PATH}",
+            "PATH": f"{Path(sys.executable).parent}:{Path(shutil.which('restic')).parent}:{PATH}",
             "HOME": str(lab.work),
             "PYTHONPATH": str(program.source()),
             "VOLSTORE_ADDR": ",".join(f"https://{host.address}:4646" for host in hosts.values()),
+            "RESTIC_PASSWORD_FILE": str(self.password),
             "VOLSTORE_CACERT": str(authority),
             "VOLSTORE_TOKEN": hosts["a"].sh("cat /etc/volstore/admin-token").strip(),
         }
