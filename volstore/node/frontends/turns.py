@@ -85,8 +85,10 @@ class Run:
     in_place: bool = False
     """Whether the run got its turn because something keeps the volume on this host."""
     patience: float = KEPT_SECONDS
+    mounting: str = ""
+    """A run mounts its volumes one after another, and has come to this volume."""
     began: float = math.inf
-    """When the run got its turn."""
+    """When the run got its turn, or came to that volume."""
     due_since: float = math.inf
     """Since when the queue has offered the run its turn without the run holding all of its volumes."""
     kept_since: float = math.inf
@@ -226,7 +228,9 @@ class ServiceTurns:
             return ""
         if row.state == "waiting" and run.key not in self._parked:
             return _place(row)
-        run.began = min(run.began, now)
+        held = {hold.key.volume for hold in self._holds_of(run) if hold.owner == run.owner}
+        mounting = next((volume for volume in run.paths if volume not in held), run.mounting)
+        run.mounting, run.began = mounting, run.began if mounting == run.mounting else now
         relief = row.service.relief if row.service is not None else ""
         if not relief or now - run.began < FAILING_SECONDS or not (failure := self._mount_failure(run)):
             return ""
@@ -236,14 +240,13 @@ class ServiceTurns:
         return f"{run.wanted.volume} can't be mounted here, so node {relief} gets its turn: {failure}"
 
     def _mount_failure(self, run: Run) -> str:
-        for volume in run.paths:
-            claims = self._mounting.claims.of_volume(run.wanted.namespace, volume)
-            if all(found.claim.released for found in claims):
-                return f"{volume} hasn't been claimed within {FAILING_SECONDS:g} s"
-            for found in claims:
-                waits = self._reconciler.waits(found.key).values() if found.attachment.state == ATTACHED else ()
-                if failure := found.attachment.error or next(iter(waits), ""):
-                    return failure
+        claims = self._mounting.claims.of_volume(run.wanted.namespace, run.mounting)
+        if all(found.claim.released for found in claims):
+            return f"{run.mounting} hasn't been claimed within {FAILING_SECONDS:g} s"
+        for found in claims:
+            waits = self._reconciler.waits(found.key).values() if found.attachment.state == ATTACHED else ()
+            if failure := found.attachment.error or next(iter(waits), ""):
+                return failure
         return ""
 
     # These methods concern a run that waits for its turn.
