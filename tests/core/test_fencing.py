@@ -6,9 +6,12 @@ from msgspec.structs import replace
 from tests.core.acl.access import put_policy
 from tests.core.attachments.helpers import managed, report
 from tests.core.failover import KEY, answer, backup, begin, begun, fence, fleet, holder, restore
+from tests.core.machine import volume
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.rows import UnexpectedMount
 from volstore.core.backups.commands import NoteRecovery
+from volstore.core.claims.commands import ClaimVolume
+from volstore.core.claims.rows import WRITE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover import brakes, devices, fencing
 from volstore.core.failover.commands import (
@@ -24,7 +27,7 @@ from volstore.core.failover.commands import (
 from volstore.core.failover.device_commands import SetFenceDevice
 from volstore.core.failover.host_commands import AwaitBoot, ReportAgent, RequestPowerOff
 from volstore.core.failover.rows import BROKEN, DUE, SHUT_DOWN, STOPPED, Switch, grouped
-from volstore.core.failover.rules import too_many_silent
+from volstore.core.failover.rules import can_execute, too_many_silent
 from volstore.core.legacy.fall_backs import PutFenceDevice, RestoreBackupV2
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.store.levels import LEVEL
@@ -327,3 +330,70 @@ def test_a_recovery_doubts_a_fence_and_a_restore_does_not(loss):
         restore(machine, backup(machine), RestoreBackupV2)
     (row,), host = machine.state.attachments.on_node("a"), machine.state.attachments.host("a")
     assert row.fenced == host.fenced == bool(host.revoked) == (loss == "restore")
+
+
+def test_a_device_that_has_lost_its_trust_proves_nothing_until_it_says_on(machine):
+    machine.done(AssignCheckers("a", ("b",)))
+    table = begun(machine).state.failover
+    table.put_device(replace(device := table.devices.get("a"), untrusted=True))
+    answer(machine)
+    assert holder(machine) == "a"
+    assert machine.do(ReportCheck("b", "a", device.revision - 1, "on")).status == 409
+    for result in ("failed", "off", "on"):
+        assert table.devices.get("a").untrusted
+        machine.done(ReportCheck("b", "a", device.revision, result))
+    assert not table.devices.get("a").untrusted
+
+
+def test_a_proof_also_revokes_the_disks_that_the_registry_does_not_list(machine):
+    machine.done(ReportAttachments("a", "boot", machine.state.index, (), (UnexpectedMount("/mnt", "p", "ext-w", ""),)))
+    answer(begun(machine))
+    assert [note.external_id for note in machine.state.attachments.host("a").revoked] == ["ext-v", "ext-w"]
+
+
+def test_a_fence_stays_while_the_host_has_a_mount_of_an_unknown_disk(machine):
+    answer(begun(machine))
+    machine.done(ReportAttachments("a", "next", machine.state.index, (), (UnexpectedMount("/mnt", "", "", ""),)))
+    assert reviewed(machine) == "off"
+
+
+def test_a_host_that_is_being_fenced_runs_no_fence(machine):
+    begun(machine).done(BACK)
+    assert not can_execute(machine.state, "a")
+
+
+def test_a_host_whose_node_agent_has_stopped_is_fenced_once_its_device_says_off(machine):
+    for command in (AssignCheckers("a", ("b",)), ReportAgent("a", STOPPED), DOWN):
+        machine.done(command)
+    machine.done(ReportCheck("b", "a", machine.state.failover.devices.get("a").revision, "off"))
+    assert begin(machine).status == 200
+
+
+def test_the_end_of_a_failed_attempt_does_not_lift_an_operators_fence(machine):
+    begun(machine).done(FenceNode("a", True))
+    report(machine, "a", boot="next")
+    answer(machine, "failed")
+    assert (reviewed(machine), machine.state.attachments.host("a").fenced) == ("cancelled", True)
+
+
+@pytest.mark.parametrize("change", ["pause", "new attempt"])
+def test_an_executor_hears_at_once_that_its_attempt_is_called_off(machine, change):
+    machine.done(DOWN)
+    begin(machine, "c")
+    if change == "pause":
+        machine.done(PauseFailover(True))
+    else:
+        machine.done(SetNodeStatus("c", "down"))
+        begin(machine)
+    assert machine.state.attachments.host("c").work_index == machine.state.index
+
+
+@pytest.mark.parametrize("mode", ["multi-node-single-writer", "multi-node-multi-writer"])
+def test_a_fenced_host_counts_as_a_writer_until_its_disk_is_detached(mode):
+    machine = fleet(attaches=True, claimed=False)
+    machine.done(AdoptLevel(LEVEL))
+    machine.register(volume("w", access_mode=mode))
+    machine.done(SetFailover("default", "w", "automatic"))
+    machine.done(ClaimVolume("default", "w", "a", WRITE))
+    machine.done(FenceNode("a", True, force=True))
+    assert "one node at a time" in machine.do(ClaimVolume("default", "w", "b", WRITE)).text

@@ -2,10 +2,15 @@
 
 import pytest
 
-from tests.core.attachments.helpers import fleet, release, report, take
+from tests.core.attachments.helpers import fleet, release, report, take, the
+from tests.core.machine import volume
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.reports import says_nothing_new
 from volstore.core.attachments.rows import AttachmentsReport, TargetState, UnexpectedMount, VolumeState
+from volstore.core.backups.commands import NoteRecovery
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
+from volstore.core.claims.rows import READ, WRITE
+from volstore.core.volumes.commands import DeregisterVolume
 
 
 def mounted():
@@ -56,3 +61,37 @@ def test_a_report_skips_the_log_only_if_it_changes_nothing():
         ("boot", (same, VolumeState("p", "unlisted", True, ())), False),
     ):
         assert says_nothing_new(state, AttachmentsReport("n1", boot, state.index, volumes)) == skips
+
+
+def test_a_report_needs_the_log_if_only_one_of_two_disks_has_changed():
+    machine = mounted()
+    machine.register(volume("w"))
+    machine.done(ClaimVolume("default", "w", "a1", WRITE))
+    assert not says_nothing_new(machine.state, AttachmentsReport("n1", "boot", machine.state.index, ()))
+
+
+def test_the_first_report_after_a_recovery_needs_the_log():
+    machine = fleet(attaches=False)
+    report(machine)
+    machine.done(NoteRecovery())
+    assert not says_nothing_new(machine.state, AttachmentsReport("n1", "boot", machine.state.index, ()))
+
+
+def test_a_claim_that_is_taken_back_keeps_its_mode_and_loses_the_force_of_its_release():
+    machine = mounted()
+    machine.done(ReleaseClaim("default", "v", "a1", 3, force=True))
+    release(machine, "a1")
+    assert [claim.force for claim in the(machine).claims] == [True]
+    assert machine.do(ClaimVolume("default", "v", "a1", READ, resume=True)).status == 409
+    machine.done(ClaimVolume("default", "v", "a1", WRITE, resume=True))
+    release(machine, "a1")
+    assert [claim.force for claim in the(machine).claims] == [False]
+
+
+def test_a_volume_is_not_deregistered_even_by_force_before_its_disk_is_unstaged():
+    machine = mounted()
+    release(machine, "a1")
+    report(machine, staged=True)
+    assert "volume in use" in machine.do(DeregisterVolume("default", "v", force=True)).text
+    report(machine)
+    machine.done(DeregisterVolume("default", "v"))

@@ -5,14 +5,17 @@ from itertools import product
 import pytest
 
 from tests.core.attachments.sharing import MANAGED, disk, fleet, release, report
+from tests.core.machine import allocation, machine_with_plugin, volume
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import NoteRecovery
+from volstore.core.claims.allocation_commands import PutAllocationsAnywhere
 from volstore.core.claims.commands import ClaimVolume, check_use
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.failover.commands import SetFailover
 from volstore.core.legacy.fall_backs import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
+from volstore.core.standbys.one_writer import may_still_write
 from volstore.core.store.levels import LEVEL
 from volstore.core.volumes.rows import Capability
 
@@ -118,3 +121,44 @@ def test_a_fenced_node_gets_nothing_until_it_has_given_up_what_it_had(mode):
     assert admitted(machine, "m1") == ""
     machine.done(FenceNode("m1", False))
     assert admitted(machine, "m1") == "rw"
+
+
+def test_a_writer_counts_beside_a_reader_on_its_node_and_while_it_unmounts():
+    machine = site(AUTOMATIC)
+    machine.done(ClaimVolume("default", "v", "db-m1", READ))
+    machine.done(ClaimVolume("default", "v", "web-m1", WRITE))
+    release(machine, "v", "web-m1")
+    assert may_still_write(machine.state, machine.state.attachments.get(("p", "ext", "m1")))
+    assert admitted(machine, "m2") == "r"
+
+
+@pytest.mark.parametrize("mode", [mode for mode in ADMITTED if mode != AUTOMATIC])
+def test_a_node_without_a_node_agent_can_not_use_a_second_name_to_get_around_a_writer(mode):
+    machine = site(mode)
+    machine.done(ClaimVolume("default", "v", "web-m1", WRITE))
+    assert admitted(machine, "n1") == ADMITTED[mode][1]
+
+
+def test_an_automatic_volume_has_one_writer_in_a_cluster_without_node_agents():
+    machine = machine_with_plugin()
+    machine.done(AdoptLevel(LEVEL))
+    machine.report("n2")
+    machine.register(volume(access_mode="multi-node-multi-writer"))
+    machine.done(PutAllocationsAnywhere((allocation("a1"), allocation("a2", node_id="n2"))))
+    machine.done(ClaimVolume("default", "v", "a1", WRITE))
+    machine.done(ClaimVolume("default", "v", "a2", READ))
+    machine.done(SetFailover("default", "v", "automatic"))
+    assert "one node at a time" in machine.do(ClaimVolume("default", "v", "a2", WRITE)).text
+
+
+def test_an_allocation_has_a_disk_under_one_name():
+    """The node has one mount for the allocation, so the release of either claim would take that mount away."""
+    machine = site("multi-node-multi-writer")
+    machine.done(ClaimVolume("default", "v", "web-m1", WRITE))
+    assert "as volume v already" in machine.do(ClaimVolume("default", "w", "web-m1", WRITE)).text
+
+
+def test_an_allocation_claims_nothing_in_another_namespace():
+    machine = site("single-node-writer")
+    machine.register(volume("x", namespace="other"), namespace="other")
+    assert "Unknown allocation" in machine.do(ClaimVolume("other", "x", "web-m1", WRITE)).text

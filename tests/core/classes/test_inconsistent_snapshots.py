@@ -84,3 +84,11 @@ def test_the_mark_is_stored_once_all_servers_know_it(level):
     marks = [level == levels.INCONSISTENT_SNAPSHOTS]
     assert [is_inconsistent(row) for row in storage.snapshots()] == marks
     assert [is_inconsistent(row) for row in storage.restored().state.lifecycle.snapshots] == marks
+
+
+def test_the_three_newest_snapshots_stay_even_if_all_are_marked():
+    storage = Busy()
+    storage.is_busy = True
+    schedule(storage, minutes(1, 1))
+    storage.run(5 * 60)
+    assert len(storage.snapshots()) == 3

@@ -206,3 +206,12 @@ def test_a_monthly_comparison_that_loses_a_copy_rests_for_a_day(machine, was_ask
         machine.done(SetNodeStatus("b", status))
         found(machine, "a")
     assert [runs_after(machine, 0), runs_after(machine, 1)] == [was_asked_for, True]
+
+
+def test_a_comparison_that_ends_without_the_other_copy_clears_no_difference(machine):
+    compare(machine, differing=8192)
+    machine.done(CompareCopies(*DISK))
+    running = told(machine).comparison
+    ask(machine, "a", ALONE)
+    found(machine, "a", ended=running)
+    assert "differ" in health(machine)

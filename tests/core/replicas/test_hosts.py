@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from tests.core.attachments.helpers import report
-from tests.core.replicas.cluster import KEY, ask, held, host, wanted
-from volstore.core.failover.commands import PauseFailover
+from tests.core.replicas.cluster import DISK, KEY, ask, held, host, sees, wanted
+from volstore.core.failover.commands import PauseFailover, SetFailover
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.nodes.own_disk import of_own_disks
 from volstore.core.standbys.commands import JoinQueue
@@ -13,7 +13,7 @@ from volstore.core.standbys.inventories import ReportInventory
 from volstore.core.standbys.owner import SetServiceState
 from volstore.core.standbys.rows import Inventory
 from volstore.core.store.levels import LEVEL
-from volstore.protocol.replicas import DETACHED, LET_GO
+from volstore.protocol.replicas import DETACHED, DISK_FAILED, LET_GO, SPLIT_BRAIN
 from volstore.protocol.service_events import UNWRITABLE_ATTRIBUTE
 from volstore.protocol.service_states import MAINTENANCE, RUNNING
 
@@ -82,3 +82,24 @@ def test_a_standby_with_a_full_disk_is_named_and_takes_over_only_when_it_has_roo
     assert (machine.state.standbys.get(*KEY, "b").obstacle, "b" in wanted(machine)) == (FULL, False)
     machine.done(host("b"))
     assert "b" in wanted(machine)
+
+
+@pytest.mark.parametrize("change", [SetFailover(*KEY, "manual"), SetNodeStatus("a", "down")])
+def test_neither_a_manual_volume_nor_a_silent_holder_hands_over(change):
+    machine = served()
+    machine.done(change)
+    ask(machine, "a", DETACHED)
+    assert machine.state.attachments.get((*DISK, "a")).live
+
+
+def test_a_holder_does_not_hand_over_to_a_copy_that_has_split():
+    machine = served()
+    sees(machine, "b", disk="UpToDate", fault=SPLIT_BRAIN)
+    ask(machine, "a", DETACHED)
+    assert states(machine)[0] == "holding"
+
+
+def test_a_standby_whose_current_copy_has_just_failed_has_an_obstacle():
+    machine = served()
+    sees(machine, "b", fault=DISK_FAILED)
+    assert "has failed" in machine.state.standbys.get(*KEY, "b").obstacle

@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.core.attachments.helpers import report
 from tests.core.replicas.cluster import (
     DISK,
     KEY,
@@ -16,14 +17,15 @@ from tests.core.replicas.cluster import (
     shown,
     wanted,
 )
+from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import NoteRecovery
-from volstore.core.claims.commands import ClaimVolume
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import WRITE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
 from volstore.core.replicas.commands import RecallPair, ReplaceCopy
 from volstore.core.replicas.demand import orders_for
-from volstore.protocol.replicas import ALONE, DETACHED, DISK_FAILED, PARTED, TAKE_OVER
+from volstore.protocol.replicas import ALONE, DETACHED, DISK_FAILED, LET_GO, PARTED, TAKE_OVER
 
 
 def apart(machine):
@@ -111,3 +113,49 @@ def test_copies_follow_the_address_of_their_host_after_an_upgrade_and_after_a_re
         machine.done(RecallPair(*DISK, node, machine.state.unbroken_since, before))
     assert [copy.address for copy in pair(machine).copies] == ["address-of-a", "10.9.0.2"]
     assert (shown(machine), retired(machine)) == ("a:current* b:current", {})
+
+
+def test_a_copy_does_not_leave_before_its_host_has_let_go():
+    machine = held(standby=False)
+    machine.done(ReleaseClaim(*KEY, "a", 0))
+    report(machine, "a")
+    assert "hasn't let go" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))
+    machine.done(SetNodeStatus("a", "down"))
+    assert "has gone on alone" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))
+
+
+def test_the_copy_of_a_silent_host_leaves_only_if_that_host_has_no_claim():
+    machine = replicated()
+    machine.done(ClaimVolume(*KEY, "a", WRITE))
+    machine.done(SetNodeStatus("a", "down"))
+    assert "volstore node fence a" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))
+    machine.done(FenceNode("a", True))
+    machine.done(ReplaceCopy(*DISK, "a", "c"))
+    assert apart(machine) == "b"
+
+
+def test_the_first_copy_follows_its_address_too():
+    machine = held()
+    machine.done(host("a", address="10.9.0.1"))
+    assert [copy.address for copy in pair(machine).copies] == ["10.9.0.1", "address-of-b"]
+    assert is_woken(machine, "b")
+
+
+def test_a_copy_is_wanted_only_while_somebody_needs_it():
+    machine = held(standby=False)
+    machine.done(ReleaseClaim(*KEY, "a", 0))
+    assert wanted(machine) == ""
+    report(machine, "a")
+    ask(machine, "a", LET_GO)
+    ask(machine, "b", DETACHED)
+    assert wanted(machine) == ""
+
+
+@pytest.mark.parametrize(("gone", "left"), ["ab", "ba"])
+@pytest.mark.parametrize("is_fenced", [False, True])
+def test_a_host_hears_once_that_it_shall_go_on_alone(gone, left, is_fenced):
+    machine = replicated()
+    machine.done(FenceNode(gone, True, force=True) if is_fenced else SetNodeStatus(gone, "down"))
+    assert (wanted(machine), is_woken(machine, left)) == (left, True)
+    report(machine, "c")
+    assert not is_woken(machine, left)

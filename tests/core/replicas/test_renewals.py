@@ -24,12 +24,13 @@ from tests.core.replicas.cluster import (
 )
 from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
-from volstore.core.claims.commands import ReleaseClaim
+from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
+from volstore.core.claims.rows import WRITE
 from volstore.core.failover.commands import PauseFailover
 from volstore.core.kept.commands import ForgetKept
 from volstore.core.lifecycle.commands import DeleteVolume
 from volstore.core.nodes.commands import DeleteNode, SetNodeStatus
-from volstore.core.replicas import problems
+from volstore.core.replicas import access, doubt, epochs, problems
 from volstore.core.replicas.commands import RecallPair, ReplaceCopy, UseCopy
 from volstore.core.replicas.reports import ReportPool
 from volstore.protocol.replicas import (
@@ -314,3 +315,91 @@ def test_the_removal_of_both_hosts_does_not_erase_a_replaced_copy():
     for command in (ReplaceCopy(*DISK, "b", "c"), DeleteVolume(*KEY), ForgetKept(*KEY), *map(DeleteNode, "ac")):
         machine.done(command)
     assert retired(machine) == {"b": False}
+
+
+def test_a_choice_waits_while_its_copy_has_not_started():
+    machine = chosen_before_it_has_started()
+    sees(machine, "b", fault=DISK_FAILED)
+    assert (shown(machine), retired(machine)) == ("b:unproven a:unproven", {})
+
+
+def test_a_choice_renews_the_other_copy_only_once():
+    machine = chosen_before_it_has_started()
+    sees(machine, "b", disk="Consistent")
+    before = pair(machine)
+    sees(machine, "b", disk="UpToDate")
+    assert pair(machine) == before
+
+
+def test_an_old_copy_makes_no_room_while_the_source_is_away():
+    machine = parted()
+    machine.done(ReportPool("p", "b", 4 * GIB, 0))
+    machine.done(use(machine, "a"))
+    ask(machine, "a", RESYNC)
+    machine.done(SetNodeStatus("a", "down"))
+    assert retired(machine) == {"b": False}
+
+
+def test_a_host_whose_copy_was_replaced_in_the_lost_log_loses_its_claim():
+    machine = held(standby=False)
+    survivor = machine.restored()
+    machine.done(FenceNode("a", True, force=True))
+    ask(machine, "b", TAKE_OVER, PARTED, LET_GO)
+    machine.done(ReplaceCopy(*DISK, "a", "c"))
+    since = survivor.done(NoteRecovery()).index
+    for node in "bc":
+        survivor.done(RecallPair(*DISK, node, since, pair(machine)))
+    assert not survivor.volume("v").write_claims
+
+
+def test_a_blank_copy_lets_its_node_go_unless_the_lost_log_may_have_filled_it():
+    machine = hosts()
+    create(machine, on="a,b")
+    assert access.removal_refusal(machine.state, "a") is None
+    machine.done(NoteRecovery())
+    assert "last good copy" in access.removal_refusal(machine.state, "a").text
+
+
+def test_a_volume_keeps_its_row_when_both_hosts_are_removed():
+    machine = replicated()
+    for node in "ab":
+        sees(machine, node, fault=DISK_LOST)
+        machine.done(DeleteNode(node))
+    assert machine.state.replicas.get(DISK) is not None
+
+
+def test_the_backup_of_another_cluster_does_not_take_a_known_pair_back():
+    machine = held()
+    older = machine.restored().state
+    ask(machine, "a", ALONE, PARTED)
+    doubt.inherit(machine.state, older, ())
+    assert shown(machine) == "a:current* b:behind"
+
+
+def test_a_late_report_of_a_size_does_not_shrink_the_disk():
+    machine = held()
+    epochs.grow(machine.state, *DISK, GIB // 2)
+    assert machine.state.replicas.get(DISK).size == machine.volume("v").capacity == GIB
+
+
+def test_a_pair_from_another_cluster_is_neither_trusted_nor_recalled():
+    theirs, ours = held(), hosts()
+    theirs.done(RecallPair(*DISK, "a", theirs.done(NoteRecovery()).index, pair(theirs)))
+    doubt.inherit(ours.state, theirs.state, ())
+    row = ours.state.replicas.get(DISK)
+    assert (row.trusted_at, row.recalled_at, row.recalled_by) == (0, 0, ())
+
+
+def test_a_fence_alone_discards_no_copy():
+    machine = held()
+    ask(machine, "a", ALONE)
+    machine.done(FenceNode("a", True, force=True))
+    before = pair(machine)
+    sees(machine, "b", disk="Consistent")
+    assert pair(machine) == before
+
+
+def test_a_copy_that_is_behind_gets_no_claim_even_if_nobody_has_the_volume():
+    machine = replicated()
+    ask(machine, "a", PARTED)
+    assert "is behind" in refusal(machine, ClaimVolume(*KEY, "b", WRITE))

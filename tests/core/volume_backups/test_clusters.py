@@ -3,6 +3,7 @@
 from copy import deepcopy
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
 from volstore.core.backups.commands import NoteRecovery
@@ -201,3 +202,30 @@ def test_damage_stays_with_its_target_when_the_cluster_visits_a_second_site(flee
     fleet.finish(commands.CheckBackups(*V))
     fleet.set_up()
     assert fleet.problems() == []
+
+
+def test_a_delete_that_was_begun_does_not_pass_to_another_cluster():
+    real = saved_once()
+    real.begun(DeleteBackups(*V))
+    (row,), test = real.state.volume_backups.repositories, beside(real)
+    rival = ownership.claim(test.state, row)
+    assert (ownership.inherited(real.state, real.state, row), row.staying) == (row, [])
+    for passed in (
+        ownership.inherited(test.state, real.state, row),
+        ownership.inherited(test.state, real.state, replace(row, disk=None)),
+        ownership.with_claims(real.state, row, [rival]),
+    ):
+        assert (passed.disk, len(passed.staying)) == (None, 1)
+    assert not ownership.given_to(replace(row, disk=None), rival).staying, "a person has asked for this delete"
+
+
+def test_repositories_have_the_same_source_only_if_cluster_and_disk_are_the_same():
+    state = saved_once().state
+    (own,) = state.volume_backups.repositories
+    owner = ownership.claim(state, own)
+    owners = owner, replace(owner, cluster="0" * 8), replace(owner, born=owner.born + 1)
+    rows = [own, replace(own, disk=("p", "other", 1)), *(ownership.given_to(own, one) for one in owners)]
+    sources = [ownership.source_of(row) for row in rows]
+    assert len(set(sources)) == len(rows)
+    assert [ownership.source_of(replace(row, folder="v-0b")) for row in rows] == sources
+    assert [ownership.is_former_tenants(state, row) for row in rows] == [False, False, True, False, True]

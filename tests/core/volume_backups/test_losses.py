@@ -74,3 +74,10 @@ def test_another_cluster_may_prune_its_backups_but_not_lose_them_all(fleet):
     folder.backups.clear()
     other.set_up()
     assert other.problems() == ["backup-vanished"]
+
+
+def test_another_cluster_does_not_prune_its_newest_backup(fleet):
+    folder, other = saved(fleet, 4), SavingFleet(fleet.places, begun_later=5)
+    other.set_up(secrets={"RESTIC_PASSWORD": "drawn"})
+    del folder.backups[fleet.listed()[-1].id]
+    assert "has vanished" in other.finish(CHECK).error

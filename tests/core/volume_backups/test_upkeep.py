@@ -3,10 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
+from tests.core.volume_backups.saving_fleet import ADDRESS
+from volstore.core.backups.commands import NoteRecovery
 from volstore.core.lifecycle.commands import CancelVolumeOperation
 from volstore.core.volume_backups import catalogue, expiry, upkeep
-from volstore.core.volume_backups.commands import CheckBackups, CreateFromBackup, DeleteBackups
-from volstore.core.volume_backups.rows import Repository, Saved
+from volstore.core.volume_backups.commands import CheckBackups, CreateFromBackup, DeleteBackups, SetUpBackupsWithMode
+from volstore.core.volume_backups.rows import Repository, Saved, full
 
 
 def repository(kinds):
@@ -106,3 +108,47 @@ def test_a_check_of_all_data_joins_only_another_such_check(fleet):
     part = upkeep.begin_check(fleet.state, the_repository(fleet), scheduled=True)
     whole, again = (fleet.begun(CheckBackups("default", "v")) for _ in range(2))
     assert part != whole == again
+
+
+def test_repaired_backups_do_not_displace_the_last_whole_ones():
+    row = replace(full(repository("ggggggg")), repaired=tuple("456"))
+    assert [saved.id for saved in expiry.expired(row, 1)] == ["0"]
+
+
+def test_the_forecast_counts_the_next_backup_at_its_time():
+    row = repository("ggggg")
+    assert [[saved.id for saved in expiry.expired(row, 45, next_at=at)] for at in (50, 99)] == [["0"], [*"012"]]
+
+
+@pytest.mark.parametrize("obstacle", ["", "damage", "other owner", "recovery", "only reading", "running delete"])
+def test_no_prune_begins_while_there_is_an_obstacle(fleet, obstacle):
+    names = [fleet.save(content) for content in "ab"]
+    if obstacle == "recovery":
+        fleet.done(NoteRecovery())
+    elif obstacle == "only reading":
+        fleet.finish(SetUpBackupsWithMode("default", address=ADDRESS, read_only=True))
+    elif obstacle == "running delete":
+        fleet.begun(DeleteBackups("default", "v", fleet.listed()[1].id))
+    (row,) = fleet.state.volume_backups.repositories
+    changes = {"damage": {"damage": "a pack is missing"}, "other owner": {"disk": None}}.get(obstacle, {})
+    upkeep.prune(fleet.state, replace(row, **changes), row.backups[:1])
+    (row,) = fleet.state.volume_backups.repositories
+    assert (names[0] in [saved.name for saved in row.staying]) == bool(obstacle)
+
+
+def test_a_check_of_a_part_does_not_clear_damage_that_was_found_meanwhile(fleet):
+    fleet.save("data")
+    part = upkeep.begin_check(fleet.state, the_repository(fleet), scheduled=True)
+    catalogue.store(fleet.state, replace(the_repository(fleet), damage="a pack is bad"))
+    fleet.live()
+    assert (fleet.state.lifecycle.operations.get(part).state, the_repository(fleet).damage) == ("done", "a pack is bad")
+
+
+def test_a_cancelled_delete_does_not_list_what_an_earlier_delete_may_have_harmed(fleet):
+    for content in "ab":
+        fleet.save(content)
+    harmed, whole = fleet.listed()
+    fleet.fail(fleet.begun(DeleteBackups("default", "v", harmed.id)), "FAILED_PRECONDITION")
+    fleet.begun(CheckBackups("default", "v"))
+    fleet.done(CancelVolumeOperation(fleet.begun(DeleteBackups("default", "v"))))
+    assert fleet.listed() == [whole]

@@ -20,7 +20,16 @@ from volstore.core.claims.rows import WRITE
 from volstore.core.legacy.commands import RegisterVolumesV1
 from volstore.core.legacy.fall_backs import ClaimVolumeV3, RegisterVolumesV2, RegisterVolumesV3
 from volstore.core.volumes.commands import RegisterVolumes, check_merge, size
-from volstore.core.volumes.rows import Capability, DatedVolume, MountOptions, Topology, TopologyRequest, Volume, dates
+from volstore.core.volumes.rows import (
+    REDACTED,
+    Capability,
+    DatedVolume,
+    MountOptions,
+    Topology,
+    TopologyRequest,
+    Volume,
+    dates,
+)
 
 WRITER = Capability("single-node-writer", "file-system")
 READER = Capability("multi-node-reader-only", "file-system")
@@ -365,3 +374,13 @@ def test_a_volume_keeps_its_writer_in_a_batch_with_new_volumes(ids):
     after = machine.volume("v")
     assert (list(after.write_claims), after.external_id, after.create_index) == (["a1"], "ext", before.create_index)
     assert machine.state.volume_count() == len(ids)
+
+
+def test_a_register_sets_no_maximum_below_the_capacity_that_it_states() -> None:
+    assert merge(registered(), but(FULL, capacity=9 * 10**9, requested_capacity_max=8 * 10**9))[0] == 409
+
+
+def test_the_flags_that_a_read_hides_are_not_stored_as_flags() -> None:
+    machine = machine_with_plugin()
+    assert merge(machine, but(FULL, mount_options=None)) == (200, "")
+    assert "give the flags themselves" in merge(machine, but(FULL, mount_options=MountOptions("ext4", (REDACTED,))))[1]

@@ -103,6 +103,20 @@ def test_a_backup_that_was_copied_in_from_another_repository_is_not_taken_for_th
     assert list(Listing(copied, folder="renamed").good) == [B]
 
 
+def test_a_record_without_its_data_does_not_take_the_repaired_data_of_another_backup():
+    assert list(Listing([record(A), record(B), changed(data(B), "mended")]).good) == [B]
+    assert not Listing([record(A), changed(snapshot(C, DATA_TAG, "batch=2"), "mended")]).good
+
+
+@pytest.mark.parametrize("tag", ["repaired", "rewrite"])
+def test_a_changed_backup_stays_listed_beside_the_others_and_only_it_is_marked(tag):
+    listing = Listing(
+        [data(A), record(A), changed(data(B), "data", tag), changed(record(B), "record", "folder=db-0a")],
+        folder="db-0a",
+    )
+    assert (list(listing.good), listing.repaired()) == ([A, B], (B,))
+
+
 class Site:
     """Stands in for restic, its target, and the volume. The backups A and B are good, and C is a leftover."""
 

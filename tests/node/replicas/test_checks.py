@@ -1,14 +1,17 @@
 """A host does the job that the servers or a failed resync ask for, once, and reports its result."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
-from tests.node.replicas.scripted import LONE, STANDBY, ScriptedHost, orders, replica
+from tests.node.replicas.scripted import LONE, MINOR, STANDBY, STOPPED, ScriptedHost, orders, replica
 from volstore.node.replicas import checks, drbd
 from volstore.node.replicas.comparing import Comparer
-from volstore.protocol.copy_checks import CheckOrders
+from volstore.node.replicas.probes import Counters
+from volstore.node.work import RegistryUnavailable
+from volstore.protocol.copy_checks import BadArea, CheckOrders
 from volstore.protocol.replicas import UNPROVEN
 
 
@@ -88,3 +91,56 @@ async def test_the_mark_of_an_idle_copy_rises_when_the_copy_has_grown(host):
     host.rounds.backing.size += 2**40
     await host.ticks(CheckOrders())
     assert [report.mark for report in host.reports] == [1, 2, 3, 4]
+
+
+async def test_the_servers_hear_of_a_bad_area_and_of_failed_resyncs(host):
+    resyncs, area = host.rounds.resyncs, BadArea("data", 0, 4096)
+    resyncs.failures, resyncs.stalled, resyncs.disk_failed = 2, True, True
+    assert "read" in await host.ticks(CheckOrders(bad_area=area))
+    report = host.reports[-1]
+    assert (report.bad_area, report.failed_resyncs, report.stalled, report.disk_failed) == (area, 2, True, True)
+
+
+async def test_each_write_raises_the_mark_again(host):
+    for written, mark in ((4, 2), (4, 2), (8, 4)):
+        host.counters = {MINOR: Counters(written)}.copy
+        await host.ticks(CheckOrders())
+        assert host.reports[-1].mark == mark
+
+
+@pytest.mark.parametrize("witness", ["disk", "servers"])
+async def test_a_running_copy_that_went_back_gets_a_round_at_once_and_reports_no_mark(host, witness):
+    await host.ticks(CheckOrders())
+    host.counters = {MINOR: Counters(4)}.copy
+    if witness == "disk":
+        host.raise_marks, host.report_checks = (
+            AsyncMock(return_value=[1]),
+            AsyncMock(side_effect=RegistryUnavailable("no server answers")),
+        )
+    else:
+        host.report_checks = AsyncMock(return_value={"own": 9})
+    host.rounds.news.clear()
+    await host.ticks(CheckOrders())
+    (report,) = host.report_checks.call_args.args[0]
+    assert (host.rounds.news.is_set(), host.rounds.mark.went_back, report.mark) == (True, True, 0)
+
+
+@pytest.mark.parametrize("is_attached_again", [False, True])
+async def test_what_was_read_before_the_disk_failed_proves_nothing(host, monkeypatch, is_attached_again):
+    reads = []
+
+    async def read_through(comparer, minor):
+        reads.append(asyncio.Event())
+        await reads[-1].wait()
+
+    monkeypatch.setattr(Comparer, "read_through", read_through)
+    host.rounds.resyncs.must_read = True
+    await host.ticks(None)
+    host.seen, host.after = STOPPED, {"attach": LONE}
+    for _ in range(2 * is_attached_again):
+        await host.round()
+    await host.ticks(None)
+    reads[0].set()
+    await host.ticks(None)
+    assert (host.rounds.resyncs.must_read, len(reads)) == (True, 1 + is_attached_again)
+    await host.checks._tasks.stop()

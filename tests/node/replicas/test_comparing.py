@@ -85,3 +85,18 @@ def test_the_counters_belong_to_their_device():
     ns:1 nr:2 dw:3 dr:4 al:5 bm:0 lo:0 pe:0 ua:0 ap:0 ep:1 wo:f oos:96
 """
     assert probes.parse_counters(text) == {7801: (3, 96)}
+
+
+@pytest.mark.parametrize("job", [Comparer.read_through, Comparer.differing_bytes])
+async def test_a_device_without_a_disk_is_neither_whole_nor_equal(job):
+    disk = Disk()
+    disk.size = lambda minor: 0
+    with pytest.raises(OSError, match="has no disk"):
+        await job(disk.comparer, 7800)
+
+
+async def test_a_known_bad_area_stays_while_the_pieces_before_it_are_read():
+    disk = Disk(None, None)
+    disk.comparer.bad_area = bad = BadArea("data", PIECE, 4096)
+    await disk.comparer.read_through(7800)
+    assert (disk.reported, disk.comparer.bad_area) == ([(0, bad), (PIECE, bad)], None)

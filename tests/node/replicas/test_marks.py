@@ -105,3 +105,39 @@ async def test_the_grant_of_a_resync_does_not_answer_a_later_handler(tmp_path):
     assert await host.round() == ["ask resync"]
     host.waiting = lambda: {scripted.MINOR: {drbd.BEFORE_RESYNC: ["another pipe"]}}
     assert await host.round() == ["ask resync"]
+
+
+@pytest.mark.parametrize("hears_first", [True, False])
+@pytest.mark.parametrize("known", [7, 8])
+def test_a_snapshot_with_memory_learns_from_the_servers_that_it_went_back(known, hears_first):
+    mark = marks.Mark()
+    steps = [lambda: mark.find(7, known_before=7), lambda: mark.hear(known)]
+    for step in reversed(steps) if hears_first else steps:
+        step()
+    assert mark.went_back == (known == 8)
+
+
+def test_a_mark_is_synced_before_it_counts(disk, monkeypatch):
+    """Otherwise a power cut would look like an old image, and could discard the only current copy."""
+    synced = []
+    monkeypatch.setattr(os, "fdatasync", lambda descriptor: synced.append(marks.read(disk, "one")))
+    assert [marks.rise(disk, "one", 0)] == synced
+
+
+async def test_a_disk_that_returns_after_a_failure_is_read_again_and_may_have_holes_if_it_is_old(tmp_path):
+    host = marked(tmp_path, orders(CURRENT, BEHIND, wanted=False), scripted.SEEKING)
+    assert await host.round() == ["read mark"]
+    host.pairs.note_holes(scripted.KEY, possible=False)
+    host.seen, host.mark = scripted.STOPPED, 6
+    assert await deeds(host, 4) == ["ProvideCopy", "read mark", "ask went-back", "new UUIDs", "write mark"]
+    assert (host.mark, host.pairs.may_have_holes(scripted.KEY)) == (8, True)
+
+
+async def test_a_request_that_failed_before_the_peer_knocked_does_not_allow_a_connection(tmp_path):
+    host = marked(tmp_path, orders(owner="own"), FROZEN)
+    await host.round()
+    host.silence = UNHEARD_SECONDS
+    with pytest.raises(RegistryUnavailable):
+        await host.round()
+    host.seen, host.silence = replace(FROZEN, connection=drbd.STANDALONE), None
+    assert await host.round() == ["ask alone"]

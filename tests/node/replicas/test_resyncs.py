@@ -66,3 +66,17 @@ async def test_a_new_node_agent_proves_its_unreadable_copy_current_and_sends_not
     host.rounds.told = None
     host.rounds.tell(replica(told, CheckOrders(bad_area=BadArea("data", 0, 4096), disk_failed=True)))
     assert await host.round() + await host.round() == ["ask resync", "refuse before-resync-source"]
+
+
+def test_a_resync_that_begins_anew_has_failed_and_one_that_ends_clears_the_disk():
+    see(resyncs := Resyncs(), 0, SENDING, SOURCE)
+    assert resyncs.failures == 1
+    see(resyncs, 100, SENDING, WITHOUT_DISK, STANDBY)
+    assert (resyncs.disk_failed, resyncs.holds_back(100)) == (False, False)
+
+
+async def test_late_orders_do_not_end_the_holding_back_of_a_failed_source(tmp_path):
+    host = ScriptedHost(tmp_path, told := orders(CURRENT, BEHIND), SOURCE)
+    see(host.rounds.resyncs, 0, SENDING, WITHOUT_DISK)
+    host.rounds.tell(replica(told, CheckOrders(bad_area=BadArea("data", 0, 4096))))
+    assert host.rounds.resyncs.must_read

@@ -146,6 +146,24 @@ async def test_a_round_waits_for_the_commands_of_an_earlier_node_agent(start, tm
     assert await waiting == ["ask promote"]
 
 
+async def test_a_copy_does_not_adopt_the_orders_of_its_successor(start):
+    host, (own, other) = start(IDLE, STOPPED), IDLE.pair.copies
+    renewed = replace(IDLE, pair=replace(IDLE.pair, copies=(replace(own, id="new", state=BEHIND), other)))
+    host.pairs.store(KEY, renewed.pair)
+    await host.rounds._ask(replica(renewed), "detached")
+    assert host.rounds.told.orders == IDLE
+
+
+async def test_a_retired_copy_waits_for_a_promotion_that_an_earlier_node_agent_began(start, tmp_path):
+    host = start(OWNER, LONE)
+    host.rounds.tell(RETIRED)
+    async with locked(tmp_path / f"{MINOR}.lock"):
+        waiting = asyncio.create_task(host.round())
+        await asyncio.sleep(0)
+        host.seen = replace(FROZEN, users=True)
+    assert await waiting == [SEARCH, "kill"]
+
+
 # Handlers
 
 
@@ -173,7 +191,36 @@ async def test_a_volume_whose_handler_was_killed_thaws_only_after_a_grant(start,
     assert [await host.round() for _ in range(2)] == [["ask alone"], ["resume-io"]]
 
 
+@pytest.mark.parametrize("seen", [SEEKING, STANDBY])
+async def test_a_split_brain_is_remembered_until_the_copies_connect(start, seen):
+    host = start(IDLE, seen)
+    host.split_brain_mark(MINOR).touch()
+    await host.round()
+    assert host.split_brain_mark(MINOR).exists() != seen.connected
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+async def test_a_try_to_connect_forgets_a_split_brain_only_if_the_peer_was_replaced(start, is_replaced):
+    host = start(IDLE, LONE, **({"link": Link("here", "there", "replaced")} if is_replaced else {}))
+    host.split_brain_mark(MINOR).touch()
+    assert (await host.round(), host.split_brain_mark(MINOR).exists()) == (["connect"], not is_replaced)
+
+
 # Serving and giving up
+
+
+async def test_an_owner_that_can_not_connect_serves_between_its_tries(start):
+    host = start(orders(other=BEHIND, owner="own"), replace(LONE, primary=True))
+    host.rounds._now = lambda: 100
+    assert ([await host.round() for _ in range(2)], host.state) == ([["connect"], []], SERVING)
+
+
+async def test_a_disk_that_worked_before_its_failure_does_not_end_the_service(start):
+    host = start(OWNER, replace(PRIMARY, users=True))
+    host.rounds.backing.devices = "data", "metadata"
+    await host.round()
+    host.seen = replace(host.seen, disk=drbd.DISKLESS)
+    assert await host.round() == ["ask detached", "ProvideCopy"]
 
 
 @pytest.mark.parametrize(

@@ -23,6 +23,8 @@ WRITING_ALONE = replace(LONE, primary=True)
 NO_DISK = replace(PRIMARY, disk=DISKLESS, disk_works=False, users=True)
 BROKEN = replace(STOPPED, disk_works=False)
 NEW = replace(STANDBY, disk=INCONSISTENT, peer_disk=INCONSISTENT)
+UNHEARD = replace(FROZEN, connection=drbd.STANDALONE, unheard=True)
+RESTING = replace(LONE, holds_back=True)
 BLANK = orders(UNPROVEN, UNPROVEN, blank=True)
 
 CASES = {
@@ -46,6 +48,15 @@ CASES = {
     "only one host skips the first sync": (replace(BLANK, node_id="b"), NEW, Do.WAIT),
     "and not beside a written disk": (BLANK, replace(NEW, peer_disk=drbd.UP_TO_DATE), Do.WAIT),
     "nor without a connection": (BLANK, replace(NEW, connection=drbd.CONNECTING), Do.WAIT),
+    "a frozen owner connects when the servers are silent": (owner(), UNHEARD, Do.CONNECT),
+    "but not to an ousted owner": (owner(CURRENT, UNPROVEN, ousted="other"), UNHEARD, "alone"),
+    "nor to a copy that leaves": (replace(owner(), apart=True), UNHEARD, "alone"),
+    "nor twice": (owner(), replace(FROZEN, unheard=True), "alone"),
+    "two copies that are behind part": (idle(BEHIND, BEHIND), SEEKING, Do.DISCONNECT),
+    "and stay apart": (idle(BEHIND, BEHIND), LONE, Do.WAIT),
+    "a source rests after a failed resync": (idle(CURRENT, BEHIND), RESTING, Do.WAIT),
+    "unless it needs its peer to become current": (idle(UNPROVEN, UNPROVEN), RESTING, Do.CONNECT),
+    "or has nothing to send": (idle(), RESTING, Do.CONNECT),
     "2: a takeover disconnects first": (orders(owner="other"), SEEKING, Do.DISCONNECT),
     "2: a connected owner keeps the volume": (orders(owner="other"), STANDBY, Do.WAIT),
     "2: an unwanted copy takes nothing": (idle(), SEEKING, Do.WAIT),
