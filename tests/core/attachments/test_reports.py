@@ -2,8 +2,9 @@
 
 import pytest
 
-from tests.core.attachments.helpers import fleet, release, report, take, the
+from tests.core.attachments.helpers import call, end, fleet, release, report, take, the
 from tests.core.machine import volume
+from volstore.core.attachments import fences
 from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.attachments.reports import says_nothing_new
 from volstore.core.attachments.rows import AttachmentsReport, TargetState, UnexpectedMount, VolumeState
@@ -95,3 +96,24 @@ def test_a_volume_is_not_deregistered_even_by_force_before_its_disk_is_unstaged(
     assert "volume in use" in machine.do(DeregisterVolume("default", "v", force=True)).text
     report(machine)
     machine.done(DeregisterVolume("default", "v"))
+
+
+def test_the_end_of_a_drain_releases_nothing():
+    machine = mounted()
+    assert fences.drain(machine.state, "n1", on=False) is None
+    assert the(machine).live
+
+
+def test_a_disk_stays_attached_during_its_boot_and_gets_no_claim_while_it_is_being_detached():
+    machine = fleet()
+    take(machine, "a1")
+    end(machine)
+    for _ in range(2):
+        report(machine, "n1", "a1", staged=True)
+    assert the(machine).state == "attached"
+    release(machine, "a1")
+    report(machine)
+    running = call(machine)
+    report(machine)
+    assert call(machine) == running
+    assert "is being detached" in take(machine, "a1")[1]
