@@ -256,12 +256,32 @@ async def test_a_primary_that_has_lost_the_volume_thaws_last(start, told):
 
 
 @pytest.mark.parametrize(
-    ("seen", "deeds"), [(STANDBY, ["disconnect --force=yes", "down"]), (FROZEN, []), (PRIMARY, []), (STOPPED, [])]
+    ("seen", "deeds"),
+    [
+        (STANDBY, ["disconnect --force=yes", "down"]),
+        (PRIMARY, [SEARCH, "unmount", "secondary", "disconnect --force=yes", "down"]),
+        (replace(PRIMARY, users=True), [SEARCH]),
+        (replace(PRIMARY, kernel_uses=True), [SEARCH]),
+        (STOPPED, []),
+    ],
 )
-async def test_a_shutdown_stops_only_a_secondary(start, seen, deeds):
+async def test_a_shutdown_stops_a_device_that_nobody_uses(start, seen, deeds):
     host = start(OWNER, seen)
+    host.after["secondary"] = STANDBY
     await host.rounds.stop_device()
     assert host.deeds == deeds
+
+
+async def test_a_shutdown_gives_a_frozen_volume_up_and_kills_before_it_thaws(start):
+    host, apart = start(OWNER, replace(FROZEN, users=True)), replace(FROZEN, connection=drbd.STANDALONE)
+    host.after = {
+        "kill": FROZEN,
+        "disconnect --force=yes": apart,
+        "detach --force=yes": replace(apart, disk=drbd.DISKLESS),
+        "resume-io": replace(apart, disk=drbd.DISKLESS, frozen=False),
+    }
+    await host.rounds.stop_device()
+    assert [deed for deed in host.deeds if deed != SEARCH] == [*host.after, "unmount", "down"]
 
 
 async def test_a_blank_disk_gets_users_only_after_the_log_has_heard_of_its_file_system(start):

@@ -39,7 +39,7 @@ CUT_OFF_SECONDS = 10.0
 """A server that answers ends a freeze well within this time, by a grant or by the news of a takeover."""
 STUCK_SECONDS = 60.0
 DISK_CHECK_SECONDS = 60.0
-STOP_SECONDS = 10.0
+STOP_SECONDS = 45.0
 REPORT_SECONDS = 1.0
 CALL_SECONDS = 300.0
 _LONGEST_DETAIL = 500

@@ -159,13 +159,22 @@ class Rounds:
             await self._unlock()
 
     async def stop_device(self) -> None:
-        """Stop a secondary at a shutdown, after `run` has ended. Its peer then needn't wait for a time-out."""
-        if (note := self.note) is None or (seen := self._state(note.minor)).primary or seen.connection == drbd.DOWN:
-            return
+        """Stop the device at a shutdown, after `run` has ended, so that its peer needn't wait for a time-out.
+
+        A primary is left over if no server has answered. It freezes when its peer shuts down too, and without the node
+        agent, its unmount would then hang the shutdown for ever.
+        """
         try:
-            await self._do(Do.DOWN, note)
-        except OSError as error:
-            self._log.warning("copy_step_failed", reason=str(error))
+            while (note := self.note) is not None and (seen := self._state(note.minor)).connection != drbd.DOWN:
+                try:
+                    step = steps.at_shutdown(await self._with_users(note, seen) if seen.primary else seen)
+                    if step is Do.DEMOTE:
+                        await self._host.users.unmount(note.device, self.key)
+                    if not await self._do(step, note) or step is Do.DOWN:
+                        return
+                except OSError as error:  # Killed users keep the device until they have ended.
+                    self._log.warning("copy_step_failed", reason=str(error))
+                    await asyncio.sleep(RETRY.longest)
         finally:
             await self._unlock()
 

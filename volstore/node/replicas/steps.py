@@ -101,6 +101,15 @@ def give_up(seen: Seen) -> Do:
     return Do.RESUME if seen.frozen else Do.DOWN
 
 
+def at_shutdown(seen: Seen) -> Do:
+    """Users are killed only if they can't write anyway. To the other copy, that is like a power cut of this host."""
+    if not seen.primary:
+        return Do.DOWN
+    if seen.frozen or (seen.disk == DISKLESS and not seen.connected):
+        return give_up(seen)
+    return Do.WAIT if seen.users or seen.kernel_uses else Do.DEMOTE
+
+
 def _as_primary(orders: Orders, seen: Seen, granted: str) -> Step:
     if seen.frozen:
         if not agrees(drbd.FENCE_PEER, granted):
