@@ -14,7 +14,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--faults", type=int, default=3, help="how many faults may happen")
     parser.add_argument("--slow-rounds", action="store_true", help="also interrupt the rounds that have no grant")
-    parser.add_argument("--moves", action="store_true", help="also replace copies, and change addresses")
+    parser.add_argument("--moves", action="store_true", help="also replace copies, change addresses, and shut down")
     parser.add_argument("--images", action="store_true", help="instead, also restore hosts and pause resyncs")
     options = parser.parse_args()
     model = ModelWithImages if options.images else ModelWithMoves if options.moves else Model

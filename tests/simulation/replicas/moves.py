@@ -5,9 +5,11 @@ from msgspec.structs import replace
 from tests.simulation.replicas import drbd
 from tests.simulation.replicas.servers import NODES
 from tests.simulation.replicas.world import FAULT, Agent, Model
+from volstore.node.replicas import steps
 from volstore.node.replicas.drbd import DOWN, INCONSISTENT, STANDALONE, UNKNOWN
 
 REPLACED, NEW_ADDRESS = "is to have its copy replaced", "disconnects for a new address"
+SHUTS_DOWN = "shuts down as a primary without the servers, and boots"
 
 
 class ModelWithMoves(Model):
@@ -20,6 +22,17 @@ class ModelWithMoves(Model):
             yield FAULT, me, REPLACED, self._replace, ()
             if world.hosts[me].connection not in (DOWN, STANDALONE):
                 yield FAULT, me, NEW_ADDRESS, self._drbd, (drbd.disconnect,)
+            if world.hosts[me].primary:
+                yield FAULT, me, SHUTS_DOWN, self._shut_down, ()
+
+    def _shut_down(self, world, me):
+        """Users that aren't frozen have ended before the node agent stops."""
+        if not world.hosts[me].frozen:
+            world = self._drbd(world, me, drbd.kill)
+        world = self._restart_agent(world, me)
+        while (step := steps.at_shutdown(world.hosts[me].look())) is not steps.Do.DOWN:
+            world = self._do(world, me, step, "")
+        return self._reboot(world, me)
 
     def is_well(self, world):
         return super().is_well(world) and not world.log.leaving

@@ -1,10 +1,10 @@
-"""A working copy is replaced, and a host changes its address, with any other fault before or after."""
+"""A working copy is replaced, and a host changes its address or shuts down, with any other fault before or after."""
 
 import pytest
 from msgspec.structs import replace
 
 from tests.simulation.replicas.drbd import LOST
-from tests.simulation.replicas.moves import NEW_ADDRESS, REPLACED, ModelWithMoves
+from tests.simulation.replicas.moves import NEW_ADDRESS, REPLACED, SHUTS_DOWN, ModelWithMoves
 from tests.simulation.replicas.search import STUCK, Counterexample, search
 from volstore.core.replicas import replacing
 from volstore.node.replicas import steps
@@ -13,7 +13,7 @@ from volstore.protocol.replicas import CURRENT
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("deed", [f"b {REPLACED}", f"a {NEW_ADDRESS}"])
+@pytest.mark.parametrize("deed", [f"b {REPLACED}", f"a {NEW_ADDRESS}", f"a {SHUTS_DOWN}"])
 def test_the_promises_hold(deed):
     model = ModelWithMoves()
     for faults in ([deed, ""], ["", deed]):

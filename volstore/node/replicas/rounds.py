@@ -168,6 +168,8 @@ class Rounds:
             while (note := self.note) is not None and (seen := self._state(note.minor)).connection != drbd.DOWN:
                 try:
                     step = steps.at_shutdown(await self._with_users(note, seen) if seen.primary else seen)
+                    if self._state(note.minor) != seen:  # It may have frozen during the search for its users.
+                        continue
                     if step is Do.DEMOTE:
                         await self._host.users.unmount(note.device, self.key)
                     if not await self._do(step, note) or step is Do.DOWN:
