@@ -260,8 +260,8 @@ async def test_a_primary_that_has_lost_the_volume_thaws_last(start, told):
     [
         (STANDBY, ["disconnect --force=yes", "down"]),
         (PRIMARY, [SEARCH, "unmount", "secondary", "disconnect --force=yes", "down"]),
-        (replace(PRIMARY, users=True), [SEARCH]),
-        (replace(PRIMARY, kernel_uses=True), [SEARCH]),
+        (replace(LONE, primary=True, users=True), [SEARCH]),
+        (replace(LONE, primary=True, kernel_uses=True), [SEARCH]),
         (STOPPED, []),
     ],
 )
@@ -273,15 +273,30 @@ async def test_a_shutdown_stops_a_device_that_nobody_uses(start, seen, deeds):
 
 
 async def test_a_shutdown_gives_a_frozen_volume_up_and_kills_before_it_thaws(start):
-    host, apart = start(OWNER, replace(FROZEN, users=True)), replace(FROZEN, connection=drbd.STANDALONE)
+    host, apart = start(OWNER, replace(PRIMARY, users=True)), replace(FROZEN, connection=drbd.STANDALONE)
     host.after = {
         "kill": FROZEN,
         "disconnect --force=yes": apart,
         "detach --force=yes": replace(apart, disk=drbd.DISKLESS),
         "resume-io": replace(apart, disk=drbd.DISKLESS, frozen=False),
     }
-    await host.rounds.stop_device()
+    host.pairs.store(KEY, OWNER.pair)
+    host.pairs.note_holes(KEY, possible=False)
+    stopping = asyncio.create_task(host.rounds.stop_device())
+    await asyncio.sleep(0)
+    assert host.deeds == [SEARCH]
+    host.seen = replace(FROZEN, users=True)
+    await stopping
     assert [deed for deed in host.deeds if deed != SEARCH] == [*host.after, "unmount", "down"]
+    assert not host.pairs.may_have_holes(KEY)
+
+
+async def test_a_disk_that_fails_during_a_shutdown_is_copied_whole(start):
+    host = start(OWNER, replace(STANDBY, disk=drbd.DISKLESS))
+    host.pairs.store(KEY, OWNER.pair)
+    host.pairs.note_holes(KEY, possible=False)
+    await host.rounds.stop_device()
+    assert host.pairs.may_have_holes(KEY)
 
 
 async def test_a_blank_disk_gets_users_only_after_the_log_has_heard_of_its_file_system(start):

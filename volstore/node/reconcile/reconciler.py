@@ -267,6 +267,7 @@ class Reconciler:
         self._revoked: dict[VolumeKey, bool] = {}
         """The volumes that a fence has taken. The value says whether this node agent has had a record of the volume
         since the fence."""
+        self._has_stopped = False
         self._abandoned: set[VolumeKey] = set()
         """The replicated disks that this host has given up, until their mounts have been undone."""
         self._inherited: set[VolumeKey] = set()
@@ -303,6 +304,7 @@ class Reconciler:
             await self._stop()
 
     async def _stop(self) -> None:
+        self._has_stopped = True
         for volume in self._volumes.values():
             if volume.timer:
                 volume.timer.cancel()
@@ -416,7 +418,7 @@ class Reconciler:
     def abandon(self, key: VolumeKey) -> None:
         """End all holds and mounts of a replicated disk, whatever the servers say. The claims that still stand
         afterwards are mounted again when the disk opens."""
-        if key in self.records and key not in self._abandoned:
+        if key in self.records and key not in self._abandoned and not self._has_stopped:
             self._abandoned.add(key)
             self._look_again()
 

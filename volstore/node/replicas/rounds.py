@@ -167,18 +167,28 @@ class Rounds:
         try:
             while (note := self.note) is not None and (seen := self._state(note.minor)).connection != drbd.DOWN:
                 try:
-                    step = steps.at_shutdown(await self._with_users(note, seen) if seen.primary else seen)
-                    if self._state(note.minor) != seen:  # It may have frozen during the search for its users.
-                        continue
-                    if step is Do.DEMOTE:
-                        await self._host.users.unmount(note.device, self.key)
-                    if not await self._do(step, note) or step is Do.DOWN:
+                    if await self._step_at_shutdown(note, seen):
                         return
                 except OSError as error:  # Killed users keep the device until they have ended.
                     self._log.warning("copy_step_failed", reason=str(error))
                     await asyncio.sleep(RETRY.longest)
         finally:
             await self._unlock()
+
+    async def _step_at_shutdown(self, note: Note, seen: Seen) -> bool:
+        """Return whether nothing more can be done. The caller limits the wait for the users of a connected primary."""
+        if seen.disk == drbd.DISKLESS and not self._gave_up_disk and self._stored_copy() is not None:
+            self._host.pairs.note_holes(self.key, possible=True)
+        step = steps.at_shutdown(await self._with_users(note, seen) if seen.primary else seen)
+        if self._state(note.minor) != seen:  # It may have frozen during the search for its users.
+            return False
+        if step is Do.WAIT and seen.connected:
+            await asyncio.sleep(UNMOUNT_SECONDS)
+            return False
+        if step is Do.DEMOTE:
+            await self._host.users.unmount(note.device, self.key)
+        self._gave_up_disk |= step is Do.DETACH
+        return not await self._do(step, note) or step is Do.DOWN
 
     async def verify(self, start: int, end: int) -> None:
         """Have DRBD begin to compare these bytes, between two rounds. Raises OSError."""
