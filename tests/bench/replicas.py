@@ -126,29 +126,38 @@ def _writes_a_second(replicas: Replicas, host, volume: str) -> float:
 
 
 def resync(replicas: Replicas) -> list[Row]:
-    """The resync is that of a new copy. Only the rounds of the writer that end within the resync count."""
+    """DRBD yields to a writer only above `c-min-rate`, which guests don't reach. So the second resync lowers it."""
     holder, other = replicas.settle()
     volume = replicas.new_name("resync")
     replicas.hub(f"volstore volume create {volume} --class replicated --size 256MiB")
     replicas.in_step(volume)
     replicas.on(holder, f"volstore mount {volume} /srv/{volume}; cd /srv/{volume}; yes | head -c 64M >data; sync -f .")
-    usual, rates = median(_writes_a_second(replicas, holder, volume) for _ in range(9)), []
-    replicas.hub(f"volstore volume copy replace {volume} {other.name} {other.name}")
-    replicas.until(lambda: replicas.drbd(holder, volume).connection == "SyncSource", "the resync begins")
-    began = time.monotonic()
-    while replicas.drbd(holder, volume).connection == "SyncSource":
-        assert time.monotonic() < began + 3 * PATIENCE, "the resync doesn't end"
-        rates.append(_writes_a_second(replicas, holder, volume))
-    assert len(rates) > 1, "no round of the writer has ended within the resync"
-    speed, during = 256 / (time.monotonic() - began), harmonic_mean(rates[:-1])
+    usual, found = median(_writes_a_second(replicas, holder, volume) for _ in range(9)), []
+    for case, least in (("a writer's loss of rate during a resync", 0), ("the same, if it yields above 4 MiB/s", 4)):
+        during, speed = _during_resync(replicas, volume, holder, other, least)
+        note = f"{short(during)} synced writes a second instead of {short(usual)}; the resync had {short(speed)} MiB/s"
+        found.append(Row(case, 100 * (1 - during / usual), "%", most=50, note=note))
     replicas.on(holder, f"volstore unmount {volume}")
     replicas.destroy(volume)
-    note = f"{short(during)} synced writes a second instead of {short(usual)}; the resync had {short(speed)} MiB/s"
     allowed = 2**40 / resync_limit(*DISK_OPTIONS, *NET_OPTIONS)  # A link of 10 Gbit/s needs 880 s.
-    return [
-        Row("a writer's loss of rate during a resync", 100 * (1 - during / usual), "%", most=50, note=note),
-        Row("a resync of 1 TiB at the settings' limit", allowed, " s", most=880, note="derived from DRBD's source"),
-    ]
+    limit = Row("a resync of 1 TiB at the settings' limit", allowed, " s", most=880, note="derived from DRBD's source")
+    return [*found, limit]
+
+
+def _during_resync(replicas: Replicas, volume: str, holder, other, least: int) -> tuple[float, float]:
+    """The writer's rate while a new copy is filled, and the MiB/s of that resync. The writer's last round ends after
+    the resync, and doesn't count."""
+    replicas.in_step(volume)
+    replicas.hub(f"volstore volume copy replace {volume} {other.name} {other.name}")
+    replicas.until(lambda: replicas.drbd(holder, volume).connection == "SyncSource", "the resync begins")
+    began, rates = time.monotonic(), []
+    for host in (holder, other) if least else ():
+        replicas.on(host, f"drbdsetup disk-options {replicas.minor(host, volume)} --c-min-rate={least}M")
+    while replicas.drbd(holder, volume).connection == "SyncSource":
+        assert time.monotonic() < began + PATIENCE, "the resync doesn't end"
+        rates.append(_writes_a_second(replicas, holder, volume))
+    assert len(rates) > 1, "no round of the writer has ended within the resync"
+    return harmonic_mean(rates[:-1]), 256 / (time.monotonic() - began)
 
 
 def failover_of_ten(replicas: Replicas, rounds: int, of_one: float) -> list[Row]:
