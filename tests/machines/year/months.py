@@ -68,7 +68,7 @@ class Months:
         upgrades = [(upkeep.upgrade, host, self._fork()) for host in hosts]
         self._side_by_side(upgrades, self._line(_deck(self._random, _OF_LINKS), _FAULTS_IN_LINE))
         self._side_by_side(*([(upkeep.new_units, host, self._fork())] for host in hosts))
-        site.insist(f"volstore volume backup setup {TARGET} --password-file {site.password}")
+        site.insist(f"volstore volume backup setup {TARGET} --new --password-file {site.password}")
         site.insist("volstore volume backup create ledger")
         self.check()
 
