@@ -114,7 +114,7 @@ def backups_restore(site):
 
 def has_its_records(site, backup, stored):
     """`stored` has the number of records in each of the ledger's files. The guests' clocks may be a little off."""
-    count = max(count for date, count in list(site.progress.items()) if date < backup["Time"] - 10 * 10**9)
+    count = max(count for date, count in list(site.progress.items()) if date < backup["Time"] - 10)
     expected = (record for record in site.tools.records()[:count] if record.file.endswith(".append"))
     lost = [record for record in expected if record.number > int(stored.get(record.file, 0))]
     assert not lost, f"{backup['Name']} lacks {len(lost)} records, such as {lost[0]}"

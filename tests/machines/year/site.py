@@ -35,7 +35,7 @@ class Site:
         self.restored = {}
         """The backup from which each restored volume was made."""
         self.progress = {0: 0}
-        """How many records the ledger had acknowledged at some dates, in nanoseconds since 1970."""
+        """How many records the ledger had acknowledged at some dates, in seconds since 1970."""
         self._began, self._target = time.monotonic(), None
         (authority := lab.work / "ca.pem").write_text(hosts["a"].sh("cat /etc/volstore/ca.pem"))
         self._environment = {
@@ -56,7 +56,7 @@ class Site:
 
     def say(self, text):
         count = len(self.tools.records())
-        self.progress[time.time_ns()] = count
+        self.progress[time.time()] = count
         minutes, seconds = divmod(int(time.monotonic() - self._began), 60)
         print(f"{minutes:3}:{seconds:02} {text}\n", end="", flush=True)  # noqa: T201
 
