@@ -82,6 +82,9 @@ class Lab:
         await self.until(lambda: self.world.state("a1") == "published")
         number = block_devices.number_at(str(self.path)) or self.reconciler.table().at(str(self.path))[0].device
         self.device = Path("/dev", processes.link(f"/sys/dev/block/{number}").rpartition("/")[2])
+        # DRBD's device outlasts its mounts. A loop device that nobody has open would go to a test that runs beside
+        # this test, whose mounts would then be removed as this device's.
+        self._stack.enter_context(self.device.open("rb"))
         if not block:
             (self.path / "data").write_bytes(bytes(4096))
 
