@@ -4,6 +4,7 @@ import pytest
 
 from tests.core.machine import volume
 from tests.core.standbys import KEY, finds, health, join, leave, states, takes, tell, with_inventories
+from volstore.core.attachments.commands import FenceNode
 from volstore.core.claims.commands import ClaimVolume
 from volstore.core.claims.rows import WRITE
 from volstore.core.failover import demand
@@ -184,3 +185,40 @@ def test_a_run_that_has_just_joined_gets_no_updated_data_before_it_names_its_ima
     machine.done(LeaveQueue(*KEY, "a", "run"))
     machine.done(join("b", run="next"))
     assert states(machine) == "b:waiting"
+
+
+def test_a_standby_that_has_not_named_its_images_is_not_ready_and_an_earlier_run_can_not_name_them():
+    machine = updated()
+    machine.done(join("b", run="next"))
+    finds(machine, "b", run="run", images={"app": "2"})
+    assert "differs" in why_no_failover(machine.state, KEY)
+
+
+@pytest.mark.parametrize(("own", "may_move"), [("", False), ("1", False), ("2", True), ("3", True)])
+def test_updated_data_moves_only_to_the_same_version_or_to_one_that_may_be_newer(own, may_move):
+    machine = updated()
+    finds(machine, "a", images={"app": "2"})  # The holder's containers are down for a moment.
+    finds(machine, "b", images={"app": own})
+    assert (machine.do(MoveVolume(*KEY, "b")).status == 200) == may_move
+
+
+def test_an_update_is_remembered_while_no_host_runs_the_service():
+    machine = updated()
+    machine.done(SetFailover(*KEY, "manual"))
+    leave(machine, "a")
+    for node in "ab":
+        machine.done(LeaveQueue(*KEY, node, "run"))
+    machine.done(join("b"))
+    finds(machine, "b", images={"app": "1"})
+    assert states(machine) == "b:waiting"
+    machine.done(FenceNode("a", True, force=True))
+    assert states(machine) == "b:called"
+
+
+@pytest.mark.parametrize(("node", "used"), [("a", {}), ("c", {"app": "1"})])
+def test_only_the_holders_running_containers_say_which_volumes_a_standby_must_mount(node, used):
+    machine = with_inventories(app="1")
+    finds(machine, "a", used={"app": "1"}, mounts={"db:/data": "v/db"})
+    finds(machine, node, used=used)
+    finds(machine, "b", mounts={"db": ""})
+    assert "wouldn't mount volume v" in machine.state.standbys.get(*KEY, "b").obstacle

@@ -7,11 +7,13 @@ from tests.core.attachments.sharing import restored
 from tests.core.backups.helpers import backup_of
 from tests.core.machine import volume
 from tests.core.standbys import KEY, MANY, claim, fleet, join, states, takes
+from volstore.core.attachments.commands import FenceNode
 from volstore.core.backups.restored import waits
 from volstore.core.claims.commands import ClaimVolume, ReleaseClaim
 from volstore.core.claims.rows import READ, WRITE
 from volstore.core.cluster_commands import AdoptLevel
 from volstore.core.standbys.commands import LeaveQueue
+from volstore.core.standbys.one_writer import may_still_write, served_by
 
 
 def adopted(mode=MANY, queued="ab"):
@@ -113,3 +115,18 @@ def test_plain_mounts_without_a_queue_come_back_side_by_side():
     takes(machine, "a")
     restored(machine, backup)
     assert waits(machine.state, machine.state.attachments.get(("p", "ext-v", "c"))) == ""
+
+
+def test_a_reader_at_the_time_of_a_restore_does_not_count_as_the_services_host():
+    machine = adopted()
+    takes(machine, "a")
+    machine.done(claim("c", READ))
+    assert [served_by(machine.state, id) for id in "ac"] == [(("p", "ext-v"),), ()]
+
+
+def test_a_fenced_writer_counts_until_the_disk_is_detached_from_its_host():
+    machine = fleet("multi-node-single-writer", attaches=True, queued="")
+    machine.done(claim("a"))
+    machine.done(FenceNode("a", True, force=True))
+    assert may_still_write(machine.state, machine.state.attachments.get(("p", "ext-v", "a")))
+    assert "takes writers on one node at a time, and node a" in machine.do(claim("b")).text

@@ -1,12 +1,16 @@
 """When a service counts as able to fail over, and a backup as recent."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core import failover
+from tests.core.machine import volume
 from tests.core.replicas.cluster import held, sees
+from tests.core.replicas.troubles import connected
 from tests.core.standbys import KEY
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.core.failover.commands import PauseFailover, SetFailover
+from volstore.core.legacy.fall_backs import PutFenceDevice
 from volstore.core.nodes.commands import SetNodeStatus
 from volstore.core.safety import has_recent_backup, has_two_copies, why_no_failover
 from volstore.core.standbys.commands import JoinQueue
@@ -59,3 +63,16 @@ def test_a_backup_is_recent_until_it_is_old_or_deleted(has_schedule):
     assert [has_recent_backup(fleet.state, volume, made + days * DAY) for days in (1, 3)] == [True, False]
     fleet.finish(DeleteBackups(*KEY))
     assert not has_recent_backup(fleet.state, volume, made)
+
+
+def test_a_service_that_no_host_runs_can_not_fail_over():
+    assert why_no_failover(served(failover.fleet(claimed=False)).state, KEY) == "no host runs it"
+
+
+def test_one_volume_without_copies_makes_a_replicated_service_need_a_fence():
+    machine = served(connected(held()))
+    machine.register(volume("w", external_id="w"))
+    machine.done(SetFailover("default", "w", "automatic"))
+    machine.done(PutFenceDevice("b", "fence_ipmilan", {"ip": "b"}))
+    machine.state.standbys.put_service(replace(machine.state.standbys.service(KEY), others=("w",)))
+    assert why_no_failover(machine.state, KEY).startswith("its host wouldn't be fenced")

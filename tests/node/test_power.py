@@ -67,6 +67,17 @@ async def test_the_next_group_is_tried_and_a_hung_off_is_remembered():
     assert found == FenceResult("off", "fence_apc switched it off", unanswered=True)
 
 
+@pytest.mark.parametrize("stuck", "ab")
+async def test_a_device_that_still_says_on_spoils_the_proof_of_its_group(stuck):
+    outlets = Outlets({f"off {stuck}": FenceResult("off")}, a="on", b="on")
+    assert (await switch_off(outlets, [outlet("a"), outlet("b")])).result == "on"
+
+
+async def test_a_check_fails_if_any_device_does():
+    outlets = Outlets({"status b": FenceResult("failed", "no route")}, a="on")
+    assert (await power.check(outlets, device([outlet("a")], [outlet("b")]))).result == "failed"
+
+
 async def test_nothing_is_switched_after_the_lease():
     outlets = Outlets(a="on")
     assert ((await switch_off(outlets, [outlet("a")], seconds=0)).result, outlets.states) == ("failed", {"a": "on"})

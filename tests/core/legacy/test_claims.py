@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from tests.core.claimable import held
 from tests.core.legacy.machine import Machine, claimable, release, take
 from tests.core.machine import allocation
-from volstore.core.claims.rows import RELEASE, WRITE, Allocation
+from volstore.core.claims.rows import READ, RELEASE, WRITE, Allocation
 from volstore.core.legacy.commands import PutAllocationsV1
 
 
@@ -107,3 +107,11 @@ def test_a_malformed_report_is_refused_with_all_that_came_with_it(changes: dict[
     status, found = put(machine, allocation("good"), replace(allocation(), **changes))
     assert (status, found[: len(text)]) == (400, text)
     assert list(machine.state.allocations()) == []
+
+
+@pytest.mark.parametrize("mode", [READ, WRITE])
+def test_a_volume_for_one_node_is_refused_to_the_same_job_on_another_node(mode: int) -> None:
+    machine = claimable("single-node-writer")
+    machine.done(PutAllocationsV1((allocation("web3", node_id="n2"),)))
+    assert take(machine, "web1", WRITE) == take(machine, "web2", mode) == (200, "")
+    assert "for one node at a time" in take(machine, "web3", mode)[1]

@@ -5,6 +5,7 @@ import pytest
 from tests.core.attachments.helpers import report
 from tests.core.machine import volume
 from tests.core.replicas.cluster import KEY, ask, create, held, hosts, refusal, replicated, sees, wanted
+from tests.core.replicas.troubles import taken_over
 from volstore.api.events.summaries import change_words
 from volstore.core.claims.commands import ClaimVolume, check_use
 from volstore.core.claims.reasons import reason_of_conflict
@@ -113,3 +114,14 @@ def test_the_last_good_copy_stays_as_long_as_its_volume_can_come_back(removal):
         machine.done(step)
     machine.done(removal("a"))
     assert not machine.state.replicas.used
+
+
+def test_an_ousted_host_is_no_standby_until_it_has_given_up_its_mount():
+    machine = taken_over()
+    machine.done(SetNodeStatus("a", "ready"))
+    ask(machine, "a", DETACHED)
+    ask(machine, "b", RESYNC)
+    for node in "ab":
+        ask(machine, node, IN_STEP)
+    machine.done(JoinQueue(*KEY, "a", "boot", "run"))
+    assert "its earlier mount" in machine.state.standbys.get(*KEY, "a").obstacle

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from tests.core.attachments.helpers import managed
 from tests.core.failover import backup, restore
 from tests.core.lifecycle import fleet
+from tests.core.machine import volume
 from tests.core.replicas.cluster import (
     DISK,
     GIB,
@@ -34,8 +35,10 @@ from volstore.core.lifecycle.commands import (
     DeleteVolume,
     ExpandVolume,
     ReportCall,
+    ReportNewDisk,
 )
 from volstore.core.lifecycle.first_use import CreateAtFirstUse
+from volstore.core.lifecycle.rows import NewDisk
 from volstore.core.nodes.commands import DeleteNode, SetEligibility, SetNodeStatus
 from volstore.core.replicas import ports
 from volstore.core.replicas.commands import AskAboutCopy, ReplaceCopy
@@ -253,3 +256,15 @@ def test_a_restore_needs_room_beside_the_present_copies_and_beside_other_restore
     assert nodes(machine.state.replicas.get(("p", machine.finish(RevertToBackup(*KEY, "v")).external_id))) == "ab"
     machine.done(SetNodeStatus("c", "down"))
     assert "has room for 17 MiB" in refusal(machine, CreateFromBackup("default", "new", "v"))
+
+
+@pytest.mark.parametrize("id", ["ext-v", "registered"])
+def test_a_new_volume_never_makes_a_blank_pair_of_another_volumes_disk(id):
+    machine = replicated()
+    machine.register(volume("x", external_id="registered"))
+    before = list(machine.state.replicas)
+    machine.done(creation("w"))
+    (operation,) = machine.state.lifecycle.unfinished()
+    disk = NewDisk(id=id, size=GIB, context={"content": "ext4"}, secret="another")
+    machine.done(ReportNewDisk(operation.id, operation.attempt, disk))
+    assert (list(machine.state.replicas), machine.state.volume("default", "w")) == (before, None)

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from tests.core.lifecycle.fleet import Fleet
 from volstore.core.kept.commands import RestoreVolume, RevertVolume
 from volstore.core.lifecycle.commands import DeleteSnapshot, DeleteVolume, TakeSnapshots, WantedSnapshot
+from volstore.core.lifecycle.rows import full_snapshot
 from volstore.core.schedules.running import expired
 from volstore.core.volumes.commands import DeregisterVolume
 
@@ -71,3 +72,12 @@ def test_the_snapshots_of_a_former_disk_expire_only_if_a_revert_has_discarded_th
     assert due(fleet) == ""
     take(fleet, "s", first=4)
     assert due(fleet) == names
+
+
+def test_a_new_disk_with_the_external_id_of_a_deleted_disk_does_not_prune_that_disks_snapshots():
+    fleet = Fleet()
+    fleet.create()
+    take(fleet, "sssss")
+    oldest = full_snapshot(fleet.state.lifecycle.snapshot_named("p", "default", "0"))
+    fleet.state.lifecycle.put_snapshot(replace(oldest, source_born=1))
+    assert due(fleet) == "1"

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import json
+
+from msgspec.structs import replace
+
 from tests.core.lifecycle.fleet import Fleet
 from tests.core.volume_backups.restic import Restic
 from tests.problems import of_registry
@@ -40,6 +44,13 @@ class SavingFleet(Fleet):
         outcome = self.restic.outcome(work.kind, work.args, work.secrets)
         result = result_of(outcome.get("Result", {}))
         return ReportCall(operation.id, operation.attempt, outcome["Code"], outcome.get("Message", ""), result)
+
+    def answer(self, id, **changes):
+        """Run an assigned job with these changes to its report, and return its operation."""
+        told = self.call(self.operation(id))
+        report = json.loads(told.result.context[jobs.REPORT]) | changes
+        self.done(replace(told, result=replace(told.result, context={jobs.REPORT: json.dumps(report)})))
+        return self.operation(id)
 
     def finish(self, command):
         """Do a command and all work that follows, and return the last of its operations."""

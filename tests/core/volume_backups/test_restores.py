@@ -1,15 +1,18 @@
 """A restore writes only into a new disk, and the volume appears only when it is whole."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.lifecycle.fleet import wanted
 from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.api.lifecycle.operations import named_view
 from volstore.core.attachments.commands import ReportAttachments
+from volstore.core.attachments.rows import VolumeState
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.classes.rows import GuardedClass, Schedule
 from volstore.core.facts.commands import SetFacts
 from volstore.core.facts.values import facts_of
+from volstore.core.lifecycle import operations
 from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
 from volstore.core.lifecycle.jobs import ReportProgress
 from volstore.core.volume_backups.commands import (
@@ -184,3 +187,96 @@ def test_a_move_to_a_node_of_an_earlier_release_is_refused():
     fleet.up("n2", attributes=())
     assert "runs volstore 0.4.0 or later" in fleet.do(MoveByCopy("default", "v", "n2")).text
     assert not fleet.state.lifecycle.unfinished()
+
+
+MOVE = MoveByCopy("default", "v", "n2")
+
+
+@pytest.mark.parametrize("trouble", ["files changed", "away", "protected"])
+def test_a_move_in_trouble_leaves_the_volume_on_its_disk(local, trouble):
+    local.save("an earlier backup, which is consistent")
+    disk, id = local.volume("v").external_id, local.done(MOVE).text.split()[-1]
+    local.place.is_away = trouble == "away"
+    if trouble == "files changed":
+        local.busy.add("v")
+    elif trouble == "protected":
+        local.done(SetFacts("default", "v", {"protected": "true"}))
+    local.live(60)
+    assert trouble in local.operation(id).error
+    assert (ids(local), local.volume("v").external_id, local.drivers["n2"].disks) == (["v"], disk, {})
+
+
+def test_a_move_admits_no_writer_after_its_backup_and_accepts_no_part_of_the_files(local):
+    disk, job = local.volume("v").external_id, until_it_writes(local, MOVE)
+    assert "being reverted" in local.take().text
+    assert local.answer(job.id, unrestored="/rows", damage="a pack is bad").state == "failed"
+    assert not local.given[-1].may_be_partial
+    local.live()
+    assert (ids(local), local.volume("v").external_id) == (["v"], disk)
+
+
+def test_a_volume_in_use_is_not_moved(local):
+    local.take()
+    assert "volume in use" in local.do(MOVE).text
+
+
+def test_a_volume_that_a_host_turns_out_to_have_during_its_revert_keeps_its_disk(fleet):
+    fleet.save("monday")
+    fleet.write("tuesday")
+    job = until_it_writes(fleet, RevertToBackup("default", "v", "v"))
+    staged = VolumeState("p", fleet.volume("v").external_id, staged=True)
+    fleet.done(ReportAttachments("n2", "boot", fleet.state.index, volumes=(staged,)))
+    fleet.live()
+    assert (fleet.operation(job.id).state, ids(fleet), fleet.read()) == ("failed", ["v"], "tuesday")
+
+
+@pytest.mark.parametrize(("kind", "id"), [(CreateFromBackup, "w"), (RevertToBackup, "v")])
+def test_a_restore_joins_only_a_living_restore_of_the_same_backup(fleet, kind, id):
+    first, second = (kind("default", id, fleet.save(content)) for content in "ab")
+    job = until_it_writes(fleet, first)
+    assert (fleet.begun(first), fleet.do(second).status) == (job.id, 409)
+    fleet.done(CancelVolumeOperation(job.id))
+    assert fleet.do(first).status == 409
+
+
+def test_the_files_are_not_whole_until_their_node_has_unstaged_the_disk(fleet):
+    fleet.save("data")
+    job = until_it_writes(fleet, CreateFromBackup("default", "w", "v"))
+    fleet.take(job.parameters["mount"], node_id=job.executor)
+    fleet.answer(job.id)
+    staged = VolumeState("p", job.external_id, staged=True)
+    fleet.done(ReportAttachments(job.executor, "boot", fleet.state.index, volumes=(staged,)))
+    assert not fleet.volume(job.parameters["mount"]).in_use
+    assert "w" not in ids(fleet)
+
+
+@pytest.mark.parametrize("doubt", [{"may_be_older": True}, {"csi_name": "of another disk"}, {"create_index": -1}])
+def test_a_failed_restore_deletes_only_a_disk_that_is_certainly_its_own(fleet, doubt):
+    """The index -1 stands for a time before the registry has lost a part of its log."""
+    fleet.save("data")
+    job = until_it_writes(fleet, CreateFromBackup("default", "w", "v"))
+    disks, (row,) = set(fleet.driver.disks), fleet.state.volume_backups.scratch
+    fleet.state.volume_backups.scratch.put(replace(row, **doubt))
+    fleet.fail(job.id, "FAILED_PRECONDITION")
+    fleet.live()
+    assert (ids(fleet), set(fleet.driver.disks)) == (["v", row.volume_id], disks)
+    assert not fleet.state.volume_backups.scratch
+
+
+@pytest.mark.parametrize("replaced", ["volume", "temporary volume"])
+def test_a_revert_ends_if_either_disk_is_no_longer_the_one_that_it_began_with(fleet, replaced):
+    fleet.save("monday")
+    fleet.write("tuesday")
+    job = until_it_writes(fleet, RevertToBackup("default", "v", "v"))
+    if replaced == "volume":
+        operations.store(fleet.state, replace(job, parameters=job.parameters | {"replaces": "another disk"}))
+    else:
+        (row,) = fleet.state.volume_backups.scratch
+        fleet.state.volume_backups.scratch.put(replace(row, csi_name="of another disk"))
+    assert (fleet.answer(job.id).state, fleet.read()) == ("failed", "tuesday")
+
+
+def test_a_class_that_chooses_the_place_of_its_disks_gets_no_restore(fleet):
+    fleet.save("data")
+    fleet.done(PutGuardedClass(GuardedClass(name="fixed", plugin_id="p", parameters={"subDir": "db"})))
+    assert "only into a new disk" in fleet.do(CreateFromBackup("default", "w", "v", "fixed")).text

@@ -3,11 +3,19 @@
 import pytest
 from msgspec.structs import replace
 
-from tests.core.volume_backups.saving_fleet import ADDRESS
+from tests.core.volume_backups.saving_fleet import ADDRESS, SavingFleet
 from volstore.core.backups.commands import NoteRecovery
 from volstore.core.lifecycle.commands import CancelVolumeOperation
 from volstore.core.volume_backups import catalogue, expiry, upkeep
-from volstore.core.volume_backups.commands import CheckBackups, CreateFromBackup, DeleteBackups, SetUpBackupsWithMode
+from volstore.core.volume_backups.commands import (
+    BackUpVolume,
+    CheckBackups,
+    CreateFromBackup,
+    DeleteBackups,
+    DeleteOthersBackups,
+    ScheduleBackups,
+    SetUpBackupsWithMode,
+)
 from volstore.core.volume_backups.rows import Repository, Saved, full
 
 
@@ -152,3 +160,33 @@ def test_a_cancelled_delete_does_not_list_what_an_earlier_delete_may_have_harmed
     fleet.begun(CheckBackups("default", "v"))
     fleet.done(CancelVolumeOperation(fleet.begun(DeleteBackups("default", "v"))))
     assert fleet.listed() == [whole]
+
+
+def test_a_delete_of_another_clusters_damaged_backups_spares_the_whole_ones(fleet):
+    fleet.save("data")
+    other = SavingFleet(fleet.places, begun_later=5)
+    other.set_up(secrets={"RESTIC_PASSWORD": "drawn"})
+    (folder,) = fleet.place.folders.values()
+    delete = DeleteOthersBackups("default", "v", *folder.owners, only_damaged=True)
+    assert other.do(delete).status == fleet.do(DeleteOthersBackups("default", "v", "")).status == 404
+    other.answer(other.begun(CheckBackups("default", "v")), damage="a pack is bad")
+    assert other.finish(delete).state == "done"
+
+
+def test_a_delete_of_damaged_backups_spares_those_of_other_volumes(fleet):
+    fleet.save("data")
+    fleet.answer(fleet.begun(CheckBackups("default", "v")), damage="a pack is bad")
+    assert fleet.do(DeleteBackups("default", "w", only_damaged=True)).status == 404
+
+
+def test_a_new_backup_prunes_by_the_time_to_keep_that_was_set_last(fleet):
+    hour = 3600 * 10**9
+    fleet.done(ScheduleBackups("default", every=hour, keep=hour))
+    fleet.done(ScheduleBackups("default", keep=4 * hour + hour // 2))
+    for content in "abcdef":
+        for _ in range(60):
+            fleet.pass_(60)
+        fleet.write(content)
+        fleet.done(BackUpVolume("default", "v"))
+        fleet.work()
+    assert fleet.saved_contents() == [*"bcdef"]

@@ -1,30 +1,47 @@
 """Which snapshots count as backups, what a prune removes, and what a backup's record says. restic isn't needed."""
 
 import contextlib
+import os
+import socket
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
-from volstore.node.backups import jobs, top_directory
+from volstore.node.backups import batches, jobs, top_directory
 from volstore.node.backups.listing import DATA_TAG, RECORD_TAG, Listing, Record, Snapshot, tags_of
-from volstore.node.backups.repository import Repository
-from volstore.node.backups.restic import FAILED, INCOMPLETE, Output, ResticFailed
+from volstore.node.backups.repository import Damaged, Repository
+from volstore.node.backups.restic import FAILED, INCOMPLETE, NO_REPOSITORY, Output, ResticFailed
 from volstore.node.backups.target import Entry, Target
 from volstore.node.backups.top_directory import TopDirectory
 from volstore.node.lifecycle.jobs import JobFailed
 from volstore.node.moments.access import Yielded
 from volstore.node.moments.passes import PAUSED, SNAPSHOT, UNCHANGED, Pass, Reading
-from volstore.protocol.backup_jobs import Backup, Check, Owner, Prune, Restore, Save, Source
+from volstore.protocol.backup_jobs import (
+    CHECK,
+    GIVEN,
+    UNRESTORED_LIST,
+    Backup,
+    Check,
+    Owner,
+    Prune,
+    Report,
+    Restore,
+    Save,
+    Source,
+    reported,
+)
 
 A, B, C, NEW = (letter * 64 for letter in "abce")
 NOW, DAY = datetime(2020, 1, 1, tzinfo=UTC), 1440
 WHERE = {"target": "rest:unused", "namespace": "default", "folder": "db-0a"}
 JOB, TOP = SimpleNamespace(id="job", progress=None), TopDirectory(0, 0, "755")
 FULL = "no space left on device"
+ROTTEN, REFUSED, WENT_ON = "ciphertext verification failed", "Load(<data/0a>) failed: 403", "There were 2 errors"
 
 
 def backup(id, **changes):
@@ -126,14 +143,15 @@ class Site:
         self.snapshots, self.commands = [data(A), record(A), data(B), record(B), data(C)], []
         self.failures, self.warnings, self.is_append_only = {}, [], False
         self.reading, self.forces, self.folder = Reading(None, UNCHANGED), [False], folder
+        self.failed_files, self.unseen, self.locks = {}, "", []
         self.home = folder / "home"
         self.jobs = jobs.BackupJobs(self, folder, "a")
 
     async def run(self, verb, *arguments, **how):
         self.commands.append((verb, *arguments))
         if verb in self.failures:
-            code, complaint = self.failures[verb]
-            raise ResticFailed(complaint, code, Output(complaints=[complaint]))
+            code, *complaints = self.failures[verb]
+            raise ResticFailed(complaints[0], code, Output(complaints=complaints, failed_files=self.failed_files))
         if verb == "forget" and not self.is_append_only:
             self.snapshots = [one for one in self.snapshots if one.id not in arguments]
         if verb == "backup":
@@ -141,7 +159,10 @@ class Site:
             self.snapshots.append(made := snapshot(NEW if DATA_TAG in tags else "record-e", *tags))
             counts = {"total_bytes_processed": 7, "total_files_processed": 2, "files_new": 0, "files_changed": 0}
             return Output(summary={"snapshot_id": made.id, **counts})
-        shown = {"snapshots": [self.snapshots], "dump": [Record(backup(A), TOP, {})]}.get(verb, [])
+        seen = [one for one in self.snapshots if one.id != self.unseen]
+        shown = {"snapshots": [seen], "dump": [Record(backup(A), TOP, {})], "list": self.locks, "cat": self.locks}.get(
+            verb, []
+        )
         return Output(lines=[msgspec.json.encode(one).decode() for one in shown], complaints=self.warnings)
 
     def words(self, lines):
@@ -175,17 +196,14 @@ class Site:
     def prune(self, *ids, known=(A, B)):
         return jobs._prune(JOB, self, Prune(**WHERE, forget=ids, known=known))
 
-    def restore(self, id):
-        return self.jobs._restore(JOB, self, Restore(**WHERE, id=id, mount="new"))
+    def restore(self, id, **fields):
+        return self.jobs._restore(JOB, self, Restore(**WHERE, id=id, mount="new", **fields))
 
 
 @pytest.fixture
 def site(tmp_path, monkeypatch):
-    async def top(*_):
-        return TOP
-
-    monkeypatch.setattr(top_directory, "read", top)
-    monkeypatch.setattr(top_directory, "write", top)
+    monkeypatch.setattr(top_directory, "read", AsyncMock(return_value=TOP))
+    monkeypatch.setattr(top_directory, "write", AsyncMock())
     return Site(tmp_path)
 
 
@@ -285,6 +303,7 @@ async def test_a_restore_needs_a_good_backup_and_an_empty_volume(site):
     older.unlink()
     assert not (await site.restore(A)).damage
     assert {A, "--verify", "record-a"} <= {*site.ran("restore")[0], *site.ran("dump")[0]}
+    top_directory.write.assert_awaited_once_with(str(site.folder), TOP)
 
 
 async def test_a_prune_removes_nothing_where_another_cluster_has_a_claim(site):
@@ -296,3 +315,127 @@ async def test_a_prune_removes_nothing_where_another_cluster_has_a_claim(site):
     site._entries, site.rival = entries, partial(Target.rival, site)
     report = await jobs._prune(JOB, site, Prune(**WHERE, forget=(A,), known=(A, B), owner=ours))
     assert (report.rival, report.gone, site.ran("forget")) == (theirs, (), [])
+
+
+@pytest.mark.parametrize(
+    ("trouble", "error"),
+    [
+        ({"failures": {"check": (FAILED, ROTTEN)}}, Damaged),
+        ({"failures": {"check": (FAILED, REFUSED)}}, ResticFailed),
+        ({"failures": {"backup": (INCOMPLETE, "no such file or directory")}}, ResticFailed),
+        ({"unseen": NEW}, ResticFailed),
+    ],
+)
+async def test_a_backup_gets_its_record_only_if_the_target_has_all_its_data(site, trouble, error):
+    vars(site).update(trouble)
+    with pytest.raises(error):
+        await site.save()
+    assert list(Listing(site.snapshots).good) == [A, B]
+
+
+async def test_a_backup_whose_record_has_not_arrived_fails(site):
+    site.unseen = "record-e"
+    with pytest.raises(ResticFailed, match="hasn't arrived"):
+        await site.save()
+
+
+async def test_a_record_does_not_make_a_leftover_of_the_next_backups_data(site):
+    await site.save()
+    await site.save()
+    first, its_record, second, _ = (one.origin().batch for one in site.snapshots[-4:])
+    assert "" != first == its_record != second
+    assert batches.mark(site.home, "one repository") != batches.mark(site.home, "another")
+
+
+async def test_a_pattern_leaves_out_only_paths_inside_the_volume(site):
+    await Repository(site).save("/var/lib/[a]", parent="", exclude=("lib", "/cache"))
+    assert site.ran("backup")[0][:2] == (r"--exclude=/var/lib/\[a]/**/lib", r"--exclude=/var/lib/\[a]/cache")
+
+
+async def test_a_snapshot_that_the_target_withholds_has_not_vanished(site):
+    site.unseen, site.warnings = B, [REFUSED, "Ignoring a snapshot"]
+    with pytest.raises(ResticFailed, match="can't read from the target"):
+        await site.prune(A)
+    assert site.ran("forget") == []
+
+
+async def test_a_target_that_goes_away_during_a_check_is_not_damaged(site):
+    site.failures = {"check": (FAILED, "pack 0a: does not exist"), "snapshots": (NO_REPOSITORY, "no config")}
+    with pytest.raises(ResticFailed, match="has gone away"):
+        await Repository(site).check()
+
+
+async def test_a_job_that_meets_damage_reports_it(site):
+    site.jobs._target, site.failures = AsyncMock(return_value=site), {"snapshots": (FAILED, ROTTEN)}
+    told = await site.jobs.functions[CHECK](SimpleNamespace(id="job", args={GIVEN: WHERE}, secrets={}))
+    assert told == reported(Report(damage=ROTTEN))
+
+
+async def test_what_writes_takes_a_lock_and_removes_only_stale_locks(site):
+    site.locks = [{"time": NOW, "hostname": "another host", "pid": 7}]
+    await site.save()
+    await site.prune(A)
+    assert site.ran("unlock") == [("--cleanup-cache",)]
+    assert not any("--no-lock" in words for verb in ("backup", "forget", "prune") for words in site.ran(verb))
+
+
+async def test_a_cluster_that_only_reads_takes_no_lock_for_its_check(site):
+    site.locks = [{"time": NOW, "hostname": "another host", "pid": 7}]
+    await jobs._check(JOB, site, Check(**WHERE, may_lock=False))
+    assert all("--no-lock" in command for command in site.commands)
+
+
+async def test_restic_is_kept_from_signalling_a_program_that_has_the_process_id_of_a_lock(site):
+    site.locks = [{"time": datetime.now(UTC), "hostname": socket.gethostname(), "pid": os.getpid()}]
+    await Repository(site).unlock()
+    assert site.ran("unlock") == []
+
+
+@pytest.mark.parametrize(
+    ("verb", "complaint", "files", "named"),
+    [
+        ("restore", ROTTEN, {"/rows": False}, "/rows"),
+        ("restore", "xattr.LSet", {"/rows": True}, "/rows"),
+        ("dump", ROTTEN, {}, "its owner and mode"),
+    ],
+)
+async def test_a_restore_that_lacks_something_never_passes_for_whole(site, verb, complaint, files, named):
+    site.failures, site.failed_files = {verb: (FAILED, complaint, WENT_ON)}, files
+    with pytest.raises(Damaged if complaint == ROTTEN else ResticFailed):
+        await site.restore(A)
+    report = await site.restore(A, may_be_partial=True)
+    assert bool(report.damage) == (complaint == ROTTEN)
+    assert named in report.unrestored
+    assert named in (site.folder / UNRESTORED_LIST).read_text()
+
+
+@pytest.mark.parametrize(
+    ("verb", "complaints", "files"),
+    [
+        ("restore", [ROTTEN], {"/rows": False}),
+        ("restore", [ROTTEN, WENT_ON], {}),
+        ("restore", [ROTTEN, WENT_ON], {"/": False}),
+        ("restore", [FULL, WENT_ON], {"/rows": False, "/log": True}),
+        ("dump", ["not found in snapshot"], {}),
+    ],
+)
+async def test_a_restore_fails_unless_it_has_all_that_can_come_back(site, verb, complaints, files):
+    site.failures, site.failed_files = {verb: (FAILED, *complaints)}, files
+    with pytest.raises(Damaged if ROTTEN in complaints else ResticFailed):
+        await site.restore(A, may_be_partial=True)
+
+
+async def test_a_backup_from_nfs_is_restored_with_its_acls(site):
+    await Repository(site)._restore_files(A, replace(TOP, attributes={top_directory.NFS_ACL: b""}), "/new", None)
+    (arguments,) = site.ran("restore")
+    assert not any("nfs4" in word for word in arguments)
+
+
+async def test_an_empty_volume_is_saved_as_a_backup_without_files(site):
+    top_directory.read.return_value = replace(TOP, empty=True)
+    assert (await site.save()).made.files == 0
+
+
+async def test_a_prune_frees_room_when_the_target_has_just_the_backups_that_shall_stay(site):
+    await site.prune(NEW, known=(A, B, NEW))
+    assert (site.snapshots, len(site.ran("prune"))) == ([data(A), record(A), data(B), record(B)], 1)

@@ -1,13 +1,15 @@
 """Whether a reading is of one moment, for each result of its surveys. test_passes.py has real files and writers."""
 
 import contextlib
+import errno
+import stat
 from types import SimpleNamespace
 
 import pytest
 
 from volstore.node.moments import passes
 from volstore.node.moments.passes import PAUSED, UNCHANGED, read_live
-from volstore.node.moments.surveys import After, Before
+from volstore.node.moments.surveys import After, Before, _after, _before
 from volstore.node.moments.writers import Writers
 
 STILL, CHANGED, UNMARKED = After(False, "", True), After(True, "db", True), After(True, "db", False)
@@ -63,3 +65,28 @@ async def test_only_a_pass_during_which_nothing_changed_is_of_one_moment(monkeyp
     reading = await read_live("/volume", volume.read, pause, volume, volume.writers)
     assert (reading.how, bool(reading.why_not), " ".join(volume.deeds)) == (how, not how, deeds)
     assert (reading.result, reading.may_be_parent) == (len(surveys), surveys[-1].is_marked)
+
+
+@pytest.mark.parametrize(("error", "is_marked"), [(0, True), (errno.ENOENT, True), (errno.EROFS, False)])
+def test_each_changed_file_is_marked_for_the_next_pass(monkeypatch, error, is_marked):
+    def walk(states, visit):
+        for inode, (name, state) in enumerate(zip("abc", states, strict=True)):
+            visit((None, name, SimpleNamespace(st_ino=inode, st_mode=stat.S_IFREG)), state)
+        return True
+
+    def mark(name, directory, found):
+        deeds.append(name)
+        if error and name == "b":
+            raise OSError(error, "no")
+
+    monkeypatch.setattr("volstore.linux.files.renew_change_time", mark)
+    deeds = []
+    watch = SimpleNamespace(
+        survey=lambda visit: walk((1, 2, 3), visit),
+        has_changed=lambda survey, visit: walk((1, 3, 4), visit),
+        arm=lambda survey: deeds.append("arm"),
+        await_tick=lambda survey: deeds.append("tick"),
+        trusts_timestamps=True,
+    )
+    assert _after(_before(watch), watch) == After(True, "b", is_marked)
+    assert deeds == ["arm", "tick", "b", "c"]

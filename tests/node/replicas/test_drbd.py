@@ -1,5 +1,9 @@
 """Reading /proc/drbd."""
 
+from itertools import product
+
+import pytest
+
 from volstore.node.replicas import drbd
 from volstore.node.replicas.drbd import Device, Seen
 
@@ -26,3 +30,23 @@ def test_each_device_gets_the_states_that_the_decisions_know():
         7801: Device(Seen(drbd.CONNECTING, True, drbd.UP_TO_DATE, drbd.OUTDATED)),
         7802: Device(Seen(drbd.TARGET, False, drbd.INCONSISTENT, drbd.UP_TO_DATE), percent=6),
     }
+
+
+@pytest.mark.parametrize(
+    ("shown", "connection"),
+    [
+        ("Connected VerifyS VerifyT", drbd.CONNECTED),
+        ("WFBitMapS StartingSyncS", drbd.BEFORE_SOURCE),
+        ("WFBitMapT StartingSyncT WFSyncUUID", drbd.BEFORE_TARGET),
+        ("SyncSource PausedSyncS", drbd.SOURCE),
+        ("SyncTarget PausedSyncT", drbd.TARGET),
+        ("WFConnection WFReportParams Disconnecting Timeout", drbd.CONNECTING),
+    ],
+)
+def test_copies_are_in_step_only_if_both_are_up_to_date_and_no_resync_is_due(shown, connection):
+    disks = ("UpToDate", "Consistent", "Outdated", "Attaching", "Negotiating", "Failed")
+    for word, own, peer in product(shown.split(), disks, disks):
+        seen = drbd.parse(f"1: cs:{word} ro:Secondary/Primary ds:{own}/{peer} C r-----\n{COUNTERS}\n")[1].seen
+        assert (seen.connection, seen.connected) == (connection, connection != drbd.CONNECTING)
+        assert seen.in_step == (connection == drbd.CONNECTED and own == peer == "UpToDate")
+        assert seen.catches_up == (connection in (drbd.BEFORE_TARGET, drbd.TARGET))

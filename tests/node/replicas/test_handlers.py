@@ -89,3 +89,15 @@ def test_a_split_brain_leaves_a_mark(handlers):
 def test_a_program_whose_path_the_kernel_cannot_hold_is_refused(tmp_path):
     with pytest.raises(OSError, match="at most 79 bytes"):
         Handlers(tmp_path / ("x" * 80), tmp_path / "pipes").install()
+
+
+def test_a_program_that_the_kernel_cannot_start_is_refused(handlers):
+    handlers.install().chmod(0o600)
+    with pytest.raises(OSError, match="noexec"):
+        handlers.install()
+
+
+def test_a_program_with_another_text_is_replaced(handlers):
+    script = handlers.install().read_text()
+    handlers.install().write_text("#!/bin/sh\n")
+    assert handlers.install().read_text() == script

@@ -146,3 +146,16 @@ async def test_checksums_follow_the_orders_because_both_ends_must_agree(ordered,
 def test_the_options_allow_a_resync_of_10_gbit():
     assert resync_limit(*DISK_OPTIONS, *NET_OPTIONS) * 8 >= 10**10
     assert resync_limit() == 40 * 2**20
+
+
+async def test_two_barred_copies_share_no_secret():
+    programs = Programs()
+    for _ in range(2):
+        await programs.commands.bar(link_of(replica(orders())))
+    assert len({line.partition("--shared-secret=")[2] for line in programs.lines}) == 2
+
+
+async def test_a_copy_that_forgets_its_past_gets_the_uuids_of_a_new_disk():
+    programs = Programs()
+    await programs.commands.forget("/dev/meta")
+    assert [line.split()[5:-1] for line in programs.lines] == [["apply-al"], ["set-gi", "4:0:0:0"]]

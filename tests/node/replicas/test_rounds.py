@@ -291,6 +291,13 @@ async def test_a_shutdown_gives_a_frozen_volume_up_and_kills_before_it_thaws(sta
     assert not host.pairs.may_have_holes(KEY)
 
 
+async def test_a_shutdown_does_not_unmount_a_volume_that_has_frozen_during_the_search(start):
+    host = start(OWNER, PRIMARY)
+    host.after[SEARCH] = FROZEN
+    assert not await host.rounds._step_at_shutdown(host.rounds.note, PRIMARY)
+    assert host.deeds == [SEARCH]
+
+
 async def test_a_disk_that_fails_during_a_shutdown_is_copied_whole(start):
     host = start(OWNER, replace(STANDBY, disk=drbd.DISKLESS))
     host.pairs.store(KEY, OWNER.pair)

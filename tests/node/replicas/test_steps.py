@@ -7,7 +7,7 @@ from tests.node.replicas.scripted import FROZEN, LONE, PRIMARY, SEEKING, SOURCE,
 from volstore.core.replicas.requests import RULES
 from volstore.node.replicas import drbd
 from volstore.node.replicas.drbd import CONSISTENT, DISKLESS, INCONSISTENT, OUTDATED, Seen
-from volstore.node.replicas.steps import Ask, Do, next_step, why_closed
+from volstore.node.replicas.steps import Ask, Do, at_shutdown, next_step, why_closed
 from volstore.protocol.replicas import BEHIND, CURRENT, RESYNC, TAKE_OVER, UNPROVEN
 
 
@@ -158,3 +158,18 @@ def test_a_mount_that_waits_for_a_connection_names_the_addresses_and_the_port():
     seeking = replace(NEW, connection=drbd.CONNECTING)
     assert why_closed(BLANK, seeking, 7801).endswith("10.0.0.1 reaches 10.0.0.2 on TCP port 7801")
     assert "port" not in why_closed(BLANK, NEW, 7801)
+
+
+@pytest.mark.parametrize(
+    ("seen", "step"),
+    [
+        (STANDBY, Do.DOWN),
+        (PRIMARY, Do.DEMOTE),
+        (NO_DISK, Do.WAIT),
+        (replace(NO_DISK, connection=drbd.CONNECTING), Do.KILL),
+        (replace(FROZEN, users=True), Do.KILL),
+        (replace(UNHEARD, kernel_uses=True), Do.NEED_RESET),
+    ],
+)
+def test_a_shutdown_kills_only_users_that_can_not_write(seen, step):
+    assert at_shutdown(seen) is step

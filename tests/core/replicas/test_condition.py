@@ -1,0 +1,45 @@
+"""A copy is shown as current only if the log and both hosts agree."""
+
+import pytest
+
+from tests.core.replicas.cluster import DISK, ask, sees
+from tests.core.replicas.troubles import healthy, split_brain
+from volstore.core.replicas.condition import conditions
+from volstore.core.safety import has_two_copies
+from volstore.protocol.replicas import ALONE, DISK_FAILED, NEEDS_RESET, PARTED, SPLIT_BRAIN, STUCK, UNLISTED
+
+
+def shown(machine):
+    found = conditions(machine.state, machine.state.replicas.get(DISK))
+    return [(copy.state, copy.cause, copy.is_good) for copy in found]
+
+
+@pytest.mark.parametrize(
+    ("requests", "report", "condition"),
+    [
+        ((), {}, ("current", "", True)),
+        ((), {"frozen": True}, ("current", "frozen", True)),
+        ((), {"fault": "of a later release"}, ("current", STUCK, True)),
+        ((), {"connected": False}, ("away", "unconnected", True)),
+        ((), {"connected": False, "fault": STUCK}, ("away", STUCK, True)),
+        ((), {"disk": "Inconsistent"}, ("catching-up", "", False)),
+        ((), {"disk": "Consistent"}, ("catching-up", "", False)),
+        ((), {"disk": "Outdated"}, ("catching-up", "", False)),
+        ((), {"disk": "Diskless"}, ("away", "starting", False)),
+        ((), {"fault": UNLISTED}, ("away", "starting", False)),
+        ((), {"fault": DISK_FAILED}, ("away", DISK_FAILED, False)),
+        ((), {"fault": NEEDS_RESET}, ("away", NEEDS_RESET, False)),
+        ((ALONE, PARTED), {}, ("catching-up", "", False)),
+        ((ALONE, PARTED), {"fault": STUCK}, ("away", STUCK, False)),
+    ],
+)
+def test_the_copy_beside_the_holder(requests, report, condition):
+    machine = healthy()
+    ask(machine, "a", *requests)
+    sees(machine, "b", **{"connected": True, "disk": "UpToDate", **report})
+    assert shown(machine) == [("current", "", True), condition]
+    assert has_two_copies(machine.state, machine.volume("v")) == (condition[0] == "current")
+
+
+def test_neither_copy_is_good_once_one_host_has_seen_a_split_brain():
+    assert shown(split_brain()) == [("away", SPLIT_BRAIN, False)] * 2
