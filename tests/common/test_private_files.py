@@ -71,3 +71,11 @@ def test_a_folder_may_lack_syncs_but_not_fail_them(tmp_path: Path, monkeypatch: 
     replace_private(tmp_path / "backup", b"one")
     with pytest.raises(OSError, match="the folder's sync"):
         replace_private(tmp_path / "backup", b"two")
+
+
+@pytest.mark.parametrize("write", [create_private, replace_private])
+def test_the_kernel_has_all_bytes_before_the_file_is_synced(tmp_path, monkeypatch, write):
+    sizes = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: sizes.append(os.fstat(descriptor).st_size))
+    write(tmp_path / "key", b"one")
+    assert sizes[0] == len(b"one")

@@ -89,6 +89,16 @@ def test_a_twin_is_refused_in_any_group_and_stored_twins_are_both_unused(machine
     assert (holder(machine), problems(machine.restored()).count("has the same one")) == ("a", 3)
 
 
+@pytest.mark.parametrize("group", [1, 2])
+def test_a_twin_of_any_switch_makes_the_whole_device_unusable(machine, group):
+    register(machine, "b")
+    machine.done(SetFenceDevice("a", switch(ip="pdu", plug="1"), group))
+    begun(machine).done(PutFenceDevice("c", "fence_apc", {"ip": "pdu", "plug": "1"}))
+    answer(machine)
+    assert holder(machine) == "a"
+    assert "node c has the same one" in fence(machine).error
+
+
 def test_groups_grow_from_a_device_of_the_release_and_need_a_new_agent(machine):
     assert machine.do(SetFenceDevice("c", switch(plug="1"), 1)).status == 404
     assert machine.do(SetFenceDevice("a", switch(plug="1"), 3)).status == 400

@@ -397,3 +397,12 @@ def test_a_fenced_host_counts_as_a_writer_until_its_disk_is_detached(mode):
     machine.done(ClaimVolume("default", "w", "a", WRITE))
     machine.done(FenceNode("a", True, force=True))
     assert "one node at a time" in machine.do(ClaimVolume("default", "w", "b", WRITE)).text
+
+
+def test_a_device_without_trust_proves_nothing_before_level_10_either():
+    machine = fleet()
+    machine.done(AdoptLevel(9))
+    table = begun(machine).state.failover
+    table.put_device(replace(table.devices.get("a"), untrusted=True))
+    answer(machine)
+    assert holder(machine) == "a"

@@ -1,12 +1,13 @@
 """After a restore or a recovery, nothing is destroyed until a person resumes."""
 
 import pytest
+from msgspec.structs import replace
 
 from tests.core.kept.conftest import HOUR, Site
 from tests.core.machine import SECOND
 from volstore.api.lifecycle.operations import named_view
 from volstore.backup.preview import harm, tried
-from volstore.core.backups import at_stake
+from volstore.core.backups import at_stake, pause
 from volstore.core.backups.commands import ConfirmNodes, NoteRecovery
 from volstore.core.classes.commands import PutClass
 from volstore.core.classes.rows import Schedule, VolumeClass
@@ -15,9 +16,11 @@ from volstore.core.failover.problems import of_failover
 from volstore.core.kept.commands import EmptyBin, RestoreVolume, RevertVolume
 from volstore.core.legacy.fall_backs import RestoreBackupV2
 from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteSnapshot, DeleteVolume
+from volstore.core.lifecycle.rows import DELETE, DELETE_SNAPSHOT, VolumeOperation
 from volstore.core.schedules.commands import RunSchedules, SetSchedule
 from volstore.core.schedules.rows import OFF
 from volstore.core.volumes.rows import Volume
+from volstore.protocol.backup_jobs import PRUNE
 
 DB = "default", "db"
 SHORT, LONG = Schedule(60 * SECOND, 60 * SECOND), Schedule(60 * SECOND, 12 * HOUR * SECOND)
@@ -173,3 +176,11 @@ def test_the_scheduled_snapshots_of_a_reverted_disk_expire(level, is_brought_bac
     assert former <= names(site)
     run_schedules(site, 8)
     assert (len(former & names(site)), "by hand" in names(site)) == (left, True)
+
+
+@pytest.mark.parametrize("kind", [DELETE, DELETE_SNAPSHOT, PRUNE])
+def test_each_kind_of_delete_waits_unless_it_began_after_the_restore(site, kind):
+    pause.begin(site.state, pause.RESTORED)
+    delete = VolumeOperation(kind=kind, call="", plugin_id="p", namespace="default", volume_id="db")
+    held = [pause.holds(site.state, replace(delete, create_index=site.state.index + later)) for later in (-1, 0, 1)]
+    assert held == [True, True, False]

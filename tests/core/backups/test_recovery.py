@@ -8,14 +8,14 @@ from random import Random
 
 import pytest
 
-from tests.core.attachments.helpers import fleet, row, take
+from tests.core.attachments.helpers import end, fleet, release, report, row, take
 from tests.core.backups.helpers import FENCE, MOUNT, tell
 from tests.core.machine import SECOND, Machine, fingerprint, node, put_managed_node, volume
 from tests.core.store.helpers import begin_restore
 from tests.problems import of_registry
 from tests.simulation.machine import RegistryFlavour
 from volstore.core.attachments import problems
-from volstore.core.attachments.commands import ReportAttachments
+from volstore.core.attachments.commands import FenceNode, ReportAttachments
 from volstore.core.backups import restored
 from volstore.core.backups.commands import BeginRestore, ConfirmNodes, NoteRecovery, RestoreBackup, RestorePiece
 from volstore.core.cluster_commands import AdvanceTime
@@ -94,13 +94,45 @@ def test_a_report_about_lost_work_does_not_count(lose: Lose) -> None:
     assert "node n1 hasn't said yet" in take(machine, "a2")[1]
 
 
-@pytest.mark.parametrize("outdated", [FENCE, put_managed_node(node("n1"))])
+@pytest.mark.parametrize("outdated", [FENCE, put_managed_node(node("n1", node_plugins={}))])
 def test_a_host_may_have_lost_its_fence_or_got_the_plugin(lose: Lose, outdated: ReportNode) -> None:
     (machine := fleet(attaches=False)).done(outdated)
     (machine := lose(machine)).done(ConfirmNodes())
     assert "node n1 hasn't said yet" in take(machine, "a2")[1]
     machine.done(FENCE)
     assert take(machine, "a2") == (200, "")
+
+
+@pytest.mark.parametrize(
+    "way", [recovered, lambda machine: moved(machine, last=FOREIGN)], ids=["recovery", "new cluster"]
+)
+@pytest.mark.parametrize("is_fenced", [True, False])
+def test_a_host_that_never_had_the_plugin_must_report_too(way, is_fenced):
+    (machine := fleet(attaches=False)).done(put_managed_node(node("n3", node_plugins={})))
+    if is_fenced:
+        machine.done(FenceNode("n3", True, force=True))
+    (machine := way(machine)).done(ConfirmNodes())
+    tell(machine, "n1")
+    assert "node n3 hasn't said yet" in take(machine, "a2")[1]
+    tell(machine, "n3")
+    assert take(machine, "a2") == (200, "")
+
+
+def test_an_old_detach_waits_until_its_host_has_reported_that_the_disk_is_unstaged(lose):
+    take(machine := fleet(), "a1")
+    end(machine)
+    release(machine, "a1")
+    report(machine)
+    (machine := lose(machine)).done(ConfirmNodes())
+    assert "node n1 hasn't said yet" in restored.waits(machine.state, row(machine))
+    tell(machine, "n1", MOUNT)
+    assert "node n2 hasn't said yet" in restored.waits(machine.state, row(machine)), "its controller may be busy"
+    tell(machine, "n2")
+    assert "node n1 has it again" in restored.waits(machine.state, row(machine))
+    report(machine, staged=True)
+    assert "node n1 hasn't unmounted it" in restored.waits(machine.state, row(machine))
+    report(machine)
+    assert restored.waits(machine.state, row(machine)) == ""
 
 
 def test_a_restore_does_not_end_the_wait() -> None:

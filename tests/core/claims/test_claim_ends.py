@@ -135,6 +135,14 @@ def test_detaching_from_a_node_that_is_down_or_gone_frees_what_is_thought_to_run
     assert held(machine) == ([], [], [])
 
 
+def test_a_node_that_is_initializing_may_still_run_its_writer() -> None:
+    machine = claimable()
+    take(machine, "web1", WRITE)
+    machine.done(SetNodeStatus("n1", "initializing"))
+    assert detach(machine)[0] == 409
+    assert held(machine) == ([], ["web1"], [])
+
+
 def test_detaching_what_is_not_attached_changes_nothing() -> None:
     machine = claimable()
     before = machine.volume("v")

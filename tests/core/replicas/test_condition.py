@@ -6,7 +6,18 @@ from tests.core.replicas.cluster import DISK, ask, sees
 from tests.core.replicas.troubles import healthy, split_brain
 from volstore.core.replicas.condition import conditions
 from volstore.core.safety import has_two_copies
-from volstore.protocol.replicas import ALONE, DISK_FAILED, NEEDS_RESET, PARTED, SPLIT_BRAIN, STUCK, UNLISTED
+from volstore.protocol.replicas import (
+    ALONE,
+    DISK_FAILED,
+    LET_GO,
+    NEEDS_RESET,
+    PARTED,
+    RESYNC,
+    SPLIT_BRAIN,
+    STUCK,
+    UNLISTED,
+    WENT_BACK,
+)
 
 
 def shown(machine):
@@ -43,3 +54,11 @@ def test_the_copy_beside_the_holder(requests, report, condition):
 
 def test_neither_copy_is_good_once_one_host_has_seen_a_split_brain():
     assert shown(split_brain()) == [("away", SPLIT_BRAIN, False)] * 2
+
+
+@pytest.mark.parametrize(("requests", "disk"), [((), "UpToDate"), ((RESYNC,), "Inconsistent")])
+def test_no_copy_is_catching_up_once_the_only_current_copy_went_back(requests, disk):
+    machine = healthy()
+    ask(machine, "a", ALONE, PARTED, *requests, LET_GO, WENT_BACK)
+    sees(machine, "b", connected=True, disk=disk)
+    assert shown(machine) == [("away", "old", False)] * 2

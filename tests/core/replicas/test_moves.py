@@ -70,6 +70,15 @@ def test_a_replacement_lapses_when_the_old_copy_is_needed_or_the_new_host_is_gon
     assert is_woken(machine, "a")
 
 
+def test_an_unproven_copy_may_still_get_writes_and_is_not_replaced_at_once():
+    machine = held()
+    ask(machine, "a", ALONE)
+    machine.done(ReplaceCopy(*DISK, "b", "c"))
+    assert (shown(machine), apart(machine), retired(machine)) == ("a:current* b:unproven", "a", {})
+    ask(machine, "a", PARTED)
+    assert shown(machine) == "a:current* c:behind"
+
+
 def test_a_refused_replacement_parts_nothing():
     machine = held()
     assert "`volstore volume move -- v b`" in refusal(machine, ReplaceCopy(*DISK, "a", "c"))

@@ -89,6 +89,30 @@ def test_a_reading_of_the_target_does_not_drop_a_backup_that_was_made_meanwhile(
     assert (len(fleet.listed()), fleet.problems()) == (2, [])
 
 
+@pytest.mark.parametrize("job", ["backup", "delete"])
+def test_a_reading_leaves_the_list_to_the_report_of_a_running_job(fleet, job):
+    for content in "ab":
+        fleet.save(content)
+    command = BackUpVolume(*KEY) if job == "backup" else DeleteBackups(*KEY, fleet.listed()[0].id)
+    report = fleet.call(fleet.operation(fleet.begun(command)))
+    before = the_repository(fleet).backups
+    assert fleet.answer(fleet.begun(SetUpBackups("default", address=ADDRESS))).state == "done"
+    assert the_repository(fleet).backups == before
+    fleet.done(report)
+    assert (len(fleet.listed()), fleet.problems()) == (3 if job == "backup" else 1, [])
+
+
+def test_a_repository_that_only_a_reading_has_seen_is_never_made_anew(fleet):
+    """An empty repository in its place would hide that the target has lost the backups."""
+    unreported = fleet.operation(fleet.begun(BackUpVolume(*KEY)))
+    fleet.call(unreported)
+    fleet.fail(unreported.id, "FAILED_PRECONDITION")
+    assert fleet.given[-1].may_create
+    fleet.answer(fleet.begun(SetUpBackups("default", address=ADDRESS)))
+    fleet.answer(fleet.begun(BackUpVolume(*KEY)))
+    assert not fleet.given[-1].may_create
+
+
 def test_a_reading_shows_what_has_vanished_and_keeps_the_weekly_check(fleet):
     for content in "ab":
         fleet.save(content)

@@ -8,13 +8,16 @@ from tests.core.volume_backups.saving_fleet import SavingFleet
 from volstore.api.lifecycle.operations import named_view
 from volstore.core.attachments.commands import ReportAttachments
 from volstore.core.attachments.rows import VolumeState
+from volstore.core.backups import pause
 from volstore.core.classes.commands import PutGuardedClass
 from volstore.core.classes.rows import GuardedClass, Schedule
 from volstore.core.facts.commands import SetFacts
 from volstore.core.facts.values import facts_of
-from volstore.core.lifecycle import operations
+from volstore.core.failover.commands import PauseFailover
+from volstore.core.lifecycle import expanding, operations
 from volstore.core.lifecycle.commands import CancelVolumeOperation, CreateVolumes, DeleteVolume
 from volstore.core.lifecycle.jobs import ReportProgress
+from volstore.core.volume_backups import restoring
 from volstore.core.volume_backups.commands import (
     CreateFromBackup,
     CreateFromBackupOnHosts,
@@ -22,7 +25,7 @@ from volstore.core.volume_backups.commands import (
     MoveByCopy,
     RevertToBackup,
 )
-from volstore.core.volumes.commands import RegisterVolumes
+from volstore.core.volumes.commands import DeregisterVolume, RegisterVolumes
 from volstore.protocol.backup_jobs import RESTORE, SAVE
 
 HOUR = 3600 * 10**9
@@ -280,3 +283,38 @@ def test_a_class_that_chooses_the_place_of_its_disks_gets_no_restore(fleet):
     fleet.save("data")
     fleet.done(PutGuardedClass(GuardedClass(name="fixed", plugin_id="p", parameters={"subDir": "db"})))
     assert "only into a new disk" in fleet.do(CreateFromBackup("default", "w", "v", "fixed")).text
+
+
+def test_a_volume_that_has_outgrown_the_new_disk_of_its_move_stays(local):
+    disk, job = local.volume("v").external_id, until_it_writes(local, MOVE)
+    expanding.take_capacity(local.state, "p", disk, local.volume(job.parameters["mount"]).capacity + 1)
+    local.live()
+    assert "expanded during the move" in local.operation(job.id).error
+    assert (ids(local), local.volume("v").external_id) == (["v"], disk)
+
+
+def test_a_failed_restore_spares_another_kept_disk_with_the_name_of_its_temporary_volume(fleet):
+    fleet.save("data")
+    job = until_it_writes(fleet, CreateFromBackup("default", "w", "v"))
+    (row,) = fleet.state.volume_backups.scratch
+    fleet.fail(job.id, "FAILED_PRECONDITION")
+    fleet.live()
+    other = fleet.create(row.volume_id).external_id
+    fleet.done(DeregisterVolume(*row.key))
+    fleet.state.volume_backups.scratch.put(row)
+    restoring.follow(fleet.state)
+    fleet.live()
+    assert other in fleet.driver.disks
+    assert not fleet.state.volume_backups.scratch
+
+
+def test_a_temporary_volume_is_not_deleted_while_deletes_are_paused(fleet):
+    fleet.save("data")
+    job = until_it_writes(fleet, CreateFromBackup("default", "w", "v"))
+    pause.begin(fleet.state, pause.RESTORED)
+    fleet.fail(job.id, "FAILED_PRECONDITION")
+    fleet.live()
+    assert job.external_id in fleet.driver.disks
+    fleet.done(PauseFailover(False))
+    fleet.live(360)
+    assert job.external_id not in fleet.driver.disks

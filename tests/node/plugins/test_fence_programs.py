@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 from tests.process.agents import until
+from volstore.linux import children
+from volstore.linux.children import Ended
 from volstore.node.plugins.fence_programs import FencePrograms, FenceResult
 from volstore.node.power import PowerCut
 from volstore.protocol.work import FenceDevice, Switch
@@ -89,3 +92,23 @@ async def test_the_agent_does_not_trust_the_registry_with_a_device(program, tmp_
     ):
         assert why in (await switch_off(program(), device)).message
     assert not (tmp_path / "asked").exists()
+
+
+IGNORED = "WARNING: Parse error: Ignoring unknown option 'ip=10.0.9.1'"
+
+
+@pytest.mark.parametrize(
+    ("action", "ended", "result", "already"),
+    [
+        ("off", Ended(0, "Success: Powered OFF", ""), "off", False),
+        ("off", Ended(0, "Success: Already OFF", ""), "off", True),
+        ("off", Ended(0, "Success: Powered OFF", IGNORED), "failed", False),
+        ("status", Ended(2, "Status: OFF", IGNORED), "failed", False),
+        ("status", Ended(-2, "", ""), "failed", False),
+        ("on", Ended(2, "", ""), "failed", False),
+    ],
+)
+async def test_a_program_is_judged_by_its_words_too(program, monkeypatch, action, ended, result, already):
+    monkeypatch.setattr(children, "run", AsyncMock(return_value=ended))
+    found = await program().run(Switch(program="fence_test", options=OPTIONS), action, 20)
+    assert (found.result, found.already) == (result, already)

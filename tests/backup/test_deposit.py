@@ -1,0 +1,91 @@
+"""A backup of the registry counts as saved only if it is whole and synced, and only then are older backups removed."""
+
+import asyncio
+import errno
+import io
+import json
+import os
+import sys
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+from tests.backup.helpers import BEGAN, DAY, OWNER, backup
+from volstore.backup import deposit
+from volstore.backup.destinations import DestinationError
+from volstore.server.leader.scheduled_backups import ScheduledBackups
+
+*OLD, NEW = (f"volstore-20231114-{BEGAN + day * DAY}.snap" for day in range(6))
+CONTENT = backup(5)
+SAVING = f"--name={NEW}", f"--size={len(CONTENT)}"
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    """Runs the program on a folder with five daily backups, and returns its exit code and the folder's files."""
+    for day, name in enumerate(OLD):
+        (tmp_path / name).write_bytes(backup(day))
+
+    def run(*arguments, content=CONTENT):
+        owner = f"--cluster={OWNER.cluster_id}", f"--origin={OWNER.origin}", f"--index={OWNER.reached}"
+        monkeypatch.setattr(sys, "argv", ["deposit", str(tmp_path), *owner, *arguments])
+        monkeypatch.setattr(sys, "stdin", Mock(buffer=io.BytesIO(content)))
+        return deposit.main(), sorted(path.name for path in tmp_path.iterdir())
+
+    return run
+
+
+@pytest.mark.parametrize(("days", "removed"), [(0, 0), (4, 1), (1, 3)])
+def test_backups_are_removed_only_after_the_time_to_keep_them(run, tmp_path, days, removed):
+    assert run(*SAVING, f"--keep={days * DAY}") == (0, [*OLD[removed:], NEW])
+    assert (tmp_path / NEW).read_bytes() == CONTENT
+
+
+@pytest.mark.parametrize(("arguments", "newest"), [((), BEGAN + 4 * DAY), (("--origin=7",), 0), (("--cluster=c2",), 0)])
+def test_a_look_removes_nothing_and_counts_only_the_clusters_own_backups(run, capsys, arguments, newest):
+    assert run("--keep=1", *arguments) == (0, OLD)
+    assert json.loads(capsys.readouterr().out)["newest"] == newest
+
+
+@pytest.mark.parametrize("content", [b"", CONTENT[:-1], CONTENT + b"x"], ids=["empty", "short", "long"])
+def test_a_backup_of_the_wrong_size_changes_nothing(run, content):
+    assert run(*SAVING, "--keep=1", content=content) == (1, OLD)
+
+
+def test_a_backup_that_cannot_be_synced_changes_nothing(run, monkeypatch):
+    monkeypatch.setattr(os, "fsync", Mock(side_effect=OSError(errno.ENOSPC, "No space left on device")))
+    assert run(*SAVING, "--keep=1") == (1, OLD)
+
+
+def schedule(monkeypatch, exit_code):
+    """Return the leader's schedule, its callback for a saved backup, and the stand-in that starts its program."""
+    start, saved = (
+        AsyncMock(return_value=Mock(returncode=exit_code, communicate=AsyncMock(return_value=(b"", b"")))),
+        Mock(),
+    )
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", start)
+    make = AsyncMock(return_value=CONTENT)
+    return (
+        ScheduledBackups("/to", 60, DAY, leads=lambda: True, make=make, saved=saved, owner=lambda: OWNER),
+        saved,
+        start,
+    )
+
+
+async def test_the_leader_tells_the_program_whose_backups_to_keep_and_for_how_long(monkeypatch):
+    backups, saved, start = schedule(monkeypatch, 0)
+    await backups._save()
+    told = {"--cluster=c1", f"--origin={OWNER.origin}", "--index=1000", f"--size={len(CONTENT)}", f"--keep={DAY}"}
+    assert told <= set(start.call_args.args)
+    start.return_value.communicate.assert_awaited_once_with(CONTENT)
+    saved.assert_called_once()
+
+
+@pytest.mark.parametrize("exit_code", [1, -9])
+async def test_a_program_that_failed_or_was_killed_has_saved_nothing(monkeypatch, exit_code):
+    backups, saved, _ = schedule(monkeypatch, exit_code)
+    before = backups.view()
+    with pytest.raises(DestinationError, match=f"exit code {exit_code}"):
+        await backups._save()
+    saved.assert_not_called()
+    assert backups.view() == before
